@@ -3,33 +3,34 @@ PYTHON ?= python3
 VENV := .venv
 BIN := $(VENV)/bin
 READY := $(VENV)/.ready
+SLOW_READY := $(VENV)/.slow-ready
 LOCK := requirements.lock
 INSTALL := $(BIN)/python -m pip install --quiet --disable-pip-version-check --constraint $(LOCK)
 
 # An empty value means that Python keeps compiled files. Without them, each process of the tests needs a second more to start.
 export PYTHONDONTWRITEBYTECODE :=
 
-# `make nightly-PART` runs one part. Together they need many hours of processor time, so CI runs them side by side.
-NIGHTLY_TESTS := real properties models campaign core worker year
-NIGHTLY := $(addprefix nightly-,$(NIGHTLY_TESTS) bugs lowest kafka docs)
+MINUTES ?= 60
 
-.PHONY: run test test-slow test-all check nightly $(NIGHTLY) bench docs format update clean
+.PHONY: run test test-slow test-all check nightly nightly-bugs nightly-lowest nightly-kafka bench docs format update clean
 
 run: $(READY)
 	@$(BIN)/tautolog demo
 
-# Four processes suit two cores: at the end of a run, all have tests with real brokers, which wait much of the time.
-PYTEST := $(BIN)/python -m pytest -n 4 --dist worksteal -rfER --rerun-show-tracebacks
+# ARGS="..." gives more options to pytest, for example --junitxml=FILE for the duration of each test.
+PYTEST := $(BIN)/python -m pytest -rfER --rerun-show-tracebacks --failures-at-once --durations=30 $(ARGS)
+# Four processes suit two cores, because tests with real brokers wait much of the time.
+PARALLEL := -n4 --dist=worksteal
 
 test: $(READY)
-	@$(PYTEST) -m "not slow and not nightly"
+	@$(PYTEST) $(PARALLEL) -m "not slow and not apache_kafka"
 
-test-slow: $(READY)
-	@$(PYTEST) -m "slow and not nightly"
+test-slow: $(SLOW_READY)
+	@$(PYTEST) $(PARALLEL) -m "slow and not apache_kafka"
 
 # The tests of both targets. One run is faster than two, because it collects the tests and starts shared brokers once.
-test-all: $(READY)
-	@$(PYTEST) -m "not nightly"
+test-all: $(SLOW_READY)
+	@$(PYTEST) $(PARALLEL) -m "not apache_kafka"
 
 check: $(READY)
 	@$(BIN)/ruff check .
@@ -38,19 +39,9 @@ check: $(READY)
 	@$(BIN)/lint-imports --no-cache
 	@if command -v actionlint >/dev/null; then actionlint; else echo "actionlint is not installed: .github/ was not checked"; fi
 
-nightly: $(NIGHTLY)
-
-nightly-real: FOLDERS := tests/interop
-nightly-properties: FOLDERS := tests/properties
-nightly-models: FOLDERS := tests/unit
-nightly-campaign: FOLDERS := $(filter-out %/core %/worker %/testing,$(wildcard tests/simulation/*))
-nightly-core: FOLDERS := tests/simulation/core
-nightly-worker: FOLDERS := tests/simulation/worker tests/simulation/testing
-nightly-year: FOLDERS := tests/year -n 0 -s
-
-$(addprefix nightly-,$(NIGHTLY_TESTS)): $(READY)
-	@$(INSTALL) --group nightly
-	@HYPOTHESIS_PROFILE=nightly $(PYTEST) -n auto --timeout 14400 $(FOLDERS)
+# The same tests at their full sizes, with fresh seeds. ARGS="--jobs N --only TEXT" chooses the processes and the tests.
+nightly: $(SLOW_READY)
+	@$(BIN)/python tests/nightly.py --minutes $(MINUTES) $(ARGS)
 
 nightly-bugs: $(READY)
 	@$(BIN)/python -m benchmarks.injected_bugs --shrink
@@ -61,9 +52,7 @@ nightly-lowest: $(READY)
 
 # A real Apache Kafka must give the recorded answers. One process keeps the conversations in the order of the recording.
 nightly-kafka: $(READY)
-	@$(PYTEST) -n 0 --timeout 1800 -m nightly tests/conformance
-
-nightly-docs: docs
+	@$(PYTEST) --timeout=1800 -m apache_kafka
 
 # With COMMITS="OLD [NEW]" or ROWS="NAME ...", it only compares brokers.
 bench: $(READY)
@@ -92,7 +81,7 @@ update: $(READY)
 	@$(BIN)/python -m pip install --quiet --disable-pip-version-check --upgrade uv
 	@$(BIN)/uv pip compile pyproject.toml --output-file $(LOCK) --universal --python-version 3.11 --upgrade --quiet \
 		--custom-compile-command "make update" --all-extras \
-		--group setup --group test --group dev --group docs --group nightly --group peers
+		--group setup --group test --group dev --group docs --group test-slow --group peers
 
 $(READY): pyproject.toml $(LOCK)
 	@$(PYTHON) -c 'import sys; sys.exit(sys.version_info < (3, 11) and "tautolog needs Python 3.11 or newer; this is " + sys.version.split()[0] + " (set PYTHON=...)")'
@@ -101,6 +90,10 @@ $(READY): pyproject.toml $(LOCK)
 	@$(INSTALL) pip
 	@$(INSTALL) --build-constraint $(LOCK) --editable ".[fast,redis,codecs,regex,oauth,schemas,prove,worker,rabbitmq,postgresql,remote]" --group test --group dev
 	@touch $(READY)
+
+$(SLOW_READY): $(READY)
+	@$(INSTALL) --group test-slow
+	@touch $(SLOW_READY)
 
 clean:
 	@rm -rf $(VENV) site build

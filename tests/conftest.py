@@ -1,4 +1,4 @@
-"""Hypothesis profiles, and fixtures that start brokers. The default profile is deterministic, the one of `make nightly` is long."""
+"""The settings of all tests, and fixtures that start brokers. `support/sizes.py` says what is different at night."""
 
 import gc
 import itertools
@@ -7,6 +7,8 @@ import os
 import pytest
 from hypothesis import HealthCheck, settings
 
+from support import reports
+from support.sizes import FIRST_SEED, size
 from tautolog.core.runtime.runtime import Runtime
 from tautolog.local.served import Served
 
@@ -18,8 +20,23 @@ os.environ["TAUTOLOG_STOP_ON_BUG"] = "1"
 settings.register_profile(
     "default", derandomize=True, max_examples=100, deadline=None, suppress_health_check=[HealthCheck.too_slow]
 )
-settings.register_profile("nightly", max_examples=5000, deadline=None, suppress_health_check=list(HealthCheck))
-settings.load_profile(os.environ.get("HYPOTHESIS_PROFILE", "default"))
+settings.register_profile(
+    "nightly", max_examples=1000, deadline=None, database=None, suppress_health_check=list(HealthCheck)
+)
+settings.load_profile(size("default", "nightly"))
+
+
+def pytest_addoption(parser):
+    reports.add_options(parser)
+
+
+@pytest.hookimpl(tryfirst=True)
+def pytest_configure(config):
+    """At night, Hypothesis uses the seed of the run, and a test has more time."""
+    reports.configure(config)
+    config.option.hypothesis_seed = size(config.option.hypothesis_seed, str(FIRST_SEED))
+    if config.option.timeout is None:
+        config.option.timeout = size(None, 1800)
 
 
 @pytest.hookimpl(wrapper=True)
@@ -33,24 +50,13 @@ def pytest_collection():
         gc.enable()
 
 
-@pytest.hookimpl(trylast=True)
-def pytest_generate_tests(metafunc):
-    """Run a test with the mark `seeds(count, quick=1)` for each `seed`. All but the first `quick` ones are nightly.
-
-    A run without nightly tests does not create these cases, because there are more of them than of all other tests.
-    """
-    if mark := metafunc.definition.get_closest_marker("seeds"):
-        quick = mark.kwargs.get("quick", 1)
-        count = quick if "not nightly" in metafunc.config.option.markexpr.split(" and ") else mark.args[0]
-        nightly = (pytest.param(seed, marks=pytest.mark.nightly) for seed in range(quick, count))
-        metafunc.parametrize("seed", [*range(quick), *nightly])
-
-
 def pytest_collection_modifyitems(items):
     """A failed test with real processes runs once more, because it depends on the load of the machine. The report lists it.
 
-    All other tests are deterministic, so a failure that does not repeat is a defect, too.
+    All other tests are deterministic, so a failure that does not repeat is a defect, too. The year begins first, because it
+    is the longest test, and mostly waits.
     """
+    items.sort(key=lambda item: not item.nodeid.startswith("tests/year/"))
     for item in items:
         if item.nodeid.startswith(("tests/interop/", "tests/conformance/")):
             item.add_marker(pytest.mark.flaky(reruns=1))

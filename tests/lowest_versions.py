@@ -35,7 +35,7 @@ def main(folder):
 
     uv, python, pins = (sys.executable, "-m", "uv", "--quiet"), folder / "bin" / "python", folder / "lowest.txt"
     install = (*uv, "pip", "install", "--python", python)
-    pytest = (python, "-m", "pytest", "-m", "not nightly", "-rfER")
+    pytest = (python, "-m", "pytest", "-m", "not apache_kafka", "-rfER")
     run(*uv, "venv", "--clear", "--python", sys.executable, folder)
     extras = [f"--extra={name}" for name in EXTRAS.split(",")]
     run(*uv, "pip", "compile", "pyproject.toml", *extras, "--python", python, "--resolution=lowest-direct", "-o", pins)

@@ -11,13 +11,11 @@ permissions:
 jobs:
   nightly:
     runs-on: ubuntu-24.04
-    # GitHub's limit. The largest parts (core, worker, campaign) need 6 to 8 hours of processor time each, and this runner has four
-    # processors in a public repository. Split a part before it needs 12.
-    timeout-minutes: 360
+    timeout-minutes: 360 # GitHub's limit
     strategy:
       fail-fast: false
       matrix:
-        part: [real, properties, models, campaign, core, worker, year, bugs, lowest, kafka, docs]
+        target: [nightly, nightly-bugs, nightly-lowest, nightly-kafka, docs]
     steps:
       - uses: actions/checkout@v4
         with:
@@ -39,4 +37,4 @@ jobs:
           sudo ln -s "$RUNNER_TEMP/seaweedfs/bin/weed" /usr/local/bin/
       - name: Allow user namespaces, because the tests with small disks and several hosts are skipped without them
         run: sudo sysctl -w kernel.apparmor_restrict_unprivileged_userns=0
-      - run: make nightly-${{ matrix.part }}
+      - run: make ${{ matrix.target }} MINUTES=330

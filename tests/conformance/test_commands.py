@@ -129,9 +129,7 @@ class Operator:
             self.brokers.start(number)
 
 
-@pytest.fixture(
-    scope="module", params=["tautolog", pytest.param("kafka", marks=[pytest.mark.nightly, pytest.mark.apache_kafka])]
-)
+@pytest.fixture(scope="module", params=["tautolog", pytest.param("kafka", marks=pytest.mark.apache_kafka)])
 def shared(request, tmp_path_factory):
     folder = tmp_path_factory.mktemp(request.param)
     if request.param == "tautolog":

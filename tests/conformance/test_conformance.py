@@ -33,7 +33,7 @@ def test_answers_equal_those_of_kafka(name, ours):
     assert runner.stale(name, theirs, notes) == [], "listed differences that no longer exist"
 
 
-@pytest.mark.nightly
+@pytest.mark.apache_kafka
 @pytest.mark.parametrize("name", CONVERSATIONS)
 def test_recordings_equal_the_answers_of_a_live_kafka(name, live_kafka):
     assert list(runner.differences(runner.recorded(name), runner.run(name, live_kafka))) == []

@@ -35,7 +35,7 @@ def test_answers_in_between_equal_those_of_kafka(name):
     assert fatal == [], "no list of differences may allow these"
 
 
-@pytest.mark.nightly
+@pytest.mark.apache_kafka
 @pytest.mark.parametrize("name", HELD_CONVERSATIONS)
 def test_recordings_in_between_equal_the_answers_of_a_live_kafka(name, live_kafka):
     assert list(runner.differences(runner.recorded(name), runner.run_held(name, live_kafka).notes)) == []

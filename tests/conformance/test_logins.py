@@ -11,6 +11,6 @@ def test_answers_equal_those_of_kafka(serve):
     assert list(runner.differences(runner.recorded("logins"), logins.run(ports_in(broker.log_text())))) == []
 
 
-@pytest.mark.nightly
+@pytest.mark.apache_kafka
 def test_recorded_logins_equal_those_of_a_live_kafka(tmp_path):
     assert list(runner.differences(runner.recorded("logins"), logins.run_with_kafka(tmp_path))) == []

@@ -17,7 +17,7 @@ from tautolog.client.cluster import Cluster, with_retries
 from tautolog.experiments.systems.kafka import CACHE, POM, ApacheKafka, class_path
 from tautolog.local.served import Served
 
-pytestmark = [pytest.mark.nightly, pytest.mark.apache_kafka, pytest.mark.xdist_group("mirror-maker")]
+pytestmark = [pytest.mark.apache_kafka, pytest.mark.xdist_group("mirror-maker")]
 
 GUIDE = Path(__file__).parents[2] / "docs" / "how-to" / "mirror-a-cluster.md"
 MIRROR_VERSION = "4.3.0"

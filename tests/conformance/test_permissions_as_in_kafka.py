@@ -21,7 +21,7 @@ def test_permissions_equal_those_of_kafka():
         assert runner.stale(name, runner.recorded(name), notes) == [], name
 
 
-@pytest.mark.nightly
+@pytest.mark.apache_kafka
 def test_recorded_permissions_equal_those_of_a_live_kafka(tmp_path):
     runner.need_kafka()
     for name, notes in list(permissions.run_with_kafka(tmp_path)):

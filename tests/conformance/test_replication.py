@@ -41,7 +41,7 @@ def test_commit_by_a_leader_without_in_sync_followers_is_rejected():
     assert "member(group, r) → leader_isr(replica, r)" in reason
 
 
-@pytest.mark.nightly
+@pytest.mark.apache_kafka
 def test_replicas_of_a_live_kafka_conform_to_the_model(tmp_path):
     runner.need_kafka()
     lines = replication.record(tmp_path)

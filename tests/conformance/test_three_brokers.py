@@ -36,7 +36,7 @@ def test_answers_equal_those_of_a_kafka_cluster(name, cluster):
     assert runner.stale(name, theirs, notes) == [], "listed differences that no longer exist"
 
 
-@pytest.mark.nightly
+@pytest.mark.apache_kafka
 @pytest.mark.parametrize("name", CLUSTER_CONVERSATIONS)
 def test_recordings_equal_the_answers_of_a_live_kafka_cluster(name, live_kafka):
     assert list(runner.differences(runner.recorded(name), runner.run_in_cluster(name, live_kafka))) == []

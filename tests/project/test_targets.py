@@ -1,26 +1,77 @@
-"""No test falls between the targets of the Makefile, and CI runs each target."""
+"""`.ci/run` runs each test function, each guide and each proof. Only the tests with a live Apache Kafka are left to the night."""
 
+import importlib
 import re
+import shlex
 import subprocess
+import tomllib
 from pathlib import Path
 
+import pytest
+
+from tautolog_spec.models import MODULES, load
+
 ROOT = Path(__file__).parents[2]
+SETTINGS = tomllib.loads((ROOT / "pyproject.toml").read_text("utf-8"))["tool"]["pytest"]["ini_options"]
+LIVE_KAFKA = re.compile(r"ApacheKafka|need_kafka|class_path|run_with_kafka|\"Apache Kafka\"")
 
 
 def make(*arguments):
-    return subprocess.run(["make", *arguments], cwd=ROOT, capture_output=True, text=True, check=True).stdout
+    command = ["make", "--dry-run", "--assume-old=.venv/.ready", *arguments, "ARGS="]
+    return subprocess.run(command, cwd=ROOT, capture_output=True, text=True, check=True).stdout
 
 
-def test_each_test_file_belongs_to_one_nightly_part():
-    commands = make("--dry-run", "--assume-old=.venv/.ready", "nightly")
-    folders = [word for line in commands.splitlines() if "-m pytest" in line for word in line.split()]
-    for path in (ROOT / "tests").rglob("test_*.py"):
-        name = path.relative_to(ROOT)
-        if name.parts[1] != "project":
-            assert sum(name.is_relative_to(folder) for folder in folders) == 1, name
+def selection(target):
+    """The expression of markers with which a target runs pytest. Nothing else in its command may leave tests out."""
+    (line,) = (line for line in make(target).splitlines() if "-m pytest" in line)
+    *options, flag, expression = shlex.split(line.partition("-m pytest")[2])
+    assert flag == "-m"
+    assert [one for one in options if not re.match(r"-n\w+|-r\w+|--(dist|durations|timeout|failures|rerun)", one)] == []
+    return expression
 
 
-def test_workflow_schedules_each_nightly_part():
-    (parts,) = re.findall(r"(?m)^NIGHTLY := (.*)", make("--print-data-base", "--dry-run", "clean"))
-    (scheduled,) = re.findall(r"part: \[(.*)\]", (ROOT / ".github/workflows/nightly.yml").read_text())
-    assert [f"nightly-{part}" for part in scheduled.split(", ")] == parts.split()
+def cases(module, function):
+    """The cases of a test with one mark `parametrize`."""
+    marks = getattr(importlib.import_module(module), function).pytestmark
+    (values,) = (mark.args[1] for mark in marks if mark.name == "parametrize")
+    return set(values)
+
+
+def test_ci_leaves_out_only_apache_kafka_and_allows_no_skip():
+    assert selection("test-all") == "not apache_kafka"
+    assert selection("nightly-kafka") == "apache_kafka"
+    assert (selection("test"), selection("test-slow")) == ("not slow and not apache_kafka", "slow and not apache_kafka")
+    assert re.search(r'make test-all ARGS="--no-skips ', (ROOT / ".ci/run").read_text("utf-8"))
+    assert not re.search(r"(^| )(-[km]|--ignore|--deselect)", SETTINGS["addopts"])
+
+
+def test_no_test_loses_all_its_cases_at_the_small_size():
+    assert SETTINGS["empty_parameter_set_mark"] == "fail_at_collect"
+
+
+def test_each_test_function_is_in_a_file_that_pytest_collects():
+    sources = {path: path.read_text("utf-8") for path in (ROOT / "tests").rglob("*.py") if "fixtures" not in path.parts}
+    with_tests = [path for path, text in sources.items() if re.search(r"(?m)^(async )?def test_", text)]
+    assert [path for path in with_tests if not path.name.startswith("test_") or "support" in path.parts] == []
+
+
+def test_only_tests_with_apache_kafka_have_its_marker():
+    sources = {path: path.read_text("utf-8") for path in (ROOT / "tests").rglob("*.py") if path != Path(__file__)}
+    assert [path for path, text in sources.items() if "mark.apache_kafka" in text and not LIVE_KAFKA.search(text)] == []
+
+
+def test_each_guide_runs():
+    guides = {ROOT / "README.md", *ROOT.glob("docs/tutorial/*.md"), *ROOT.glob("docs/how-to/*.md")}
+    assert cases("interop.docs.test_pages", "test_page_works_from_top_to_bottom") == guides
+
+
+@pytest.mark.slow
+def test_each_proof_runs():
+    proved = {name for name in MODULES if load(name).proved}
+    assert cases("unit.modelcheck.test_model_proofs", "test_every_obligation_is_proved") == proved
+
+
+def test_workflow_schedules_each_nightly_target():
+    targets = re.findall(r"(?m)^(nightly[a-z-]*):", (ROOT / "Makefile").read_text("utf-8"))
+    (scheduled,) = re.findall(r"target: \[(.*)\]", (ROOT / ".github/workflows/nightly.yml").read_text("utf-8"))
+    assert scheduled.split(", ") == [*targets, "docs"]

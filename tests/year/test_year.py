@@ -1,10 +1,9 @@
-"""A year of a cluster in half an hour, with real processes, real full disks, and clients all the time.
+"""A year of a cluster in five minutes, or in half an hour at night, with real processes, real full disks, and clients all the time.
 
 The events of the year follow each other at equal distances. In between nothing is wrong, so `cluster health` must be green.
-`TAUTOLOG_YEAR_SECONDS` shortens these calm times, for work on the test. Run it with `-s` to watch it.
+Run it with `-s` to watch it.
 """
 
-import os
 import subprocess
 import time
 from contextlib import ExitStack
@@ -16,22 +15,25 @@ import pytest
 
 from support import disks
 from support.command import command
+from support.sizes import needs_minutes, size
 from support.year.operator import Operator
-from support.year.site import FOUNDERS, Site
+from support.year.site import FOUNDERS, IMBALANCE_S, Site
 from support.year.traffic import KEYS, Feed, Recording, line
 from tautolog.local.load.clients import PRODUCING
 from tautolog.local.python import TAUTOLOG
 
-pytestmark = [pytest.mark.nightly, pytest.mark.timeout(7200)]
+pytestmark = pytest.mark.slow
 
-YEAR_S = int(os.environ.get("TAUTOLOG_YEAR_SECONDS", "1800"))
+YEAR_S = size(0, 1800)
+CALM_S = IMBALANCE_S + size(3, 5)
+"""The shortest time between two events. A broker that has just returned needs it to lead its partitions again."""
 LAST_RELEASE = "7f0d521"
 SESSION_S = 9
 """The default of `broker.session.timeout.ms`."""
 RETRY_S = PRODUCING["request_timeout_ms"] / 1000
 ELECTION_S = 3
 """The defaults of `controller.quorum.fetch.timeout.ms` and `controller.quorum.election.timeout.ms`."""
-FAULT_S = 2 * SESSION_S
+FAULT_S = size(SESSION_S + 2, 2 * SESSION_S)
 ARCHIVE = "".join(map(line, range(6000)))
 """Records that are written once and then lie in old segments."""
 SEGMENT = 1 << 20
@@ -93,7 +95,7 @@ def flip_a_byte(path):
 
 def damage(site, operator):
     """A consumer finds the damage of the leader. Nobody reads the follower, so only the background check can find that one."""
-    operator.ask("cluster", "config", "log.scrub.interval.ms=60000")
+    operator.ask("cluster", "config", f"log.scrub.interval.ms={size(5000, 60_000)}")
     (archive,) = operator.partitions("archive")
     follower = next(node for node in archive["replicas"] if node != archive["leader"])
     paths = [site.segments(archive["leader"], "archive", 0)[0], site.segments(follower, "archive", 0)[1]]
@@ -166,12 +168,11 @@ def found(site, operator, program):
 def live(site, operator):
     begin = time.monotonic()
     for number, (text, event) in enumerate(EVENTS.items(), 1):
-        # A broker that has just returned needs some time to lead its partitions again.
-        operator.stays_green(max(25, begin + YEAR_S * number / (len(EVENTS) + 1) - time.monotonic()))
+        operator.stays_green(max(CALM_S, begin + YEAR_S * number / (len(EVENTS) + 1) - time.monotonic()))
         operator.note(text)
         event(site, operator)
         operator.turns_green()
-    operator.stays_green(max(25, begin + YEAR_S - time.monotonic()))
+    operator.stays_green(max(CALM_S, begin + YEAR_S - time.monotonic()))
 
 
 def check_pauses(site, operator, recording):
@@ -215,6 +216,7 @@ def check_usage(site, operator):
         assert files[1] < files[0] + 10  # it has connections to more brokers now
 
 
+@needs_minutes(35)
 def test_year(tmp_path, last_release):
     if why := disks.missing():
         pytest.skip(why)
@@ -233,7 +235,7 @@ def test_year(tmp_path, last_release):
         code, report = recording.finish()
         operator.say(report["counts"])
         assert (code, report["counts"]["unknown"]) == (0, 0), report
-        with ExitStack() as checks:  # after half an hour, one failure must not hide the others
+        with ExitStack() as checks:  # after so long a time, one failure must not hide the others
             checks.callback(check_usage, site, operator)
             checks.callback(check_pauses, site, operator, recording)
             checks.callback(check_records, operator, *sent)

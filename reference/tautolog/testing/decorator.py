@@ -31,11 +31,11 @@ NO_FAULTS: Final = (
 )
 
 
-def simulated(seeds: int = 100, **settings: Any) -> Callable[[Function], Callable[..., None]]:
+def simulated(seeds: int | range = 100, **settings: Any) -> Callable[[Function], Callable[..., None]]:
     """Run an `async def` test in the simulator. Its argument `world` starts Kafka, Redis and programs.
 
-    Each of the `seeds` draws other faults, delays and orders of events. `tautolog.testing.run.Settings` has all settings. Fixtures
-    and `parametrize` work as usual.
+    Each of the `seeds`, a number or a range, draws other faults, delays and orders of events. `tautolog.testing.run.Settings` has
+    all settings. Fixtures and `parametrize` work as usual.
     """
     chosen = Settings(seeds, **settings)
 

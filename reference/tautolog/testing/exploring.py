@@ -70,7 +70,8 @@ class Explorer:
     def explore(self) -> Report:
         """Run all seeds up to the first that fails."""
         report = Report()
-        runs = self.runs((seed, None) for seed in range(self._settings.seeds))
+        seeds = self._settings.seeds
+        runs = self.runs((seed, None) for seed in (seeds if isinstance(seeds, range) else range(seeds)))
         for result, output in runs:
             report.add(result)
             if result.error:

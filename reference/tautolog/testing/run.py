@@ -44,7 +44,8 @@ class TimeLimit(AssertionError):  # noqa: N818  # named after what happened
 class Settings:
     """The arguments of `@simulated`."""
 
-    seeds: int = 100
+    seeds: int | range = 100
+    """How many seeds run, from 0 on, or the seeds themselves."""
     faults: Sequence[str] = DEFAULT
     """The kinds of faults that a seed may draw."""
     fault_seconds: float = 30.0
@@ -56,7 +57,8 @@ class Settings:
     def __attrs_post_init__(self) -> None:
         for name in ("seeds", "most_faults"):
             value = getattr(self, name)
-            if not isinstance(value, int) or value < 1:
+            count = len(value) if name == "seeds" and isinstance(value, range) else value
+            if not isinstance(count, int) or count < 1:
                 raise ValueError(f"{name} must be a number from 1 on, as in @simulated({name}=10), not {value!r}")
         if not set(self.faults) <= FAULTS.keys():
             raise ValueError(f"faults={self.faults!r}: expected a list with some of {', '.join(FAULTS)}")

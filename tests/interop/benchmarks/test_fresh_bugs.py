@@ -29,7 +29,7 @@ def measure(tmp_path, monkeypatch, capsys):
     return command
 
 
-@pytest.mark.nightly
+@pytest.mark.slow
 def test_bug_is_found_and_an_edit_that_does_not_apply_is_not_counted(measure):
     edits = {
         "raises": ("core/broker.py", RECEIVE, RECEIVE + "        raise KeyError('injected')\n"),
@@ -45,7 +45,7 @@ def test_bug_is_found_and_an_edit_that_does_not_apply_is_not_counted(measure):
     assert total.endswith("; does not apply: 2")
 
 
-@pytest.mark.nightly
+@pytest.mark.slow
 def test_run_without_a_verdict_is_reported_and_not_counted(measure, monkeypatch):
     monkeypatch.setattr(fresh_bugs, "MOST_STOPS", 1)
     edits = {

@@ -11,6 +11,7 @@ import pytest
 
 from support import s3_server
 from support.served import TIMEOUT_S
+from support.sizes import size
 
 ROOT = Path(__file__).parents[3]
 TABLES = {  # the arguments, and the number of lines
@@ -54,12 +55,12 @@ def test_benchmark_measures_its_rows(module, tmp_path):
     assert_table(module, *TABLES[module], tmp_path)
 
 
-@pytest.mark.nightly
+@pytest.mark.slow
 @pytest.mark.parametrize(
     ("module", "arguments", "lines"),
     [
-        ("benchmarks", "--seconds 0.02 --alone", 27),
-        ("benchmarks.checkers", "--scale 0.002 --only CAS same queue log-memory log-file Kafka edn", 11),
+        *size([], [("benchmarks", "--seconds 0.02 --alone", 27)]),
+        *size([], [("benchmarks.checkers", "--scale 0.002 --only CAS same queue log-memory log-file Kafka edn", 11)]),
         ("benchmarks.worker", "--messages 200 --only faststream --profile", 1),
     ],
 )
@@ -78,17 +79,17 @@ def test_gate_reaches_its_verdict(module):
     assert words in done.stdout
 
 
-@pytest.mark.nightly
+@pytest.mark.slow
 def test_limits_prints_a_table_for_each_part():
     done = run("benchmarks.limits", "--scale", "0.002")
     assert done.returncode == 0, done.stderr
     assert done.stdout.count("\n|---|") == 4
 
 
-@pytest.mark.nightly
+@pytest.mark.slow
 @pytest.mark.skipif(s3_server.find() is None, reason=s3_server.MISSING)
 def test_tiered_storage_reaches_a_verdict_for_each_goal():
-    done = run("benchmarks.tiered", "--scale", "0.05", "--rounds", "1")
+    done = run("benchmarks.tiered", "--scale", size("0.02", "0.05"), "--rounds", "1")
     assert done.returncode in {0, 1}
     assert "Traceback" not in done.stderr
     assert len(re.findall(r"\| (met|MISSED) \|", done.stdout)) == 7

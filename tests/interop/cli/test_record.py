@@ -7,6 +7,7 @@ import pytest
 from kafka import KafkaAdminClient
 
 from support.command import command
+from support.sizes import needs_minutes, size
 from tautolog.core.runtime.ports import StorageError
 from tautolog.history.file import HistoryFile
 from tautolog.local.chaos import Chaos
@@ -54,7 +55,7 @@ def test_verbose_adds_the_rules_to_the_verdict(broker, tmp_path):
     assert "\n  rules: producer=idempotent" in text
 
 
-@pytest.mark.parametrize("acks", ["1", pytest.param("all", marks=pytest.mark.nightly)])
+@pytest.mark.parametrize("acks", size(["1"], ["1", "all"]))
 def test_lost_record_is_a_violation(broker, tmp_path, monkeypatch, acks):
     def lose(places):
         with closing(KafkaAdminClient(bootstrap_servers=broker.bootstrap)) as admin:
@@ -67,7 +68,7 @@ def test_lost_record_is_a_violation(broker, tmp_path, monkeypatch, acks):
     assert command("topic", "delete", result["topic"], "--bootstrap", broker.bootstrap)[0] == 0
 
 
-@pytest.mark.nightly
+@pytest.mark.slow
 def test_cluster_that_stays_down_is_unknown(serve, tmp_path, monkeypatch):
     broker = serve()
     before_the_last_read(monkeypatch, lambda _: broker.kill() or 1.0)
@@ -98,19 +99,20 @@ def test_broker_that_stops_by_itself_is_recorded(tmp_path, error):
     assert [(event["process"], event["f"]) for event in events(tmp_path)] == [("broker-2", "failed")]
 
 
-@pytest.mark.nightly
+@pytest.mark.slow
 def test_all_faults_of_chaos_lose_nothing(tmp_path):
-    code, result = record(tmp_path, "--chaos", "kill,pause,cut", "--seconds", 60)
+    code, result = record(tmp_path, "--chaos", "kill,pause,cut", "--seconds", size(20, 60))
     assert code == 0, result
     assert all(result["counts"][fault] for fault in ("kill", "pause", "cut"))
 
 
-@pytest.mark.nightly
-def test_thousand_kills_under_load_lose_nothing(tmp_path):
+@pytest.mark.slow
+@needs_minutes(40)
+def test_many_kills_under_load_lose_nothing(tmp_path):
     """Several runs share the kills, so that each history stays small. Short segments let kills meet new files."""
     kills = 0
-    while kills < 1000:
-        code, result = record(tmp_path, "--chaos", "kill", "--seconds", 240, "--config", "segment.ms=5000")
+    while kills < size(1, 1000):
+        code, result = record(tmp_path, "--chaos", "kill", "--seconds", size(6, 240), "--config", "segment.ms=5000")
         assert code == 0, result
         assert result["counts"]["kill"]
         kills += result["counts"]["kill"]

@@ -24,12 +24,12 @@ def cluster():
         yield local
 
 
-@pytest.mark.nightly
+@pytest.mark.slow
 @pytest.mark.filterwarnings("default")  # Dask has its own warnings
 def test_workers_of_a_dask_cluster_give_the_same_runs(cluster):
     address = cluster.scheduler_address.replace("tcp://", "dask://")
-    there, here = run("--seeds", "0..3", "--executor", address), run("--seeds", "0..3")
-    assert there["holds"] == 4
+    there, here = run("--seeds", "0..1", "--executor", address), run("--seeds", "0..1")
+    assert there["holds"] == 2
     assert [seed["digest"] for seed in there["seeds"]] == [seed["digest"] for seed in here["seeds"]]
     os.environ.pop("DASK_INTERNAL_INHERIT_CONFIG", None)  # Dask sets it for its workers
 

@@ -15,6 +15,7 @@ from support.observed import ATTACK, ask, children, commit, console_url, write
 from support.raw_client import RawClient
 from support.schema_registry import ORDER, TEA
 from support.served import wait_for
+from support.sizes import size
 from tautolog.cli.main import tautolog
 from tautolog.protocol.messages.create_partitions import CreatePartitionsRequest, CreatePartitionsTopic
 from tautolog.protocol.records.record import Record
@@ -58,7 +59,7 @@ def test_each_view_shows_hostile_data_as_text(tab, url):
     assert tab.run("document.querySelectorAll('main img').length") == 0
 
 
-@pytest.mark.nightly
+@pytest.mark.slow
 def test_remote_size_is_shown_only_for_tiered_topics(tab, url, serve, tmp_path):
     broker = serve(arguments=("--console=127.0.0.1:0", "--remote-storage", str(tmp_path / "store")))
     tiered_topics.create(broker)
@@ -71,7 +72,7 @@ def test_remote_size_is_shown_only_for_tiered_topics(tab, url, serve, tmp_path):
     assert "Remote size" not in tab.run("document.body.innerText")
 
 
-@pytest.mark.nightly
+@pytest.mark.slow
 def test_keyboard_alone_searches_and_redrives(tab, url):
     tab.visit(f"{url}#cluster", "Brokers up")
     tab.press("4")
@@ -135,7 +136,7 @@ def test_topic_is_created_changed_written_and_followed(tab, url):
     assert values == ["hex ff 00", ATTACK]
 
 
-@pytest.mark.nightly
+@pytest.mark.slow
 def test_reset_needs_a_preview_of_the_same_values(tab, served, url):
     def committed():
         return ask(url, "reset-group", group="by-page", topic="orders", to="0", dry_run=True)[1]["offsets"][0]["before"]
@@ -155,7 +156,7 @@ def test_reset_needs_a_preview_of_the_same_values(tab, served, url):
     assert committed() == 5
 
 
-@pytest.mark.nightly
+@pytest.mark.slow
 def test_tail_pauses_and_shows_decoded_values(tab, served, url, registry):
     prefix = registry.add(ORDER)
     with RawClient(served.address) as client:
@@ -173,7 +174,7 @@ def test_tail_pauses_and_shows_decoded_values(tab, served, url, registry):
     tab.shows("It does not fit schema")
 
 
-@pytest.mark.nightly
+@pytest.mark.slow
 def test_page_of_another_site_changes_nothing(tab, served, url, registry):
     tab.visit(f"{registry.url}/another/page", "error_code")
     tab.run(f"""Promise.allSettled(["cors", "no-cors"].map((mode) => fetch("{url}api/create-topic", {{
@@ -186,7 +187,7 @@ def test_page_of_another_site_changes_nothing(tab, served, url, registry):
     tab.errors.clear()
 
 
-@pytest.mark.nightly
+@pytest.mark.slow
 def test_acls_quorum_and_problems_of_a_read_only_cluster(tab, serve):
     settings = {"authorizer.class.name": "org.apache.kafka.metadata.authorizer.StandardAuthorizer"}
     cluster = serve(settings | {"super.users": "User:ANONYMOUS"}, arguments=("--brokers=3", "--console=127.0.0.1:0"))
@@ -207,7 +208,7 @@ def test_acls_quorum_and_problems_of_a_read_only_cluster(tab, serve):
     tab.visit("about:blank", "")
 
 
-@pytest.mark.nightly
+@pytest.mark.slow
 def test_dark_mode_follows_the_system_and_the_button(tab, url):
     brightness = r"Number(getComputedStyle(document.body).backgroundColor.match(/\d+/))"
     tab.visit(f"{url}#cluster", "Brokers up")
@@ -216,7 +217,7 @@ def test_dark_mode_follows_the_system_and_the_button(tab, url):
     assert tab.run(f"document.querySelector('#theme').click(); {brightness}") > 200
 
 
-@pytest.mark.nightly
+@pytest.mark.slow
 def test_another_host_name_gets_no_data(tab, url):
     tab.visit(url.replace("127.0.0.1", "evil.test"), "Open the console at localhost")
     assert "orders" not in tab.run("document.body.innerText")
@@ -224,7 +225,7 @@ def test_another_host_name_gets_no_data(tab, url):
     tab.errors.clear()
 
 
-@pytest.mark.nightly
+@pytest.mark.slow
 def test_token_opens_the_page_with_the_workers(tab, serve, tmp_path, monkeypatch):
     from confluent_kafka import Consumer
 
@@ -250,18 +251,20 @@ def test_token_opens_the_page_with_the_workers(tab, serve, tmp_path, monkeypatch
     tab.visit("about:blank", "")
 
 
-@pytest.mark.nightly
-def test_ten_thousand_partitions(tab, serve):
+@pytest.mark.slow
+def test_many_partitions(tab, serve):
+    count = size(1000, 10_000)
+    last, middle = count - 1, count // 2 + 9
     broker = serve({"log.retention.ms": "-1"}, fsync="never", arguments=("--console=127.0.0.1:0",))
     with RawClient(broker.address) as client:
-        client.create("wide", 5000)  # one request may not create all of them
-        more = CreatePartitionsRequest([CreatePartitionsTopic("wide", 10_000, None)], 100_000)
+        client.create("wide", count // 2)  # one request may not create all of them
+        more = CreatePartitionsRequest([CreatePartitionsTopic("wide", count, None)], 100_000)
         assert client.ask(37, 3, more).results[0].error_code == 0
-        for index in range(9, 10_000, 10):
+        for index in range(9, count, 10):
             write(client, "wide", [Record(0, index, b"key-%d" % index, b"v")], index)
-    tab.visit(f"{console_url(broker)}#topic?name=wide", "1–50 of 10,000")
+    tab.visit(f"{console_url(broker)}#topic?name=wide", f"1–50 of {count:,}")
     assert tab.run("document.querySelectorAll('*').length") < 2000
-    tab.press("/", *"9999", "Escape", "j", "Enter")
-    tab.shows("key-9999")
-    tab.visit(f"{console_url(broker)}#records?name=wide&key=key-5009", "key-5009")
+    tab.press("/", *str(last), "Escape", "j", "Enter")
+    tab.shows(f"key-{last}")
+    tab.visit(f"{console_url(broker)}#records?name=wide&key=key-{middle}", f"key-{middle}")
     tab.visit("about:blank", "")

@@ -16,15 +16,16 @@ from pathlib import Path
 import pytest
 from confluent_kafka import Consumer, Producer, TopicPartition
 
+from support.sizes import size
 from tautolog.experiments.systems.kafka import ApacheKafka, class_path
 from tautolog.testing import Kafka
 
-pytestmark = pytest.mark.nightly
+pytestmark = pytest.mark.slow
 
 PROGRAMS = Path(__file__).parents[2] / "support" / "processors"
 STEPS = ("produced", "offsets sent", "committed")
 PARTITIONS = 3
-INPUTS = [b"%03d" % number for number in range(600)]
+INPUTS = [b"%03d" % number for number in range(size(200, 600))]
 WAIT_S = 120.0
 MAX_STARTS = 30
 
@@ -68,7 +69,7 @@ class Processor:
                 self.kill_and_restart()
 
 
-@pytest.fixture(params=["librdkafka", "aiokafka", pytest.param("java", marks=pytest.mark.apache_kafka)])
+@pytest.fixture(params=["librdkafka", *size([], ["aiokafka"]), pytest.param("java", marks=pytest.mark.apache_kafka)])
 def program(request, tmp_path):
     if request.param != "java":
         return [sys.executable, PROGRAMS / f"with_{request.param}.py"]
@@ -106,13 +107,13 @@ def kill_after_each_step(cluster, processor):
         processor.run_until(step)
         processor.kill_and_restart()
     # All three brokers are killed in turn, so both coordinators are among them.
-    for step, broker in itertools.product(STEPS, cluster.brokers):
+    for step, broker in size(zip, itertools.product)(STEPS, cluster.brokers):
         processor.run_until(step)
         processor.begin_next_step()
         broker.kill()
         processor.run_until("committed")
         broker.restart()
-    for step in STEPS:
+    for step in size(STEPS[1:2], STEPS):
         processor.run_until(step)
         processor.begin_next_step()
         cluster.kill()

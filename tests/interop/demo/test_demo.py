@@ -12,6 +12,7 @@ from pathlib import Path
 import pytest
 
 from support.served import wait_for
+from support.sizes import size
 from tautolog.demo import defects
 from tautolog.demo.breaks import BREAKS
 
@@ -93,9 +94,7 @@ def test_no_process_outlives_a_killed_demo(tmp_path):
 
 
 @pytest.mark.slow
-@pytest.mark.parametrize(
-    "name", [pytest.param(name, marks=[pytest.mark.nightly] * (name != "unsynced-ack")) for name in sorted(BREAKS)]
-)
+@pytest.mark.parametrize("name", size(["unsynced-ack"], sorted(BREAKS)))
 def test_each_injected_defect_is_found(name, tmp_path):
     result = demo("--out", str(tmp_path / "out"), "--break", name, folder=with_modules_of_a_user(tmp_path))
     assert result.returncode == 1, result.stdout + result.stderr
@@ -129,7 +128,7 @@ def test_defect_option_needs_a_single_broker(tmp_path):
     assert (result.returncode, result.stderr.count("\n")) == (64, 1)
 
 
-@pytest.mark.nightly
+@pytest.mark.slow
 def test_demo_with_a_single_broker_holds(tmp_path):
     result = demo("--brokers", "1", "--out", str(tmp_path / "out"), folder=tmp_path)
     assert result.returncode == 0, result.stdout + result.stderr

@@ -85,7 +85,6 @@ def variables_of(container, fields):
     return found
 
 
-@pytest.mark.nightly
 def test_stateful_set(tmp_path):
     documents = yaml.safe_load_all((DEPLOY / "kubernetes.yaml").read_text("utf-8"))
     (stateful,) = (one for one in documents if one["kind"] == "StatefulSet")

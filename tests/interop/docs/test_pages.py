@@ -14,12 +14,6 @@ from support import hosts, reader, redis_server
 
 ROOT = Path(__file__).parents[3]
 PAGES = [ROOT / "README.md", *sorted(ROOT.glob("docs/tutorial/*.md")), *sorted(ROOT.glob("docs/how-to/*.md"))]
-AT_NIGHT = {
-    *("simulate", "simulate-my-application", "test-my-application", "check-your-kafka"),
-    *("add-and-retire-a-broker", "deploy-on-three-hosts", "grow-a-cluster", "repair-a-damaged-log"),
-    *("permissions-and-quotas", "recover-from-a-lost-majority", "use-a-topic-as-a-queue"),
-}
-"""The longest guides."""
 ALONE = (
     *("unshare", "--map-root-user", "--net", "--pid", "--mount-proc", "--kill-child"),
     *("sh", "-c", 'ip link set lo up && "$@"; exit $?', "sh"),
@@ -52,9 +46,8 @@ def follow(page, folder, *, other_ports=False, variables=()):
 
 
 @pytest.mark.slow
-@pytest.mark.parametrize(
-    "page", [pytest.param(page, id=page.stem, marks=[pytest.mark.nightly] * (page.stem in AT_NIGHT)) for page in PAGES]
-)
+@pytest.mark.timeout(900)
+@pytest.mark.parametrize("page", PAGES, ids=lambda page: page.stem)
 def test_page_works_from_top_to_bottom(page, tmp_path, request):
     steps = reader.steps(page.read_text(encoding="utf-8"))
     assert any(step.language == "sh" and "not run" not in step.marks for step in steps), "the page runs nothing"

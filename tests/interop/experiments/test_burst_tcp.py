@@ -6,7 +6,7 @@ from tautolog.experiments import burst_tcp
 from tautolog.experiments.burst import LEAST
 
 
-@pytest.mark.nightly
+@pytest.mark.slow
 def test_a_scaled_group_starts_workers_and_catches_up(monkeypatch):
     monkeypatch.setattr(burst_tcp, "BURST_S", 6)
     (row,) = burst_tcp.measure(burst_tcp.EXPERIMENT.combinations({"workers": "scaled", "load": "even"}))

@@ -16,6 +16,7 @@ import pytest
 
 from support.raw_client import RawClient
 from support.served import TIMEOUT_S, wait_for
+from support.sizes import size
 from tautolog.demo.run import PRODUCER, TOPIC, kill_the_leader, leader, run_with
 from tautolog.local.load.clients import silence_client_log
 from tautolog.local.proxy import Proxy
@@ -99,8 +100,8 @@ def kill_all(brokers, recorder):
 
 
 def many_kills_and_pauses(brokers, recorder):
-    """Five rounds of kills and pauses."""
-    for _ in range(5):
+    """Rounds of kills and pauses."""
+    for _ in range(size(1, 5)):
         for fault in (kill_the_leader, pause_the_leader, kill_all):
             fault(brokers, recorder)
     return 0.0
@@ -116,9 +117,7 @@ def assert_holds(measured):
 
 
 @pytest.mark.slow
-@pytest.mark.parametrize(
-    "fault", [kill_the_leader, pytest.param(pause_the_leader, marks=pytest.mark.nightly), kill_all]
-)
+@pytest.mark.parametrize("fault", size([kill_all], [kill_the_leader, pause_the_leader, kill_all]))
 def test_no_record_is_lost(fault, brokers):
     measured = run_with(brokers, fault, lambda *_: None, orders=2400, rate=400)
     assert measured.acknowledged + measured.unknown == 2400
@@ -153,9 +152,9 @@ def test_no_record_is_lost_if_the_producer_cannot_reach_the_leader(brokers):
     assert_holds(measured)
 
 
-@pytest.mark.nightly
+@pytest.mark.slow
 def test_no_record_is_lost_in_many_faults(brokers):
-    measured = run_with(brokers, many_kills_and_pauses, lambda *_: None, orders=60_000, rate=400)
+    measured = run_with(brokers, many_kills_and_pauses, lambda *_: None, orders=size(3000, 60_000), rate=size(150, 400))
     assert measured.acknowledged
     assert_holds(measured)
 

@@ -19,7 +19,7 @@ from tautolog.protocol.messages.alter_user_scram_credentials import (
 )
 from tautolog.protocol.messages.metadata import MetadataRequest
 
-pytestmark = pytest.mark.nightly
+pytestmark = pytest.mark.slow
 
 PREVIOUS = "47867c5"
 """A commit with data version 1. After a release, this is its tag."""

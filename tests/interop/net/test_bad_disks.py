@@ -11,10 +11,11 @@ from kafka import KafkaProducer
 from support import disks
 from support.command import command
 from support.served import wait_for
+from support.sizes import size
 from tautolog.local.python import TAUTOLOG
 from tautolog.local.served import Served
 
-pytestmark = pytest.mark.nightly
+pytestmark = pytest.mark.slow
 
 STALLING = """
 import os, sys, time
@@ -69,7 +70,10 @@ def test_full_disk(tmp_path):
 @pytest.mark.skipif(sys.platform != "linux", reason="needs /proc")
 @pytest.mark.parametrize(
     ("call", "fsync", "kind"),
-    [("fsync", "interval", "disk-stalled"), ("fsync", "always", "disk-stalled"), ("pwrite", "interval", "broker-down")],
+    [
+        ("fsync", "interval", "disk-stalled"),
+        *size([], [("fsync", "always", "disk-stalled"), ("pwrite", "interval", "broker-down")]),
+    ],
 )
 def test_stalled_disk(tmp_path, call, fsync, kind):
     sign = tmp_path / "stalled"

@@ -7,6 +7,7 @@ import pytest
 from hypothesis import given, settings
 from hypothesis import strategies as st
 
+from support.sizes import size
 from support.small_server import API_VERSIONS, HEARTBEAT, KNOWN
 from tautolog.core.runtime.node import Answer, Call, FailureKind
 from tautolog.net.server.calls import Calls
@@ -66,7 +67,7 @@ peers = st.lists(st.tuples(limits, limits, st.integers(1, 100), st.booleans()), 
 
 
 @pytest.mark.slow
-@settings(max_examples=150, deadline=None)
+@settings(max_examples=size(50, 600), deadline=None)
 @given(peers, st.lists(st.sampled_from(["fetch", "beat"]), min_size=1, max_size=12))
 def test_every_call_has_one_outcome_and_is_executed_at_most_once(plan, channels):
     executed = Counter()

@@ -62,7 +62,7 @@ def test_counts_are_exact(served, url):
     assert found["kafka_network_requestmetrics_totaltimems_count", "FetchConsumer"] == 2
 
 
-@pytest.mark.nightly
+@pytest.mark.slow
 def test_requests_of_a_busy_connection_are_counted(serve):
     broker = serve(arguments=("--metrics=127.0.0.1:0",))
     with KafkaClient(broker.port, "busy") as client:
@@ -72,7 +72,7 @@ def test_requests_of_a_busy_connection_are_counted(serve):
     assert 3000 - MOST_SKIPPED <= found["kafka_network_requestmetrics_requests_total", "Produce"] <= 3000
 
 
-@pytest.mark.nightly
+@pytest.mark.slow
 def test_share_groups_have_a_lag(serve):
     from confluent_kafka import ShareConsumer
 

@@ -190,7 +190,7 @@ def test_produce_names_the_missing_permission(serve, resources):
     assert "needs the permission Write on topic orders" in result.output
 
 
-@pytest.mark.nightly
+@pytest.mark.slow
 def test_transaction_of_a_user_with_few_permissions_in_a_cluster(tmp_path):
     def login(user):
         return {

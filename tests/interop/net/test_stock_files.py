@@ -45,7 +45,7 @@ def run(node, *arguments, text=None):
     return result.output
 
 
-@pytest.mark.nightly
+@pytest.mark.slow
 def test_three_nodes_found_one_cluster(tmp_path):
     ports = free_ports(3)
     nodes = [
@@ -88,7 +88,6 @@ def test_brokers_without_a_listener_for_nodes_replicate(tmp_path):
         assert "kraft.version\t1\t1\t1" in run(brokers[1], "features")
 
 
-@pytest.mark.nightly
 @pytest.mark.apache_kafka
 def test_tools_of_kafka_use_controllers_that_need_a_login(tmp_path):
     if why := ApacheKafka.missing():
@@ -163,7 +162,7 @@ def test_directory_without_voters_does_not_become_a_cluster_of_its_own(tmp_path)
     assert "does not name the voters: set controller.quorum.voters" in node.log_text()
 
 
-@pytest.mark.nightly
+@pytest.mark.slow
 def test_single_broker_grows_and_then_loses_its_disk(tmp_path):
     """The first records of its metadata log name its listener for clients, because it had no other one."""
     ports = free_ports(3)

@@ -91,7 +91,7 @@ def test_backup_is_restored(file, broker):
     assert_has_the_orders(topic, *bootstrap)
 
 
-@pytest.mark.nightly
+@pytest.mark.slow
 @each("data.tar.xz")
 def test_data_directory_grows_into_a_cluster_that_survives_its_loss(file, tmp_path):
     settings = {"allow.anonymous.listeners": "PLAINTEXT"}  # the directory can have users

@@ -7,6 +7,7 @@ import pytest
 
 from support.command import command
 from support.served import TIMEOUT_S, wait_for
+from support.sizes import size
 from support.tiered_topics import (
     SETTINGS,
     TOPIC,
@@ -244,7 +245,7 @@ def test_cluster_needs_a_store_and_the_store_needs_the_topic(broker, lost):
     assert restore(broker, lost / "old") == (1, f"{lost / 'old'} has no topic {TOPIC}")
 
 
-@pytest.mark.parametrize("url", ["directory", pytest.param("s3", marks=pytest.mark.nightly)], indirect=True)
+@pytest.mark.parametrize("url", size(["directory"], ["directory", "s3"]), indirect=True)
 def test_transactions_keep_their_results_beside_a_cluster_that_still_runs(serve, url):
     """The abort marker of the last transaction is not in the store. Both clusters use one prefix."""
     old, new = (serve(SETTINGS, arguments=["--remote-storage", url]) for _ in range(2))
@@ -272,7 +273,6 @@ def test_transactions_keep_their_results_beside_a_cluster_that_still_runs(serve,
     assert values == [value_of(number, b"kept") for number in range(150)] * 2 + [b"new"]
 
 
-@pytest.mark.nightly
 def test_restored_topic_gets_three_replicas_in_sync_and_outlives_its_leader(serve, s3, lost):
     """From a directory into S3."""
     new = serve(SETTINGS, brokers=3, arguments=["--remote-storage", s3.url])

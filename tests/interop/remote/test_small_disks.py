@@ -9,10 +9,11 @@ from confluent_kafka.admin import AdminClient, NewTopic
 
 from support import disks
 from support.served import TIMEOUT_S, wait_for
+from support.sizes import size
 from tautolog.local.python import TAUTOLOG
 from tautolog.local.served import Served
 
-pytestmark = [pytest.mark.nightly, pytest.mark.skipif(disks.missing() is not None, reason=str(disks.missing()))]
+pytestmark = [pytest.mark.slow, pytest.mark.skipif(disks.missing() is not None, reason=str(disks.missing()))]
 
 VALUE_BYTES = 100_000
 
@@ -52,10 +53,10 @@ def write_and_read(cluster, configs, count):
 
 def test_disks_that_are_full_of_active_segments_get_room_again(tmp_path):
     with on_small_disks(tmp_path, 3, 60) as cluster:
-        write_and_read(cluster, {}, 1200)  # a segment would end at 128 MiB
+        write_and_read(cluster, {}, size(800, 1200))  # a segment would end at 128 MiB
 
 
 def test_full_disk_gives_up_its_copies_of_remote_records(tmp_path):
     with on_small_disks(tmp_path, 3, 60) as cluster:
-        write_and_read(cluster, {"segment.bytes": str(4 << 20)}, 1200)
+        write_and_read(cluster, {"segment.bytes": str(4 << 20)}, size(800, 1200))
         wait_for(lambda: "the disk works again" in cluster.log_text())  # a broker waits before it trusts its disk

@@ -12,6 +12,7 @@ import pytest
 from support.command import command
 from support.s3_server import KEY, SECRET
 from support.scripted_s3 import ScriptedS3, error
+from support.sizes import size
 from tautolog.core.configs.broker import BrokerConfig
 from tautolog.core.runtime.store_calls import Delete, Get, ListFolders, ListObjects, NotFound, Put, Swap, Swapped
 from tautolog.local.process import StartError
@@ -78,7 +79,7 @@ def test_pages_have_each_object_of_their_folder_once(url, monkeypatch):
     ]
 
 
-@pytest.mark.nightly
+@pytest.mark.slow
 def test_list_of_s3_continues_after_the_first_page_of_the_server(s3):
     store, keys = open_store(s3.url), [f"many/{number:04}" for number in range(1005)]
     run(store, *(Put(key, b"") for key in keys))
@@ -376,7 +377,7 @@ def test_real_server_refuses_a_wrong_secret_and_a_wrong_bucket_even_for_a_cluste
 
 
 @pytest.mark.slow
-@pytest.mark.parametrize("brokers", [pytest.param(1, marks=pytest.mark.nightly), 3])
+@pytest.mark.parametrize("brokers", size([3], [1, 3]))
 def test_new_cluster_is_refused_in_one_sentence_if_the_store_does_not_answer(serve, tmp_path, brokers):
     with pytest.raises(StartError):
         serve(arguments=["--remote-storage", S3], brokers=brokers)

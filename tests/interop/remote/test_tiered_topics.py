@@ -15,6 +15,7 @@ import pytest
 from support import disks
 from support.s3_server import KEY, SECRET
 from support.served import wait_for
+from support.sizes import needs_minutes, size
 from support.tiered_topics import (
     SETTINGS,
     SIZE,
@@ -47,7 +48,7 @@ def metric(served, name):
         return float(re.search(rf"^{re.escape(name)} (\S+)$", answer.read().decode(), re.MULTILINE)[1])
 
 
-@pytest.mark.parametrize("url", [pytest.param("directory", marks=pytest.mark.nightly), "s3"], indirect=True)
+@pytest.mark.parametrize("url", size(["s3"], ["directory", "s3"]), indirect=True)
 def test_two_clusters_on_one_prefix_keep_their_own_records(serve, url):
     """Even with the same cluster id and the same topic."""
     options = ["--remote-storage", url, "--metrics", "127.0.0.1:0"]
@@ -75,7 +76,7 @@ def test_two_clusters_on_one_prefix_keep_their_own_records(serve, url):
     assert [cluster.stop() for cluster in clusters] == [0, 0]
 
 
-@pytest.mark.parametrize("kind", ["directory", pytest.param("s3", marks=pytest.mark.nightly)])
+@pytest.mark.parametrize("kind", size(["directory"], ["directory", "s3"]))
 def test_outage_stops_nothing_but_uploads_and_is_reported(serve, request, tmp_path, kind):
     server = request.getfixturevalue("s3") if kind == "s3" else None
     url = server.url if server else str(tmp_path / "store")
@@ -106,9 +107,8 @@ def unpublished(url):
     return {name for name, _ in found} - {name for name, suffix in found if suffix == keys.PUBLISHED}
 
 
-@pytest.mark.nightly
 def test_leaders_that_are_killed_during_uploads_lose_nothing_and_leave_nothing(serve, url):
-    kills = 4
+    kills = size(1, 4)
     # The rate makes an upload last long enough for the test to see it.
     slow = {"remote.log.manager.copy.max.bytes.per.second": 4 << 20}
     cluster = serve(SETTINGS | slow, brokers=3, arguments=["--remote-storage", url])
@@ -131,20 +131,22 @@ def test_leaders_that_are_killed_during_uploads_lose_nothing_and_leave_nothing(s
     assert "is complete" in ask(cluster, "restore", "--remote-storage", url, TOPIC, "--check")
 
 
-@pytest.mark.nightly
 @pytest.mark.skipif(bool(disks.missing()), reason=str(disks.missing()))
-def test_brokers_with_disks_of_300_mb_take_3_gb(s3, tmp_path):
+@needs_minutes(10)
+def test_brokers_take_more_than_their_disks_hold(s3, tmp_path):
     """The disks are nested mounts of one namespace, because one command starts all brokers."""
-    mounts = "".join(f'mkdir -p "$0/{n}" && mount -t tmpfs -o size=300m none "$0/{n}" && ' for n in (1, 2, 3))
-    numbers = range(3 * 10**9 // SIZE)
+    disk_mb, local_mb, written = size((60, 8, 2 * 10**8), (300, 64, 3 * 10**9))
+    mounts = "".join(f'mkdir -p "$0/{n}" && mount -t tmpfs -o size={disk_mb}m none "$0/{n}" && ' for n in (1, 2, 3))
+    numbers = range(written // SIZE)
     with disks.Disk(tmp_path / "data", 1) as disk:
         subprocess.run([*disk.prefix, "sh", "-c", f"{mounts} true", tmp_path / "data"], check=True)
         with Served(
             tmp_path, brokers=3, arguments=["--remote-storage", s3.url], program=[*disk.prefix, *TAUTOLOG]
         ) as cluster:
-            options = ["--config", "remote.storage.enable=true", "--config", "local.retention.bytes=64MiB"]
+            options = ["--config", "remote.storage.enable=true", "--config", f"local.retention.bytes={local_mb}MiB"]
+            options += size(["--config", "segment.bytes=4MiB"], [])
             ask(cluster, "topic", "create", TOPIC, *options)
             write(cluster, numbers)
             assert_has(cluster, numbers)
-            assert partition(cluster)["remote_bytes"] > 2.7e9
+            assert partition(cluster)["remote_bytes"] > 0.9 * written
             wait_for(lambda: problems(cluster) == set())

@@ -11,6 +11,8 @@ from pathlib import Path
 
 import pytest
 
+from support.sizes import size
+
 EXAMPLES = Path(__file__).parents[3] / "examples" / "found_bugs"
 BUGS = {
     "test_redis.py": ("redis==4.5.3", "redis==4.5.5"),
@@ -37,8 +39,8 @@ def run(example, libraries, folder):
     return done.returncode, done.stdout
 
 
-@pytest.mark.nightly
-@pytest.mark.parametrize("example", BUGS)
+@pytest.mark.slow
+@pytest.mark.parametrize("example", size(["test_redis.py"], [*BUGS]))
 def test_bug_is_found_only_in_the_version_that_has_it(example, tmp_path):
     broken, fixed = BUGS[example]
     code, output = run(example, broken, tmp_path)

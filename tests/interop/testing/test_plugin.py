@@ -167,7 +167,7 @@ def test_good_one(kafka):
     )
 
 
-@pytest.mark.nightly
+@pytest.mark.slow
 def test_each_process_of_xdist_has_its_own_brokers(run, pytester):
     result = run(
         """

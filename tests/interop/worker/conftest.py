@@ -10,6 +10,7 @@ import redis
 
 from support import redis_server as server
 from support import redis_setups
+from support.sizes import size
 from tautolog.experiments.systems.kafka import ApacheKafka
 from tautolog.worker.store.memory import MemoryStore
 from tautolog.worker.store.postgresql import PostgresqlStore
@@ -95,7 +96,7 @@ def setups(tmp_path_factory):
 @pytest.fixture(
     params=[
         *("memory", "sqlite", "postgresql", "redis", "redis-sentinel", "redis-cluster", "valkey"),
-        *(pytest.param(kind, marks=pytest.mark.nightly) for kind in ("valkey-sentinel", "valkey-cluster")),
+        *size([], ["valkey-sentinel", "valkey-cluster"]),
     ]
 )
 def stores(request, tmp_path, setups):
@@ -123,7 +124,7 @@ def apache(tmp_path_factory):
         yield running.bootstrap
 
 
-@pytest.fixture(params=["tautolog", pytest.param("apache", marks=[pytest.mark.apache_kafka, pytest.mark.nightly])])
+@pytest.fixture(params=["tautolog", pytest.param("apache", marks=pytest.mark.apache_kafka)])
 def bootstrap(request):
     """The address of our broker, then of a broker of Apache Kafka."""
     return (

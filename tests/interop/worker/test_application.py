@@ -178,7 +178,7 @@ async def around(messages: list[Message], call_next: Callable[[], Awaitable[None
 """
 
 
-@pytest.mark.nightly
+@pytest.mark.slow
 def test_mypy_knows_the_type_of_the_data(tmp_path, monkeypatch):
     mypy = pytest.importorskip("mypy.api")
     monkeypatch.chdir(tmp_path)

@@ -15,6 +15,7 @@ from aiokafka import AIOKafkaConsumer, AIOKafkaProducer, TopicPartition
 from click.testing import CliRunner
 
 from support.secured import Secured
+from support.sizes import size
 from support.workers import QUICK, Environment, running, until
 from tautolog.cli.main import tautolog
 from tautolog.client import configs as client_config
@@ -25,7 +26,6 @@ from tautolog.worker.store import open_store
 
 YEAR = 365 * 86_400
 GUIDE = Path(__file__).parents[3] / "docs/how-to/delay-messages.md"
-NIGHTLY = pytest.mark.nightly
 
 
 def at(seconds, *more):
@@ -38,9 +38,7 @@ async def letters_of(env, count):
     return {record.key: {name: (value or b"").decode() for name, value in record.headers} for record in records}
 
 
-@pytest.mark.parametrize(
-    "guarantee", ["transactional", *(pytest.param(one, marks=NIGHTLY) for one in ("at-least-once", "lease", "inbox"))]
-)
+@pytest.mark.parametrize("guarantee", ["transactional", *size([], ["at-least-once", "lease", "inbox"])])
 def test_message_comes_at_its_time_as_it_was_sent(bootstrap, run, tmp_path, guarantee):
     env, seen, store = Environment(bootstrap), [], f"sqlite:///{tmp_path}/store"
     worker = env.worker(guarantee=guarantee, store=store)
@@ -74,8 +72,8 @@ def test_message_comes_at_its_time_as_it_was_sent(bootstrap, run, tmp_path, guar
     run(scenario())
 
 
-@NIGHTLY
-@pytest.mark.parametrize("guarantee", ["at-least-once", "transactional"])
+@pytest.mark.slow
+@pytest.mark.parametrize("guarantee", ["at-least-once", *size([], ["transactional"])])
 def test_dead_letters_have_the_original_and_the_reason(bootstrap, run, guarantee):
     env, seen = Environment(bootstrap), []
     worker = env.worker(guarantee=guarantee)
@@ -113,7 +111,7 @@ def test_dead_letters_have_the_original_and_the_reason(bootstrap, run, guarantee
     assert (rejected["source"], rejected["tautolog.id"][-4:]) == ("shop", ":0:3")
 
 
-@NIGHTLY
+@pytest.mark.slow
 def test_redriven_message_runs_once_unless_it_has_expired(bootstrap, run, tmp_path):
     env, tried, letters = Environment(bootstrap), [], []
 
@@ -156,7 +154,7 @@ def test_redriven_message_runs_once_unless_it_has_expired(bootstrap, run, tmp_pa
     run(scenario())
 
 
-@NIGHTLY
+@pytest.mark.slow
 def test_finished_records_are_deleted_and_a_new_mover_continues(bootstrap, run, monkeypatch):
     monkeypatch.setattr(topics, "TRIM_SECONDS", 0.3)
     env, seen = Environment(bootstrap), []
@@ -223,7 +221,7 @@ def test_header_without_delayed_gives_one_warning(broker, run, caplog):
     assert f"offset 1 has the header tautolog.deliver_at, but runs now: write @worker.on('{env.topic}'" in warning
 
 
-@NIGHTLY
+@pytest.mark.slow
 def test_history_has_each_message_in_both_of_its_partitions(broker, run, tmp_path):
     env, seen, path = Environment(broker.bootstrap), [], tmp_path / "history.jsonl"
     worker = env.worker(history=str(path))
@@ -242,7 +240,7 @@ def test_history_has_each_message_in_both_of_its_partitions(broker, run, tmp_pat
     assert CliRunner().invoke(tautolog, ["check", str(path)]).exit_code == 0
 
 
-@NIGHTLY
+@pytest.mark.slow
 def test_permissions_of_the_guide_are_enough_and_each_missing_one_is_named(tmp_path, caplog, monkeypatch):
     monkeypatch.setattr(topics, "TRIM_SECONDS", 0.3)
     authorizer = "org.apache.kafka.metadata.authorizer.StandardAuthorizer"

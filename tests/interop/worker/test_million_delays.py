@@ -15,12 +15,13 @@ import pytest
 from confluent_kafka import Consumer, Producer
 from confluent_kafka.admin import AdminClient, NewTopic
 
+from support.sizes import needs_minutes, size
 from tautolog.local.served import Served
 from tautolog.worker.store import open_store
 
-MESSAGES, PARTS = 1_000_000, 5
-DELAY_SECONDS, SPREAD_SECONDS = 3000, 40
-PATIENCE_SECONDS = 1200
+MESSAGES, PARTS = size(10_000, 1_000_000), 5
+DELAY_SECONDS, SPREAD_SECONDS = 3000, size(8, 40)
+PATIENCE_SECONDS = size(120, 1200)
 APP = """
 import array, sys, time
 from pathlib import Path
@@ -77,10 +78,10 @@ class Shop:
             time.sleep(0.5)
 
 
-@pytest.mark.nightly
-@pytest.mark.timeout(3 * PATIENCE_SECONDS)
+@pytest.mark.slow
+@needs_minutes(20)
 @pytest.mark.skipif(sys.platform != "linux", reason="it reads the memory from /proc")
-def test_million_messages_wait_with_flat_memory_and_come_once(tmp_path):
+def test_many_messages_wait_with_flat_memory_and_come_once(tmp_path):
     with Served(tmp_path, {"group.initial.rebalance.delay.ms": 0}) as broker, contextlib.ExitStack() as stack:
         config = {"bootstrap.servers": broker.bootstrap}
         admin = AdminClient(config)
@@ -100,7 +101,7 @@ def test_million_messages_wait_with_flat_memory_and_come_once(tmp_path):
                 shop.restart()  # while it writes to the wait topic
             shop.until(lambda end=end: shop.waiting() == end)
             peaks.append(shop.peak_mb())
-        assert peaks[-1] < peaks[1] + 20, f"600,000 more messages have 60 MB of values: {peaks}"
+        assert peaks[-1] < peaks[1] + 20, f"the memory grows with the waiting messages: {peaks}"
 
         (tmp_path / "ahead").write_text(str(first_due - time.time() - SPREAD_SECONDS))
         shop.restart()

@@ -13,6 +13,7 @@ import pytest
 
 from support.postgresql_server import MISSING, PostgresqlServer, Schema, find, unprivileged
 from support.postgresql_shop import INSERT, ORDERS, Shop
+from support.sizes import size
 from support.workers import Environment, until
 from tautolog.local import process
 from tautolog.local.ports import free_port
@@ -99,7 +100,7 @@ def test_calls_end_while_the_server_stands_still(postgresql, run, stack, monkeyp
     assert shop.state() == ([0, 1], [0, 1])
 
 
-@pytest.mark.nightly
+@pytest.mark.slow
 def test_worker_notices_the_transactions_that_a_new_primary_lacks(postgresql, run, stack):
     old = stack.enter_context(PostgresqlServer())
     shop = Shop(old.schema(), run, stack)
@@ -130,7 +131,7 @@ def test_worker_notices_the_transactions_that_a_new_primary_lacks(postgresql, ru
     assert shop.state() == ([0, 1], [0, 1])
 
 
-@pytest.mark.nightly
+@pytest.mark.slow
 def test_store_works_behind_pgbouncer_in_transaction_mode(postgresql, run, stack):
     program = shutil.which("pgbouncer") or pytest.skip("pgbouncer is not installed")
     folder, port = postgresql.folder, free_port()
@@ -198,8 +199,9 @@ worker.on("orders", first_delay=0.01, retries=20, id=ID)(HANDLER)
 
 
 @pytest.mark.slow
-@pytest.mark.nightly
-@pytest.mark.parametrize(("handler", "identity"), [("awaited", "None"), ("plain", "lambda order: order.value")])
+@pytest.mark.parametrize(
+    ("handler", "identity"), [("awaited", "None"), *size([], [("plain", "lambda order: order.value")])]
+)
 def test_each_effect_happens_once_while_workers_broker_and_database_are_killed(
     serve, tmp_path, stack, handler, identity
 ):

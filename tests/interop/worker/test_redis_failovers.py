@@ -13,13 +13,14 @@ from redis.crc import key_slot
 
 from support import redis_setups
 from support.served import wait_for
+from support.sizes import size
 from support.workers import Environment, running, until
 from tautolog.local.ports import free_port
 from tautolog.worker.store import LeaseLost, Partition, Progress, StoreError, StoreUnavailable, open_store
 
 ORDERS = Partition("t1", 0)
 SLOT = key_slot(b"shop")
-CLUSTERS = ["redis-cluster", pytest.param("valkey-cluster", marks=pytest.mark.nightly)]
+CLUSTERS = ["redis-cluster", *size([], ["valkey-cluster"])]
 
 
 async def sell(store, offset, key="{shop}:sold"):
@@ -123,10 +124,10 @@ def kill_node(setup, _group):
     return setup.other
 
 
-@pytest.mark.nightly
-@pytest.mark.parametrize("product", ["redis", "valkey"])
+@pytest.mark.slow
+@pytest.mark.parametrize("product", size(["redis"], ["redis", "valkey"]))
 @pytest.mark.parametrize(
-    ("form", "fault"), [("sentinel", kill_primary), ("cluster", move_slot), ("cluster", kill_node)]
+    ("form", "fault"), [("sentinel", kill_primary), *size([], [("cluster", move_slot), ("cluster", kill_node)])]
 )
 def test_worker_has_each_effect_once_after_a_failover(broker, tmp_path, product, form, fault):
     env = Environment(broker.bootstrap)
@@ -155,7 +156,7 @@ def test_worker_has_each_effect_once_after_a_failover(broker, tmp_path, product,
 
 
 @pytest.mark.slow
-@pytest.mark.parametrize("kind", ["redis-sentinel", pytest.param("valkey-sentinel", marks=pytest.mark.nightly)])
+@pytest.mark.parametrize("kind", ["redis-sentinel", *size([], ["valkey-sentinel"])])
 def test_store_leaves_a_primary_that_sentinel_has_replaced(kind, tmp_path):
     async def scenario(setup):
         async with open_store(setup.url.replace("//", f"//127.0.0.1:{free_port()},"), "shop") as store:
@@ -181,7 +182,7 @@ def test_store_leaves_a_primary_that_sentinel_has_replaced(kind, tmp_path):
         assert sold(setup.other) == [0, 1]
 
 
-@pytest.mark.nightly  # the worker pauses for 20 seconds after it has lost its leases
+@pytest.mark.slow  # the worker pauses for 20 seconds after it has lost its leases
 def test_effects_that_a_failover_has_lost_are_made_again(broker, tmp_path):
     env, faults = Environment(broker.bootstrap), [10, 20]
 

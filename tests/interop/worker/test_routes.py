@@ -16,6 +16,7 @@ from aiokafka.admin import NewTopic
 from aiokafka.partitioner import murmur2
 from confluent_kafka import Producer
 
+from support.sizes import size
 from support.workers import QUICK, Environment, running, until
 from tautolog.worker.connections import kafka
 from tautolog.worker.routes.copying import worker_for
@@ -145,9 +146,9 @@ def test_records_without_a_route_share_their_write_to_the_store(bootstrap, run, 
     assert 0 < len(writes) < 10
 
 
-@pytest.mark.nightly
+@pytest.mark.slow
 def test_command_copies_each_record_once_and_in_order_although_it_is_killed(bootstrap, run, tmp_path):
-    env, count = Environment(bootstrap, partitions=3), 60_000
+    env, count = Environment(bootstrap, partitions=3), size(6000, 60_000)
     even, everything = f"{env.topic}-even", f"{env.topic}-all"
     (tmp_path / "client.properties").write_text("session.timeout.ms=6000\n")
     (tmp_path / "routes.toml").write_text(
@@ -175,7 +176,7 @@ def test_command_copies_each_record_once_and_in_order_although_it_is_killed(boot
     assert process.returncode == 0
     for topic, wanted in ((even, range(0, count, 2)), (everything, range(count))):
         with pytest.raises(TimeoutError):
-            run(asyncio.wait_for(env.read(topic, len(wanted) + 1, **COMMITTED), 8))
+            run(asyncio.wait_for(env.read(topic, len(wanted) + 1, **COMMITTED), size(3, 8)))
         copies = run(env.read(topic, len(wanted), **COMMITTED))
         assert Counter(int(one.value) for one in copies) == Counter(wanted)
         assert all(one.partition == (murmur2(one.key) & 0x7FFFFFFF) % 3 for one in copies)

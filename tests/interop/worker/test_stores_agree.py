@@ -8,6 +8,7 @@ import pytest
 from hypothesis import HealthCheck, given, settings
 from hypothesis import strategies as st
 
+from support.sizes import size
 from tautolog.worker.store import DeadLetter, LeaseLost, Partition, Progress
 
 PARTITIONS = [Partition("t1", 0), Partition("t1", 1), Partition("t2", 0)]
@@ -119,13 +120,11 @@ numbers = iter(range(10**9))
     "stores",
     [
         *("memory", "sqlite", "redis"),
-        pytest.param("postgresql", marks=pytest.mark.nightly),
-        *(pytest.param(kind, marks=pytest.mark.nightly) for kind in ("redis-sentinel", "redis-cluster", "valkey")),
-        *(pytest.param(kind, marks=pytest.mark.nightly) for kind in ("valkey-sentinel", "valkey-cluster")),
+        *size([], ["postgresql", "redis-sentinel", "redis-cluster", "valkey", "valkey-sentinel", "valkey-cluster"]),
     ],
     indirect=True,
 )
-@settings(max_examples=60, suppress_health_check=[HealthCheck.function_scoped_fixture, HealthCheck.too_slow])
+@settings(max_examples=size(30, 60), suppress_health_check=[HealthCheck.function_scoped_fixture, HealthCheck.too_slow])
 @given(steps=st.lists(calls, max_size=12))
 def test_store_equals_the_model(stores, steps):
     async def scenario():

@@ -126,7 +126,7 @@ worker.on("GROUP")(print)
 """
 
 
-@pytest.mark.nightly
+@pytest.mark.slow
 @pytest.mark.skipif(not Path("/proc/self/task").exists(), reason="it looks for child processes in /proc")
 def test_each_process_has_a_lifespan_and_starts_again_after_its_failure(supervised, tmp_path, monkeypatch):
     monkeypatch.setitem(globals(), "APP", LIFESPAN)

@@ -19,6 +19,7 @@ import pytest
 from aiokafka import AIOKafkaProducer
 from click.testing import CliRunner
 
+from support.sizes import size
 from support.workers import Environment, until
 from tautolog.cli.main import tautolog
 from tautolog.history.file import HistoryFile
@@ -83,8 +84,7 @@ class Workers:
 @pytest.mark.parametrize(
     ("guarantee", "worker_rules"),
     [
-        pytest.param("at-least-once", "at-least-once", marks=pytest.mark.nightly),
-        pytest.param("lease", "at-least-once", marks=pytest.mark.nightly),
+        *size([], [("at-least-once", "at-least-once"), ("lease", "at-least-once")]),
         ("inbox", "exactly-once"),
     ],
 )

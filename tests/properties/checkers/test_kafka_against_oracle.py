@@ -9,6 +9,7 @@ import pytest
 from support import worker_oracle
 from support.kafka_histories import correct_history, mutated
 from support.kafka_oracle import Count
+from support.sizes import seeds
 from tautolog_checkers import check_history
 from tautolog_checkers.graph.components import components
 from tautolog_checkers.graph.cycles import shortest_cycle, shortest_path
@@ -55,23 +56,14 @@ def different(got, wanted):
 
 
 @pytest.mark.slow
-@pytest.mark.parametrize("part", range(4))
-def test_anomaly_counts_equal_the_oracle(part):
-    for seed in range(part * 500, part * 500 + 500):
+def test_anomaly_counts_equal_the_oracle():
+    for seed in seeds(1000, 10_000):
         assert disagreement(seed) == {}, seed
 
 
 @pytest.mark.slow
 def test_worker_and_group_anomalies_equal_the_oracle():
-    for seed in range(2000):
-        assert worker_disagreement(seed) == {}, seed
-
-
-@pytest.mark.nightly
-@pytest.mark.parametrize("part", range(20))
-def test_anomaly_counts_equal_the_oracle_on_many_histories(part):
-    for seed in range(10_000 + part * 5000, 10_000 + part * 5000 + 5000):
-        assert disagreement(seed) == {}, seed
+    for seed in seeds(1000, 10_000):
         assert worker_disagreement(seed) == {}, seed
 
 

@@ -5,13 +5,13 @@ must be a linearization. Each witness must be a minimal violation that the exhau
 """
 
 import itertools
-import os
 import random
 
 import pytest
 
 from support import checker_histories
 from support.checker_histories import FIRST, random_history
+from support.sizes import FIRST_SEED, size
 from tautolog_checkers.linearizability import logs, queues, registers, sets
 from tautolog_checkers.linearizability.algorithms import decide
 from tautolog_checkers.linearizability.certificate import confirm, linearization
@@ -27,10 +27,9 @@ from tautolog_checkers.linearizability.operations import FOREVER, UNKNOWN, Op
 from tautolog_checkers.linearizability.orders import BUILDERS
 from tautolog_checkers.linearizability.witness import confirmed, minimal_witness
 
-SEARCHED = 1000  # histories of each model for the search in every run
+SEARCHED = size(1000, 11_000)  # histories of each model for the search
 EACH = 300  # histories of each of them for orders and witnesses
-NIGHTLY = 11_000
-POLYNOMIAL_EACH = 2000  # histories for each fast algorithm in every run; 50 times as many at night
+POLYNOMIAL_EACH = size(2000, 50_000)  # histories for each fast algorithm
 SHARES = (0, 0.15, 0.4)
 POLYNOMIAL_NAMES = {"queue": queues.NAME, "log": logs.NAME, "set": sets.NAME, "register": registers.NAME}
 POLYNOMIAL = {
@@ -80,7 +79,7 @@ def bare(model):
 @pytest.mark.slow
 @pytest.mark.parametrize("name", MODELS)
 def test_search_agrees_with_the_exhaustive_search(name):
-    answers = agree(name, SEARCHED)
+    answers = agree(name, SEARCHED, size("", f"{FIRST_SEED}-"))
     assert answers[True] > SEARCHED / 4
     assert answers[False] > SEARCHED / 100
 
@@ -98,14 +97,6 @@ def test_write_takes_effect_once_despite_concurrent_writes(name, unknown):
         truth = count < (4 if unknown else 3)
         assert linearizable(model, ops + reads[:count]) is truth
         assert (search(model, ops + reads[:count])[0] is None) is truth
-
-
-@pytest.mark.nightly
-@pytest.mark.parametrize("name", MODELS)
-def test_search_agrees_on_many_histories(name):
-    count = int(os.environ.get("TAUTOLOG_CHECKER_HISTORIES", NIGHTLY))
-    answers = agree(name, count, "nightly")
-    assert min(answers.values()) > count / 100, answers
 
 
 def polynomial_agrees(name, count, salt, monkeypatch):
@@ -135,15 +126,8 @@ def polynomial_agrees(name, count, salt, monkeypatch):
 
 @pytest.mark.parametrize("name", POLYNOMIAL)
 def test_fast_algorithms_agree_with_the_exhaustive_search(name, monkeypatch):
-    applicable = polynomial_agrees(name, POLYNOMIAL_EACH, "", monkeypatch)
+    applicable = polynomial_agrees(name, POLYNOMIAL_EACH, size("", f"{FIRST_SEED}-"), monkeypatch)
     assert min(applicable.values()) > POLYNOMIAL_EACH / 30, applicable
-
-
-@pytest.mark.nightly
-@pytest.mark.parametrize("name", POLYNOMIAL)
-def test_fast_algorithms_agree_on_many_histories(name, monkeypatch):
-    applicable = polynomial_agrees(name, 50 * POLYNOMIAL_EACH, "nightly", monkeypatch)
-    assert min(applicable.values()) > 50 * POLYNOMIAL_EACH / 30, applicable
 
 
 @pytest.mark.parametrize("late", [False, True])

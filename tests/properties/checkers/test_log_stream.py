@@ -7,6 +7,7 @@ from array import array
 import pytest
 
 from support.checker_histories import random_history
+from support.sizes import FIRST_SEED, size
 from tautolog_checkers import Outcome
 from tautolog_checkers.files import Options, check_file
 from tautolog_checkers.history.packed import APPEND, MAGIC, READ, READ_END, LogBlock, pack_log_block
@@ -62,14 +63,9 @@ def agree(most, salt):
 
 
 def test_block_check_agrees_with_the_exhaustive_search():
-    answers = agree(2000, "")
-    assert min(answers.values()) > 100, answers
-
-
-@pytest.mark.nightly
-def test_block_check_agrees_on_many_histories():
-    answers = agree(100_000, "nightly")
-    assert min(answers.values()) > 5000, answers
+    count = size(2000, 100_000)
+    answers = agree(count, size("", f"{FIRST_SEED}-"))
+    assert min(answers.values()) > count / 20, answers
 
 
 APPENDED, READ_BEFORE = (APPEND, 0, 1, 0, [7]), (READ_END, 2, 3, 0, [])

@@ -103,6 +103,6 @@ def test_checkers_do_not_depend_on_the_hash_seed():
     assert output_of(CHECKERS, 1) == output_of(CHECKERS, 4242)
 
 
-@pytest.mark.nightly
+@pytest.mark.slow
 def test_model_checker_does_not_depend_on_the_hash_seed():
     assert output_of(MODEL_CHECKER, 1) == output_of(MODEL_CHECKER, 4242)

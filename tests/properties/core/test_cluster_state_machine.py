@@ -6,6 +6,7 @@ from hypothesis import strategies as st
 from hypothesis.stateful import RuleBasedStateMachine, initialize, invariant, rule, run_state_machine_as_test
 
 from support.cluster_world import ClusterWorld
+from support.sizes import size
 
 BROKERS = st.integers(1, 3)
 PARTITIONS = 2
@@ -72,10 +73,9 @@ class ThreeBrokers(RuleBasedStateMachine):
 
 
 @pytest.mark.slow
-@pytest.mark.parametrize("examples", [15, pytest.param(200, marks=pytest.mark.nightly)])
-def test_three_brokers_lose_no_acknowledged_record(examples):
+def test_three_brokers_lose_no_acknowledged_record():
     options = settings(
-        max_examples=examples,
+        max_examples=size(10, 200),
         stateful_step_count=50,
         deadline=None,
         suppress_health_check=list(HealthCheck),

@@ -9,6 +9,7 @@ from collections import Counter
 import pytest
 
 from support.piped_broker import PipedBroker
+from support.sizes import seeds
 from support.stepper import WALL_MS
 from tautolog.core.metadata.acls import Operation, PatternType, Permission, ResourceType
 from tautolog.core.runtime.ports import StorageFull
@@ -183,7 +184,7 @@ def compare(kind, seed):
     return together.runs
 
 
-@pytest.mark.seeds(40)
+@pytest.mark.parametrize("seed", seeds(1, 20))
 @pytest.mark.parametrize("kind", KINDS)
 def test_any_cut_gives_the_same_answers_and_files(kind, seed):
     lengths = Counter(length for case in range(4 * seed, 4 * seed + 4) for length in compare(kind, case))

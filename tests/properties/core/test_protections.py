@@ -12,6 +12,7 @@ import pytest
 from properties.core import test_cluster_faults
 from properties.core.quorum import test_quorum_voters
 from support.cluster_world import ClusterWorld
+from support.sizes import size
 from tautolog.core.errors import InvariantBroken
 from tautolog.core.runtime.protections import Protection
 from tautolog.sim.steps import BrokenInvariant
@@ -150,13 +151,13 @@ PARTITIONS = {
 }
 
 
-@pytest.mark.nightly
-@pytest.mark.parametrize("protection", QUORUM, ids=str)
+@pytest.mark.slow
+@pytest.mark.parametrize("protection", size(QUORUM[:1], QUORUM), ids=str)
 def test_campaign_finds_the_bug_in_the_quorum(protection):
     assert fails_only_without(protection, test_quorum_voters.play, range(300))
 
 
-@pytest.mark.nightly
-@pytest.mark.parametrize("protection", PARTITIONS, ids=str)
+@pytest.mark.slow
+@pytest.mark.parametrize("protection", size([Protection.KIP_966_HIGH_WATERMARK_MIN_ISR], [*PARTITIONS]), ids=str)
 def test_campaign_finds_the_bug_in_the_replicas(protection):
     assert fails_only_without(protection, PARTITIONS[protection], range(100))

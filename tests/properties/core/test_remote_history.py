@@ -4,6 +4,7 @@ import random
 
 import pytest
 
+from support.sizes import seeds
 from support.stepper import WALL_MS
 from support.tiered_clients import TieredClients
 from support.tiered_world import value_of
@@ -93,7 +94,7 @@ def summary(states):
     }
 
 
-@pytest.mark.seeds(30)
+@pytest.mark.parametrize("seed", seeds(1, 20))
 def test_replicas_agree_with_the_history(seed):
     world = World(seed)
     for _ in range(16):

@@ -9,6 +9,7 @@ import z3
 from hypothesis import given, settings
 from hypothesis import strategies as st
 
+from support.sizes import size
 from support.small_models import LINKS, RELATIONS, SIZES, TOKEN, actions, formulas, model, states, trees
 from tautolog_modelcheck.explore.compiled import Compiled, predicate, step
 from tautolog_modelcheck.explore.ground import Ground, Instance
@@ -75,7 +76,7 @@ def value_of(tree, state):
 
 @pytest.mark.slow
 @given(trees())
-@settings(max_examples=400)
+@settings(max_examples=size(100, 1600))
 def test_propositions_keep_their_value_when_simplified_and_compiled(tree):
     proposition = proposition_of(tree)
     holds_in = predicate(proposition)
@@ -86,7 +87,7 @@ def test_propositions_keep_their_value_when_simplified_and_compiled(tree):
 
 @pytest.mark.slow
 @given(trees(), st.dictionaries(st.integers(0, 3), trees(), min_size=1))
-@settings(max_examples=200)
+@settings(max_examples=size(50, 800))
 def test_compiled_steps_change_the_right_bits(guard, changes):
     proposition = proposition_of(guard)
     after = {bit: proposition_of(tree) for bit, tree in changes.items()}
@@ -101,7 +102,7 @@ def test_compiled_steps_change_the_right_bits(guard, changes):
 
 @pytest.mark.slow
 @given(formulas(), states())
-@settings(max_examples=200)
+@settings(max_examples=size(50, 800))
 def test_compiled_formulas_have_the_right_value(formula, state):
     ground = Ground(model(), SIZES)
     number = ground.encode(state)
@@ -113,7 +114,7 @@ def test_compiled_formulas_have_the_right_value(formula, state):
 
 @pytest.mark.slow
 @given(actions(), states())
-@settings(max_examples=200)
+@settings(max_examples=size(50, 800))
 def test_compiled_actions_have_the_right_successors(act, state):
     ground = Ground(model(act), SIZES)
     number = ground.encode(state)

@@ -11,6 +11,7 @@ import pytest
 from hypothesis import given, settings
 from hypothesis import strategies as st
 
+from support.sizes import size
 from tautolog.core.runtime.node import Reply
 from tautolog.core.runtime.ports import Instant
 from tautolog.net.server.connection import MOST_UNSERVED, Connection
@@ -181,7 +182,7 @@ def encode(number, request):
 
 
 @pytest.mark.slow
-@settings(max_examples=300)
+@settings(max_examples=size(75, 1200))
 @given(requests, steps)
 def test_every_request_is_answered_once_and_in_order(wanted, plan):
     stream = b"".join(encode(number, request) for number, request in enumerate(wanted))

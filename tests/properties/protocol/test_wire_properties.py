@@ -9,6 +9,7 @@ from hypothesis import given, settings
 from hypothesis import strategies as st
 
 from support import wire_frames, wire_messages
+from support.sizes import size
 from tautolog.protocol import codec, frames, schema
 from tautolog.protocol.errors import ProtocolError
 
@@ -68,7 +69,7 @@ def attempt(decode, frame):
 
 @pytest.mark.slow
 @given(st.sampled_from(EVERY), st.randoms(use_true_random=False))
-@settings(max_examples=300)
+@settings(max_examples=size(75, 1200))
 def test_messages_survive_a_round_trip(what, random):
     name, kind, version = what
     key = schema.load(name).key
@@ -98,7 +99,7 @@ def test_truncated_messages_are_refused(what, random):
 
 @pytest.mark.slow
 @given(st.data())
-@settings(max_examples=400)
+@settings(max_examples=size(100, 1600))
 def test_changed_frames_are_decoded_or_get_a_clear_error(data):
     decode, frame = data.draw(st.sampled_from(seeds()))
     mutated = bytearray(frame[:3000])
@@ -115,7 +116,7 @@ def test_changed_frames_are_decoded_or_get_a_clear_error(data):
 
 
 @given(st.binary(max_size=400), st.sampled_from(EVERY))
-@settings(max_examples=300)
+@settings(max_examples=size(75, 1200))
 def test_random_bytes_are_decoded_or_refused(noise, what):
     name, kind, version = what
     load = codec.request_codec if kind == "request" else codec.response_codec

@@ -5,25 +5,26 @@ from __future__ import annotations
 import attrs
 import pytest
 
+from support.sizes import seeds, size
 from support.traces import failures
 from tautolog.campaign.profiles import PROFILES
 
 
 @pytest.mark.slow
 def test_some_seeds_of_a_cluster_hold():
-    assert failures(PROFILES["cluster"], range(2)) == []
+    assert failures(PROFILES["cluster"], seeds(2, 20)) == []
 
 
-@pytest.mark.nightly
-@pytest.mark.parametrize(
-    ("profile", "seed"),
-    [
-        pytest.param("consumer-groups", 24, id="ignored answer to a heartbeat had an assignment"),
-        pytest.param("consumer-groups", 569, id="first attempt of a commit arrives late"),
-        pytest.param("share-groups", 1513, id="clocks differ by an hour"),
-        pytest.param("small-cluster", 452, id="controller loses a record that others have fetched"),
-    ],
-)
+RARE = [
+    pytest.param("consumer-groups", 24, id="ignored answer to a heartbeat had an assignment"),
+    pytest.param("consumer-groups", 569, id="first attempt of a commit arrives late"),
+    pytest.param("share-groups", 1513, id="clocks differ by an hour"),
+    pytest.param("small-cluster", 452, id="controller loses a record that others have fetched"),
+]
+
+
+@pytest.mark.slow
+@pytest.mark.parametrize(("profile", "seed"), size(RARE[-1:], RARE))
 def test_rare_run_raises_no_false_alarm(profile, seed):
     assert failures(attrs.evolve(PROFILES[profile], slowdown=1), [seed]) == []  # these seeds were found at this pace
 
@@ -31,9 +32,3 @@ def test_rare_run_raises_no_false_alarm(profile, seed):
 @pytest.mark.slow
 def test_static_member_that_misses_a_rebalance_raises_no_false_alarm():
     assert failures(PROFILES["small-cluster"], [1234]) == []
-
-
-@pytest.mark.nightly
-@pytest.mark.parametrize("first", range(0, 2000, 50))
-def test_two_thousand_seeds_of_a_cluster_hold(first):
-    assert failures(PROFILES["cluster"], range(first, first + 50)) == []

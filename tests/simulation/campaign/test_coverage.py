@@ -35,7 +35,7 @@ def test_handlers_and_faults_are_named_without_the_extra(short, monkeypatch):
     assert api.for_clients() == handlers
 
 
-@pytest.mark.nightly
+@pytest.mark.slow
 def test_statements_are_counted_in_the_same_run(short):
     document = json.loads(short("--json"))
     assert document["seeds"][0]["digest"] == run_seed(1, PROFILES["short"]).digest

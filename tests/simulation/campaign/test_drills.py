@@ -5,6 +5,7 @@ import re
 import pytest
 
 from support.injected_bugs.loading import Edit
+from support.sizes import seeds
 from tautolog.campaign import run as runs
 from tautolog.campaign.profiles import PROFILES
 from tautolog.campaign.swarm.drills import choice
@@ -48,9 +49,8 @@ def first_failure(name):
 
 
 @pytest.mark.parametrize("name", choice.DRILLS)
-@pytest.mark.parametrize("seeds", [3, pytest.param(300, marks=pytest.mark.nightly)])
-def test_drill_holds(name, seeds):
-    for seed in range(seeds):
+def test_drill_holds(name):
+    for seed in seeds(3, 100):
         drill(name, seed)
 
 

@@ -4,6 +4,7 @@ import json
 
 import pytest
 
+from support.sizes import seeds
 from tautolog.campaign.plans import run_plan
 from tautolog.campaign.profiles import PROFILES
 from tautolog.campaign.run import Run, run_seed
@@ -30,7 +31,7 @@ def run(faults, *, brokers=1, focus=Focus.HEALING, clients=("producer-1",), with
     return Run(Seeded(1), HEALING, None, seed=1, mix=mix, **options).execute()
 
 
-@pytest.mark.seeds(200, quick=3)
+@pytest.mark.parametrize("seed", seeds(2, 20))
 def test_seed_holds(seed):
     result = run_seed(seed, HEALING)
     assert not result.outcome, f"{result.verdict.reason}; {result.replay}"

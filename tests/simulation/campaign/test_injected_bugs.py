@@ -3,6 +3,7 @@
 import pytest
 
 from support.injected_bugs import brokers, clients, replicas, servers
+from support.sizes import size
 from tautolog.campaign.profiles import PROFILES
 from tautolog.campaign.run import Run, run_seed
 from tautolog.core.broker import Broker
@@ -12,8 +13,9 @@ from tautolog.sim.choices import Seeded
 from tautolog_checkers import Outcome
 
 BUGS = [
-    pytest.param(bug, id=bug.name, marks=pytest.mark.nightly if bug.slow else ())
+    pytest.param(bug, id=bug.name)
     for bug in (*servers.BUGS, *brokers.BUGS, *replicas.BUGS, *clients.BUGS)
+    if size(not bug.slow, True)
 ]
 
 

@@ -8,6 +8,7 @@ import attrs
 import pytest
 
 from support.injected_bugs.loading import BUGS, QUICK
+from support.sizes import size
 from tautolog.campaign.profiles import PROFILES
 from tautolog.campaign.run import Run
 from tautolog.campaign.swarm.features import Feature, draw_mix
@@ -35,7 +36,7 @@ def failure(result):
 @pytest.mark.slow
 @pytest.mark.parametrize(
     "bug",
-    [pytest.param(bug, id=name, marks=() if name in QUICK else pytest.mark.nightly) for name, bug in BUGS.items()],
+    [pytest.param(BUGS[name], id=name) for name in size(QUICK, BUGS)],
 )
 def test_lost_state_is_found_and_named(monkeypatch, bug):
     bug.inject(monkeypatch)

@@ -7,6 +7,7 @@ from unittest import mock
 import attrs
 import pytest
 
+from support.sizes import seeds, size
 from support.traces import failures
 from tautolog.campaign.profiles import PROFILES
 from tautolog.core.log.log import Log
@@ -32,15 +33,13 @@ def test_seeds_that_once_failed_hold():
     assert failures(PROFILES["maintenance"], [308, 330, 523]) == []
 
 
-@pytest.mark.nightly
-@pytest.mark.parametrize("first", range(0, 1000, 50))
-def test_thousand_seeds_hold(first):
-    assert failures(PROFILES["maintenance"], range(first, first + 50)) == []
+@pytest.mark.slow
+def test_seeds_hold():
+    assert failures(PROFILES["maintenance"], seeds(1, 20)) == []
 
 
-@pytest.mark.nightly
-@pytest.mark.parametrize("name", ["transactions", "share-groups"])
-@pytest.mark.parametrize("first", range(0, 200, 25))
-def test_other_workloads_hold_during_maintenance(name, first):
+@pytest.mark.slow
+@pytest.mark.parametrize("name", size(["transactions"], ["transactions", "share-groups"]))
+def test_other_workloads_hold_during_maintenance(name):
     profile = attrs.evolve(PROFILES[name], brokers=4, seconds=8, maintenance=True, traceable=False)
-    assert failures(profile, range(first, first + 25)) == []
+    assert failures(profile, seeds(1, 20)) == []

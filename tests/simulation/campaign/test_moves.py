@@ -5,6 +5,7 @@ import re
 import pytest
 
 from support.injected_bugs.partitions import MORE, QUICK
+from support.sizes import size
 from tautolog.campaign.profiles import PROFILES
 from tautolog.campaign.run import Run
 from tautolog.campaign.swarm.features import Focus, draw_mix
@@ -18,7 +19,7 @@ def run(seed):
     return Run(Seeded(seed), PROFILES["swarm"], None, seed=seed, mix=mix).execute()
 
 
-@pytest.mark.parametrize("name", [*QUICK, *(pytest.param(name, marks=pytest.mark.nightly) for name in MORE)])
+@pytest.mark.parametrize("name", size([*QUICK], [*QUICK, *MORE]))
 def test_a_bug_is_found(monkeypatch, name):
     bug = (QUICK | MORE)[name]
     bug.inject(monkeypatch)

@@ -3,6 +3,7 @@
 import attrs
 import pytest
 
+from support.sizes import needs_minutes, size
 from tautolog.campaign.plans import known_bug, run_plan
 from tautolog.campaign.profiles import PROFILES
 from tautolog.campaign.run import run_seed
@@ -17,9 +18,10 @@ def test_run_reports_the_situations_that_its_faults_cause():
     assert run_plan(attrs.evolve(plan, faults=())).reached == ()
 
 
-@pytest.mark.nightly
+@pytest.mark.slow
+@needs_minutes(30)
 def test_campaign_reaches_every_situation():
-    missing = set(Situation)
+    missing = size({Situation.TRUNCATION}, set(Situation))
     for seed in range(1000):
         missing -= set(run_seed(seed, PROFILES["swarm"]).reached)
         if not missing:

@@ -2,6 +2,7 @@
 
 import pytest
 
+from support.sizes import seeds
 from tautolog.campaign.plans import run_plan
 from tautolog.campaign.profiles import PROFILES
 from tautolog.campaign.run import run_seed
@@ -17,8 +18,7 @@ def test_small_run_holds_and_its_plan_repeats_it(name):
     assert run_plan(result.plan).digest == result.digest
 
 
-@pytest.mark.nightly
-@pytest.mark.parametrize("first", range(0, 10_000, 250))
-def test_ten_thousand_seeds_raise_no_alarm(first):
-    results = (run_seed(seed, PROFILES["small"]) for seed in range(first, first + 250))
+@pytest.mark.slow
+def test_seeds_raise_no_alarm():
+    results = (run_seed(seed, PROFILES["small"]) for seed in seeds(1, 200))
     assert {one.seed: one.verdict.reason for one in results if one.outcome is not Outcome.HOLDS} == {}

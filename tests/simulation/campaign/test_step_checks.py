@@ -6,6 +6,7 @@ import attrs
 import pytest
 
 from support.injected_bugs.steps import MORE, QUICK
+from support.sizes import size
 from tautolog.campaign import run as runs
 from tautolog.campaign.plans import known_bug, run_plan
 from tautolog.campaign.profiles import PROFILES
@@ -34,7 +35,7 @@ def run(seed, description):
     return runs.Run(Seeded(seed), PROFILES["swarm"], None, seed=seed, mix=mix).execute()
 
 
-@pytest.mark.parametrize("name", [*QUICK, *(pytest.param(name, marks=pytest.mark.nightly) for name in MORE)])
+@pytest.mark.parametrize("name", size([*QUICK], [*QUICK, *MORE]))
 def test_wrong_step_is_found_and_names_its_guarantee(monkeypatch, name):
     bug = (QUICK | MORE)[name]
     bug.inject(monkeypatch)
@@ -44,8 +45,7 @@ def test_wrong_step_is_found_and_names_its_guarantee(monkeypatch, name):
     assert broken_guarantee(found) != GUARANTEES["broker-failed"]
 
 
-@pytest.mark.nightly
-@pytest.mark.parametrize("name", sorted(Protection))
+@pytest.mark.parametrize("name", size([Protection.KIP_101_TRUNCATE_BY_EPOCH], sorted(Protection)))
 def test_known_bug_is_found_and_its_protection_raises_no_alarm(monkeypatch, name):
     plan = known_bug(name)
     monkeypatch.setattr(runs, "BasicChecks", lambda: Observer(Fsync(plan.settings["fsync"]), steps.RULES))
@@ -53,7 +53,6 @@ def test_known_bug_is_found_and_its_protection_raises_no_alarm(monkeypatch, name
     assert run_plan(attrs.evolve(plan, without=())).outcome is Outcome.HOLDS
 
 
-@pytest.mark.nightly
 def test_voter_that_returns_after_its_removal_is_found(monkeypatch):
     monkeypatch.setattr(Voters, "minus", lambda voters, gone: Voters(one for one in voters if one.voter_id != gone))
     options = {"mix": draw_mix(Seeded(0), features=[], brokers=3), "plan": [Fault(2000, "remove-voter", ("broker-2",))]}

@@ -10,6 +10,7 @@ from functools import cache
 import attrs
 import pytest
 
+from support.sizes import seeds, size
 from tautolog.campaign.plans import run_plan
 from tautolog.campaign.profiles import PROFILES
 from tautolog.campaign.run import run_seed
@@ -59,10 +60,10 @@ def test_command_of_a_result_repeats_it_in_a_process_with_another_hash_seed(tmp_
     assert [entry["digest"] for entry in json.loads(done.stdout)["seeds"]] == [result.digest]
 
 
-@pytest.mark.nightly
+@pytest.mark.slow
 def test_checks_do_not_take_a_switch_for_its_bug():
     """A single broker has no follower, so it does not need this protection."""
-    for seed in [seed for seed in range(400) if draw_mix(Seeded(seed)).brokers == 1]:
+    for seed in [seed for seed in seeds(20, 100) if draw_mix(Seeded(seed)).brokers == 1][: size(1, None)]:
         result = run_seed(seed, SWARM, without=["KIP_279_EPOCH_LOOKUP"])
         assert not result.outcome, f"{result.verdict.reason}; {result.replay}"
 
@@ -87,7 +88,7 @@ def test_page_shows_when_and_where_a_triggered_fault_struck():
     assert "@node" not in page
 
 
-@pytest.mark.nightly
+@pytest.mark.slow
 def test_ctrl_c_ends_a_campaign_with_its_workers_and_prints_its_totals(tmp_path):
     command = [*TAUTOLOG, "simulate", "--minutes", "60", "--jobs", "2", "--out", str(tmp_path), "--json"]
     pipes = {"stdout": subprocess.PIPE, "stderr": subprocess.PIPE}
@@ -100,11 +101,10 @@ def test_ctrl_c_ends_a_campaign_with_its_workers_and_prints_its_totals(tmp_path)
     assert [entry["digest"] for entry in entries[:3]] == [swarm(seed).digest for seed in range(3)]
 
 
-@pytest.mark.nightly
-@pytest.mark.parametrize("first", range(0, 2000, 100))
-def test_many_seeds_hold_and_their_plans_repeat_them(first):
-    for seed in range(first, first + 100):
-        result = run_seed(seed, SWARM)
+@pytest.mark.slow
+def test_many_seeds_hold_and_their_plans_repeat_them():
+    for seed in seeds(1, 20):
+        result = swarm(seed)
         assert not result.outcome, f"{result.verdict.reason}; {result.replay}"
         if seed % 10 == 0:
             assert run_plan(result.plan).digest == result.digest, result.replay

@@ -9,6 +9,7 @@ import attrs
 import pytest
 
 from support.injected_bugs.loading import Edit
+from support.sizes import size
 from tautolog.campaign import run as runs
 from tautolog.campaign.plans import known_bug, run_plan
 from tautolog.campaign.profiles import PROFILES
@@ -67,8 +68,7 @@ def run(seed, **options):
     return runs.Run(Seeded(seed), PROFILES["swarm"], None, seed=seed, mix=mix, plan=CRASH, **options).execute()
 
 
-@pytest.mark.nightly
-@pytest.mark.parametrize("name", BUGS)
+@pytest.mark.parametrize("name", size([*BUGS][:1], [*BUGS]))
 def test_injected_bug_is_found(monkeypatch, name):
     BUGS[name].inject(monkeypatch)
     assert any(re.search(BUGS[name].message, run(seed).verdict.reason) for seed in range(20))
@@ -87,7 +87,7 @@ def test_trace_has_the_whole_life_of_a_record_and_conforms():
     ("name", "action"),
     [
         ("REMOTE_COPY_BEFORE_DELETE", "delete_local"),
-        pytest.param("REMOTE_COMMITTED_ONLY", "start_upload", marks=pytest.mark.nightly),
+        *size([], [("REMOTE_COMMITTED_ONLY", "start_upload")]),
     ],
 )
 def test_model_alone_finds_a_known_bug(monkeypatch, name, action):

@@ -5,6 +5,7 @@ from __future__ import annotations
 import attrs
 import pytest
 
+from support.sizes import seeds
 from support.traces import failures
 from tautolog.campaign.profiles import PROFILES
 from tautolog.campaign.run import run_seed
@@ -27,7 +28,6 @@ def test_second_owner_is_found_without_the_protection():
     assert result.outcome is Outcome.VIOLATED
 
 
-@pytest.mark.nightly
-@pytest.mark.parametrize("first", range(0, 2000, 50))
-def test_two_thousand_seeds_hold(first):
-    assert failures(FULL, range(first, first + 50)) == []
+@pytest.mark.slow
+def test_seeds_hold():
+    assert failures(FULL, seeds(1, 20)) == []

@@ -11,6 +11,7 @@ from types import SimpleNamespace
 import pytest
 
 from support.sim_lab import Lab
+from support.sizes import seeds
 from tautolog.campaign.ending import Ending
 from tautolog.campaign.profiles import PROFILES
 from tautolog.campaign.run import Run
@@ -95,7 +96,7 @@ class Bugs:
 
 
 @pytest.mark.slow
-@pytest.mark.seeds(20)
+@pytest.mark.parametrize("seed", seeds(1, 3))
 @pytest.mark.parametrize("profile", ["cluster", "transactions", "consumer-groups", "share-groups", "streams-groups"])
 def test_guarantees_hold_with_exceptions_at_random_places(profile, seed, monkeypatch, contained):
     monkeypatch.setattr(Driver, "contain", lambda *_: None)

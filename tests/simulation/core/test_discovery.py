@@ -4,6 +4,7 @@ from functools import partial
 
 import pytest
 
+from support.sizes import seeds
 from tautolog.core.broker import Broker
 from tautolog.core.quorum.discovery import Discovery
 from tautolog.core.quorum.records import Voter, VoterEndpoint
@@ -96,7 +97,7 @@ def three(hosts):
     assert hosts.form_one_cluster(3, [1, 2, 3])
 
 
-@pytest.mark.seeds(60)
+@pytest.mark.parametrize("seed", seeds(1, 20))
 def test_nodes_form_one_cluster_although_they_crash_during_the_start(hosts, seed):
     stream = hosts.world.choices.stream("test")
     processes = [hosts.add(host, node_id) for host, node_id in zip(HOSTS, (7, 3, 5), strict=True)]

@@ -1,7 +1,7 @@
 """No well-formed request and no accepted config stops a node, or makes it contain an exception.
 
 Each test sends extreme values to simulated brokers. Then time passes, logs are compacted, data expires, and the brokers start again,
-because a stored value often fails long after its request. `make test` runs the first seed of each test, `make nightly` the others.
+because a stored value often fails long after its request. Seed 0 is the small size of each test.
 """
 
 import itertools
@@ -14,6 +14,7 @@ from conformance.talk import CONVERSATIONS
 from support.extremes import values
 from support.extremes.lab import SETTINGS, Lab
 from support.raw_client import fetch_request, produce_request
+from support.sizes import needs_minutes, seeds
 from tautolog.core import api
 from tautolog.core.configs import definitions
 from tautolog.core.configs.broker import BrokerConfig
@@ -24,6 +25,8 @@ from tautolog.protocol.messages.find_coordinator import FindCoordinatorRequest
 from tautolog.protocol.messages.list_offsets import ListOffsetsPartition, ListOffsetsRequest, ListOffsetsTopic
 from tautolog.protocol.records.record import batch_records
 from tautolog.sim.cluster import NODE_PORT, PORT
+
+pytestmark = pytest.mark.slow
 
 APIS = [(handler, PORT) for handler in api.handlers().values()]
 APIS += [(handler, NODE_PORT) for key, handler in api.handlers(for_nodes=True).items() if key not in api.handlers()]
@@ -47,8 +50,9 @@ def assert_serves(lab):
     assert answer.responses[0].partition_responses[0].base_offset == 0
 
 
-@pytest.mark.seeds(4)
+@pytest.mark.parametrize("seed", seeds(1))
 @pytest.mark.parametrize(("handler", "port"), APIS, ids=[f"{handler.name}-{port}" for handler, port in APIS])
+@needs_minutes(20)
 def test_each_field_of_each_api(handler, port, seed):
     """The first seed has one extreme value for each field, the others have all values in each version."""
     with Lab(f"{handler.name} {seed}") as lab:
@@ -69,7 +73,7 @@ def test_each_field_of_each_api(handler, port, seed):
         assert all(process.is_serving for process in lab.brokers) or port == NODE_PORT  # a node may refuse its peers
 
 
-@pytest.mark.seeds(40)
+@pytest.mark.parametrize("seed", seeds(1))
 @pytest.mark.parametrize("name", CONVERSATIONS)
 def test_conversation_with_extreme_values(name, seed):
     """Some requests get an extreme value, so that it meets real members, producers and offsets. The later requests then use it."""
@@ -99,7 +103,7 @@ STORING = [
 ]
 
 
-@pytest.mark.seeds(20)
+@pytest.mark.parametrize("seed", seeds(1))
 @pytest.mark.parametrize("name", STORING)
 def test_impossible_values_in_internal_topics(name, seed):
     """The coordinators find their own records again, with extreme numbers at random places. Then the same clients come back."""
@@ -158,7 +162,7 @@ def rounds(lab, names, odd_batches):
     assert_serves(lab)
 
 
-@pytest.mark.seeds(15)
+@pytest.mark.parametrize("seed", seeds(1))
 @pytest.mark.parametrize("policy", ["compact", "delete", "compact,delete"])
 def test_topic_configs_at_their_limits(policy, seed):
     """The first seed has one topic for each limit. The others combine limits and odd batches, on three brokers."""
@@ -175,7 +179,7 @@ def test_topic_configs_at_their_limits(policy, seed):
         rounds(lab, names, 3 if seed else 0)
 
 
-@pytest.mark.seeds(30)
+@pytest.mark.parametrize("seed", seeds(1))
 def test_odd_batches(seed):
     kinds = itertools.product(
         [{"cleanup.policy": "compact"}, {"cleanup.policy": "compact"}, {"cleanup.policy": "delete"}],
@@ -196,7 +200,7 @@ def broker_limits():
     return [item for item in found if item[0] not in {"node.id", "broker.id"}]
 
 
-@pytest.mark.seeds(40)
+@pytest.mark.parametrize("seed", seeds(1))
 @pytest.mark.parametrize("part", range(16))
 def test_broker_and_group_configs_at_their_limits(part, seed):
     """The parts of a seed have each limit once. With such configs, a broker may be unable to serve. It must not fail."""

@@ -4,6 +4,7 @@ from __future__ import annotations
 
 import pytest
 
+from support.sizes import seeds
 from support.traces import failures
 from tautolog.campaign.profiles import PROFILES
 from tautolog.campaign.run import Run
@@ -38,7 +39,6 @@ def test_runs_hold_while_a_group_with_members_changes_in_both_directions():
     assert {("classic", "consumer"), ("consumer", "classic")} <= changes
 
 
-@pytest.mark.nightly
-@pytest.mark.parametrize("first", range(0, 1000, 50))
-def test_thousand_seeds_hold(first):
-    assert failures(PROFILE, range(first, first + 50)) == []
+@pytest.mark.slow
+def test_seeds_hold():
+    assert failures(PROFILE, seeds(1, 20)) == []

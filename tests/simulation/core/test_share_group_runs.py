@@ -5,6 +5,7 @@ from __future__ import annotations
 import attrs
 import pytest
 
+from support.sizes import seeds
 from support.traces import failures, validated
 from tautolog.campaign import sharing
 from tautolog.campaign.ending import Ending
@@ -48,7 +49,6 @@ def test_missing_dead_letter_is_found(monkeypatch):
     assert any("has no dead letter" in run_seed(seed, SHORT).verdict.reason for seed in range(10))
 
 
-@pytest.mark.nightly
-@pytest.mark.parametrize("first", range(0, 2000, 50))
-def test_two_thousand_seeds_hold(first):
-    assert failures(FULL, range(first, first + 50)) == []
+@pytest.mark.slow
+def test_seeds_hold():
+    assert failures(FULL, seeds(1, 20)) == []

@@ -2,6 +2,7 @@
 
 import pytest
 
+from support.sizes import seeds, size
 from support.traces import failures
 from tautolog.campaign.profiles import PROFILES
 from tautolog.core.partition import partition
@@ -15,11 +16,8 @@ def small_slices(monkeypatch):
 
 
 @pytest.mark.slow
-def test_some_seeds_hold():
-    assert failures(PROFILES["small-cluster"], range(3)) == []
-
-
-@pytest.mark.nightly
-@pytest.mark.parametrize("profile", ["small-cluster", "cluster", "transactions", "consumer-groups", "share-groups"])
-def test_many_seeds_hold(profile):
-    assert failures(PROFILES[profile], range(10)) == []
+@pytest.mark.parametrize(
+    "profile", ["small-cluster", *size([], ["cluster", "transactions", "consumer-groups", "share-groups"])]
+)
+def test_seeds_hold(profile):
+    assert failures(PROFILES[profile], seeds(3)) == []

@@ -18,6 +18,7 @@ from hypothesis.stateful import (
 )
 
 from support.sim_lab import BROKER, Lab
+from support.sizes import size
 from tautolog.sim.clients.consumer import Committed, Committing
 from tautolog.sim.process import State
 
@@ -238,23 +239,8 @@ def test_one_broker_keeps_its_guarantees_despite_faults():
     run_state_machine_as_test(
         OneBroker,
         settings=settings(
-            max_examples=100,
-            stateful_step_count=30,
-            deadline=None,
-            derandomize=True,
-            phases=QUICK,
-            suppress_health_check=list(HealthCheck),
-        ),
-    )
-
-
-@pytest.mark.nightly
-def test_one_broker_keeps_its_guarantees_in_many_long_runs():
-    run_state_machine_as_test(
-        OneBroker,
-        settings=settings(
-            max_examples=1500,
-            stateful_step_count=60,
+            max_examples=size(50, 500),
+            stateful_step_count=size(30, 60),
             deadline=None,
             phases=QUICK,
             suppress_health_check=list(HealthCheck),

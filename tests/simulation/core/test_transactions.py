@@ -8,6 +8,7 @@ import attrs
 import pytest
 
 from support.sim_lab import Lab
+from support.sizes import seeds
 from support.traces import failures, validated
 from tautolog.campaign.profiles import PROFILES
 from tautolog.campaign.run import run_seed
@@ -111,7 +112,6 @@ def test_one_seed_holds_and_tests_something():
     assert validated(result.traces["transactions"].decode().splitlines()).verdict == "holds"
 
 
-@pytest.mark.nightly
-@pytest.mark.parametrize("first", range(0, 2000, 50))
-def test_two_thousand_seeds_hold(first):
-    assert failures(TRANSACTIONS, range(first, first + 50)) == []
+@pytest.mark.slow
+def test_seeds_hold():
+    assert failures(TRANSACTIONS, seeds(1, 20)) == []

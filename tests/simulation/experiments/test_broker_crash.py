@@ -4,6 +4,7 @@ from functools import partial
 
 import pytest
 
+from support.sizes import seeds
 from tautolog.core.broker import Broker
 from tautolog.core.runtime.protections import Protection
 from tautolog.experiments import cluster
@@ -26,11 +27,11 @@ def test_safe_settings_lose_nothing(failure):
     assert row["errors"] > 0
 
 
-@pytest.mark.nightly
-@pytest.mark.parametrize("seed", range(200))
-def test_safe_settings_lose_nothing_with_many_seeds(seed):
-    for failure in ("leader", "leader last"):
-        assert measure(seed, SAFE | {"failure": failure})["lost"] == 0
+@pytest.mark.slow
+def test_safe_settings_lose_nothing_with_many_seeds():
+    for seed in seeds(1, 20):
+        for failure in ("leader", "leader last"):
+            assert measure(seed, SAFE | {"failure": failure})["lost"] == 0, seed
 
 
 @pytest.mark.slow

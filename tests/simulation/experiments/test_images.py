@@ -4,13 +4,14 @@ from pathlib import Path
 
 import pytest
 
+from support.sizes import size
 from tautolog.experiments.catalog import EXPERIMENTS
 
 IMAGES = Path(__file__).parents[3] / "docs" / "images"
 
 
-@pytest.mark.nightly
-@pytest.mark.parametrize("name", ["broker-crash", "burst", "cut-off-consumer"])
+@pytest.mark.slow
+@pytest.mark.parametrize("name", ["broker-crash", *size([], ["burst", "cut-off-consumer"])])
 def test_image_equals_the_chart_of_seed_0(name):
     experiment = EXPERIMENTS[name]
     rows = list(experiment.run(0, experiment.combinations()))

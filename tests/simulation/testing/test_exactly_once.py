@@ -7,6 +7,7 @@ import asyncio
 import pytest
 from aiokafka import AIOKafkaConsumer, AIOKafkaProducer
 
+from support.sizes import seeds
 from tautolog.testing.exploring import Explorer
 from tautolog.testing.run import Settings
 
@@ -61,7 +62,6 @@ async def each_record_is_copied_once(world):
 
 
 @pytest.mark.slow
-@pytest.mark.parametrize("seeds", [2, pytest.param(1000, marks=pytest.mark.nightly)])
-def test_application_with_transactions_copies_each_record_once(tmp_path, seeds):
-    result = Explorer(each_record_is_copied_once, Settings(seeds=seeds), "copy", tmp_path).explore()
+def test_application_with_transactions_copies_each_record_once(tmp_path):
+    result = Explorer(each_record_is_copied_once, Settings(seeds=seeds(2, 50)), "copy", tmp_path).explore()
     assert not result.failure, result.failure

@@ -40,7 +40,7 @@ async def scenario(world):
     assert not lost, f"these orders were never charged: {lost}"
 
 
-@pytest.mark.nightly
+@pytest.mark.slow
 def test_popular_worker_loses_an_order(tmp_path):
     failure = Explorer(scenario, Settings(), "popular_worker", tmp_path).explore().failure
     assert "these orders were never charged" in failure

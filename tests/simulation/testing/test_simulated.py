@@ -14,7 +14,7 @@ def run(pytester, *options):
     return pytester.runpytest_subprocess("-p", "no:cacheprovider", *options).stdout.str()
 
 
-@pytest.mark.nightly
+@pytest.mark.slow
 def test_doublecheck_finds_a_test_that_reads_the_real_world(pytester):
     pytester.makepyfile("""
 import asyncio

@@ -9,6 +9,7 @@ import pytest
 from aiokafka import TopicPartition
 
 from support.delays import DUE, YEAR, Shop
+from support.sizes import seeds, size
 from tautolog.sim.programs.injector import DEFAULT
 from tautolog.testing import simulated
 from tautolog.worker.delay import topics
@@ -53,25 +54,19 @@ async def play(world, *, clocks):
 
 
 @pytest.mark.slow
-@simulated(seeds=1, faults=CLOCKS, fault_seconds=20, most_faults=4)
+@simulated(seeds=seeds(1, 12), faults=CLOCKS, fault_seconds=size(20, 30), most_faults=size(4, 8))
 async def test_guarantees_hold(world):
     await play(world, clocks=True)
 
 
-@pytest.mark.nightly
-@simulated(seeds=100, faults=CLOCKS)
-async def test_guarantees_hold_for_many_seeds_with_clocks_that_jump(world):
-    await play(world, clocks=True)
-
-
-@pytest.mark.nightly
-@simulated(seeds=100)
-async def test_guarantees_hold_for_many_seeds_without_help_from_a_clock(world):
+@pytest.mark.slow
+@simulated(seeds=seeds(1, 12), fault_seconds=size(10, 30))
+async def test_guarantees_hold_without_help_from_a_clock(world):
     await play(world, clocks=False)
 
 
-@pytest.mark.nightly
-@simulated(seeds=4, faults=())
+@pytest.mark.slow
+@simulated(seeds=seeds(1, 4), faults=())
 async def test_mover_that_was_paused_moves_nothing_again(world):
     shop = await Shop.create(world)
     shop.start()
@@ -85,8 +80,8 @@ async def test_mover_that_was_paused_moves_nothing_again(world):
     assert await shop.effects() == list(range(5))
 
 
-@pytest.mark.nightly
-@simulated(seeds=4, faults=())
+@pytest.mark.slow
+@simulated(seeds=seeds(1, 4), faults=())
 async def test_two_movers_at_the_same_time_move_each_message_once(world):
     move = Delays.move
     pytest.MonkeyPatch().setattr(Delays, "move", lambda self, _: move(self, [TopicPartition(DUE, 0)]))

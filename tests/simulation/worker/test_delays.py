@@ -10,6 +10,7 @@ import pytest
 from aiokafka import AIOKafkaProducer
 
 from support.delays import DAY, DUE, WAIT, YEAR, Shop
+from support.sizes import seeds, size
 from tautolog.testing import simulated
 from tautolog.worker import Retry, Worker
 from tautolog.worker.connections import connection, kafka
@@ -59,8 +60,8 @@ async def messages_are_punctual_in_order_and_counted_and_their_records_are_delet
     assert await shop.records(DUE) == []
 
 
-@pytest.mark.nightly
-@simulated(seeds=3, faults=())
+@pytest.mark.slow
+@simulated(seeds=seeds(1, 3), faults=())
 async def test_message_waits_a_year_while_records_offsets_and_transactional_ids_expire(world):
     checks = ("log.retention.check.interval.ms", "offsets.retention.check.interval.ms")
     often = dict.fromkeys((*checks, "transaction.remove.expired.transaction.cleanup.interval.ms"), 500)
@@ -192,13 +193,13 @@ async def test_quick_scenarios(world):
     await QUICK[world._world.choices.seed % len(QUICK)](world)
 
 
-@pytest.mark.nightly
+@pytest.mark.slow
 @simulated(seeds=1, faults=())
 async def test_lease_lets_a_second_copy_not_run_either(world):
     await message_that_a_crash_has_written_twice_runs_once(world, "lease")
 
 
-@pytest.mark.nightly
+@pytest.mark.slow
 @simulated(seeds=1, faults=())
 async def test_mover_that_cannot_reach_a_level_leaves_the_group(world):
     texts = warnings()
@@ -212,7 +213,7 @@ async def test_mover_that_cannot_reach_a_level_leaves_the_group(world):
     assert await world.until(lambda: any(f"{WAIT} could not be read" in text for text in texts), 200), texts
 
 
-@pytest.mark.nightly
+@pytest.mark.slow
 @simulated(seeds=1, faults=())
 async def test_each_group_has_its_own_waiting_messages(world):
     shop = await Shop.create(world, "at-least-once")
@@ -225,9 +226,9 @@ async def test_each_group_has_its_own_waiting_messages(world):
     assert shop.numbers == [0, 0]
 
 
-@pytest.mark.nightly
-@pytest.mark.parametrize("topic", [WAIT, DUE])
-@simulated(seeds=2, faults=())
+@pytest.mark.slow
+@pytest.mark.parametrize("topic", size([WAIT], [WAIT, DUE]))
+@simulated(seeds=seeds(1, 2), faults=())
 async def test_deleted_topic_is_reported_and_created_again(world, topic):
     texts = warnings()
     shop = await started(world, "at-least-once")
@@ -239,7 +240,7 @@ async def test_deleted_topic_is_reported_and_created_again(world, topic):
     assert any(f"topic {topic} was deleted, and the delayed messages in it are lost" in text for text in texts)
 
 
-@pytest.mark.nightly
+@pytest.mark.slow
 @simulated(seeds=1, faults=())
 async def test_foreign_record_in_a_wait_topic_becomes_a_dead_letter(world):
     shop = await started(world)
@@ -256,7 +257,7 @@ async def test_foreign_record_in_a_wait_topic_becomes_a_dead_letter(world):
     ]
 
 
-@pytest.mark.nightly
+@pytest.mark.slow
 @simulated(seeds=1, faults=())
 async def test_waiting_messages_cost_almost_no_requests(world):
     shop = await started(world)

@@ -9,6 +9,7 @@ import pytest
 import redis.asyncio
 from aiokafka import AIOKafkaConsumer, AIOKafkaProducer
 
+from support.sizes import seeds, size
 from support.unruly.scenario import BROKER
 from support.unruly.shop import KAFKA
 from tautolog.testing import simulated
@@ -84,12 +85,6 @@ async def bill(world, monkeypatch):
 
 
 @pytest.mark.slow
-@simulated(seeds=3, fault_seconds=15, most_faults=3)
+@simulated(seeds=seeds(3, 20), fault_seconds=size(15, 25), most_faults=size(3, 8))
 async def test_records_are_those_of_the_committed_runs_in_their_order(world, monkeypatch):
-    await bill(world, monkeypatch)
-
-
-@pytest.mark.nightly
-@simulated(seeds=100, fault_seconds=25)
-async def test_records_are_those_of_the_committed_runs_for_many_seeds(world, monkeypatch):
     await bill(world, monkeypatch)

@@ -10,6 +10,7 @@ import pytest
 import redis.asyncio
 from aiokafka import AIOKafkaProducer
 
+from support.sizes import seeds, size
 from support.unruly.scenario import BROKER, GUARANTEES
 from support.unruly.shop import KAFKA
 from tautolog.testing import simulated
@@ -88,18 +89,12 @@ async def bill_and_book(world):
 
 
 @pytest.mark.slow
-@simulated(seeds=1, fault_seconds=10, most_faults=2)
+@simulated(seeds=seeds(1, 20), fault_seconds=size(10, 20), most_faults=size(2, 8))
 async def test_each_sent_record_has_one_effect_in_the_order_of_its_key(world):
     await bill_and_book(world)
 
 
-@pytest.mark.nightly
-@simulated(seeds=100, fault_seconds=20)
-async def test_each_sent_record_has_one_effect_for_many_seeds(world):
-    await bill_and_book(world)
-
-
-@pytest.mark.nightly
+@pytest.mark.slow
 @simulated(seeds=1, faults=())
 async def test_run_waits_for_a_broker_that_is_down_and_loses_no_retry(world):
     cluster = await world.kafka(1, {"orders": 1, "invoices": 1}, BROKER)
@@ -128,7 +123,7 @@ async def test_run_waits_for_a_broker_that_is_down_and_loses_no_retry(world):
     assert (set(attempts), invoices) == ({1}, [b"invoice"])
 
 
-@pytest.mark.nightly
+@pytest.mark.slow
 @simulated(seeds=1, faults=())
 async def test_backlog_that_fills_the_memory_does_not_keep_urgent_messages_out(world):
     cluster = await world.kafka(1, {"bulk": 12, "urgent": 1}, BROKER)

@@ -7,6 +7,7 @@ import pytest
 from aiokafka import AIOKafkaConsumer, AIOKafkaProducer
 from aiokafka.errors import KafkaError
 
+from support.sizes import seeds
 from tautolog.testing import simulated
 from tautolog.worker.routes.copying import worker_for
 from tautolog.worker.routes.file import parse
@@ -29,8 +30,8 @@ EXPECTED = {
 }
 
 
-@pytest.mark.nightly
-@simulated(seeds=200)
+@pytest.mark.slow
+@simulated(seeds=seeds(1, 20))
 async def test_each_record_is_copied_once(world):
     cluster = await world.kafka(brokers=3, topics={"events": 2, **dict.fromkeys(EXPECTED, 2)})
     kafka = {"session_timeout_ms": 6000, "heartbeat_interval_ms": 1000}

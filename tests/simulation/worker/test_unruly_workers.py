@@ -5,11 +5,12 @@ from __future__ import annotations
 import pytest
 
 from support.injected_bugs.workers import BUGS
+from support.sizes import seeds, size
 from support.unruly.scenario import GUARANTEES, play
 from tautolog.testing import simulated
 
-FAULT_SECONDS = 12
-QUICK_BUGS = [bug for bug in BUGS if not bug.slow]
+FAULT_SECONDS = size(12, 24)
+CHOSEN_BUGS = size([bug for bug in BUGS if not bug.slow][:2], BUGS)
 
 
 def seed_of(world):
@@ -17,14 +18,8 @@ def seed_of(world):
 
 
 @pytest.mark.slow
-@simulated(seeds=len(GUARANTEES), fault_seconds=FAULT_SECONDS, most_faults=3)
+@simulated(seeds=seeds(len(GUARANTEES), 20), fault_seconds=FAULT_SECONDS, most_faults=size(3, 8))
 async def test_worker_keeps_its_guarantee(world):
-    assert await play(world, seed_of(world)) == {}
-
-
-@pytest.mark.nightly
-@simulated(seeds=400, fault_seconds=2 * FAULT_SECONDS)
-async def test_worker_keeps_its_guarantee_for_many_seeds(world):
     assert await play(world, seed_of(world)) == {}
 
 
@@ -33,15 +28,8 @@ async def assert_is_found(world, bug):
     assert set(await play(world, bug.seed, patience=60)) == bug.anomalies, bug.name
 
 
-@pytest.mark.nightly
-@simulated(seeds=len(QUICK_BUGS), faults=())
+@pytest.mark.slow
+@simulated(seeds=len(CHOSEN_BUGS), faults=())
 async def test_seeds_find_bugs_of_the_worker(world):
     """Each run has another bug, because a test for each would start Python for each."""
-    await assert_is_found(world, QUICK_BUGS[seed_of(world) % len(QUICK_BUGS)])
-
-
-@pytest.mark.nightly
-@pytest.mark.parametrize("bug", [bug for bug in BUGS if bug.slow], ids=lambda bug: bug.name)
-@simulated(seeds=1, faults=())
-async def test_seeds_find_bugs_that_stop_the_worker(world, bug):
-    await assert_is_found(world, bug)
+    await assert_is_found(world, CHOSEN_BUGS[seed_of(world) % len(CHOSEN_BUGS)])

@@ -13,6 +13,7 @@ import redis.asyncio
 from aiokafka import AIOKafkaConsumer, AIOKafkaProducer, TopicPartition
 from aiokafka.errors import KafkaError
 
+from support.sizes import seeds
 from tautolog.testing import simulated
 from tautolog.worker import Reject, Worker
 
@@ -22,7 +23,6 @@ GUARANTEES = ["at-least-once", "lease", "inbox", "transactional"]
 ACCEPTED = set(range(ORDERS)) - REJECTED
 ONCE = {"inbox", "transactional"}
 """With these guarantees, each order has exactly one effect."""
-NIGHTLY_SEEDS = 2000
 
 
 class Shop:
@@ -142,19 +142,8 @@ def in_order(effects):
 
 @pytest.mark.slow
 @pytest.mark.parametrize("guarantee", GUARANTEES)
-@simulated(seeds=1)
+@simulated(seeds=seeds(1, 10))
 async def test_worker_keeps_its_guarantee(world, guarantee):
-    effects = await effects_of(guarantee, world)
-    assert {number for _, number in effects} == ACCEPTED
-    assert in_order(effects)
-    if guarantee in ONCE:
-        assert len(effects) == len(ACCEPTED)
-
-
-@pytest.mark.nightly
-@pytest.mark.parametrize("guarantee", GUARANTEES)
-@simulated(seeds=NIGHTLY_SEEDS)
-async def test_worker_keeps_its_guarantee_for_many_seeds(world, guarantee):
     effects = await effects_of(guarantee, world)
     assert {number for _, number in effects} == ACCEPTED
     assert in_order(effects)

@@ -14,6 +14,7 @@ from aiokafka.consumer import fetcher, group_coordinator, subscription_state
 from aiokafka.producer import message_accumulator
 
 from support.sim_lab import BROKER, Lab
+from support.sizes import seeds
 from tautolog.worker import Worker
 from tautolog.worker import running as worker_running
 from tautolog.worker.store.memory import MemoryStore
@@ -126,7 +127,7 @@ def play(seed, guarantee):
 
 @pytest.mark.slow
 @pytest.mark.parametrize("guarantee", ["at-least-once", "lease", "inbox"])
-@pytest.mark.seeds(100, quick=3)
+@pytest.mark.parametrize("seed", seeds(1, 10))
 def test_orders_are_processed_in_order_despite_crashes(seed, guarantee):
     effects = play(seed, guarantee)
     assert effects is not None, "lost"
@@ -138,7 +139,7 @@ def test_orders_are_processed_in_order_despite_crashes(seed, guarantee):
         last[customer] = number
 
 
-@pytest.mark.nightly
+@pytest.mark.slow
 def test_slow_handler_does_not_lose_its_membership():
     """Kafka's own clients lose their membership after five minutes without a poll."""
 

@@ -8,6 +8,7 @@ from pathlib import Path
 from typing import NamedTuple
 
 from support.disks import Disk
+from support.sizes import size
 from tautolog.local.ports import reserve
 from tautolog.local.python import TAUTOLOG
 from tautolog.local.served import Served
@@ -16,6 +17,7 @@ FOUNDERS = (1, 2, 3)
 MOST = 5
 DISK_MB = 160
 """Less than what clients write in the year, so retention and compaction must work."""
+IMBALANCE_S = size(2, 20)
 SETTINGS = {
     "cluster.id": "year",
     "default.replication.factor": 3,
@@ -24,7 +26,7 @@ SETTINGS = {
     "offsets.topic.replication.factor": 3,
     "offsets.topic.segment.bytes": 1 << 20,
     "log.retention.check.interval.ms": 10_000,
-    "leader.imbalance.check.interval.seconds": 20,
+    "leader.imbalance.check.interval.seconds": IMBALANCE_S,
 }
 """Only housekeeping is faster than by default. The timeouts that decide how long a failure lasts are the defaults."""
 

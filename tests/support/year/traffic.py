@@ -6,9 +6,10 @@ import threading
 from contextlib import ExitStack, suppress
 
 from support.served import TIMEOUT_S, Program
+from support.sizes import size
 from tautolog.local.python import TAUTOLOG
 
-RECORDED_A_SECOND = 200
+RECORDED_A_SECOND = size(30, 200)
 LINES_A_SECOND = 50
 KEYS = 300
 CHECK_S = 1800

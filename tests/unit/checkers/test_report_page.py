@@ -7,6 +7,7 @@ import pytest
 from benchmarks.histories import write_kafka
 
 from support.browser import in_browser
+from support.sizes import size
 from tautolog_checkers import check_history
 from tautolog_checkers.files import Options, check_loaded
 from tautolog_checkers.guarantees import GUARANTEES
@@ -186,19 +187,19 @@ def test_large_history_draws_a_sample_and_the_witness(monkeypatch):
     assert thinned["partitions"][0]["operation"] == packed([0, 1, 1, 1, 1, 0]), "operations 1 and 3 show anomalies"
 
 
-@pytest.mark.nightly
-def test_a_page_of_100_000_operations_is_small(tmp_path):
+@pytest.mark.slow
+def test_a_page_of_many_operations_is_small(tmp_path):
     file = tmp_path / "large.jsonl"
-    write_kafka(file, 100_000, transactional=False)
+    write_kafka(file, size(30_000, 100_000), transactional=False)
     checked, events = check_loaded(file, Options())
     assert len(render_page(events, checked.verdict).encode()) < 5_000_000
 
 
-@pytest.mark.nightly
-def test_a_page_of_100_000_polls_of_many_partitions_is_small():
+@pytest.mark.slow
+def test_a_page_of_many_polls_of_many_partitions_is_small():
     """Every client reads thirty partitions. Values and names are long and need escaping."""
     events, ends = [], [0] * 30
-    for number in range(100_000):
+    for number in range(size(20_000, 100_000)):
         process, kind = f"<client {number % 5000} {'<' * 60}>", "send" if number % 2 else "poll"
         if kind == "send":
             key = number % 30

@@ -7,6 +7,7 @@ import pytest
 from benchmarks.growth_scenarios import SCENARIOS, run
 
 from support.calls import CallCounter
+from support.sizes import size
 from tautolog.core.runtime import slices
 
 SCALE = 20
@@ -18,14 +19,13 @@ LONGER_STEPS = {("topics", "create"): 33_000}
 """An answer is encoded in one step. The one for 100 new topics has 3,800 configs, at each size."""
 
 
-@pytest.mark.parametrize(
-    "name", [pytest.param(name, marks=[pytest.mark.nightly] * (name == "compacted-keys")) for name in SCENARIOS]
-)
+@pytest.mark.slow
+@pytest.mark.parametrize("name", size([name for name in SCENARIOS if name != "compacted-keys"], [*SCENARIOS]))
 def test_work_grows_linearly_and_no_step_is_long(name, monkeypatch):
     monkeypatch.setattr(slices, "BUDGET", slices.BUDGET // SCALE)
     scenario = SCENARIOS[name]
-    size = max(scenario.usual // SCALE, 5)
-    usual, large = run(scenario, size, CallCounter()), run(scenario, 10 * size, CallCounter())
+    count = max(scenario.usual // SCALE, 5)
+    usual, large = run(scenario, count, CallCounter()), run(scenario, 10 * count, CallCounter())
     growth = {phase: cost.total / usual[phase].total for phase, cost in large.items()}
     assert max(growth.values()) <= MOST_GROWTH, growth
     limits = {phase: LONGER_STEPS.get((name, phase), LONGEST_STEP) for phase in large}

@@ -109,7 +109,7 @@ def test_messages_near_the_moments_are_shown(scene):
     assert any(text.startswith("stored at offset ") for text in texts)
 
 
-@pytest.mark.nightly
+@pytest.mark.slow
 def test_every_control_works_in_a_browser(run, tmp_path):
     page = render_page(*run, "a run")
     scene = json.loads(re.search(r'id="scene">(.*?)</script>', page, re.DOTALL).group(1))

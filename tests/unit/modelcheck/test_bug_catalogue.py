@@ -3,6 +3,7 @@
 import attrs
 import pytest
 
+from support.sizes import needs_minutes, size
 from support.small_models import LONG_MS
 from tautolog_modelcheck.explore.liveness import check_liveness
 from tautolog_modelcheck.explore.search import explore
@@ -10,11 +11,13 @@ from tautolog_modelcheck.prove.obligations import Prover, obligations
 from tautolog_spec.bugs import BUGS, Fix, find_bug
 from tautolog_spec.models import MODULES, load
 
-CASES = [pytest.param(one, id=str(one.fix), marks=pytest.mark.nightly if one.nightly else ()) for one in BUGS]
+CASES = size([one for one in BUGS if not one.nightly], BUGS)
+PROVED = [one for one in BUGS if one.obligation]
 
 
 @pytest.mark.slow
-@pytest.mark.parametrize("bug", CASES)
+@pytest.mark.parametrize("bug", CASES, ids=lambda one: str(one.fix))
+@needs_minutes(20)
 def test_each_bug_has_a_shortest_trace_of_the_stated_length(bug):
     broken = load(bug.model).without(bug.fix)
     for guarantee in broken.liveness:
@@ -28,8 +31,8 @@ def test_each_bug_has_a_shortest_trace_of_the_stated_length(bug):
     assert (found.verdict, found.violated, len(found.trace or ())) == ("violated", bug.guarantee, bug.steps)
 
 
-@pytest.mark.nightly
-@pytest.mark.parametrize("bug", [one for one in BUGS if one.obligation], ids=lambda one: str(one.fix))
+@pytest.mark.slow
+@pytest.mark.parametrize("bug", size(PROVED[::20], PROVED), ids=lambda one: str(one.fix))
 def test_each_bug_fails_the_stated_obligation(bug):
     prover = Prover(load(bug.proof or bug.model).without(bug.fix), LONG_MS)
     obligation = next(one for one in obligations(prover.model) if str(one) == bug.obligation)

@@ -3,6 +3,7 @@
 import attrs
 import pytest
 
+from support.sizes import size
 from tautolog_modelcheck.explore.liveness import check_liveness
 from tautolog_modelcheck.explore.search import explore
 from tautolog_spec.bugs.groups import BUGS
@@ -10,10 +11,11 @@ from tautolog_spec.fixes import Fix
 from tautolog_spec.language.lint import cycles
 from tautolog_spec.models import load
 
-CASES = [pytest.param(one, id=str(one.fix), marks=pytest.mark.nightly if one.nightly else ()) for one in BUGS]
+CASES = size([one for one in BUGS if not one.nightly], BUGS)
 
 
-@pytest.mark.parametrize("bug", CASES)
+@pytest.mark.slow
+@pytest.mark.parametrize("bug", CASES, ids=lambda one: str(one.fix))
 def test_with_the_fix_the_same_instance_holds(bug):
     fixed = load(bug.model).without()
     guarantees = [one for one in fixed.liveness if one.name == bug.guarantee]

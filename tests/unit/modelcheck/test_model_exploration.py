@@ -2,6 +2,7 @@
 
 import pytest
 
+from support.sizes import needs_minutes, one_of, size
 from support.small_models import TOKEN
 from tautolog_modelcheck.explore.liveness import check_liveness
 from tautolog_modelcheck.explore.random_walk import random_walk
@@ -13,21 +14,22 @@ from tautolog_spec.models import MODULES, load
 
 KIP_320 = {"Replica": 3, "LogSize": 2, "MaxRecords": 2, "MaxLeaderEpoch": 1}
 
-CONFIGURATIONS = [
-    pytest.param(name, one, marks=pytest.mark.nightly if one.nightly else ())
-    for name in MODULES
-    for one in load(name).configurations
-]
+EACH = [(name, one) for name in MODULES for one in load(name).configurations]
+CONFIGURATIONS = size([case for case in EACH if not case[1].nightly], one_of(case for case in EACH if case[1].nightly))
 
 
+@pytest.mark.slow
+@needs_minutes(10)
 def test_the_published_count():
-    """TLC counts 39,619 distinct states and depth 22 for the published specification of KIP-320."""
-    found = explore(load("kip-320"), KIP_320)
-    assert (found.verdict, found.distinct, found.depth) == ("holds", 39_619, 22)
+    """TLC counts these distinct states and depths for the published specification of KIP-320."""
+    epochs, distinct, depth = size((1, 39_619, 22), (2, 737_794, 26))
+    found = explore(load("kip-320"), {**KIP_320, "MaxLeaderEpoch": epochs})
+    assert (found.verdict, found.distinct, found.depth) == ("holds", distinct, depth)
 
 
 @pytest.mark.slow
 @pytest.mark.parametrize(("name", "configuration"), CONFIGURATIONS, ids=lambda one: getattr(one, "bounds", one))
+@needs_minutes(30)
 def test_every_configuration_has_the_stated_counts(name, configuration):
     model = load(name)
     found = explore(model, configuration.bounds, symmetric=configuration.symmetric, only_safety=model.proved)
@@ -79,12 +81,6 @@ def confirm(broken, trace, invariant):
         state = without_choices(taken(act, before, values), broken)
         assert state == without_choices(after, broken)
     assert not holds(formula, state)
-
-
-@pytest.mark.nightly
-def test_a_larger_published_count():
-    found = explore(load("kip-320"), {**KIP_320, "MaxLeaderEpoch": 2})
-    assert (found.verdict, found.distinct, found.depth) == ("holds", 737_794, 26)
 
 
 def test_a_trace_as_text():

@@ -8,6 +8,7 @@ import z3
 from tools.models.model_page import details, model_page
 from tools.models.stored import stored_analyses
 
+from support.sizes import needs_minutes, one_of, size
 from support.small_models import TOKEN
 from tautolog_modelcheck import mutation
 from tautolog_modelcheck.analysis import analyze, fingerprint, load_analysis, save
@@ -22,7 +23,9 @@ from tautolog_spec.models.requests import REQUESTS
 
 STALE = "the models changed: run python -m tools.models"
 EVERY = 25
-"""Every test run checks one mutant of this many again. The nightly tests check all."""
+"""One mutant of this many is checked again."""
+SMALL = "idempotence"
+PROVED = [name for name in MODULES if load(name).proved]
 PATIENT_MS = 300_000
 """The prover finds each counterexample in a few seconds, but a busy machine may need more than the usual limit."""
 
@@ -66,8 +69,8 @@ def test_every_part_of_a_model_is_explained(name):
     assert [part for part in model.redundant if results.get(part) not in {"", "implied", "count"}] == []
 
 
-@pytest.mark.nightly
-@pytest.mark.parametrize("name", [name for name in MODULES if load(name).proved])
+@pytest.mark.slow
+@pytest.mark.parametrize("name", size([SMALL], one_of(PROVED)))
 def test_stored_mutants_still_fail_the_proof(name):
     tester, analysis = MutationTester(load(name), timeout_ms=PATIENT_MS), stored_analyses()[name]
     results = {result.part: result for result in analysis.mutants if result.by == "proof"} if analysis else {}
@@ -76,16 +79,18 @@ def test_stored_mutants_still_fail_the_proof(name):
         assert tester.refutes(mutant, results[mutant.part].what.split()[-1])
 
 
-@pytest.mark.nightly
-@pytest.mark.parametrize("name", MODULES)
+@pytest.mark.slow
+@pytest.mark.parametrize("name", size([SMALL], one_of(MODULES)))
+@needs_minutes(30)
 def test_the_stored_mutation_results_are_right(name):
     tester, analysis = MutationTester(load(name)), stored_analyses()[name]
-    found = [tester.test(mutant) for mutant in mutants(load(name))]
-    assert [(one.part, one.by) for one in found] == [(one.part, one.by) for one in analysis.mutants]
+    every = size(4, 1)
+    found = [tester.test(mutant) for mutant in [*mutants(load(name))][::every]]
+    assert [(one.part, one.by) for one in found] == [(one.part, one.by) for one in analysis.mutants[::every]]
 
 
-@pytest.mark.nightly
-@pytest.mark.parametrize("name", [name for name in MODULES if load(name).proved])
+@pytest.mark.slow
+@pytest.mark.parametrize("name", size([SMALL], one_of(PROVED)))
 def test_the_stored_dependencies_are_sufficient(name):
     prover, dependencies = Prover(load(name)), stored_analyses()[name].dependencies
     for one in obligations(prover.model):
@@ -161,11 +166,13 @@ def test_implied_parts_of_an_explored_model(swapping):
     assert results["ask requires ¬waiting(node)"] == ("", "", {})
 
 
-@pytest.mark.nightly
+@pytest.mark.slow
 def test_the_bug_catalogue_explains_a_part():
     model = load("groups")
     tester, entry = MutationTester(model), find_bug("STICKY_ASSIGNMENT")
-    found = [result for mutant in mutants(model) if (result := tester.by_bug_catalogue(mutant)) is not None]
+    parts = size(("complete_join requires new_member", "poll"), ("",))
+    chosen = [mutant for mutant in mutants(model) if mutant.part.startswith(parts)]
+    found = [result for mutant in chosen if (result := tester.by_bug_catalogue(mutant)) is not None]
     sticky = [result for result in found if result.part.startswith("complete_join requires new_member")]
     assert [(one.by, one.what, one.steps) for one in sticky] == [("bug", "STICKY_ASSIGNMENT: converges", entry.steps)]
     assert not any(result.part.startswith("poll") for result in found)

@@ -6,6 +6,7 @@ import sys
 import attrs
 import pytest
 
+from support.sizes import size
 from support.small_models import LONG_MS, TOKEN, F, P, model
 from tautolog_modelcheck.prove.bounded import shortest_violation
 from tautolog_modelcheck.prove.obligations import Obligation, Prover, obligations, prove
@@ -17,15 +18,11 @@ from tautolog_spec.language import FALSE, Configuration, Step, action, auxiliary
 from tautolog_spec.models import MODULES, load
 
 PROVED = [name for name in MODULES if load(name).proved]
-SLOW = {
-    *("quorum", "quorum-disks", "quorum-voters", "replication-async", "replication-consumer", "replication-elr"),
-    *("groups", "groups-848", "kip-320", "share", "transactions", "transactions-1"),
-}
-"""Models whose proof takes long. `replication` does, too, but most others build on it."""
 
 
 @pytest.mark.slow
-@pytest.mark.parametrize("name", [pytest.param(name, marks=[pytest.mark.nightly] * (name in SLOW)) for name in PROVED])
+@pytest.mark.timeout(1200)
+@pytest.mark.parametrize("name", PROVED)
 def test_every_obligation_is_proved(name):
     proof = prove(load(name), timeout_ms=LONG_MS)
     assert [str(one.obligation) for one in proof.failed] == []
@@ -35,19 +32,19 @@ def test_every_obligation_is_proved(name):
     )
 
 
-@pytest.mark.nightly
-@pytest.mark.parametrize(
-    ("name", "fix", "at"),
-    [
-        ("replication", "KIP_101_TRUNCATE_BY_EPOCH", {"become_follower", "become_follower_with_empty_log"}),
-        ("replication", "KIP_320_FENCED_TRUNCATION", {"become_follower", "become_follower_with_empty_log"}),
-        ("replication", "KIP_320_FENCED_HIGH_WATERMARK", {"advance_high_watermark"}),
-        ("replication", "ISR_AFTER_EPOCH_START", {"expand_isr"}),
-        ("replication-async", "ISR_MAXIMALITY", {"request_isr_expansion"}),
-        ("replication-async", "ALTER_PARTITION_EPOCH", {"alter_partition"}),
-        ("replication-async", "ISR_AFTER_EPOCH_START", {"request_isr_expansion"}),
-    ],
-)
+WRONG_ACTIONS = [
+    ("replication", "KIP_101_TRUNCATE_BY_EPOCH", {"become_follower", "become_follower_with_empty_log"}),
+    ("replication", "KIP_320_FENCED_TRUNCATION", {"become_follower", "become_follower_with_empty_log"}),
+    ("replication", "KIP_320_FENCED_HIGH_WATERMARK", {"advance_high_watermark"}),
+    ("replication", "ISR_AFTER_EPOCH_START", {"expand_isr"}),
+    ("replication-async", "ISR_MAXIMALITY", {"request_isr_expansion"}),
+    ("replication-async", "ALTER_PARTITION_EPOCH", {"alter_partition"}),
+    ("replication-async", "ISR_AFTER_EPOCH_START", {"request_isr_expansion"}),
+]
+
+
+@pytest.mark.slow
+@pytest.mark.parametrize(("name", "fix", "at"), size(WRONG_ACTIONS[3:4], WRONG_ACTIONS))
 def test_without_a_fix_the_proof_fails_at_the_right_action(name, fix, at):
     broken = load(name).without(fix)
     prover = Prover(broken, LONG_MS)

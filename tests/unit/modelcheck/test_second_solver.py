@@ -7,6 +7,7 @@ import re
 
 import pytest
 
+from support.sizes import needs_minutes, one_of, size
 from support.small_models import TOKEN
 from tautolog_modelcheck.prove.obligations import Prover, obligations
 from tautolog_modelcheck.prove.smtlib import smtlib
@@ -16,6 +17,8 @@ cvc5 = pytest.importorskip("cvc5", reason="the second solver is not installed: p
 
 PROVED = [name for name in MODULES if load(name).proved]
 LIMIT_MS = "2000"
+
+pytestmark = pytest.mark.slow
 
 
 def answer_of_cvc5(script, *, finite_model):
@@ -52,8 +55,8 @@ def test_both_solvers_find_the_same_failure():
     assert failed == [("consecution grant exclusive", "sat")]
 
 
-@pytest.mark.nightly
-@pytest.mark.parametrize("name", PROVED)
+@pytest.mark.parametrize("name", size(["idempotence"], one_of(PROVED)))
+@needs_minutes(15)
 def test_both_solvers_agree_about_every_model(name):
     found = list(answers(load(name)))
     decided = [(one, answer) for one, answer in found if answer != "unknown"]

@@ -4,6 +4,7 @@ import attrs
 import pytest
 import z3
 
+from support.sizes import size
 from tautolog_modelcheck.explore.liveness import check_liveness
 from tautolog_modelcheck.explore.search import explore
 from tautolog_modelcheck.prove.obligations import Prover, obligations
@@ -41,9 +42,10 @@ def test_the_table_has_every_guarantee():
     assert [name for name, *_ in TABLE] == guarantees
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize(
     ("guarantee", "bounds", "plain", "verified"),
-    [pytest.param(*row, id=row[0], marks=pytest.mark.nightly if row[1] is TWO_PARTITIONS else ()) for row in TABLE],
+    [pytest.param(*row, id=row[0]) for row in TABLE if row[1] is BOUNDS or size(False, True)],
 )
 def test_version_1_violates_some_guarantees(guarantee, bounds, plain, verified):
     assert steps_to_violation(VERSION_1, guarantee, bounds) == plain

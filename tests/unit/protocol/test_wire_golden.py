@@ -1,7 +1,5 @@
 """Every recorded frame is decoded, and encoding gives the same bytes. The exceptions are listed here with their reason."""
 
-import pytest
-
 from support import wire_frames
 from tautolog.protocol import codec, schema
 from tautolog.protocol.errors import ProtocolError
@@ -70,11 +68,8 @@ def test_committed_frames():
     pairs = wire_frames.read()
     assert len({(pair.key, pair.version) for pair in pairs if known(pair)}) >= 288
     check(pairs)
-
-
-@pytest.mark.skipif(wire_frames.LARGER is None, reason="TAUTOLOG_FRAMES names no larger file of golden frames")
-def test_larger_frame_file():
-    check(wire_frames.read(wire_frames.LARGER))
+    if wire_frames.LARGER:
+        check(wire_frames.read(wire_frames.LARGER))
 
 
 def test_recorded_frames_cover_every_api_key():

@@ -14,7 +14,9 @@ def _in_this_process(monkeypatch, tmp_path):
     monkeypatch.chdir(tmp_path)
 
 
-@pytest.mark.parametrize(("name", "value"), [("seeds", 0), ("seeds", print), ("faults", ["kil"]), ("faults", "kill")])
+@pytest.mark.parametrize(
+    ("name", "value"), [("seeds", 0), ("seeds", range(0)), ("seeds", print), ("faults", ["kil"]), ("faults", "kill")]
+)
 def test_wrong_setting_is_refused(name, value):
     with pytest.raises(ValueError, match=name):
         simulated(**{name: value})
@@ -48,3 +50,12 @@ def test_wrong_plan_is_a_usage_error(tmp_path, text, problem):
     (tmp_path / "plan.json").write_text(text, encoding="utf-8")
     with pytest.raises(pytest.UsageError, match=problem):
         sim_options.test_of("plan.json")
+
+
+def test_range_names_the_seeds():
+    @simulated(seeds=range(7, 9), faults=())
+    async def test(world):
+        assert world._world.choices.seed < 8
+
+    with pytest.raises(pytest.fail.Exception, match="Seed 8 fails"):
+        test()

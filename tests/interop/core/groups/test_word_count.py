@@ -15,6 +15,7 @@ from confluent_kafka import Consumer, Producer, TopicPartition
 
 from support.raw_client import RawClient
 from support.served import TIMEOUT_S, wait_for
+from support.sizes import size
 from tautolog.core.groups.classic.subscription import read_assignment
 from tautolog.experiments.systems.kafka import VERSION
 from tautolog.local.served import QUICK_GROUPS, Served
@@ -23,7 +24,7 @@ from tautolog.protocol.messages.describe_groups import DescribeGroupsRequest
 from tautolog.protocol.messages.find_coordinator import FindCoordinatorRequest
 from tautolog.protocol.messages.streams_group_describe import StreamsGroupDescribeRequest
 
-pytestmark = pytest.mark.nightly
+pytestmark = pytest.mark.slow
 
 HERE = Path(__file__).parent
 GROUP = "word-count"
@@ -123,7 +124,7 @@ class Application:
         wait_for(lambda: self.has_counted() and self.busy_members() == members)
 
 
-@pytest.mark.parametrize("protocol", PROTOCOLS)
+@pytest.mark.parametrize("protocol", size(["streams"], [*PROTOCOLS]))
 def test_each_word_is_counted_once(tmp_path, class_path, protocol):
     with ExitStack() as stack:
         application = Application(stack, tmp_path, class_path, protocol)

@@ -25,10 +25,7 @@ def test_tautolog_alone():
 
 @pytest.mark.parametrize(
     "name",
-    [
-        pytest.param(name, marks=[pytest.mark.apache_kafka, pytest.mark.nightly] * (name == "Apache Kafka"))
-        for name in comparison.SYSTEMS
-    ],
+    [pytest.param(name, marks=[pytest.mark.apache_kafka] * (name == "Apache Kafka")) for name in comparison.SYSTEMS],
 )
 def test_every_system_keeps_what_it_confirmed(name, tmp_path):
     kind = comparison.SYSTEMS[name]

@@ -13,6 +13,7 @@ from cryptography.hazmat.primitives import serialization
 
 from support.secured import PASSWORD, Issuer
 from support.served import Program, wait_for
+from support.sizes import size
 from tautolog.cli.main import tautolog
 from tautolog.local.served import Served
 from tautolog.net.security import tls
@@ -61,7 +62,7 @@ def test_certificates_without_a_protocol_are_refused(run):
     assert "needs security.protocol" in run({"ssl.truststore.location": "ca.pem"}, "topic list", code=64)
 
 
-@pytest.mark.nightly
+@pytest.mark.slow
 def test_workers_log_in(secured, run, tmp_path):
     run(secured.client_config("SASL_SSL", "OAUTHBEARER"), "topic create work")
     run(secured.client_config("SASL_SSL", "OAUTHBEARER"), "produce work", "x\n")
@@ -96,7 +97,7 @@ def cluster(tmp_path, more):
     "nodes",
     [
         of_nodes("SASL_SSL", "SCRAM-SHA-512"),
-        *(pytest.param(one, marks=pytest.mark.nightly) for one in ({}, of_nodes("SSL"), of_nodes("SASL_PLAINTEXT"))),
+        *size([], [{}, of_nodes("SSL"), of_nodes("SASL_PLAINTEXT")]),
     ],
 )
 def test_nodes_log_in_and_forward_the_user_of_a_client(tmp_path, run, nodes):
@@ -121,7 +122,7 @@ def test_nodes_log_in_and_forward_the_user_of_a_client(tmp_path, run, nodes):
         assert (brokers.data / "1" / "node.toml").stat().st_mode & 0o077 == 0
 
 
-@pytest.mark.nightly
+@pytest.mark.slow
 @pytest.mark.parametrize(
     ("name", "value", "reason"),
     [

@@ -194,7 +194,7 @@ def test_first_user_ends_anonymous_connections_and_survives_a_crash(serve):
         assert client.log_in("ann", "secret").error_code == 0
 
 
-@pytest.mark.nightly
+@pytest.mark.slow
 def test_slow_clients_use_little_memory_and_are_closed(secured):
     """On one listener 500 clients send almost a whole frame, and 500 never read. On another one, too many are silent."""
     resource.setrlimit(resource.RLIMIT_NOFILE, (4096, resource.getrlimit(resource.RLIMIT_NOFILE)[1]))

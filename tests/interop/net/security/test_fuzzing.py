@@ -7,11 +7,14 @@ from pathlib import Path
 
 import pytest
 
+from support.sizes import FIRST_SEED, needs_minutes, size
+
 
 @pytest.mark.slow
-@pytest.mark.parametrize("frames", [2000, pytest.param(10_000_000, marks=pytest.mark.nightly)])
-def test_broker_survives_damaged_frames(frames):
-    command = [sys.executable, "-m", "support.fuzzing", str(frames), "1"]
+@needs_minutes(30)
+def test_broker_survives_damaged_frames():
+    frames = size(2000, 10_000_000)
+    command = [sys.executable, "-m", "support.fuzzing", str(frames), str(FIRST_SEED + 1)]
     result = json.loads(subprocess.check_output(command, cwd=Path(__file__).parents[3]))
     assert min(result["before"], result["after"], result["handled"]) > frames // 10
     assert result["peak_mb"] < 300

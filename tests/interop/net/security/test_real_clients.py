@@ -10,6 +10,7 @@ import kafka
 import pytest
 
 from support.served import TIMEOUT_S, wait_for
+from support.sizes import size
 from tautolog.client import configs as client_config
 
 
@@ -80,9 +81,7 @@ def with_impatient_kafka_python(config, topic):
     with_kafka_python(config, topic, timeout_s=3)  # it tries again until its timeout
 
 
-@pytest.mark.parametrize(
-    "send", [with_librdkafka, with_aiokafka, pytest.param(with_impatient_kafka_python, marks=pytest.mark.nightly)]
-)
+@pytest.mark.parametrize("send", [with_librdkafka, with_aiokafka, *size([], [with_impatient_kafka_python])])
 @pytest.mark.parametrize(
     ("listener", "options", "reason"),
     [
@@ -103,7 +102,7 @@ def test_client_does_not_connect(secured, send, listener, options, reason):
         send(secured.client_config(listener, **options), "refused")
 
 
-@pytest.mark.nightly
+@pytest.mark.slow
 def test_librdkafka_logs_in_again_before_its_login_expires(secured):
     results = []
     before = len(secured.log_text())

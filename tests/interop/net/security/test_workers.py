@@ -114,7 +114,7 @@ def test_permissions_of_the_guide_are_enough_and_each_missing_one_is_named(tmp_p
         assert (admin("consume invoices"), admin("consume orders.dead")) == ("good\n", "bad\n")
 
 
-@pytest.mark.nightly
+@pytest.mark.slow
 def test_send_names_a_missing_permission_and_a_wrong_password(tmp_path):
     async def scenario():
         async with Admin(root.bootstrap, root.kafka) as client:
@@ -139,7 +139,7 @@ def test_send_names_a_missing_permission_and_a_wrong_password(tmp_path):
         asyncio.run(scenario())
 
 
-@pytest.mark.nightly
+@pytest.mark.slow
 def test_login_that_is_refused_later_is_named(secured, caplog):
     """The sessions of this listener expire after three seconds, so the worker logs in again."""
     worker = worker_with(secured.client_config("BRIEF"), "later")

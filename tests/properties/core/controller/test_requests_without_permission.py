@@ -8,12 +8,14 @@ import pytest
 from conformance.conversations.producing import batch
 from conformance.permissions import InProcess, UserTalk
 from support.permissions import GuardedBroker, creating, peer_of
+from support.sizes import FIRST_SEED, size
 from support.wire_messages import build
 from tautolog.core import api
 
 
-@pytest.mark.parametrize("rounds", [2, pytest.param(60, marks=pytest.mark.nightly)])
-def test_forbidden_resources_stay_hidden_and_unchanged(rounds):
+@pytest.mark.slow
+def test_forbidden_resources_stay_hidden_and_unchanged():
+    rounds = size(2, 60)
     internal = ("offsets_topic", "transaction_state_log", "share_coordinator_state_topic")
     world = GuardedBroker(**{f"{name}_num_partitions": 1 for name in internal})
     talk = UserTalk(partial(InProcess, world))
@@ -62,7 +64,7 @@ def test_forbidden_resources_stay_hidden_and_unchanged(rounds):
             return random.choice([-1, 0, 0, 1, 2])
         return random.choice(values[field.type]) if field.type in values and random.random() < 0.95 else NotImplemented
 
-    before, random = state(), Random(rounds)
+    before, random = state(), Random(FIRST_SEED + rounds)
     for handler in [*api.handlers().values()] * rounds:
         for version in range(handler.first, handler.last + 1):
             body = build(random, handler.name, "request", version, likely)

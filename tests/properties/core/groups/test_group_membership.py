@@ -15,6 +15,7 @@ from hypothesis.stateful import RuleBasedStateMachine, initialize, invariant, pr
 
 from support.group_transcript import subscription
 from support.group_world import GroupWorld
+from support.sizes import size
 from tautolog.core.groups.classic.group import GroupState
 from tautolog.protocol.errors import ErrorCode
 from tautolog.protocol.messages.heartbeat import HeartbeatRequest
@@ -431,5 +432,5 @@ class Membership(RuleBasedStateMachine):
         assert not self.group.pending_joins
 
 
-Membership.TestCase.settings = settings(max_examples=200, stateful_step_count=40)
+Membership.TestCase.settings = settings(max_examples=size(50, 800), stateful_step_count=40)
 TestMembership = Membership.TestCase

@@ -10,6 +10,7 @@ from hypothesis import strategies as st
 from hypothesis.stateful import RuleBasedStateMachine, invariant, rule
 
 from support.logs import Seeded, TryLog, at, compressed, everything
+from support.sizes import size
 from tautolog.protocol.records.record import batch_records
 
 KEYS = st.sampled_from([b"a", b"b", b"c", b"d"])
@@ -144,11 +145,13 @@ class CompactionAgainstADict(RuleBasedStateMachine):
 
 
 TestCompactionAgainstADict = CompactionAgainstADict.TestCase
-TestCompactionAgainstADict.settings = settings(max_examples=100, stateful_step_count=25, report_multiple_bugs=False)
+TestCompactionAgainstADict.settings = settings(
+    max_examples=size(50, 400), stateful_step_count=25, report_multiple_bugs=False
+)
 
 
 @pytest.mark.slow
-@settings(max_examples=300)
+@settings(max_examples=size(75, 1200))
 @given(st.lists(KEYS, min_size=12, max_size=40), st.integers(0, 40), st.integers(0, 2**16), st.integers(1, 2))
 def test_power_cut_during_a_round(keys, calls, seed, rounds):
     tried = TryLog(segment_bytes=400, cleanup_policy=("compact",), min_cleanable_dirty_ratio=0.0)

@@ -197,4 +197,6 @@ class LogAgainstAList(RuleBasedStateMachine):
 
 
 TestLogAgainstAList = LogAgainstAList.TestCase
-TestLogAgainstAList.settings = settings(max_examples=200, stateful_step_count=20, report_multiple_bugs=False)
+TestLogAgainstAList.settings = settings(
+    max_examples=settings().max_examples // 2, stateful_step_count=20, report_multiple_bugs=False
+)

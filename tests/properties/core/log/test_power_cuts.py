@@ -8,6 +8,7 @@ from hypothesis import given, settings
 from hypothesis import strategies as st
 
 from support.logs import Seeded, TryLog, at, everything
+from support.sizes import size
 
 STEPS = st.lists(
     st.tuples(st.just("append"), st.integers(1, 8))
@@ -41,7 +42,7 @@ def ends(tried, step, number, end, synced):
 
 
 @pytest.mark.slow
-@settings(max_examples=400)
+@settings(max_examples=size(100, 1600))
 @given(STEPS, st.sampled_from([120, 250, 100_000]))
 def test_log_has_all_synced_records_and_no_others(steps, segment_bytes):
     tried = TryLog(segment_bytes=segment_bytes, index_interval_bytes=100)
@@ -60,7 +61,7 @@ def test_log_has_all_synced_records_and_no_others(steps, segment_bytes):
         assert (tried.log.start_offset, tried.log.end_offset) == (0, end)
 
 
-@settings(max_examples=300)
+@settings(max_examples=size(75, 1200))
 @given(
     st.integers(1, 14),
     st.integers(0, 14),
@@ -103,7 +104,7 @@ def test_power_cut_during_any_operation(count, synced, act, number, calls, seed)
         assert start == 0
 
 
-@settings(max_examples=200)
+@settings(max_examples=size(50, 800))
 @given(st.binary(max_size=300), st.integers(0, 12), st.booleans())
 def test_invalid_bytes_after_the_last_batch_are_removed(junk, batches, checkpoint):
     tried = TryLog(segment_bytes=400)
@@ -120,7 +121,7 @@ def test_invalid_bytes_after_the_last_batch_are_removed(junk, batches, checkpoin
     assert len(tried.reports) == (len(junk) > 0)
 
 
-@settings(max_examples=200)
+@settings(max_examples=size(50, 800))
 @given(st.integers(0, 2000), st.integers(1, 255), st.integers(1, 12))
 def test_log_ends_before_a_damaged_byte(place, mask, batches):
     """The log has no checkpoint. The checksum does not cover the base offset, the length and the epoch of a batch."""

@@ -10,6 +10,7 @@ from hypothesis import strategies as st
 from hypothesis.stateful import RuleBasedStateMachine, invariant, precondition, rule
 
 from support.logs import Seeded, TryLog, everything
+from support.sizes import size
 from tautolog.protocol.records.batch import batches
 from tautolog.protocol.records.record import batch_records
 
@@ -196,4 +197,4 @@ class Replicated(RuleBasedStateMachine):
 
 
 TestReplicated = Replicated.TestCase
-TestReplicated.settings = settings(max_examples=150, stateful_step_count=40, report_multiple_bugs=False)
+TestReplicated.settings = settings(max_examples=size(50, 600), stateful_step_count=40, report_multiple_bugs=False)

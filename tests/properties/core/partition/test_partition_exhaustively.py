@@ -9,6 +9,7 @@ import pytest
 
 from support.core_search import WrongStepError, explore
 from support.partition_search import PartitionSearch
+from support.sizes import size
 from tautolog.core.runtime.protections import Protection
 
 LEARN = (1, "learn"), (2, "learn"), (3, "learn")
@@ -24,15 +25,16 @@ def test_the_same_leader_is_elected_again():
     assert explore(PartitionSearch((1, "append"), *LEARN, leaders=(1,))) == (1021, 2137)
 
 
-@pytest.mark.nightly
+@pytest.mark.slow
 def test_both_leaders_append():
-    assert explore(PartitionSearch((1, "append"), (2, "append"), *LEARN)) == (19642, 53492)
+    search = PartitionSearch((1, "append"), (2, "append"), *LEARN)
+    assert explore(search, longest=size(6, None)) == size((467, 909), (19642, 53492))
 
 
-@pytest.mark.nightly
+@pytest.mark.slow
 def test_the_first_leader_returns():
     search = PartitionSearch((1, "append"), *LEARN, *LEARN, leaders=(2, 1))
-    assert explore(search, longest=8) == (4480, 11179)
+    assert explore(search, longest=size(6, 8)) == size((992, 2146), (4480, 11179))
 
 
 @pytest.mark.slow

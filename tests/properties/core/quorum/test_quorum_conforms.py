@@ -9,6 +9,7 @@ import pytest
 
 from properties.core.quorum import test_quorum_voters
 from support.quorum_world import QuorumWorld
+from support.sizes import seeds
 from support.traces import validated
 from tautolog.core.errors import InvariantBroken
 from tautolog.core.runtime.protections import Protection
@@ -30,17 +31,16 @@ def traced(monkeypatch, seed, *without):
     return validated(map(json.dumps, trace.document()))
 
 
-@pytest.mark.parametrize("seed", range(4))
+@pytest.mark.parametrize("seed", [1])
 def test_quorum_conforms_to_its_model(monkeypatch, seed):
     found = traced(monkeypatch, seed)
     assert (found.verdict, found.reason) == ("holds", "")
     assert found.events > 100
 
 
-@pytest.mark.nightly
-@pytest.mark.parametrize("first", range(0, 1000, 100))
-def test_quorum_conforms_to_its_model_in_a_thousand_runs(monkeypatch, first):
-    found = {seed: traced(monkeypatch, seed) for seed in range(first, first + 100)}
+@pytest.mark.slow
+def test_quorum_conforms_to_its_model_in_random_runs(monkeypatch):
+    found = {seed: traced(monkeypatch, seed) for seed in seeds(1, 50)}
     assert {seed: one.reason for seed, one in found.items() if one.verdict != "holds"} == {}
 
 

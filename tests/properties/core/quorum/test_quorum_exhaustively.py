@@ -12,6 +12,7 @@ import pytest
 
 from support.core_search import WrongStepError, explore
 from support.quorum_search import QuorumSearch
+from support.sizes import size
 from tautolog.core.runtime.protections import Protection
 
 FIRST = 1, "wake"
@@ -23,17 +24,13 @@ def test_one_election_and_a_restart():
 
 
 def test_two_elections():
-    assert explore(QuorumSearch(FIRST, SECOND), longest=10) == (1796, 3584)
+    assert explore(QuorumSearch(FIRST, SECOND), longest=size(10, 20)) == size((1796, 3584), (54068, 162640))
 
 
-@pytest.mark.nightly
-def test_two_elections_in_longer_sequences():
-    assert explore(QuorumSearch(FIRST, SECOND), longest=20) == (54068, 162640)
-
-
-@pytest.mark.nightly
+@pytest.mark.slow
 def test_one_election_with_an_append_and_a_restart():
-    assert explore(QuorumSearch(FIRST, (1, "append"), (2, "start"))) == (10301, 32750)
+    search = QuorumSearch(FIRST, (1, "append"), (2, "start"))
+    assert explore(search, longest=size(11, None)) == size((595, 1208), (10301, 32750))
 
 
 WRONG_STEPS = {

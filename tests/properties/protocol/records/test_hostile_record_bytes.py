@@ -7,6 +7,7 @@ from hypothesis import example, given, settings
 from hypothesis import strategies as st
 
 from support.logs import sealed
+from support.sizes import size
 from tautolog.protocol.records.batch import HEADER_SIZE, batches, check, parse
 from tautolog.protocol.records.errors import RecordsError
 from tautolog.protocol.records.record import Record, batch_records, build, records, spans
@@ -61,7 +62,7 @@ def test_damaged_batch_is_refused_or_fails_its_checksum(changes, length):
         assert not check(data, 0, batch)
 
 
-@settings(max_examples=400)
+@settings(max_examples=size(100, 1600))
 @given(INSIDE, st.sampled_from([b"", b"SECRET" * 20]))
 def test_bytes_after_the_batch_are_never_read(changes, behind):
     """The checksum is correct, as if a client sent such bytes on purpose. The data after the batch must not be read."""

@@ -7,6 +7,7 @@ import pytest
 
 from support import sim_lab
 from support.consumer_members import ConsumerMember, settle
+from support.sizes import seeds
 from support.traces import validated
 from tautolog.campaign.profiles import PROFILES
 from tautolog.campaign.run import run_seed
@@ -110,7 +111,7 @@ def test_simulated_group_conforms():
     assert conforming([1], attrs.evolve(PROFILES["consumer-groups"], brokers=1, seconds=3)) == 1
 
 
-@pytest.mark.nightly
-@pytest.mark.parametrize("first", range(0, 500, 50))
-def test_groups_conform_in_five_hundred_runs(first):
-    assert conforming(range(first, first + 50), PROFILES["consumer-groups"]) > 30
+@pytest.mark.slow
+def test_groups_conform_in_random_runs():
+    runs = seeds(1, 30)
+    assert conforming(runs, PROFILES["consumer-groups"]) > 0.6 * len(runs)

@@ -6,6 +6,7 @@ from itertools import count
 import pytest
 
 from support import sim_lab
+from support.sizes import seeds
 from support.traces import validated
 from tautolog.campaign.profiles import PROFILES
 from tautolog.campaign.run import run_seed
@@ -113,10 +114,9 @@ def test_trace_goes_on_after_a_static_member_has_missed_a_rebalance(monkeypatch)
     assert (group.validated().verdict, group.validated().reason) == ("holds", "")
 
 
-@pytest.mark.nightly
-@pytest.mark.parametrize("first", range(0, 1000, 50))
-def test_groups_of_one_broker_conform_in_a_thousand_runs(first):
+@pytest.mark.slow
+def test_groups_of_one_broker_conform_in_random_runs():
     """`test_cluster.py` does the same with three brokers."""
-    runs = {seed: run_seed(seed, PROFILES["default"], traced=True) for seed in range(first, first + 50)}
+    runs = {seed: run_seed(seed, PROFILES["default"], traced=True) for seed in seeds(1, 30)}
     found = {seed: validated(run.traces["groups"].decode().splitlines()) for seed, run in runs.items()}
     assert {seed: one.reason for seed, one in found.items() if one.verdict != "holds"} == {}

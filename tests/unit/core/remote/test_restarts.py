@@ -2,6 +2,7 @@
 
 import pytest
 
+from support.sizes import seeds, size
 from support.tiered_clients import TieredClients
 from support.tiered_world import TOPIC
 from tautolog.core.remote import keys
@@ -199,7 +200,7 @@ def test_unclean_leader_uses_no_deleted_offset_again():
     assert world.append([(None, b"x")]).base_offset == 7
 
 
-@pytest.mark.parametrize("seed", [1, *(pytest.param(seed, marks=pytest.mark.nightly) for seed in range(2, 9))])
+@pytest.mark.parametrize("seed", size([1], seeds(4)))
 @pytest.mark.parametrize("delay_ms", range(0, 12, 2))
 @pytest.mark.parametrize("leads", [False, True])
 def test_power_cut_during_a_restart_loses_no_producer(leads, delay_ms, seed):

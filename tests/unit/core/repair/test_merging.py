@@ -5,6 +5,7 @@ import random
 import pytest
 
 from support.damaged_cluster import DamagedCluster
+from support.sizes import seeds
 from tautolog.protocol.records.control import ControlType, EndMarker
 from tautolog.protocol.records.record import batch_records
 
@@ -134,7 +135,7 @@ def transaction(world, producer_id, pairs, end):
     world.run(20)
 
 
-@pytest.mark.seeds(60)
+@pytest.mark.parametrize("seed", seeds(1, 20))
 def test_random_histories_keep_their_values(seed):
     rng = random.Random(seed)
     world, expected = DamagedCluster(seed, **COMPACTED), {}

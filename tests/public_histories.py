@@ -1,19 +1,14 @@
-"""Checks public histories with known verdicts, if `TAUTOLOG_HISTORIES` names their folder."""
+"""Checks public histories with known verdicts: `python tests/public_histories.py FOLDER`. They are not part of this repository."""
 
 import csv
 import gzip
 import json
-import os
+import sys
+import tempfile
 from pathlib import Path
-
-import pytest
 
 from tautolog_checkers.files import Options, check_file
 
-FOLDER = Path(os.environ.get("TAUTOLOG_HISTORIES", ""))
-pytestmark = pytest.mark.skipif(
-    not os.environ.get("TAUTOLOG_HISTORIES"), reason="TAUTOLOG_HISTORIES names no folder of public histories"
-)
 VERDICTS = {"linearizable": "holds", "not-linearizable": "violated", True: "holds", False: "violated"}
 
 
@@ -21,17 +16,17 @@ def verdict(file, **options):
     return str(check_file(file, Options(**options)).verdict.outcome)
 
 
-def test_porcupine_logs():
-    rows = list(csv.DictReader((FOLDER / "porcupine/manifest.csv").read_text(encoding="utf-8").splitlines()))
+def check_porcupine_logs(folder):
+    rows = list(csv.DictReader((folder / "porcupine/manifest.csv").read_text(encoding="utf-8").splitlines()))
     assert len(rows) > 100
     for row in rows:
-        file = FOLDER / "porcupine" / row["file"]
+        file = folder / "porcupine" / row["file"]
         expected = "unknown" if file.stat().st_size == 0 else VERDICTS[row["expected"]]
         assert verdict(file) == expected, row["file"]
 
 
-def test_knossos_and_elle_cli_histories():
-    entries = json.loads((FOLDER / "jepsen/manifest.json").read_text(encoding="utf-8"))
+def check_knossos_and_elle_cli_histories(folder):
+    entries = json.loads((folder / "jepsen/manifest.json").read_text(encoding="utf-8"))
     models = {
         "cas-register": {},
         "mutex": {},
@@ -42,7 +37,7 @@ def test_knossos_and_elle_cli_histories():
     checked = 0
     for entry in entries:
         if entry.get("model") in models and "local" in entry:
-            file = FOLDER / "jepsen" / entry["local"]
+            file = folder / "jepsen" / entry["local"]
             got = verdict(file, **models[entry["model"]])
             assert got == VERDICTS[entry["expected_valid"]] or (got == "unknown" and ":read" not in file.read_text()), (
                 file
@@ -51,10 +46,18 @@ def test_knossos_and_elle_cli_histories():
     assert checked > 120
 
 
-def test_small_queues(tmp_path):
-    with gzip.open(FOLDER / "queue/limo_small_queues.jsonl.gz", "rt") as file:
+def check_small_queues(folder, scratch):
+    with gzip.open(folder / "queue/limo_small_queues.jsonl.gz", "rt") as file:
         for number, text in enumerate(file):
             entry = json.loads(text)
-            path = tmp_path / f"{number}.log"
+            path = scratch / f"{number}.log"
             path.write_text("\n".join(entry["events"]) + "\n")
             assert verdict(path, model="queue") == VERDICTS[entry["expected"]], entry["file"]
+
+
+if __name__ == "__main__":
+    histories = Path(sys.argv[1] if sys.argv[1:] else sys.exit(__doc__))
+    check_porcupine_logs(histories)
+    check_knossos_and_elle_cli_histories(histories)
+    with tempfile.TemporaryDirectory() as temporary:
+        check_small_queues(histories, Path(temporary))

@@ -1,0 +1,81 @@
+"""`make nightly` and the options of long runs, on a small project with the `conftest.py` of this one."""
+
+import shlex
+import subprocess
+import sys
+from pathlib import Path
+
+import pytest
+
+import nightly
+from support import nightly_tests, reports, sizes
+
+TESTS = Path(__file__).parents[2]
+SOURCE = """
+import pathlib, time, pytest
+from support.sizes import needs_minutes, seeds, size
+
+LIMIT = size(1, 2)
+
+def limit():
+    return LIMIT
+
+def test_same_at_night():
+    pytest.skip("no server")
+
+@pytest.mark.parametrize("seed", seeds(1, 2))
+def test_fails_at_night(seed):
+    assert seed % 2 == 0
+
+def test_never_ends():
+    pathlib.Path("begun").touch()
+    time.sleep(100 * limit())
+
+@needs_minutes(30)
+def test_long():
+    pass
+"""
+
+
+@pytest.fixture
+def project(tmp_path, monkeypatch):
+    monkeypatch.delenv(sizes.VARIABLE, raising=False)
+    monkeypatch.chdir(tmp_path)
+    (tmp_path / "tests").mkdir()
+    (tmp_path / "pytest.ini").write_text(f"[pytest]\npythonpath = {TESTS}\n")
+    (tmp_path / "tests/conftest.py").write_bytes((TESTS / "conftest.py").read_bytes())
+    (tmp_path / "tests/test_it.py").write_text(SOURCE)
+    return tmp_path
+
+
+def test_tests_that_depend_on_a_size_are_found(project):
+    found = {
+        test.name.removeprefix("tests/test_it.py::"): test.minutes for test in nightly_tests.find(project / "tests")
+    }
+    assert found == {"test_fails_at_night": 0, "test_never_ends": 0, "test_long": 30}
+
+
+@pytest.mark.slow
+def test_night_names_its_failure_and_stops_a_test_when_the_time_is_over(project, monkeypatch):
+    monkeypatch.setattr(nightly.random, "sample", lambda tests, _: tests)
+    monkeypatch.setattr(nightly.Night, "left_s", lambda _: 0 if (project / "begun").exists() else 60)
+    night = nightly.Night(nightly_tests.find(project / "tests"), project, 60)
+    night.run(1)
+    assert night.summary().splitlines()[:2] == [
+        "turns: 0 passed, 1 failed, 0 skipped, 1 stopped",
+        "1 of 3 tests had a whole turn",
+    ]
+    (command,) = night.repeats
+    command = command.replace(".venv/bin/python", shlex.quote(sys.executable))
+    again = subprocess.run(["sh", "-c", command], capture_output=True, text=True, check=False)
+    assert " 1 failed in " in again.stdout
+
+
+@pytest.mark.slow
+def test_skip_fails_in_ci_and_the_small_size_has_seed_0(project):
+    command = [sys.executable, "-m", "pytest", "--no-skips", "--failures-at-once", "-k", "at_night", "tests"]
+    done = subprocess.run(command, capture_output=True, text=True, check=False)
+    assert " 1 failed, 1 passed, " in done.stdout
+    at_once = done.stdout.partition("= FAILURES =")[0]
+    assert "must not skip a test. Skipped: no server" in at_once
+    assert f"{reports.REPEAT}.venv/bin/python -m pytest tests/test_it.py::test_same_at_night\n" in at_once

@@ -1,0 +1,146 @@
+"""Spends a budget of time on the tests that do more at night: `make nightly MINUTES=60`.
+
+In a turn, one process runs one test function at its full size, with fresh seeds. The tests take turns in a random order. The run ends
+on time, and says what it ran. Each failure comes with the command that repeats it, and makes the exit code 1.
+"""
+
+import argparse
+import os
+import random
+import signal
+import subprocess
+import sys
+import tempfile
+import threading
+import time
+from collections import Counter
+from concurrent.futures import ThreadPoolExecutor
+from contextlib import suppress
+from pathlib import Path
+
+import pytest
+
+from support import nightly_tests, reports, sizes
+
+TESTS = Path(__file__).parent
+OPTIONS = ("-m", "not apache_kafka", "--failures-at-once", "--tb=short", "--force-reruns=0", "-rs")
+"""No test runs a second time, because a failure of real processes that does not repeat can be a find."""
+STOP_S = 10
+"""How long a test has for stopping its servers when the time is over."""
+PASSED, FAILED, SKIPPED, STOPPED = "passed", "FAILED", "skipped", "stopped"
+
+
+class Night:
+    """Hands out turns to several threads. Only the first one takes long tests, so that they cannot use up the budget."""
+
+    def __init__(self, tests, root, seconds):
+        self._tests, self._root = tests, root
+        self._end = time.monotonic() + seconds - STOP_S
+        self._waiting = {True: [], False: []}
+        self._lock = threading.Lock()
+        self._interrupted = False
+        self.turns = []
+        """The name of the test and the result of each turn."""
+        self.repeats = []
+        """The command of each failure."""
+
+    def left_s(self):
+        return 0 if self._interrupted else self._end - time.monotonic()
+
+    def run(self, jobs):
+        with ThreadPoolExecutor(jobs) as pool:
+            try:
+                list(pool.map(self._work, range(jobs)))
+            except KeyboardInterrupt:
+                self._interrupted = True
+
+    def _work(self, job):
+        while self.left_s() > 0 and (test := (job == 0 and self._next(long=True)) or self._next(long=False)):
+            self._turn(test.name, random.randrange(1, 10**9))
+
+    def _next(self, *, long):
+        """The next test that fits into the remaining time. No test gets a second turn while another one waits for its first."""
+
+        def fitting(tests):
+            return [one for one in tests if bool(one.minutes) == long and 60 * one.minutes <= self.left_s()]
+
+        with self._lock:
+            waiting = fitting(self._waiting[long]) or fitting(random.sample(self._tests, len(self._tests)))
+            self._waiting[long] = waiting[1:]
+            return waiting[0] if waiting else None
+
+    def _turn(self, name, seed):
+        began = time.monotonic()
+        code, output = self._pytest(name, seed)
+        repeats = [line.removeprefix(reports.REPEAT) for line in output.splitlines() if line.startswith(reports.REPEAT)]
+        if repeats or code not in {None, pytest.ExitCode.OK, pytest.ExitCode.NO_TESTS_COLLECTED}:
+            result, repeats = FAILED, repeats or [reports.command(name, seed)]
+        elif code is None:
+            result = STOPPED
+        else:
+            result = PASSED if " passed" in output else SKIPPED
+        with self._lock:
+            self.turns.append((name, result))
+            self.repeats += repeats
+            say(f"{result:8}{time.monotonic() - began:5.0f} s  seed {seed:<9}  {name}")
+            if result in {FAILED, SKIPPED}:
+                say(output)
+
+    def _pytest(self, name, seed):
+        """Return the exit code, or None if the time was over first, and the output."""
+        command, environment = (
+            [sys.executable, "-m", "pytest", *OPTIONS, name],
+            os.environ | {sizes.VARIABLE: str(seed)},
+        )
+        with tempfile.TemporaryFile("w+", errors="replace") as output:
+            streams = {"stdin": subprocess.DEVNULL, "stdout": output, "stderr": subprocess.STDOUT}
+            with subprocess.Popen(
+                command, cwd=self._root, env=environment, start_new_session=True, **streams
+            ) as process:
+                while (code := process.poll()) is None and self.left_s() > 0:
+                    time.sleep(0.1)
+                if code is None:
+                    process.send_signal(signal.SIGINT)
+                    with suppress(subprocess.TimeoutExpired):
+                        process.wait(STOP_S)
+                with suppress(ProcessLookupError):  # also the processes that a test has left behind
+                    os.killpg(process.pid, signal.SIGKILL)
+            output.seek(0)
+            return code, output.read()
+
+    def summary(self):
+        results = Counter(result for _, result in self.turns)
+        ended = {name for name, result in self.turns if result in {PASSED, FAILED}}
+        counts = ", ".join(f"{results[result]} {result.lower()}" for result in (PASSED, FAILED, SKIPPED, STOPPED))
+        lines = [f"turns: {counts}", f"{len(ended)} of {len(self._tests)} tests had a whole turn"]
+        return "\n".join([*lines, *(reports.REPEAT + command for command in self.repeats)])
+
+
+def say(text):
+    print(text, flush=True)  # noqa: T201  # the report is the product
+
+
+def main(arguments=None, folder=TESTS):
+    parser = argparse.ArgumentParser(description=__doc__)
+    parser.add_argument("--minutes", type=float, required=True)
+    parser.add_argument("--jobs", type=int, default=os.cpu_count() or 1, help="how many tests run at the same time")
+    parser.add_argument(
+        "--only", default="", metavar="TEXT", help="only the tests with this text in their path or name"
+    )
+    options = parser.parse_args(arguments)
+    if options.jobs < 1 or not 60 * options.minutes > STOP_S:
+        parser.error(f"expected at least one job, and more than {STOP_S} seconds")
+    began = time.monotonic()
+    tests = [test for test in nightly_tests.find(folder) if options.only in test.name]
+    if not tests:
+        parser.error(f"no test with a full size has {options.only!r} in its path or name")
+    night = Night(tests, folder.parent, 60 * options.minutes - (time.monotonic() - began))
+    night.run(options.jobs)
+    say(night.summary())
+    if night.repeats:
+        return 1
+    return 0 if any(result == PASSED for _, result in night.turns) else 2
+
+
+if __name__ == "__main__":
+    sys.exit(main())
