@@ -9,13 +9,12 @@ import ast
 import sys
 from collections import defaultdict
 from collections.abc import Callable, Iterator
-from contextlib import ExitStack, contextmanager
-from functools import cache, partial
+from contextlib import contextmanager
+from functools import cache
 from importlib import import_module
 from importlib.util import find_spec
 from pathlib import Path
 from typing import Any, Final, NamedTuple
-from unittest.mock import patch
 
 import attrs
 
@@ -24,6 +23,7 @@ from tautolog.campaign.run import Result
 from tautolog.campaign.swarm.features import Feature
 from tautolog.core import api
 from tautolog.core.runtime.situations import Situation
+from tautolog.sim import probes
 from tautolog.sim.faults import FAULTS
 from tautolog_files import read_text
 
@@ -51,15 +51,8 @@ def _handlers_called() -> Iterator[set[str]]:
     """Collect the handlers that are called. A request that a broker refuses or forwards has not reached its handler."""
     called: set[str] = set()
 
-    def call(name: str, handle: api.Handle, *arguments: Any) -> Any:
-        called.add(name)
-        return handle(*arguments)
-
     names = {key: handler.name for key, handler in api.all_handlers().items()}
-    with ExitStack() as stack:
-        for table in (api.for_clients(), api.for_nodes()):
-            recording = {request: partial(call, names[request[0]], handle) for request, handle in table.items()}
-            stack.enter_context(patch.dict(table, recording))
+    with probes.before_handlers(lambda key: called.add(names[key])):
         yield called
 
 

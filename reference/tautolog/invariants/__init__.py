@@ -23,7 +23,7 @@ class Heard(NamedTuple):
 
 
 class Check:
-    """One check for the whole cluster of a run. Its methods raise `BrokenInvariant`, and never change the run."""
+    """One check for the whole cluster of a run. Its methods raise `CheckFailed`, and never change the run."""
 
     def watch(self, broker: Broker, disk: SimDisk) -> None:
         """Observe a new process of a broker. It has not started yet."""

@@ -10,7 +10,7 @@ are off while a protection is off.
 
 from __future__ import annotations
 
-from collections.abc import Mapping, Sequence
+from collections.abc import Callable, Mapping, Sequence
 from contextlib import suppress
 
 from tautolog.core.broker import Broker
@@ -24,9 +24,9 @@ from tautolog.protocol.messages._base import Message
 from tautolog.protocol.messages.offset_commit import OffsetCommitResponse
 from tautolog.protocol.records.batch import batches
 from tautolog.protocol.records.errors import RecordsError
+from tautolog.sim import probes
 from tautolog.sim.disk import SimDisk
-from tautolog.sim.guarantees import Guarantee
-from tautolog.sim.steps import BrokenInvariant
+from tautolog.sim.guarantees import CheckFailed, Guarantee
 
 
 class BasicChecks(Check):
@@ -53,41 +53,42 @@ class BasicChecks(Check):
 def confirmed_offsets_are_replicated(broker: Broker) -> None:
     """Check each answer to a commit of offsets."""
     journal = broker.groups.journal
-    reply_later, reply = journal.reply, broker.reply
     written: dict[Token, tuple[Partition, int]] = {}
 
-    def noted(names: Sequence[str], token: Token, answer: Message, **options: bool) -> None:
+    def noted(
+        reply_later: Callable[..., None], names: Sequence[str], token: Token, answer: Message, **options: bool
+    ) -> None:
         if type(answer) is OffsetCommitResponse and names and (partition := journal.partition(names[0])):
             written[token] = partition, partition.log.end_offset
         reply_later(names, token, answer, **options)
 
-    def checked(token: Token, answer: Message | ErrorCode | None, after: Durable = Durable.DATA) -> None:
+    def checked(
+        reply: Callable[..., None], token: Token, answer: Message | ErrorCode | None, after: Durable = Durable.DATA
+    ) -> None:
         if type(answer) is OffsetCommitResponse and token in written:
             partition, end_offset = written.pop(token)
             confirmed = any(not part.error_code for topic in answer.topics for part in topic.partitions)
             if confirmed and partition.high_watermark < end_offset:
                 text = f"a commit is confirmed, but {partition.topic}-{partition.index} is not replicated up to {end_offset}"
-                raise BrokenInvariant(broker.node_id, text, Guarantee.CONFIRMED_IS_COMMITTED)
+                raise CheckFailed(broker.node_id, text, Guarantee.CONFIRMED_IS_COMMITTED)
         reply(token, answer, after)
 
-    vars(journal).update(reply=noted)
-    vars(broker).update(reply=checked)
+    probes.JOURNAL_REPLY.around(journal, noted)
+    probes.BROKER_REPLY.around(broker, checked)
 
 
 def committed_metadata_is_synced(broker: Broker, disks: Mapping[int, SimDisk]) -> None:
     """Check each commit of metadata. `disks` has the disk of each node."""
     quorum = broker.quorum
-    advance = quorum.advance_high_watermark
 
     def checked(high_watermark: int) -> None:
         if quorum.leader is not None:
             synced = [node for node, disk in disks.items() if node in quorum.voters and _synced(disk, high_watermark)]
             if len(synced) < quorum.voters.majority:
                 text = f"the metadata below offset {high_watermark} is committed, but only the voters {synced} have synced it"
-                raise BrokenInvariant(broker.node_id, text, Guarantee.METADATA_SURVIVES)
-        advance(high_watermark)
+                raise CheckFailed(broker.node_id, text, Guarantee.METADATA_SURVIVES)
 
-    vars(quorum).update(advance_high_watermark=checked)
+    probes.QUORUM_ADVANCE_HIGH_WATERMARK.before(quorum, checked)
 
 
 def _synced(disk: SimDisk, end_offset: int) -> bool:

@@ -7,7 +7,6 @@ compares one subject with them.
 from __future__ import annotations
 
 from collections.abc import Callable, Iterable, Sequence
-from functools import partial
 from typing import Any, NoReturn, TypeAlias
 
 from tautolog.core.broker import Broker
@@ -23,17 +22,12 @@ from tautolog.protocol.messages._base import Buffer, Message
 from tautolog.protocol.messages.fetch import FetchRequest
 from tautolog.protocol.records.batch import Batch
 from tautolog.protocol.topic_partition import TopicIdPartition, TopicPartition
+from tautolog.sim import probes
 from tautolog.sim.disk import SimDisk
-from tautolog.sim.guarantees import Guarantee
-from tautolog.sim.steps import STEPS, BrokenInvariant
+from tautolog.sim.guarantees import CheckFailed, Guarantee
 
 Due: TypeAlias = tuple[str, int]
 """Work that is due, as a sentence that stays the same while it is due, and the time in which it must be done."""
-
-
-def around(owner: Any, name: str, wrapper: Callable[..., Any]) -> None:
-    """Replace a method of one object by `wrapper`, which gets the method as its first argument."""
-    setattr(owner, name, partial(wrapper, getattr(owner, name)))
 
 
 def _asks_for_a_copy(body: Message) -> bool:
@@ -190,12 +184,13 @@ class Node:
         self.step = ""
         self.request: Asked | None = None
         self.ended = False
-        outbox = broker.outbox = _Outbox()
+        outbox = _Outbox()
         outbox.created = self._created
-        for name in STEPS:
-            setattr(broker, name, self._observed(name, getattr(broker, name)))
-        around(broker.replicas.replication, "placed", self._placed)
-        around(broker.replicas.replication, "removed", self._removed)
+        probes.outbox_of.set(broker, outbox)
+        for step in probes.STEPS:
+            step.replace(broker, self._observed(step.name, step.of(broker)))
+        probes.REPLICATION_PLACED.around(broker.replicas.replication, self._placed)
+        probes.REPLICATION_REMOVED.around(broker.replicas.replication, self._removed)
 
     @property
     def now_ms(self) -> int:
@@ -204,7 +199,7 @@ class Node:
 
     def fail(self, text: str, guarantee: Guarantee) -> NoReturn:
         """Report a broken invariant."""
-        raise BrokenInvariant(self.node_id, text, guarantee)
+        raise CheckFailed(self.node_id, text, guarantee)
 
     def replica(self, topic: str, index: int, topic_id: bytes = b"") -> Replica | None:
         """A partition that is open here. A request names its topic either by name or by id."""
@@ -272,7 +267,7 @@ class Node:
         if replica is None or replica.log is not partition.log:
             committed = self.observer.committed_of(partition.topic, partition.topic_id, partition.index)
             replica = self.replicas[key] = Replica(self, partition, committed)
-            around(partition.log, "append", replica.append)
+            probes.LOG_APPEND.around(partition.log, replica.append)
             for rule in self.observer.hooks["opened"]:
                 rule(replica)
         replica.update()

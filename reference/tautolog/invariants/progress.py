@@ -28,12 +28,13 @@ from tautolog.core.runtime.node import Effect, Report, Synced
 from tautolog.core.runtime.ports import Instant
 from tautolog.core.transactions.transaction import DECIDED, State
 from tautolog.invariants.cluster.reported_logs import needs_reports
-from tautolog.invariants.observer import Due, Node, Observer, Replica, Rule, around
+from tautolog.invariants.observer import Due, Node, Observer, Replica, Rule
 from tautolog.protocol.errors import ErrorCode
 from tautolog.protocol.messages.fetch import FetchRequest
 from tautolog.protocol.messages.join_group import JoinGroupRequest
 from tautolog.protocol.messages.produce import ProduceRequest
 from tautolog.protocol.messages.sync_group import SyncGroupRequest
+from tautolog.sim import probes
 from tautolog.sim.guarantees import Guarantee
 
 SLACK_MS: Final = 500
@@ -91,10 +92,10 @@ class Progress(Rule):
             return error
 
         for coordinator in (node.broker.groups, node.broker.transactions):
-            around(coordinator.journal, "write", write)
-        around(node.broker.brokers, "heartbeat", heartbeat)
-        around(node.broker.brokers, "_due", due)
-        around(node.broker.partitions, "_balance", partial(self._balance, node))
+            probes.JOURNAL_WRITE.around(coordinator.journal, write)
+        probes.BROKERS_HEARTBEAT.around(node.broker.brokers, heartbeat)
+        probes.BROKERS_DUE.around(node.broker.brokers, due)
+        probes.PARTITIONS_BALANCE.around(node.broker.partitions, partial(self._balance, node))
 
     def stepping(self, node: Node, now: Instant, arguments: tuple[Any, ...]) -> None:
         """Count the time."""
@@ -128,7 +129,7 @@ class Progress(Rule):
             clock.cleaned += 1
             return cleaning(*arguments)
 
-        around(replica.log, "cleaning", cleaning)
+        probes.LOG_CLEANING.around(replica.log, cleaning)
         if replica.log.folder in clock.deleted:
             clock.deleted.remove(replica.log.folder)
 

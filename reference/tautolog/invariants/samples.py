@@ -8,7 +8,7 @@
   no committed offset is lost.
 * In a group, a partition has one owner (`owners`).
 
-`Invariants.check` raises `BrokenInvariant`. It reads the brokers' memory and disks, and changes nothing. It reads each record once
+`Invariants.check` raises `CheckFailed`. It reads the brokers' memory and disks, and changes nothing. It reads each record once
 at each broker, and again after a change of the leader.
 """
 
@@ -27,8 +27,7 @@ from tautolog.core.partition.partition import Partition
 from tautolog.invariants.coordinators.owners import partitions_have_one_owner
 from tautolog.protocol.topic_partition import TopicIdPartition
 from tautolog.sim.disk import SimDisk
-from tautolog.sim.guarantees import Guarantee
-from tautolog.sim.steps import BrokenInvariant
+from tautolog.sim.guarantees import CheckFailed, Guarantee
 
 
 @attrs.define
@@ -75,7 +74,7 @@ class Invariants:
         self._controller_epoch = 0
 
     def check(self, brokers: Iterable[tuple[Broker, SimDisk]]) -> None:
-        """Check the running brokers with their disks. Raises `BrokenInvariant`."""
+        """Check the running brokers with their disks. Raises `CheckFailed`."""
         running = {}
         for broker, disk in brokers:
             running[broker.node_id] = broker
@@ -115,13 +114,13 @@ class Invariants:
         other = self._leaders.setdefault(term, node_id)
         if other != node_id:
             text = f"{name} has two leaders in epoch {term[2]}: brokers {other} and {node_id}"
-            raise BrokenInvariant(node_id, text, Guarantee.ONE_LEADER if term[0] else Guarantee.ONE_CONTROLLER)
+            raise CheckFailed(node_id, text, Guarantee.ONE_LEADER if term[0] else Guarantee.ONE_CONTROLLER)
 
     def _committed_metadata_is_equal(self, checked: Checked) -> None:
         """Logs that have a record with the same offset and epoch have the same records before it."""
         quorum = checked.broker.quorum
         if quorum.conflict and not any(one.disk.exchanged for one in self._checked.values()):
-            raise BrokenInvariant(quorum.node_id, quorum.conflict, Guarantee.METADATA_SURVIVES)
+            raise CheckFailed(quorum.node_id, quorum.conflict, Guarantee.METADATA_SURVIVES)
         log, end = quorum.log, quorum.high_watermark
         # The epoch before the start of the log is known only if the snapshot ends there. A crash can leave a later snapshot.
         start = max(checked.metadata_end, log.start_offset - (log.snapshot.offset == log.start_offset))
@@ -132,7 +131,7 @@ class Invariants:
             if start < offset <= end and log.epoch_at(offset - 1) != epoch:
                 node_id = checked.broker.node_id
                 text = f"the metadata before offset {offset}: controller {node_id} has another committed record than the others"
-                raise BrokenInvariant(node_id, text, Guarantee.METADATA_SURVIVES)
+                raise CheckFailed(node_id, text, Guarantee.METADATA_SURVIVES)
         checked.metadata_end = end
 
     def _committed_records_are_equal(self, node_id: int, partition: Partition, start: int) -> None:
@@ -145,7 +144,7 @@ class Invariants:
             committed.end_offset = max(committed.end_offset, batch.next_offset)
             if committed.batches.setdefault(batch.base_offset, found) != found and not partition.log.config.compacts:
                 where = f"{partition.topic}-{partition.index}, offset {batch.base_offset}"
-                raise BrokenInvariant(
+                raise CheckFailed(
                     node_id,
                     f"{where}: broker {node_id} has another committed batch than the others",
                     Guarantee.REPLICAS_AGREE,
@@ -165,7 +164,7 @@ class Invariants:
             state = topic.partitions[index]
             if len(state.isr) > 1 and not all_fenced.isdisjoint(state.isr):
                 fenced = next(node_id for node_id in state.isr if node_id in all_fenced)
-                raise BrokenInvariant(
+                raise CheckFailed(
                     fenced, f"{topic.name}-{index}: broker {fenced} is fenced and in sync", Guarantee.FENCED_BROKER
                 )
             for node_id in (*state.isr, *state.elr):
@@ -175,7 +174,7 @@ class Invariants:
                         f"{topic.name}-{index}: the records below offset {committed.end_offset} are committed, but "
                         f"replica {node_id} ends at {held.log.end_offset} (in-sync: {state.isr}, eligible: {state.elr})"
                     )
-                    raise BrokenInvariant(node_id, text, Guarantee.RECORDS_SURVIVE)
+                    raise CheckFailed(node_id, text, Guarantee.RECORDS_SURVIVE)
 
     def _groups_have_their_offsets(self, checked: Checked) -> None:
         groups = checked.broker.groups
@@ -201,6 +200,6 @@ class Invariants:
                 known = None if group is None else group.offsets.get(key.topic, {}).get(key.partition)
                 if logged != (None if known is None else known.offset):
                     text = f"group {key.group_id} has committed offset {logged} of {key.topic}-{key.partition}"
-                    raise BrokenInvariant(
+                    raise CheckFailed(
                         checked.broker.node_id, f"{text}, but its coordinator has {known}", Guarantee.COMMITTED_OFFSETS
                     )

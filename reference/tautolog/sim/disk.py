@@ -436,7 +436,7 @@ class SimDisk:
     # for checks: they look at the files themselves, so they do not depend on the storage's memory, and do not change it
 
     def check_storage(self) -> None:
-        """From now on, raise `BrokenInvariant` if the storage breaks a guarantee. Each process must start as a broker does."""
+        """From now on, raise `CheckFailed` if the storage breaks a guarantee. Each process must start as a broker does."""
         self.checks = StorageChecks(self.system, self._node)
 
     def run_threads(self, sync: Callable[[], None]) -> None:

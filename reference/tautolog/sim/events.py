@@ -19,6 +19,7 @@ from tautolog.core.runtime.situations import Situation
 from tautolog.core.runtime.store_calls import Delete, Get, Put, StoreRequest
 from tautolog.protocol.messages import api_keys
 from tautolog.protocol.topic_partition import TopicPartition
+from tautolog.sim import probes
 from tautolog.sim.network import Pipe
 from tautolog.sim.server_process import ServerProcess
 from tautolog.sim.world import World
@@ -133,17 +134,6 @@ def _disk_called(host: str, wanted: Collection[str], notify: Notify, call: str, 
             notify(name, Occurrence(host))
 
 
-def _before(owner: Any, name: str, observer: Callable[..., None]) -> None:
-    """Call `observer` with the positional arguments before each call of a method."""
-    method = getattr(owner, name)
-
-    def observed(*arguments: Any, **options: Any) -> Any:
-        observer(*arguments)
-        return method(*arguments, **options)
-
-    setattr(owner, name, observed)
-
-
 class _Reached(set[Situation]):
     """Passes each situation on to the set of the run, and reports it."""
 
@@ -169,30 +159,27 @@ class _Observer:
 
     def attach(self) -> None:
         broker = self._broker
-        broker.reached = _Reached(broker.reached, self._report)
-        for owner, method, name in (
-            (broker, "start", "started"),
-            (broker, "leave", "stopping"),
-            (broker.quorum, "become_candidate", "candidate"),
-            (broker.quorum, "become_leader", "controller-elected"),
-            (broker, "lead", "controller-active"),
-            (broker.quorum, "append", "metadata-appended"),
-            (broker.quorum.log.voters, "add", "voters-changed"),
+        probes.reached_of.set(broker, _Reached(broker.reached, self._report))
+        probes.BROKER_START.before(broker, partial(self._called, "started"))
+        probes.BROKER_LEAVE.before(broker, partial(self._called, "stopping"))
+        probes.QUORUM_BECOME_CANDIDATE.before(broker.quorum, partial(self._called, "candidate"))
+        probes.QUORUM_BECOME_LEADER.before(broker.quorum, partial(self._called, "controller-elected"))
+        probes.BROKER_LEAD.before(broker, partial(self._called, "controller-active"))
+        probes.QUORUM_APPEND.before(broker.quorum, partial(self._called, "metadata-appended"))
+        probes.VOTERS_ADD.before(broker.quorum.log.voters, partial(self._called, "voters-changed"))
+        for journal, name in (
+            (broker.groups.journal, "group-record"),
+            (broker.transactions.journal, "transaction-record"),
+            (broker.share_coordinator.journal, "share-record"),
         ):
-            _before(owner, method, partial(self._called, name))
-        for coordinator, name in (
-            (broker.groups, "group-record"),
-            (broker.transactions, "transaction-record"),
-            (broker.share_coordinator, "share-record"),
-        ):
-            _before(coordinator.journal, "write", partial(self._writes, name, coordinator.journal))
-        _before(broker, "receive", self._receives)
-        _before(broker.quorum, "save", self._saves)
-        _before(broker.brokers, "fence", lambda node_id, *_: self._report("broker-fenced", node_id))
-        _before(broker.replicas.replication, "placed", self._placed)
-        _before(broker.channel, "send", self._asks_controller)
-        _before(broker.slices, "start", self._begins_work)
-        _before(broker.slices.urgent, "start", self._begins_work)
+            probes.JOURNAL_WRITE.before(journal, partial(self._writes, name, journal))
+        probes.BROKER_RECEIVE.before(broker, self._receives)
+        probes.QUORUM_SAVE.before(broker.quorum, self._saves)
+        probes.BROKERS_FENCE.before(broker.brokers, lambda node_id, *_: self._report("broker-fenced", node_id))
+        probes.REPLICATION_PLACED.before(broker.replicas.replication, self._placed)
+        probes.CONTROLLER_CHANNEL_SEND.before(broker.channel, self._asks_controller)
+        probes.SLICES_START.before(broker.slices, self._begins_work)
+        probes.SLICES_START.before(broker.slices.urgent, self._begins_work)
 
     def _report(self, name: str, peer_id: int = NOBODY, partition: Partition | None = None) -> None:
         if name in self._wanted:

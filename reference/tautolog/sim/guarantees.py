@@ -7,6 +7,8 @@ from __future__ import annotations
 
 from enum import StrEnum
 
+from tautolog.core.errors import InvariantBroken
+
 
 class Guarantee(StrEnum):
     """One sentence without a full stop. It is printed after "broken guarantee:"."""
@@ -60,3 +62,20 @@ OF_MODELS = {
     "groups": Guarantee.FENCED_MEMBER,
 }
 """What a step endangers that a model does not allow."""
+
+
+class CheckFailed(InvariantBroken):
+    """A check of the simulator has found a broken invariant. `node_id` is the broker that shows it. A broker never contains this exception.
+
+    `text` says what is wrong, and `guarantee` what a user loses by it.
+    """
+
+    def __init__(self, node_id: int, text: str, guarantee: Guarantee) -> None:
+        super().__init__(text)
+        self.node_id = node_id
+        self.guarantee = guarantee
+
+
+def guarantee_of(error: BaseException | None) -> Guarantee | None:
+    """The guarantee that is broken if a broker stops with this error. None for an ordinary exception."""
+    return error.guarantee if isinstance(error, CheckFailed) else None

@@ -33,13 +33,12 @@ from tautolog.net.server.discovery import search
 from tautolog.net.server.node import Fsync, Say
 from tautolog.net.server.server import DiskTooSlow, Endpoint, Server
 from tautolog.sim.disk import ROOT, SimDisk
-from tautolog.sim.guarantees import Guarantee
+from tautolog.sim.guarantees import CheckFailed, Guarantee
 from tautolog.sim.inodes import File
 from tautolog.sim.machine import Machine
 from tautolog.sim.object_store import SimBackend, SimStore
 from tautolog.sim.process import NodeFailed, Process, State
 from tautolog.sim.scheduler import MILLISECOND
-from tautolog.sim.steps import BrokenInvariant
 
 RESTART_MS: Final = 1000
 """The delay before the restart of a process that ended because of its disk."""
@@ -186,13 +185,13 @@ class ServerProcess(Process):
         for name in (MARKER, LAST_RUN):
             file = system.find(f"{ROOT}/{name}")
             if file is not system.find(f"{ROOT}/{name}", durable=True) or not isinstance(file, File) or file.pending:
-                raise BrokenInvariant(0, f"the broker starts, but {name} is not durable", Guarantee.DURABLE)
+                raise CheckFailed(0, f"the broker starts, but {name} is not durable", Guarantee.DURABLE)
         if self._complete_in != system.boot_id():
             self._complete_in = system.boot_id() if self._stopped_cleanly else None
         self._stopped_cleanly = False
         if self.kept_data and self._complete_in is None and not self.disk.exchanged:
             text = "the broker says that it has all its data, but it may have lost some in a power cut"
-            raise BrokenInvariant(0, text, Guarantee.RECORDS_SURVIVE)
+            raise CheckFailed(0, text, Guarantee.RECORDS_SURVIVE)
 
     def _joined(self) -> None:
         self._joined_run, self.refusal = self.runs, None

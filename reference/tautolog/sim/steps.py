@@ -3,30 +3,9 @@
 from __future__ import annotations
 
 from collections.abc import Callable
-from typing import Any, Final
+from typing import Any
 
-from tautolog.core.errors import InvariantBroken
-from tautolog.sim.guarantees import Guarantee
-
-STEPS: Final = ("start", "receive", "wake", "durable", "answered", "store_answered", "disconnected", "leave", "stop")
-"""The methods of a node that are its steps (`tautolog.net.server.node.ServedNode`)."""
-
-
-class BrokenInvariant(InvariantBroken):
-    """An invariant does not hold. `node_id` is the broker that shows it. A broker never contains this exception.
-
-    `text` says what is wrong, and `guarantee` what a user loses by it.
-    """
-
-    def __init__(self, node_id: int, text: str, guarantee: Guarantee) -> None:
-        super().__init__(text)
-        self.node_id = node_id
-        self.guarantee = guarantee
-
-
-def guarantee_of(error: BaseException | None) -> Guarantee | None:
-    """The guarantee that is broken if a broker stops with this error. None for an ordinary exception."""
-    return error.guarantee if isinstance(error, BrokenInvariant) else None
+from tautolog.sim import guarantees, probes
 
 
 def after_each_step(broker: Any, observe: Callable[[Any], None]) -> None:
@@ -50,5 +29,8 @@ def after_each_step(broker: Any, observe: Callable[[Any], None]) -> None:
 
         return run
 
-    for name in STEPS:
-        setattr(broker, name, observed(getattr(broker, name)))
+    for step in probes.STEPS:
+        step.replace(broker, observed(step.of(broker)))
+
+
+BrokenInvariant, guarantee_of = guarantees.CheckFailed, guarantees.guarantee_of

@@ -18,9 +18,8 @@ from typing import Final, NamedTuple, NoReturn, Protocol
 
 from tautolog.sim.disk_faults import ROOT, path_of
 from tautolog.sim.file_system import FileSystem
-from tautolog.sim.guarantees import Guarantee
+from tautolog.sim.guarantees import CheckFailed, Guarantee
 from tautolog.sim.inodes import File, Folder
-from tautolog.sim.steps import BrokenInvariant
 
 _ROOT: Final = str(ROOT)
 
@@ -68,9 +67,7 @@ class StorageChecks:
     def agrees(self, path: str, what: str, said: int, true: int) -> None:
         """Check a number of bytes that the storage has returned."""
         if said != true and self._find(path) not in self._too_long:
-            raise BrokenInvariant(
-                0, f"{path}: {what} is {said} in the storage, but {true} on the disk", Guarantee.READS
-            )
+            raise CheckFailed(0, f"{path}: {what} is {said} in the storage, but {true} on the disk", Guarantee.READS)
 
     def refused(self, path: str, before: int) -> None:
         """An append has failed. If the truncation after it has failed, too, only the storage knows the length of this file."""
@@ -141,4 +138,4 @@ class StorageChecks:
 
 
 def _fail(text: str) -> NoReturn:
-    raise BrokenInvariant(0, text, Guarantee.DURABLE)
+    raise CheckFailed(0, text, Guarantee.DURABLE)

@@ -6,11 +6,12 @@ time comes from the count and not from a clock, so it is the same on every machi
 
 from __future__ import annotations
 
-from collections.abc import Mapping
+from collections.abc import Callable, Mapping
 from typing import Any
 
 from tautolog.core.broker import Broker
 from tautolog.core.runtime.slices import Job, Slices, Work
+from tautolog.sim import probes
 from tautolog.sim.loop import SimLoop
 from tautolog.sim.server_process import ServerProcess
 from tautolog.sim.world import World
@@ -28,14 +29,12 @@ def charge_work(world: World, unit_ns: Mapping[str, int]) -> None:
 
 
 def _charge(slices: Slices, loop: SimLoop, unit_ns: int) -> None:
-    start = slices.start
-
     def charged(work: Work) -> Work:
         for cost in work:
             loop.occupy(cost * unit_ns)
             yield cost
 
-    def start_charged(what: str, work: Work, *others: Any) -> Job:
+    def start_charged(start: Callable[..., Job], what: str, work: Work, *others: Any) -> Job:
         return start(what, charged(work), *others)
 
-    vars(slices).update(start=start_charged)
+    probes.SLICES_START.around(slices, start_charged)

@@ -16,12 +16,13 @@ from tautolog.campaign.healing.ledger import Ledger
 from tautolog.core.metadata.records import NO_LEADER, PartitionChangeRecord
 from tautolog.core.runtime.node import FOUNDING_MARK
 from tautolog.core.runtime.ports import Instant
-from tautolog.invariants.observer import Asked, Node, Observer, Replica, Rule, around
+from tautolog.invariants.observer import Asked, Node, Observer, Replica, Rule
 from tautolog.protocol.messages.begin_quorum_epoch import BeginQuorumEpochRequest
 from tautolog.protocol.messages.broker_registration import BrokerRegistrationRequest
 from tautolog.protocol.messages.fetch import FetchRequest
 from tautolog.protocol.messages.vote import VoteRequest
 from tautolog.protocol.topic_partition import TopicIdPartition
+from tautolog.sim import probes
 from tautolog.sim.guarantees import Guarantee
 from tautolog.sim.process import State
 from tautolog.sim.server_process import ServerProcess
@@ -50,7 +51,7 @@ class Successors(Rule):
                     self._elects(node, record)
             return write(records, *values)
 
-        around(node.broker.controller, "write", write)
+        probes.CONTROLLER_WRITE.around(node.broker.controller, write)
 
     def look(self, node: Node) -> None:
         """Note the disks that are in sync."""

@@ -8,19 +8,26 @@ from __future__ import annotations
 
 import re
 from collections import defaultdict
-from collections.abc import Callable, Iterable
+from collections.abc import Callable, Iterable, Sequence
 from typing import Any, Final, NamedTuple
 
 from tautolog.core.metadata.names import INTERNAL
 from tautolog.invariants.logs import Entry
-from tautolog.invariants.observer import Node, Observer, Replica, Rule, around
+from tautolog.invariants.observer import Node, Observer, Replica, Rule
 from tautolog.protocol.topic_partition import TopicIdPartition
+from tautolog.sim import probes
 from tautolog.sim.disk import SimDisk
+from tautolog.sim.probe import Probe
 from tautolog.sim.world import World
 
 _PARTITION: Final = re.compile(r"[^/]+@[\w-]{22}")
 """The name of a folder continues after this if its records are set aside, or deleted."""
-_FAULTS_OF_DISKS: Final = ("exchange", "wipe", "rot", "spoil")
+_FAULTS_OF_DISKS: Final[Sequence[Probe[SimDisk, Any]]] = (
+    probes.DISK_EXCHANGE,
+    probes.DISK_WIPE,
+    probes.DISK_ROT,
+    probes.DISK_SPOIL,
+)
 """With `power_cut`, these are the methods of `SimDisk` by which a fault takes stored bytes."""
 
 
@@ -94,9 +101,9 @@ class Ledger(Rule):
         disk = node.disk
         if disk not in self._torn:
             self._torn[disk] = set()
-            around(disk, "power_cut", lambda *call: self._power_cut(disk, *call))
-            for name in _FAULTS_OF_DISKS:
-                around(disk, name, lambda *call, **options: self._fault(disk, *call, **options))
+            probes.DISK_POWER_CUT.around(disk, lambda *call: self._power_cut(disk, *call))
+            for probe in _FAULTS_OF_DISKS:
+                probe.around(disk, lambda *call, **options: self._fault(disk, *call, **options))
 
     def stepping(self, node: Node, now: Any, arguments: tuple[Any, ...]) -> None:  # noqa: ARG002  # only the time matters
         """Follow the clocks. If most of them are wrong in the same way, no node can know it."""

@@ -13,7 +13,7 @@ from typing import Final, Generic, TypeAlias, TypeVar
 from tautolog.common.steps import ENTRY
 from tautolog.core.runtime.runtime import Runtime
 from tautolog.core.runtime.slices import Work
-from tautolog.core.runtime.timers import Action
+from tautolog.core.runtime.timers import Action, TimerName
 from tautolog.protocol.errors import ErrorCode
 
 RETRY_MS: Final = 1000
@@ -51,7 +51,7 @@ class Backlog(Generic[K]):
     def add_later(self, key: K) -> None:
         """Make an attempt after a pause."""
         if not self._later:
-            self._runtime.after(RETRY_MS, self._again)
+            self._runtime.after(RETRY_MS, self._again, TimerName.BACKLOG, self)
         self._later[key] = None
 
     def _again(self) -> None:

@@ -40,6 +40,7 @@ from tautolog.core.runtime.reloading import Part
 from tautolog.core.runtime.runtime import Runtime
 from tautolog.core.runtime.situations import Situation
 from tautolog.core.runtime.slices import Job, Work
+from tautolog.core.runtime.timers import TimerName
 from tautolog.core.share.states import States
 from tautolog.core.topic_creation import TopicCreation
 from tautolog.protocol.errors import ErrorCode
@@ -221,7 +222,9 @@ class GroupCoordinator:
             self.rebalances.close(group, error)
 
     def _check_later(self) -> None:
-        self._runtime.after(self._config.get_int("offsets.retention.check.interval.ms"), self._check)
+        self._runtime.after(
+            self._config.get_int("offsets.retention.check.interval.ms"), self._check, TimerName.OFFSET_EXPIRY
+        )
 
     def _check(self) -> None:
         self._check_later()

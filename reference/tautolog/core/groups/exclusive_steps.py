@@ -20,6 +20,7 @@ from tautolog.core.groups.table import Groups
 from tautolog.core.metadata.publisher import Metadata
 from tautolog.core.runtime.reloading import Part
 from tautolog.core.runtime.runtime import Runtime
+from tautolog.core.runtime.timers import TimerName
 from tautolog.protocol.errors import ErrorCode
 from tautolog.protocol.messages.consumer_group_heartbeat import ConsumerGroupHeartbeatRequest
 from tautolog.protocol.messages.streams_group_heartbeat import StreamsGroupHeartbeatRequest
@@ -128,9 +129,10 @@ class ExclusiveSteps(HeartbeatSteps[G]):
         def overdue() -> None:
             waits = self._groups.get(group.group_id) is group and group.assignments.get(member_id) is current
             if waits and self.remove(group, member_id):  # the log cannot be written now
-                self._runtime.after(self._setting(group.group_id, self.configs.heartbeat_interval), overdue)
+                interval_ms = self._setting(group.group_id, self.configs.heartbeat_interval)
+                self._runtime.after(interval_ms, overdue, TimerName.REVOCATION, current)
 
-        self._runtime.after(group.members[member_id].rebalance_timeout_ms, overdue)
+        self._runtime.after(group.members[member_id].rebalance_timeout_ms, overdue, TimerName.REVOCATION, current)
 
     def loaded(self, group: G) -> None:
         """See `HeartbeatSteps.loaded`."""

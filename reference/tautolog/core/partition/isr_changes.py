@@ -25,6 +25,7 @@ from tautolog.core.runtime.node import Answer, Durable, Outcome
 from tautolog.core.runtime.reloading import Part
 from tautolog.core.runtime.runtime import Runtime
 from tautolog.core.runtime.situations import Situation
+from tautolog.core.runtime.timers import TimerName
 from tautolog.protocol.messages import api_keys
 from tautolog.protocol.messages.alter_partition import (
     AlterPartitionRequest,
@@ -69,7 +70,7 @@ class IsrChanges:
     def start(self) -> None:
         """Check regularly for slow followers, and propose to remove them (`request_isr_shrink` in the model)."""
         lag_ms = self._config.get_int("replica.lag.time.max.ms")
-        self._runtime.after(max(lag_ms // 2, 1), self.start)
+        self._runtime.after(max(lag_ms // 2, 1), self.start, TimerName.LAGGING_FOLLOWERS)
         now_ms = self._runtime.now.monotonic_ms
         for partition in self._partitions.values():
             state = partition.in_sync

@@ -25,7 +25,7 @@ from tautolog.core.runtime.ports import StorageError
 from tautolog.core.runtime.protections import Protection
 from tautolog.core.runtime.runtime import Runtime
 from tautolog.core.runtime.slices import Job, Work
-from tautolog.core.runtime.timers import Action
+from tautolog.core.runtime.timers import Action, TimerName
 from tautolog.protocol.topic_partition import TopicPartition
 
 RETENTION: Final = "retention"
@@ -79,7 +79,7 @@ class Maintenance:
             self._every(interval, work)
             work()
 
-        self._runtime.after(delay_ms if first is None else min(first, delay_ms), again)
+        self._runtime.after(delay_ms if first is None else min(first, delay_ms), again, TimerName.MAINTENANCE)
 
     def _begin(self, task: str, work: Callable[[], Work]) -> None:
         """Start a task, unless its last run has not ended yet."""

@@ -23,7 +23,7 @@ from tautolog.core.runtime.ports import NewerDataError, StorageError
 from tautolog.core.runtime.protections import Protection
 from tautolog.core.runtime.reloading import Part
 from tautolog.core.runtime.situations import Situation
-from tautolog.core.runtime.timers import Action, Timer
+from tautolog.core.runtime.timers import Action, Timer, TimerName
 from tautolog.protocol.errors import ErrorCode
 from tautolog.protocol.messages import api_keys
 from tautolog.protocol.messages.fetch import FetchPartition, FetchRequest, FetchResponse, FetchTopic, PartitionData
@@ -120,6 +120,9 @@ class Follower:
         self._asked += 1
         self._fetch(others[self._asked % len(others)])
 
+    def _fetch_in(self, delay_ms: int, fetch: Action) -> None:
+        self._runtime.after(delay_ms, fetch, TimerName.METADATA_FETCH, self)
+
     def _retry(self) -> None:
         if not self._left:
             if self.leader_id == NOBODY:
@@ -135,7 +138,7 @@ class Follower:
         member = self._member
         address = member.address(node_id)
         if address is None:
-            self._runtime.after(member.timing.retry_backoff_ms, self._retry)
+            self._fetch_in(member.timing.retry_backoff_ms, self._retry)
             return
         log = member.log
         wanted = FetchPartition(
@@ -216,7 +219,7 @@ class Follower:
             if answer.error_code == ErrorCode.INCONSISTENT_CLUSTER_ID:
                 reason = f"its cluster.id is not {self._member.cluster_id}"
             self._runtime.report("warning", f"voter {node_id} refuses fetches: {reason}")
-            self._runtime.after(self._member.timing.request_timeout_ms, self._retry)
+            self._fetch_in(self._member.timing.request_timeout_ms, self._retry)
             return
         for endpoint in answer.node_endpoints:
             self._member.note_address(endpoint.node_id, endpoint.host, endpoint.port)
@@ -230,7 +233,7 @@ class Follower:
         log = self._member.log
         replaced = position != (log.end_offset, log.last_epoch)  # by a snapshot that an earlier term has fetched
         if data.error_code or node_id != self.leader_id or replaced:
-            self._runtime.after(self._member.timing.retry_backoff_ms, self._next(node_id))
+            self._fetch_in(self._member.timing.retry_backoff_ms, self._next(node_id))
             return
         self._expect()
         try:
@@ -239,7 +242,7 @@ class Follower:
             raise
         except (StorageError, RecordsError) as error:
             self._runtime.report("error", f"fetched metadata cannot be appended: {error}")
-            self._runtime.after(self._member.timing.request_timeout_ms, self._retry)
+            self._fetch_in(self._member.timing.request_timeout_ms, self._retry)
             return
         self._expect_as_new_voter()
         if again:
@@ -285,7 +288,7 @@ class Follower:
     def _refuse(self, end_offset: int) -> bool:
         """Keep the log. The next fetches only show that the leader is alive, so that this voter does not disturb the others."""
         self._member.refuse_leader(end_offset)
-        self._runtime.after(self._member.timing.fetch_timeout_ms // 4, self._retry)
+        self._fetch_in(self._member.timing.fetch_timeout_ms // 4, self._retry)
         return False
 
     def _failed(self, node_id: int, failure: Failure) -> None:
@@ -299,9 +302,9 @@ class Follower:
             return
         again = failure.kind is FailureKind.RESET and node_id == self.leader_id
         if again:
-            self._runtime.after(0, self._retry)
+            self._fetch_in(0, self._retry)
         else:
-            self._runtime.after(self._member.timing.retry_backoff_ms, self._next(node_id))
+            self._fetch_in(self._member.timing.retry_backoff_ms, self._next(node_id))
 
     def _next(self, node_id: int) -> Action:
         """Decide what to do after a failed fetch.
@@ -356,7 +359,7 @@ class Follower:
         answer = cast("FetchSnapshotResponse", outcome.message)
         data = answer.topics[0].partitions[0] if answer.topics else None
         if answer.error_code or data is None or data.error_code or data.position != len(got):
-            self._runtime.after(self._member.timing.retry_backoff_ms, self._retry)  # the leader has a newer one by now
+            self._fetch_in(self._member.timing.retry_backoff_ms, self._retry)  # the leader has a newer one by now
             return
         self._expect()
         got += data.unaligned_records or b""
@@ -373,7 +376,7 @@ class Follower:
                 self._refuse(lacked)
         except (StorageError, RecordsError) as error:
             self._runtime.report("error", f"a snapshot of the metadata cannot be used: {error}")
-            self._runtime.after(self._member.timing.request_timeout_ms, self._retry)
+            self._fetch_in(self._member.timing.request_timeout_ms, self._retry)
 
     def _installed(self, content: Snapshot) -> None:
         self._runtime.reached.add(Situation.FETCHED_SNAPSHOT)

@@ -39,6 +39,7 @@ from tautolog.core.runtime.reloading import Part
 from tautolog.core.runtime.runtime import Runtime
 from tautolog.core.runtime.situations import Situation
 from tautolog.core.runtime.slices import Job, Work
+from tautolog.core.runtime.timers import TimerName
 from tautolog.protocol.errors import ErrorCode
 from tautolog.protocol.messages.begin_quorum_epoch import (
     BeginQuorumEpochRequest,
@@ -340,7 +341,7 @@ class Quorum(Member):
                     batch = next(committed, None)
                 except StorageError as error:
                     self.runtime.report("error", f"committed metadata cannot be read: {error}")
-                    self.runtime.after(READ_AGAIN_MS, self._apply)
+                    self.runtime.after(READ_AGAIN_MS, self._apply, TimerName.METADATA_READ)
                     return
                 if batch is None:
                     break

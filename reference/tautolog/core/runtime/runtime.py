@@ -39,7 +39,7 @@ from tautolog.core.runtime.queues import RecordQueue
 from tautolog.core.runtime.situations import Situation
 from tautolog.core.runtime.slices import Slices
 from tautolog.core.runtime.store_calls import StoreOutcome, StoreRequest
-from tautolog.core.runtime.timers import Action, Timer, Timers
+from tautolog.core.runtime.timers import Action, Timer, TimerName, Timers
 from tautolog.core.runtime.traffic import Traffic
 from tautolog.protocol.errors import ErrorCode
 from tautolog.protocol.messages._base import Message
@@ -105,9 +105,9 @@ class Runtime:
         self._store_calls: dict[int, Callable[[StoreOutcome], None]] = {}
         self._last_call = 0
 
-    def after(self, delay_ms: int, action: Action) -> Timer:
+    def after(self, delay_ms: int, action: Action, name: TimerName | None = None, subject: object = None) -> Timer:
         """Run `action` once, `delay_ms` from now."""
-        return self.timers.at(self.now.monotonic_ms + delay_ms, action)
+        return self.timers.at(self.now.monotonic_ms + delay_ms, action, name, subject)
 
     def reply(self, token: Token, message: Message | ErrorCode | None, after: Durable = Durable.DATA) -> None:
         """Answer a request that is still open. None ends the request without an answer (`acks=0`)."""

@@ -27,7 +27,7 @@ from tautolog.core.remote import searching
 from tautolog.core.runtime.ports import StorageError
 from tautolog.core.runtime.reloading import Part
 from tautolog.core.runtime.runtime import Runtime
-from tautolog.core.runtime.timers import Timer
+from tautolog.core.runtime.timers import Timer, TimerName
 from tautolog.core.share.batches import NO_OFFSET, Batch, Stored, overlay
 from tautolog.core.share.dead_letters import DeadLetters
 from tautolog.core.share.in_flight import Acknowledged, Answer, Changes, InFlight, Limits
@@ -328,7 +328,7 @@ class ShareLeader:
         """
         if error is ErrorCode.COORDINATOR_NOT_AVAILABLE and shared.current:
             if not shared.owed:
-                self._runtime.after(RETRY_MS, partial(self._free_expired, shared))
+                self._runtime.after(RETRY_MS, partial(self._free_expired, shared), TimerName.SHARE_WRITE, shared)
             shared.owed = overlay(shared.owed, changes.batches, 0)
 
     def _store(self, shared: SharePartition, changes: Changes, then: Then) -> None:

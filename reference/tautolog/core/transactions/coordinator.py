@@ -35,7 +35,7 @@ from tautolog.core.runtime.reloading import Part
 from tautolog.core.runtime.runtime import Runtime
 from tautolog.core.runtime.situations import Situation
 from tautolog.core.runtime.slices import Job, Work
-from tautolog.core.runtime.timers import Timer
+from tautolog.core.runtime.timers import Timer, TimerName
 from tautolog.core.transactions.early_begins import EarlyBegins
 from tautolog.core.transactions.markers import Markers
 from tautolog.core.transactions.records import read_key, read_transaction, transaction_key, transaction_value
@@ -418,7 +418,7 @@ class TransactionCoordinator:
 
     def _expire_later(self) -> None:
         interval_ms = self._config.get_int("transaction.remove.expired.transaction.cleanup.interval.ms")
-        self._runtime.after(interval_ms, self._expire)
+        self._runtime.after(interval_ms, self._expire, TimerName.TRANSACTIONAL_ID_EXPIRY)
 
     def _expire(self) -> None:
         self._expire_later()

@@ -14,8 +14,6 @@
 * A change of `min.insync.replicas` ends the eligibility of replicas that are not in sync.
 """
 
-# ruff: noqa: SLF001  # these checks read private state
-
 from __future__ import annotations
 
 from collections.abc import Callable, Iterable, Sequence
@@ -43,13 +41,14 @@ from tautolog.core.metadata.records import (
 from tautolog.core.runtime.node import Failure, FailureKind
 from tautolog.core.runtime.ports import Instant
 from tautolog.invariants.cluster.reported_logs import ReportedLogs, needs_reports
-from tautolog.invariants.observer import Node, Observer, Rule, around
+from tautolog.invariants.observer import Node, Observer, Rule
 from tautolog.invariants.replicas.proposals import Proposals
 from tautolog.protocol.errors import ErrorCode
 from tautolog.protocol.messages.alter_partition import AlterPartitionRequest
 from tautolog.protocol.messages.broker_heartbeat import BrokerHeartbeatRequest
 from tautolog.protocol.messages.broker_registration import BrokerRegistrationRequest
 from tautolog.protocol.messages.report_logs import ReportLogsRequest
+from tautolog.sim import probes
 from tautolog.sim.guarantees import Guarantee
 
 
@@ -89,24 +88,26 @@ class Decisions(Rule):
             self._heard_ms.update(((node, node_id), node.now_ms) for node_id in broker.image.brokers)
             lead()
 
-        around(broker.controller, "lead", lead)
-        around(broker.controller, "write", partial(self._write, node))
-        around(broker.partitions, "alter", partial(self._alter, node))
-        around(broker.partitions, "elect", partial(self._elect, node))
-        around(broker.partitions, "reassign", partial(_reassign, node))
-        around(broker.controller, "allocate_producer_ids", partial(_allocate, node))
-        around(broker.controller, "_topic_records", partial(_place, node))
-        around(broker.brokers, "register", partial(self._register, node))
-        around(broker.brokers.by_logs, "report", partial(self._report, node))
-        around(broker.brokers, "unregister", self._unregister)
-        around(broker.brokers, "heartbeat", partial(self._heartbeat, node))
-        around(broker.brokers, "fence", partial(self._fence, node))
+        probes.CONTROLLER_LEAD.around(broker.controller, lead)
+        probes.CONTROLLER_WRITE.around(broker.controller, partial(self._write, node))
+        probes.PARTITIONS_ALTER.around(broker.partitions, partial(self._alter, node))
+        probes.PARTITIONS_ELECT.around(broker.partitions, partial(self._elect, node))
+        probes.PARTITIONS_REASSIGN.around(broker.partitions, partial(_reassign, node))
+        probes.CONTROLLER_ALLOCATE_PRODUCER_IDS.around(broker.controller, partial(_allocate, node))
+        probes.CONTROLLER_TOPIC_RECORDS.around(broker.controller, partial(_place, node))
+        probes.BROKERS_REGISTER.around(broker.brokers, partial(self._register, node))
+        probes.BY_LOGS_REPORT.around(broker.brokers.by_logs, partial(self._report, node))
+        probes.BROKERS_UNREGISTER.around(broker.brokers, self._unregister)
+        probes.BROKERS_HEARTBEAT.around(broker.brokers, partial(self._heartbeat, node))
+        probes.BROKERS_FENCE.around(broker.brokers, partial(self._fence, node))
 
     def look(self, node: Node) -> None:
         """No two processes have the same broker epoch. A former controller keeps nothing that its next term would take for true."""
         brokers = node.broker.brokers
         if node.broker.quorum.leader is None and (
-            brokers._sessions or brokers._stopping or node.broker.controller._waiting
+            probes.broker_sessions_of(brokers)
+            or probes.stopping_brokers_of(brokers)
+            or probes.waiting_answers_of(node.broker.controller)
         ):
             node.fail("a former controller keeps sessions of brokers, or requests", Guarantee.ONE_CONTROLLER)
         epoch = node.broker.lifecycle.epoch

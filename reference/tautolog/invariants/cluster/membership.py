@@ -10,11 +10,9 @@
 * A leader resigns without a majority, and after its removal from the voters.
 """
 
-# ruff: noqa: SLF001  # these checks read private state
-
 from __future__ import annotations
 
-from collections.abc import Callable, Iterator
+from collections.abc import Callable
 from functools import partial
 from ipaddress import ip_address
 from typing import Any, Final
@@ -28,13 +26,15 @@ from tautolog.core.quorum.state import NOBODY
 from tautolog.core.runtime.control import METADATA_FETCHES
 from tautolog.core.runtime.node import CONTROLLERS, ITSELF, Answer, Call, Effect, Left, Outcome, Ready
 from tautolog.core.runtime.ports import Instant
-from tautolog.invariants.observer import Node, Observer, Rule, around
+from tautolog.core.runtime.timers import TimerName, is_set
+from tautolog.invariants.observer import Node, Observer, Rule
 from tautolog.protocol.errors import ErrorCode
 from tautolog.protocol.messages._base import Message
 from tautolog.protocol.messages.broker_heartbeat import BrokerHeartbeatRequest
 from tautolog.protocol.messages.broker_registration import BrokerRegistrationRequest
 from tautolog.protocol.messages.fetch import FetchRequest
 from tautolog.protocol.messages.fetch_snapshot import FetchSnapshotRequest
+from tautolog.sim import probes
 from tautolog.sim.guarantees import Guarantee
 
 _SLACK_MS: Final = 20
@@ -74,8 +74,8 @@ class Lifecycles(Rule):
     def watch(self, node: Node) -> None:
         """See `Rule.watch`."""
         self._brokers[node] = _Broker()
-        around(node.broker.channel, "send", partial(self._send, node))
-        around(node.broker.metadata, "publish", partial(self._publish, node))
+        probes.CONTROLLER_CHANNEL_SEND.around(node.broker.channel, partial(self._send, node))
+        probes.METADATA_PUBLISH.around(node.broker.metadata, partial(self._publish, node))
 
     def _send(
         self,
@@ -92,10 +92,10 @@ class Lifecycles(Rule):
             own.leaves |= body.want_shut_down
             if body.current_metadata_offset >= broker.metadata.end_offset:
                 node.fail("a heartbeat claims metadata that the broker has not applied", Guarantee.FENCED_BROKER)
-            if not body.want_fence and not broker.lifecycle._ready and broker.replicas.opening:
+            if not body.want_fence and not probes.was_ready_of(broker.lifecycle) and broker.replicas.opening:
                 node.fail("the broker asks to be unfenced before its logs are open", Guarantee.FENCED_BROKER)
         claims_clean = isinstance(body, BrokerRegistrationRequest) and body.previous_broker_epoch >= 0
-        if claims_clean and not broker.lifecycle._kept_data:
+        if claims_clean and not probes.kept_data_of(broker.lifecycle):
             node.fail("the broker claims a clean shutdown, but may have lost data", Guarantee.RECORDS_SURVIVE)
         sent = _Sent(body, node.now_ms + options.get("timeout_ms", channel.TIMEOUT_MS) + channel.TRY_MS)
         own.open.append(sent)
@@ -212,12 +212,12 @@ class Roles(Rule):
             own.stopped = True
             stop(*arguments)
 
-        around(node.broker.quorum.log, "install", install)
-        around(node.broker.quorum, "start", start)
-        around(node.broker.quorum, "stop", stop)
+        probes.METADATA_LOG_INSTALL.around(node.broker.quorum.log, install)
+        probes.QUORUM_START.around(node.broker.quorum, start)
+        probes.QUORUM_STOP.around(node.broker.quorum, stop)
         # An exception ends a simulated process, but not before the next look. Its last step may be half done.
-        around(node.broker, "recover", stop)
-        around(node.broker, "contain", stop)
+        probes.BROKER_RECOVER.around(node.broker, stop)
+        probes.BROKER_CONTAIN.around(node.broker, stop)
 
     def calling(self, node: Node, call: Call) -> None:
         """A fetch begins."""
@@ -248,7 +248,7 @@ class Roles(Rule):
             return
         _check_applied(node)
         if isinstance(role, Leader):
-            if role._check is None or role._check.action is None:
+            if not is_set(probes.majority_timer_of(role)):
                 node.fail(f"{what} leads, but no timer checks its majority", Guarantee.PROGRESS)
             heard = [now_ms if one == node.node_id else own.heard_ms.get(one, 0) for one in quorum.voters.ids]
             alone_ms = now_ms - max(sorted(heard)[(len(heard) - 1) // 2], own.since_ms)
@@ -256,26 +256,26 @@ class Roles(Rule):
             if alone_ms > 3 * timing.fetch_timeout_ms + _SLACK_MS and _has_run_its_timers(node):
                 node.fail(f"{what} still leads after {alone_ms} ms without a majority", Guarantee.PROGRESS)
             return
-        if quorum.is_voter and (role._timer is None or role._timer.action is None):
+        timer = probes.election_timer_of(role) if isinstance(role, Follower) else probes.next_election_timer_of(role)
+        if quorum.is_voter and not is_set(timer):
             node.fail(f"{what} is a voter, but no timer starts its next election", Guarantee.PROGRESS)
         follows = isinstance(role, Follower) and role.leader_id != NOBODY and not role.leader_ended
-        if follows and not own.fetches and not own.installs and not _has_timer(node, role):
+        if (
+            follows
+            and not own.fetches
+            and not own.installs
+            and not node.broker.timers.pending(TimerName.METADATA_FETCH, role)
+        ):
             node.fail(f"{what} has a leader, but nothing starts its next fetch of the metadata", Guarantee.PROGRESS)
-
-
-def _has_timer(node: Node, owner: object, name: str = "") -> bool:
-    """Whether a method of this object waits for a timer."""
-    actions: Iterator[Any] = (timer.action for _, _, timer in node.broker.timers._heap)
-    return any(getattr(one, "__self__", None) is owner and name in {"", one.__name__} for one in actions)
 
 
 def _check_applied(node: Node) -> None:
     """Committed metadata is applied, and a leader acts on it."""
     quorum, applied, what = node.broker.quorum, node.broker.metadata.end_offset, f"controller {node.node_id}"
-    if quorum._applier is not None and quorum._applier.running:
+    if (applier := probes.applier_of(quorum)) is not None and applier.running:
         return
     if applied < quorum.high_watermark:
-        if not _has_timer(node, quorum, "_apply"):
+        if not node.broker.timers.pending(TimerName.METADATA_READ):
             node.fail(f"{what} does not apply the committed metadata from offset {applied} on", Guarantee.PROGRESS)
     elif applied > quorum.high_watermark and not quorum.reader.epoch:  # `MetadataLog` checks what a reader applies
         node.fail(f"{what} has applied metadata that is not committed", Guarantee.METADATA_SURVIVES)

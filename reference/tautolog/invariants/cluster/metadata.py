@@ -6,8 +6,6 @@
 * The voters are those of the last record in the log, also after a truncation. A snapshot has the voters and the epoch of its offset.
 """
 
-# ruff: noqa: SLF001  # these checks read private state
-
 from __future__ import annotations
 
 from collections.abc import Callable, Iterator, Sequence
@@ -23,10 +21,11 @@ from tautolog.core.metadata.records import MetadataRecord, RemoveTopicRecord, To
 from tautolog.core.quorum.records import ControlType, Voter, control_type, read_voters
 from tautolog.core.quorum.snapshots import Snapshot, SnapshotId
 from tautolog.core.quorum.voters import Voters
-from tautolog.invariants.observer import Node, Observer, Rule, around
+from tautolog.invariants.observer import Node, Observer, Rule
 from tautolog.protocol.records.batch import Batch
 from tautolog.protocol.records.record import batch_records
 from tautolog.protocol.topic_partition import TopicIdPartition
+from tautolog.sim import probes
 from tautolog.sim.guarantees import Guarantee
 
 
@@ -84,8 +83,8 @@ class Publishing(Rule):
     def watch(self, node: Node) -> None:
         """See `Rule.watch`."""
         self._told[node] = _known(Image())
-        around(node.broker.metadata, "_tell", partial(self._tell, node))
-        around(node.broker.metadata, "apply", partial(self._apply, node))
+        probes.METADATA_TELL.around(node.broker.metadata, partial(self._tell, node))
+        probes.METADATA_APPLY.around(node.broker.metadata, partial(self._apply, node))
 
     def _tell(self, node: Node, tell: Callable[[Changes], None], changes: Changes) -> None:
         old, self._told[node] = self._told[node], _known(node.broker.image)
@@ -116,7 +115,7 @@ class Publishing(Rule):
     def look(self, node: Node) -> None:
         """See `Rule.look`."""
         metadata = node.broker.metadata
-        if any(offset <= metadata.end_offset for offset, _, _ in metadata._waiting):
+        if any(offset <= metadata.end_offset for offset, _, _ in probes.waiting_actions_of(metadata)):
             node.fail("an action still waits for metadata that is applied", Guarantee.PROGRESS)
 
 
@@ -135,7 +134,7 @@ class VoterSets(Rule):
 
         def opened(open_log: Callable[[], Snapshot]) -> Snapshot:
             content = open_log()
-            sets[:] = [first, *((offset, list(voters)) for offset, voters in log.voters._sets)]
+            sets[:] = [first, *((offset, list(voters)) for offset, voters in probes.voter_sets_of(log.voters))]
             return content
 
         def append(append: Callable[..., None], data: Any, batches: Sequence[Batch], now: Any) -> None:
@@ -155,16 +154,16 @@ class VoterSets(Rule):
             self.look(node)
             restored(content)
 
-        around(log, "open", opened)
-        around(log._log, "append", append)
-        around(log, "truncate", truncate)
-        around(quorum, "restored", restored)
-        around(log, "_write_snapshot", partial(self._write_snapshot, node))
+        probes.METADATA_LOG_OPEN.around(log, opened)
+        probes.LOG_APPEND.around(probes.inner_log_of(log), append)
+        probes.METADATA_LOG_TRUNCATE.around(log, truncate)
+        probes.QUORUM_RESTORED.around(quorum, restored)
+        probes.METADATA_LOG_WRITE_SNAPSHOT.around(log, partial(self._write_snapshot, node))
 
     def _write_snapshot(
         self, node: Node, write: Callable[..., Any], values: Any, voters: Voters, snapshot: SnapshotId
     ) -> Any:
-        log, offset = node.broker.quorum.log._log, node.broker.metadata.end_offset
+        log, offset = probes.inner_log_of(node.broker.quorum.log), node.broker.metadata.end_offset
         wanted = [one for since, one in self._sets[node] if since < offset or since < 0][-1]
         epoch = log.epochs.epoch_at(offset - 1) if offset > log.start_offset else snapshot.epoch
         if (snapshot, list(voters)) != ((offset, epoch), wanted):

@@ -27,7 +27,7 @@ from tautolog.core.runtime.control import METADATA_TOPIC_ID
 from tautolog.core.runtime.node import CONTROLLERS, Call
 from tautolog.invariants.cluster.confirmations import succeeded
 from tautolog.invariants.logs import Entry, LogCopy
-from tautolog.invariants.observer import Asked, Node, Observer, Rule, around
+from tautolog.invariants.observer import Asked, Node, Observer, Rule
 from tautolog.protocol.messages import (
     allocate_producer_ids,
     alter_client_quotas,
@@ -51,6 +51,7 @@ from tautolog.protocol.messages.add_raft_voter import AddRaftVoterRequest
 from tautolog.protocol.messages.fetch import FetchRequest, FetchResponse
 from tautolog.protocol.messages.remove_raft_voter import RemoveRaftVoterRequest
 from tautolog.protocol.messages.vote import VoteRequest, VoteResponse
+from tautolog.sim import probes
 from tautolog.sim.guarantees import Guarantee
 
 _Voter: TypeAlias = tuple[int, bytes]
@@ -88,8 +89,8 @@ class Elections(Rule):
 
     def watch(self, node: Node) -> None:
         """Observe the changes of the role."""
-        around(node.broker.quorum, "become_candidate", partial(self._become_candidate, node))
-        around(node.broker.quorum, "become_leader", partial(self._become_leader, node))
+        probes.QUORUM_BECOME_CANDIDATE.around(node.broker.quorum, partial(self._become_candidate, node))
+        probes.QUORUM_BECOME_LEADER.around(node.broker.quorum, partial(self._become_leader, node))
 
     def _become_candidate(self, node: Node, become: Callable[[], None]) -> None:
         quorum = node.broker.quorum
@@ -194,7 +195,7 @@ class MetadataLog(Rule):
     def watch(self, node: Node) -> None:
         """Observe the log, its commits and the changes of the voters."""
         quorum = node.broker.quorum
-        log = quorum.log._log  # noqa: SLF001  # the copy is made of its files
+        log = probes.inner_log_of(quorum.log)
 
         def opened(open_log: Callable[[], Any]) -> Any:
             content = open_log()
@@ -212,13 +213,13 @@ class MetadataLog(Rule):
                     self._new_voters_follow(node, entry, voters)
                     self._one_disk_changes(node, entry, voters)
 
-        around(quorum.log, "open", opened)
-        around(log, "append", append)
-        around(quorum.log, "truncate", partial(self._truncate, node))
-        around(quorum, "advance_high_watermark", partial(self._advance, node))
-        around(quorum, "become_leader", partial(self._become_leader, node))
-        around(quorum, "refuse_leader", partial(self._refuse_leader, node))
-        around(quorum.reader, "_reached", partial(self._read, node))
+        probes.METADATA_LOG_OPEN.around(quorum.log, opened)
+        probes.LOG_APPEND.around(log, append)
+        probes.METADATA_LOG_TRUNCATE.around(quorum.log, partial(self._truncate, node))
+        probes.QUORUM_ADVANCE_HIGH_WATERMARK.around(quorum, partial(self._advance, node))
+        probes.QUORUM_BECOME_LEADER.around(quorum, partial(self._become_leader, node))
+        probes.QUORUM_REFUSE_LEADER.around(quorum, partial(self._refuse_leader, node))
+        probes.on_read_of.set(quorum.reader, partial(self._read, node, probes.on_read_of(quorum.reader)))
 
     def _refuse_leader(self, node: Node, refuse: Callable[[int], None], end_offset: int) -> None:
         """Each leader has all committed metadata, unless a directory was exchanged."""
@@ -228,7 +229,7 @@ class MetadataLog(Rule):
 
     def _read(self, node: Node, reached: Callable[[int], None], offset: int) -> None:
         """A node without a working disk applies only committed batches, too."""
-        epoch = node.broker.quorum.reader._last_epoch  # noqa: SLF001  # it is in no log of this node
+        epoch = probes.last_epoch_of(node.broker.quorum.reader)
         if offset > self._end or self._epochs.get(offset, epoch) != epoch:
             text = f"controller {node.node_id} reads the metadata below offset {offset}, which is not committed"
             node.fail(text, Guarantee.METADATA_SURVIVES)
@@ -433,7 +434,7 @@ class ControllerAnswers(Rule):
                 self._unwritten = None if type(asked.body) is broker_heartbeat.BrokerHeartbeatRequest else asked
             return refusal
 
-        around(node.broker.controller, "write", write)
+        probes.CONTROLLER_WRITE.around(node.broker.controller, write)
 
     def received(self, node: Node, asked: Asked) -> None:
         """Remember the end of the log. The request of another node depends on all of it, that of a client on what it adds."""

@@ -15,7 +15,8 @@ from tautolog.core.metadata import displaced
 from tautolog.core.metadata.cordons import is_cordoned
 from tautolog.core.metadata.image import Topic
 from tautolog.core.metadata.records import PartitionRecord
-from tautolog.invariants.observer import Node, Observer, Rule, around
+from tautolog.invariants.observer import Node, Observer, Rule
+from tautolog.sim import probes
 from tautolog.sim.guarantees import Guarantee
 
 
@@ -43,8 +44,8 @@ class OwnMoves(Rule):
 
     def watch(self, node: Node) -> None:
         """Observe who chooses replicas."""
-        around(node.broker.controller, "_topic_records", self._create)
-        around(node.broker.partitions, "reassign", partial(self._reassign, node))
+        probes.CONTROLLER_TOPIC_RECORDS.around(node.broker.controller, self._create)
+        probes.PARTITIONS_REASSIGN.around(node.broker.partitions, partial(self._reassign, node))
 
     def look(self, node: Node) -> None:
         """A later controller may lack an assignment that was not committed."""

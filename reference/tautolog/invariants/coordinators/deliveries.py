@@ -3,8 +3,6 @@
 The leader keeps runs of records with indexes. These checks repeat each of its changes for one record at a time, and compare.
 """
 
-# ruff: noqa: SLF001  # these checks compare private state
-
 from __future__ import annotations
 
 from collections.abc import Callable, Sequence
@@ -18,10 +16,11 @@ from tautolog.core.share.in_flight import Acknowledged, Answer, Changes, InFligh
 from tautolog.core.share.leader import SharePartition
 from tautolog.core.share.records import Key
 from tautolog.core.share.sessions import FINAL_EPOCH, INITIAL_EPOCH
-from tautolog.invariants.observer import Asked, Node, Observer, Rule, around
+from tautolog.invariants.observer import Asked, Node, Observer, Rule
 from tautolog.protocol.errors import ErrorCode
 from tautolog.protocol.messages.share_acknowledge import ShareAcknowledgeRequest
 from tautolog.protocol.messages.share_fetch import ShareFetchRequest
+from tautolog.sim import probes
 from tautolog.sim.guarantees import Guarantee
 
 _PASSING: Final = (
@@ -52,8 +51,11 @@ class _Model:
         self.name = f"share group {shared.key.group_id} in {shared.partition.topic}-{shared.key.partition}"
         self.failed = False
         """Whether an acknowledgement could not be stored. That gives records back, also to a member without a session."""
-        for name in ("acquire", "acknowledge", "settle", "expire", "end_session"):
-            around(live, name, getattr(self, f"_{name}"))
+        probes.IN_FLIGHT_ACQUIRE.around(live, self._acquire)
+        probes.IN_FLIGHT_ACKNOWLEDGE.around(live, self._acknowledge)
+        probes.IN_FLIGHT_SETTLE.around(live, self._settle)
+        probes.IN_FLIGHT_EXPIRE.around(live, self._expire)
+        probes.IN_FLIGHT_END_SESSION.around(live, self._end_session)
 
     def _records(self) -> dict[int, _Record]:
         found: dict[int, _Record] = {}
@@ -201,7 +203,7 @@ def _acknowledge(
 
 def _watch_dead_letters(node: Node) -> None:
     """A record is not archived while its dead letter can still be written."""
-    letters, failure = node.broker.share_fetches.leader._dead_letters, ErrorCode.NONE
+    letters, failure = probes.dead_letters_of(node.broker.share_fetches.leader), ErrorCode.NONE
 
     def produce(produce: Callable[..., None], name: str, index: int, records: Any, then: Callable[..., None]) -> None:
         def produced(error: ErrorCode) -> None:
@@ -222,8 +224,8 @@ def _watch_dead_letters(node: Node) -> None:
 
         write(group_id, source, runs, written)
 
-    around(letters, "_produce", produce)
-    around(letters, "write", write)
+    probes.DEAD_LETTERS_PRODUCE.around(letters, produce)
+    probes.DEAD_LETTERS_WRITE.around(letters, write)
 
 
 class Deliveries(Rule):
@@ -246,30 +248,35 @@ class Deliveries(Rule):
             return live
 
         def read(read: Callable[..., Any], key: Any, leader_epoch: int) -> Any:
-            before, state = coordinator._states.get(key), read(key, leader_epoch)
+            before, state = probes.share_states_of(coordinator).get(key), read(key, leader_epoch)
             if isinstance(state, Stored) and before is not None and leader_epoch < before.leader_epoch:
                 node.fail(
                     f"the former leader of epoch {leader_epoch} reads a state of {key.group_id}",
                     Guarantee.SHARED_RECORDS,
                 )
-            if isinstance(state, Stored) and (stored := coordinator._states[key].leader_epoch) != leader_epoch:
+            if (
+                isinstance(state, Stored)
+                and (stored := probes.share_states_of(coordinator)[key].leader_epoch) != leader_epoch
+            ):
                 text = f"the leader of epoch {leader_epoch} reads a state of {key.group_id}, but that of {stored} may write it"
                 node.fail(text, Guarantee.SHARED_RECORDS)
             return state
 
         def write(write: Callable[..., ErrorCode], key: Any, changed: Stored) -> ErrorCode:
-            before, error = coordinator._states.get(key), write(key, changed)
+            before, error = probes.share_states_of(coordinator).get(key), write(key, changed)
             if before is not None and not error:
                 late = changed.leader_epoch < before.leader_epoch or changed.state_epoch < before.state_epoch
-                if late or coordinator._states[key].start_offset != max(before.start_offset, changed.start_offset):
+                if late or probes.share_states_of(coordinator)[key].start_offset != max(
+                    before.start_offset, changed.start_offset
+                ):
                     node.fail(
                         f"the state {before} of {key.group_id} takes the change {changed}", Guarantee.SHARED_RECORDS
                     )
             return error
 
         def initialize(initialize: Callable[..., ErrorCode], key: Any, state_epoch: int, start: int) -> ErrorCode:
-            before, error = coordinator._states.get(key), initialize(key, state_epoch, start)
-            after = coordinator._states.get(key)
+            before, error = probes.share_states_of(coordinator).get(key), initialize(key, state_epoch, start)
+            after = probes.share_states_of(coordinator).get(key)
             if before is not None and after is not None and after != before:
                 late = 0 <= state_epoch < before.state_epoch or (state_epoch, start) == (before.state_epoch, NO_OFFSET)
                 if error or late or after.leader_epoch != before.leader_epoch:
@@ -278,14 +285,14 @@ class Deliveries(Rule):
             return error
 
         leader = node.broker.share_fetches.leader
-        around(leader, "begin", begin)
-        around(leader, "find", partial(_find, node))
-        around(leader, "acknowledge", partial(_acknowledge, node))
-        around(leader, "_written", partial(self._written, node))
-        around(coordinator, "initialize", initialize)
+        probes.SHARE_LEADER_BEGIN.around(leader, begin)
+        probes.SHARE_LEADER_FIND.around(leader, partial(_find, node))
+        probes.SHARE_LEADER_ACKNOWLEDGE.around(leader, partial(_acknowledge, node))
+        probes.SHARE_LEADER_WRITTEN.around(leader, partial(self._written, node))
+        probes.SHARE_COORDINATOR_INITIALIZE.around(coordinator, initialize)
         _watch_dead_letters(node)
-        around(coordinator, "read", read)
-        around(coordinator, "write", write)
+        probes.SHARE_COORDINATOR_READ.around(coordinator, read)
+        probes.SHARE_COORDINATOR_WRITE.around(coordinator, write)
 
     def _written(
         self, node: Node, written: Callable[..., None], shared: SharePartition, queue: Any, error: ErrorCode
@@ -304,11 +311,11 @@ class Deliveries(Rule):
     def look(self, node: Node) -> None:
         """A session ends with its connection, and a lock with its session."""
         fetches = node.broker.share_fetches
-        sessions = fetches._sessions._sessions
+        sessions = probes.sessions_by_member_of(probes.share_sessions_of(fetches))
         for (group_id, member_id), session in sessions.items():
             if (node, session.connection) in self._closed:
                 node.fail(f"the share session of {member_id} in {group_id} outlives its connection", Guarantee.PROGRESS)
-        for group_id, group in fetches.leader._groups.items():
+        for group_id, group in probes.share_partitions_of(fetches.leader).items():
             for shared in group.values():
                 model = self._models.get(shared)
                 for run in shared.in_flight.runs if shared.in_flight and model and not model.failed else ():
@@ -319,7 +326,9 @@ class Deliveries(Rule):
     def received(self, node: Node, asked: Asked) -> None:
         """Remember the session and the epoch that it expects."""
         body = asked.body
-        session = node.broker.share_fetches._sessions._sessions.get((body.group_id or "", body.member_id or ""))
+        session = probes.sessions_by_member_of(probes.share_sessions_of(node.broker.share_fetches)).get(
+            (body.group_id or "", body.member_id or "")
+        )
         asked.notes[self] = session, session and session.epoch
 
     def answered(self, node: Node, asked: Asked, answer: Any) -> None:

@@ -33,6 +33,7 @@ from tautolog.protocol.messages.share_group_heartbeat import ShareGroupHeartbeat
 from tautolog.protocol.messages.streams_group_heartbeat import StreamsGroupHeartbeatRequest
 from tautolog.protocol.messages.sync_group import SyncGroupRequest
 from tautolog.protocol.topic_partition import TopicIdPartition
+from tautolog.sim import probes
 from tautolog.sim.guarantees import Guarantee
 
 Right: TypeAlias = Collection[ErrorCode]
@@ -296,7 +297,7 @@ class ProducerFences(Rule):
         body, (_, before) = asked.body, asked.notes[self]
         name, *identity = _producer(body)
         after = node.broker.transactions.transactions.get(name)
-        if before is not None and before.exhausted and node.broker.producer_ids._waiting:  # noqa: SLF001  # no effect shows it
+        if before is not None and before.exhausted and probes.waiting_producers_of(node.broker.producer_ids):
             asked.notes[self] = (), before  # the state may change until the next producer id arrives
         if before is None or after is None or after is before:
             return

@@ -35,7 +35,7 @@ from tautolog.invariants.coordinators.owners import (
 )
 from tautolog.invariants.coordinators.targets import owned_by_sender
 from tautolog.invariants.logs import Entry
-from tautolog.invariants.observer import Asked, Node, Observer, Replica, Rule, around
+from tautolog.invariants.observer import Asked, Node, Observer, Replica, Rule
 from tautolog.protocol.errors import ErrorCode
 from tautolog.protocol.messages.consumer_group_heartbeat import ConsumerGroupHeartbeatRequest
 from tautolog.protocol.messages.heartbeat import HeartbeatRequest
@@ -44,6 +44,7 @@ from tautolog.protocol.messages.share_group_heartbeat import ShareGroupHeartbeat
 from tautolog.protocol.messages.streams_group_heartbeat import StreamsGroupHeartbeatRequest
 from tautolog.protocol.messages.sync_group import SyncGroupRequest, SyncGroupResponse
 from tautolog.protocol.records.record import Record
+from tautolog.sim import probes
 from tautolog.sim.guarantees import Guarantee
 
 _HEARTBEATS = ConsumerGroupHeartbeatRequest, ShareGroupHeartbeatRequest, StreamsGroupHeartbeatRequest
@@ -77,10 +78,10 @@ class Members(Rule):
             self._rebalance_ms[group] = node.now_ms
             prepare(group, *error)
 
-        around(groups.rebalances, "prepare", prepare)
-        around(groups.rebalances, "remove", partial(self._remove_classic, node))
+        probes.REBALANCES_PREPARE.around(groups.rebalances, prepare)
+        probes.REBALANCES_REMOVE.around(groups.rebalances, partial(self._remove_classic, node))
         for steps in (groups.heartbeats, groups.share_heartbeats, groups.streams_heartbeats):
-            around(steps, "remove", partial(self._remove, node))
+            probes.HEARTBEATS_REMOVE.around(steps, partial(self._remove, node))
 
     def look(self, node: Node) -> None:
         """Also a group that was just loaded has one owner for each partition."""

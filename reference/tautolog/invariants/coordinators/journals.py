@@ -3,12 +3,11 @@
 The next change of a group often repairs such a mistake before a load would show it. So these checks wrap the calls that change a group.
 """
 
-# ruff: noqa: SLF001  # these checks compare private state
-
 from __future__ import annotations
 
 from collections import Counter
 from collections.abc import Callable
+from contextlib import nullcontext
 from functools import partial
 from typing import Any, Final
 
@@ -24,9 +23,11 @@ from tautolog.core.groups.share.states import DELETE, INITIALIZE, Errors
 from tautolog.core.groups.streams.group import StreamsGroup
 from tautolog.core.runtime.ports import Instant
 from tautolog.invariants.loading import timers
-from tautolog.invariants.observer import Node, Observer, Rule, around
+from tautolog.invariants.observer import Node, Observer, Rule
 from tautolog.protocol.errors import ErrorCode
+from tautolog.sim import probes
 from tautolog.sim.guarantees import Guarantee
+from tautolog.sim.probe import Probe
 
 _GO_ON: Final = (ErrorCode.MEMBER_ID_REQUIRED, ErrorCode.GROUP_MAX_SIZE_REACHED)
 """A JoinGroup with one of these errors may have created its group, or removed a member."""
@@ -39,8 +40,8 @@ class Journals(Rule):
         """See `Rule.watch`."""
         broker = node.broker
         for journal in (broker.groups.journal, broker.transactions.journal, broker.share_coordinator.journal):
-            around(journal, "check", partial(self._serve, node, journal, writes=False))
-            around(journal, "write", partial(self._serve, node, journal, writes=True))
+            probes.JOURNAL_CHECK.around(journal, partial(self._serve, node, journal, writes=False))
+            probes.JOURNAL_WRITE.around(journal, partial(self._serve, node, journal, writes=True))
 
     @staticmethod
     def _serve(
@@ -52,12 +53,18 @@ class Journals(Rule):
         if error:
             return error
         index = -1 if partition is None else partition.index
-        loaded = None if index in journal.unread else (journal._sources.get(index), journal.epochs.get(index))
+        loaded = (
+            None if index in journal.unread else (probes.loaded_logs_of(journal).get(index), journal.epochs.get(index))
+        )
         if partition is None or not partition.leads or loaded != (partition.log, partition.leader_epoch):
-            text = f"it serves {name[:200]}, but has not loaded {journal._topic}-{index} as the present leader"
+            text = (
+                f"it serves {name[:200]}, but has not loaded {probes.topic_of(journal)}-{index} as the present leader"
+            )
             node.fail(text, Guarantee.RESTORED)
         if not enough:
-            node.fail(f"it writes {journal._topic}-{index} with too few in-sync replicas", Guarantee.RECORDS_SURVIVE)
+            node.fail(
+                f"it writes {probes.topic_of(journal)}-{index} with too few in-sync replicas", Guarantee.RECORDS_SURVIVE
+            )
         return error
 
 
@@ -86,21 +93,26 @@ class GroupChanges(Rule):
         def of_group(group: Group, *_: Any) -> str:
             return group.group_id
 
-        all_steps = groups.heartbeats, groups.share_heartbeats, groups.streams_heartbeats
-        for owner, name, group_id in (
-            *((steps, "heartbeat", of_request) for steps in all_steps),
-            *((steps, "remove", of_group) for steps in all_steps),
-            *((groups.share_heartbeats, name, of_group) for name in ("initialize", "set_partitions")),
-            (groups.joining, "join", of_request),
-            (groups.membership, "sync", of_request),
-            (groups.offsets, "commit", lambda group_id, *_: group_id),
-            (groups, "_delete", of_group),
-        ):
-            around(owner, name, partial(self._change, node, name, group_id))
-        around(groups.journal, "write", write)
-        around(groups.streams_heartbeats._topic_creation, "create_as_given", partial(self._create, node))
-        around(groups.rebalances, "complete_join", partial(self._complete_join, node))
-        around(groups.share_heartbeats._states, "_change", partial(_after_commit, node))
+        def changes(probe: Probe[Any, Any], owner: object, group_id: Callable[..., str]) -> None:
+            probe.around(owner, partial(self._change, node, probe.name, group_id))
+
+        changes(probes.CONSUMER_HEARTBEAT, groups.heartbeats, of_request)
+        changes(probes.SHARE_HEARTBEAT, groups.share_heartbeats, of_request)
+        changes(probes.STREAMS_HEARTBEAT, groups.streams_heartbeats, of_request)
+        for steps in (groups.heartbeats, groups.share_heartbeats, groups.streams_heartbeats):
+            changes(probes.HEARTBEATS_REMOVE, steps, of_group)
+        changes(probes.SHARE_INITIALIZE, groups.share_heartbeats, of_group)
+        changes(probes.SHARE_SET_PARTITIONS, groups.share_heartbeats, of_group)
+        changes(probes.CLASSIC_JOIN, groups.joining, of_request)
+        changes(probes.CLASSIC_SYNC, groups.membership, of_request)
+        changes(probes.OFFSETS_COMMIT, groups.offsets, lambda group_id, *_: group_id)
+        changes(probes.GROUPS_DELETE, groups, of_group)
+        probes.JOURNAL_WRITE.around(groups.journal, write)
+        probes.TOPICS_CREATE_AS_GIVEN.around(node.broker.topic_creation, partial(self._create, node))
+        probes.REBALANCES_COMPLETE_JOIN.around(groups.rebalances, partial(self._complete_join, node))
+        probes.SHARE_STATES_CHANGE.around(
+            probes.state_requests_of(groups.share_heartbeats), partial(_after_commit, node)
+        )
 
     def stepping(self, node: Node, now: Instant, arguments: tuple[Any, ...]) -> None:  # noqa: ARG002  # any step
         """Check the timers after each write. The next request of a member may set one that is missing."""
@@ -114,7 +126,11 @@ class GroupChanges(Rule):
     ) -> Any:
         groups, group_id, refused = node.broker.groups.groups, id_of(*arguments), self._refused[node]
         old = groups.get(group_id)
-        if name == "set_partitions" and isinstance(old, ShareGroup) and len(old.unwritten) > old._owed:
+        if (
+            name == "set_partitions"
+            and isinstance(old, ShareGroup)
+            and len(old.unwritten) > probes.owed_records_of(old)
+        ):
             return call(*arguments)  # a part of `initialize`, whose other changes a refusal takes back, too
         before = _state(old)
         result = call(*arguments)
@@ -130,7 +146,7 @@ class GroupChanges(Rule):
             node.fail(f"{what} confirms a {name.strip('_')} that its log has refused", Guarantee.CONFIRMED_IS_COMMITTED)
         if old is not None and name not in {"commit", "_delete"} and before["offsets"] != after.get("offsets"):
             node.fail(f"{what} loses offsets by a {name}", Guarantee.COMMITTED_OFFSETS)
-        if isinstance(new, EpochGroup) and len(new.unwritten) > new._owed:
+        if isinstance(new, EpochGroup) and len(new.unwritten) > probes.owed_records_of(new):
             node.fail(f"{what} keeps a change that is not in its log", Guarantee.RESTORED)
         if old is not None and new is not None and old is not new and (problem := _of_conversion(node, old, new)):
             node.fail(f"{what} becomes a {new.type} group, but {problem}", Guarantee.ONE_OWNER)
@@ -158,16 +174,20 @@ class GroupChanges(Rule):
                 f"the offsets of the empty group {group.group_id} expire from an earlier time",
                 Guarantee.NO_EARLY_EXPIRY,
             )
-        if self._refused[node] > refused and group not in node.broker.groups.rebalances._emptied._later:
+        if self._refused[node] > refused and group not in probes.later_keys_of(
+            probes.emptied_groups_of(node.broker.groups.rebalances)
+        ):
             node.fail(f"nothing repeats the refused record of the empty group {group.group_id}", Guarantee.RESTORED)
 
 
 def _after_commit(node: Node, change: Callable[..., None], api: Any, group_id: str, bodies: Any, then: Any) -> None:
     """A group coordinator changes the states of share-partitions only when its successor would know of it, and in order."""
-    states, partition = node.broker.groups.share_heartbeats._states, node.broker.groups.journal.partition(group_id)
+    states, partition = (
+        probes.state_requests_of(node.broker.groups.share_heartbeats),
+        node.broker.groups.journal.partition(group_id),
+    )
     waits = partition is not None and partition.high_watermark < partition.log.end_offset
-    send = states._send
-    if states._open[(INITIALIZE if api == DELETE else DELETE)[0], group_id]:
+    if probes.open_changes_of(states)[(INITIALIZE if api == DELETE else DELETE)[0], group_id]:
         node.fail(f"share group {group_id} deletes and initializes states at the same time", Guarantee.SHARED_RECORDS)
 
     def early(*_: Any) -> None:
@@ -186,11 +206,8 @@ def _after_commit(node: Node, change: Callable[..., None], api: Any, group_id: s
                 text = f"share group {group_id} takes a change of its states for done after {errors[part].name}"
                 node.fail(text, Guarantee.SHARED_RECORDS)
 
-    vars(states).update(_send=early if waits else send)
-    try:
+    with probes.SHARE_STATES_SEND.replaced(states, early) if waits else nullcontext():
         change(api, group_id, bodies, ended)
-    finally:
-        vars(states).update(_send=send)
 
 
 def _state(group: Group | None) -> dict[str, object]:

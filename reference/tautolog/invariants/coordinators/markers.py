@@ -17,9 +17,10 @@ from tautolog.core.transactions import markers
 from tautolog.core.transactions.transaction import DECIDED
 from tautolog.invariants.coordinators.fences import serves
 from tautolog.invariants.logs import Entry
-from tautolog.invariants.observer import Due, Node, Observer, Replica, Rule, around
+from tautolog.invariants.observer import Due, Node, Observer, Replica, Rule
 from tautolog.protocol.messages.add_partitions_to_txn import AddPartitionsToTxnRequest
 from tautolog.protocol.messages.write_txn_markers import WriteTxnMarkersRequest
+from tautolog.sim import probes
 from tautolog.sim.guarantees import Guarantee
 
 
@@ -41,8 +42,8 @@ class MarkerRequests(Rule):
             self._attempts[node, name] += 1
             return write(name, *arguments)
 
-        around(node.broker.transactions.journal, "write", write)
-        around(node.broker.verification._channel, "send", partial(self._send, node))  # noqa: SLF001  # all coordinators share it
+        probes.JOURNAL_WRITE.around(node.broker.transactions.journal, write)
+        probes.BROKER_CHANNEL_SEND.around(probes.channel_of(node.broker.verification), partial(self._send, node))
 
     def _send(self, node: Node, send: Callable[..., None], *arguments: Any, **options: Any) -> None:
         *others, body, then = arguments

@@ -24,12 +24,13 @@ from tautolog.core.metadata.image import Topic
 from tautolog.core.metadata.names import OFFSETS_TOPIC
 from tautolog.invariants.cluster.confirmations import coordinator_log
 from tautolog.invariants.logs import Entry
-from tautolog.invariants.observer import Asked, Node, Observer, Replica, Rule, around
+from tautolog.invariants.observer import Asked, Node, Observer, Replica, Rule
 from tautolog.protocol.errors import ErrorCode
 from tautolog.protocol.messages.delete_groups import DeleteGroupsRequest
 from tautolog.protocol.messages.offset_commit import OffsetCommitRequest
 from tautolog.protocol.messages.offset_delete import OffsetDeleteRequest
 from tautolog.protocol.messages.offset_fetch import OffsetFetchRequest
+from tautolog.sim import probes
 from tautolog.sim.guarantees import Guarantee
 
 _GROUPS_SINCE: Final = 8
@@ -70,8 +71,8 @@ class CommittedOffsets(Rule):
                         node.fail(text, Guarantee.FENCED_MEMBER)
             return error
 
-        around(groups.offsets, "check_fetch", check_fetch)
-        around(groups.offsets, "check_commit", check_commit)
+        probes.OFFSETS_CHECK_FETCH.around(groups.offsets, check_fetch)
+        probes.OFFSETS_CHECK_COMMIT.around(groups.offsets, check_commit)
 
     def handled(self, node: Node, asked: Asked) -> None:
         """Remember the ends of the logs. An answer is checked only if they are the same later, and no topic has changed."""
@@ -160,7 +161,7 @@ class OffsetExpiry(Rule):
                 node.fail(f"group {group.group_id} is deleted, but still needed", Guarantee.NO_EARLY_EXPIRY)
             return delete(group)
 
-        around(node.broker.groups, "_delete", delete)
+        probes.GROUPS_DELETE.around(node.broker.groups, delete)
 
     def received(self, node: Node, asked: Asked) -> None:  # noqa: ARG002  # any coordinator may get the request
         """A request to delete allows tombstones until it is answered."""

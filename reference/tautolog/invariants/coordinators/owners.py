@@ -8,7 +8,7 @@
 
 from __future__ import annotations
 
-from collections.abc import Container
+from collections.abc import Callable, Container
 from typing import Any
 
 from tautolog.core.broker import Broker
@@ -18,8 +18,8 @@ from tautolog.core.groups.streams.group import StreamsGroup
 from tautolog.core.groups.streams.tasks import ACTIVE, STANDBY, by_subtopology, task
 from tautolog.protocol.errors import ErrorCode
 from tautolog.protocol.topic_partition import TopicIdPartition
-from tautolog.sim.guarantees import Guarantee
-from tautolog.sim.steps import BrokenInvariant
+from tautolog.sim import probes
+from tautolog.sim.guarantees import CheckFailed, Guarantee
 
 
 def partition_name(broker: Broker, partition: TopicIdPartition) -> str:
@@ -57,15 +57,15 @@ def partitions_have_one_owner(broker: Broker, moved: Container[str] = ()) -> Non
                 other = owners.setdefault(name, member_id)
                 if other != member_id:
                     text = f"group {group.group_id}: {name} has two owners, {other} and {member_id}"
-                    raise BrokenInvariant(broker.node_id, text, Guarantee.ONE_OWNER)
+                    raise CheckFailed(broker.node_id, text, Guarantee.ONE_OWNER)
 
 
 def only_owners_commit(broker: Broker) -> None:
     """Check each commit that this broker accepts from now on (`no_zombie_commits` in the model)."""
-    offsets = broker.groups.offsets
-    check_commit = offsets.check_commit
 
-    def checked(version: int, group_id: str, epoch: int, member_id: str, *others: Any) -> ErrorCode:
+    def checked(
+        check_commit: Callable[..., ErrorCode], version: int, group_id: str, epoch: int, member_id: str, *others: Any
+    ) -> ErrorCode:
         error = check_commit(version, group_id, epoch, member_id, *others)
         group = broker.groups.groups.get(group_id)
         if error or not isinstance(group, (ConsumerGroup, StreamsGroup)) or member_id not in group.assignments:
@@ -78,25 +78,30 @@ def only_owners_commit(broker: Broker) -> None:
             if owned not in current.assigned and owned not in current.revoking:
                 name = partition_name(broker, partition)
                 text = f"group {group_id} accepts a commit of {member_id} for {name}, which this member does not have"
-                raise BrokenInvariant(broker.node_id, text, Guarantee.FENCED_MEMBER)
+                raise CheckFailed(broker.node_id, text, Guarantee.FENCED_MEMBER)
         return error
 
-    vars(offsets).update(check_commit=checked)
+    probes.OFFSETS_CHECK_COMMIT.around(broker.groups.offsets, checked)
 
 
 def only_current_members_commit(broker: Broker) -> None:
     """The same for classic groups. Their coordinator knows the generation, but not the owners of the partitions."""
-    offsets = broker.groups.offsets
-    check_commit = offsets.check_commit
 
-    def checked(version: int, group_id: str, generation: int, member_id: str, *others: Any) -> ErrorCode:
+    def checked(
+        check_commit: Callable[..., ErrorCode],
+        version: int,
+        group_id: str,
+        generation: int,
+        member_id: str,
+        *others: Any,
+    ) -> ErrorCode:
         error = check_commit(version, group_id, generation, member_id, *others)
         group = broker.groups.groups.get(group_id)
         if error or generation < 0 or not isinstance(group, ClassicGroup):
             return error
         if generation != group.generation or member_id not in group.members:
             text = f"group {group_id} accepts a commit of {member_id}, which is not in generation {group.generation}"
-            raise BrokenInvariant(broker.node_id, text, Guarantee.FENCED_MEMBER)
+            raise CheckFailed(broker.node_id, text, Guarantee.FENCED_MEMBER)
         return error
 
-    vars(offsets).update(check_commit=checked)
+    probes.OFFSETS_CHECK_COMMIT.around(broker.groups.offsets, checked)

@@ -3,8 +3,6 @@
 A wrong step here often only delays a group, or leaves one partition without a reader, until the next rebalance repairs it.
 """
 
-# ruff: noqa: SLF001  # these checks compare private state
-
 from __future__ import annotations
 
 from collections import Counter
@@ -27,7 +25,7 @@ from tautolog.core.services import Services
 from tautolog.core.share.batches import name_of
 from tautolog.invariants.coordinators import targets
 from tautolog.invariants.coordinators.fences import HEARTBEATS, owned_in, serves, unclaimed
-from tautolog.invariants.observer import Asked, Node, Observer, Rule, around
+from tautolog.invariants.observer import Asked, Node, Observer, Rule
 from tautolog.protocol.errors import ErrorCode
 from tautolog.protocol.messages.consumer_group_heartbeat import ConsumerGroupHeartbeatRequest
 from tautolog.protocol.messages.join_group import JoinGroupRequest
@@ -36,6 +34,7 @@ from tautolog.protocol.messages.streams_group_heartbeat import StreamsGroupHeart
 from tautolog.protocol.messages.sync_group import SyncGroupRequest
 from tautolog.protocol.records.errors import RecordsError
 from tautolog.protocol.topic_partition import TopicIdPartition
+from tautolog.sim import probes
 from tautolog.sim.guarantees import Guarantee
 
 _FORMED = GroupState.COMPLETING_REBALANCE, GroupState.STABLE
@@ -74,11 +73,14 @@ class ClassicRebalances(Rule):
             timeout(group, *others)
             self._check(node, group)
 
-        around(node.broker.groups.journal, "reply", reply)
-        for name in ("_expire_session", "_reservation_over", "_sync_overdue"):
-            around(node.broker.groups.rebalances, name, timeout)
-        for name in ("join", "sync", "heartbeat"):
-            around(node.broker.groups.membership._classic_members, name, partial(_in_consumer_group, node, name))
+        probes.JOURNAL_REPLY.around(node.broker.groups.journal, reply)
+        probes.REBALANCES_EXPIRE_SESSION.around(node.broker.groups.rebalances, timeout)
+        probes.REBALANCES_RESERVATION_OVER.around(node.broker.groups.rebalances, timeout)
+        probes.REBALANCES_SYNC_OVERDUE.around(node.broker.groups.rebalances, timeout)
+        members = probes.classic_members_of(node.broker.groups.membership)
+        probes.CLASSIC_MEMBERS_JOIN.around(members, partial(_in_consumer_group, node, "join"))
+        probes.CLASSIC_MEMBERS_SYNC.around(members, partial(_in_consumer_group, node, "sync"))
+        probes.CLASSIC_MEMBERS_HEARTBEAT.around(members, partial(_in_consumer_group, node, "heartbeat"))
 
     def received(self, node: Node, asked: Asked) -> None:
         """An answer may be created while the group is half changed, so the group is checked before the next step."""
@@ -301,9 +303,9 @@ def _of_sender(
     names = body.subscribed_topic_names
     if names is not None and set(names) != set(group.members[body.member_id].topics):
         yield "the member does not get its subscription"
-    steps = node.broker.groups._steps[group.type]
+    steps = probes.heartbeat_steps_of(node.broker.groups)[group.type]
     if group.assignment_epoch != group.epoch:
-        interval_ms = steps._setting(group.group_id, steps.configs.assignment_interval)
+        interval_ms = probes.HEARTBEATS_SETTING.of(steps)(group.group_id, steps.configs.assignment_interval)
         if not 0 <= node.broker.now.wall_ms - group.assigned_ms < interval_ms:
             yield "the target assignment is not computed"
     elif isinstance(group, ConsumerGroup):
@@ -355,10 +357,10 @@ class HandOvers(Rule):
 
 def foreign_states(broker: Services) -> Iterator[str]:
     """The groups, transactional ids and share-partitions that a broker has in memory, but does not coordinate."""
-    open_offsets = (key.group_id for key in broker.groups.offsets.open._holders)
+    open_offsets = (key.group_id for key in probes.holders_of(broker.groups.offsets.open))
     for journal, names in (
         (broker.groups.journal, [*broker.groups.groups, *open_offsets]),
         (broker.transactions.journal, list(broker.transactions.transactions)),
-        (broker.share_coordinator.journal, [name_of(*key) for key in broker.share_coordinator._states]),
+        (broker.share_coordinator.journal, [name_of(*key) for key in probes.share_states_of(broker.share_coordinator)]),
     ):
         yield from (name for name in names if partition_of(name, journal.partitions()) not in journal.epochs)

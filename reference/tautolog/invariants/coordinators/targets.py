@@ -3,8 +3,6 @@
 `rebalances` calls these functions, and has the same for consumer groups. Each yields a sentence for each problem.
 """
 
-# ruff: noqa: SLF001  # these checks compare private state
-
 from __future__ import annotations
 
 from collections import Counter
@@ -22,6 +20,7 @@ from tautolog.core.groups.streams.topology import configure
 from tautolog.invariants.coordinators.fences import owned_in
 from tautolog.protocol.messages.streams_group_heartbeat import StreamsGroupHeartbeatRequest
 from tautolog.protocol.topic_partition import TopicIdPartition
+from tautolog.sim import probes
 
 
 def owned_by_sender(body: Any) -> set[TopicIdPartition] | None:
@@ -39,7 +38,11 @@ def named_tasks(message: Any) -> set[TopicIdPartition]:
 def of_patterns(broker: Broker, group: ConsumerGroup) -> Iterator[str]:
     """A group that will not look at the topics again has all that match. With ACLs, it may see only some."""
     steps = broker.groups.heartbeats
-    if group.group_id not in steps._checked or steps._checks_permissions or not patterns.AVAILABLE:
+    if (
+        group.group_id not in probes.checked_groups_of(steps)
+        or probes.permission_checks_of(steps)
+        or not patterns.AVAILABLE
+    ):
         return
     right = {pattern: patterns.matching(pattern, broker.image.topics) for pattern in group.patterns}
     if group.matches != right:
@@ -49,14 +52,14 @@ def of_patterns(broker: Broker, group: ConsumerGroup) -> Iterator[str]:
 def of_share_group(broker: Broker, group: ShareGroup, member_id: str) -> Iterator[str]:
     """Each partition that a member reads gets a state, and then a member."""
     steps, topics = broker.groups.share_heartbeats, broker.image.topics
-    asked = steps._asked.get(group, set())
-    if asked and not steps._states.initializes(group.group_id):
+    asked = probes.initializing_of(steps).get(group, set())
+    if asked and not probes.state_requests_of(steps).initializes(group.group_id):
         yield "it waits for an initialization that has ended"
     own = {topics[name].topic_id for name in group.members[member_id].topics if name in topics}
     target = {part for part in group.targets.get(member_id, ()) if part[0] in own}
     if group.assignments[member_id].assigned.keys() != target:
         yield "the member does not get its target"
-    if group.epoch != group.assignment_epoch or group.group_id not in steps._checked:
+    if group.epoch != group.assignment_epoch or group.group_id not in probes.checked_groups_of(steps):
         return
     known = [topics[name] for name in group.topics if name in topics]
     wanted = {(topic.topic_id, index) for topic in known for index in range(len(topic.partitions))}

@@ -19,7 +19,7 @@ from tautolog.core.transactions.records import read_key, read_transaction, trans
 from tautolog.core.transactions.transaction import COMMITTED, DECIDED, State, Transaction
 from tautolog.invariants.cluster.confirmations import confirm, coordinator_log, succeeded
 from tautolog.invariants.logs import Committed, Entry
-from tautolog.invariants.observer import Asked, Node, Observer, Replica, Rule, around
+from tautolog.invariants.observer import Asked, Node, Observer, Replica, Rule
 from tautolog.protocol.errors import ErrorCode
 from tautolog.protocol.messages.add_offsets_to_txn import AddOffsetsToTxnRequest
 from tautolog.protocol.messages.add_partitions_to_txn import AddPartitionsToTxnRequest
@@ -27,6 +27,7 @@ from tautolog.protocol.messages.end_txn import EndTxnRequest, EndTxnResponse
 from tautolog.protocol.messages.init_producer_id import InitProducerIdRequest, InitProducerIdResponse
 from tautolog.protocol.messages.txn_offset_commit import TxnOffsetCommitRequest
 from tautolog.protocol.messages.write_txn_markers import WriteTxnMarkersRequest, WriteTxnMarkersResponse
+from tautolog.sim import probes
 from tautolog.sim.guarantees import Guarantee
 
 _NEW_EPOCH_SINCE: Final = 5
@@ -78,7 +79,7 @@ class Transactions(Rule):
                 self._replaced.add((name, current[2].producer_id, current[2].epoch))
             init(name, *rest)
 
-        around(node.broker.transactions, "init", init)
+        probes.TRANSACTIONS_INIT.around(node.broker.transactions, init)
 
     # the log of the coordinator
 

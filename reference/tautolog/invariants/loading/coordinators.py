@@ -4,8 +4,6 @@ A twin of the broker loads all partitions of one internal topic that the live br
 all their tables. So a table that still has entries of a partition that was handed over is noticed, too.
 """
 
-# ruff: noqa: SLF001  # these checks compare private state
-
 from __future__ import annotations
 
 from collections.abc import Callable, Collection, Iterator, Sequence
@@ -54,9 +52,9 @@ from tautolog.invariants.loading.sampling import Candidate, Sampler
 from tautolog.invariants.loading.twin import errors, loading, raise_contained, twin_of
 from tautolog.protocol.errors import ErrorCode
 from tautolog.protocol.records.record import Pair
+from tautolog.sim import probes
 from tautolog.sim.disk import SimDisk
-from tautolog.sim.guarantees import Guarantee
-from tautolog.sim.steps import BrokenInvariant
+from tautolog.sim.guarantees import CheckFailed, Guarantee
 
 _COST_PER_LOOK: Final = 700
 
@@ -73,13 +71,15 @@ def _open_offsets(offsets: OpenOffsets) -> object:
     """The live coordinator notes the end of a batch, and a load the offset of each record. Only their order has a meaning."""
     found = (
         ((index, producer_id, key), committed)
-        for index, producers in offsets._open.items()
+        for index, producers in probes.open_offsets_of(offsets).items()
         for producer_id, known in producers.items()
         for key, (_, committed) in known.items()
     )
     order = {
-        key: sorted(holders, key=lambda holder: offsets._open[holder[0]][holder[1]][key][0])  # called at once
-        for key, holders in offsets._holders.items()
+        key: sorted(
+            holders, key=lambda holder: probes.open_offsets_of(offsets)[holder[0]][holder[1]][key][0]
+        )  # called at once
+        for key, holders in probes.holders_of(offsets).items()
     }
     return dict(found), order
 
@@ -141,7 +141,7 @@ class _Kind(NamedTuple):
 def _missing_of_transactions(twin: Services) -> Iterator[str]:
     yield from timers.of_transactions(twin, just_loaded=True)
     marked: list[Transaction] = []
-    vars(twin.transactions._markers).update(_send=lambda ending: marked.append(ending.transaction))
+    probes.MARKERS_SEND.replace(probes.markers_of(twin.transactions), lambda ending: marked.append(ending.transaction))
     for effect in twin.outbox:
         if isinstance(effect, Synced):
             effect.mark()
@@ -203,25 +203,25 @@ class CoordinatorsLoad(Check):
         for broker, disk in running:
             for kind in () if broker.slices.busy or disk.damaged else _KINDS:
                 journal: Journal = getattr(broker, kind.attribute).journal
-                logs = list(journal._sources.values())
+                logs = list(probes.loaded_logs_of(journal).values())
                 if (
                     any(log.end_offset for log in logs)
                     and not journal.unread
-                    and all(map(journal._follows, journal.epochs))
+                    and all(map(probes.JOURNAL_FOLLOWS.of(journal), journal.epochs))
                 ):
                     version = [(log, log.end_offset) for log in logs]
                     check = partial(self._check, broker, disk, kind, shortcut=shortcut)
                     yield Candidate(
                         (broker.node_id, kind.name),
                         version,
-                        [(log._cleaned_to, log.epochs.latest) for log in logs],
+                        [(log.cleaned_to, log.epochs.latest) for log in logs],
                         check,
                     )
 
     def _check(self, broker: Broker, disk: SimDisk, kind: _Kind, *, shortcut: bool) -> int:
         twin = twin_of(broker, disk)
         twin.metadata.image = broker.image
-        twin._configure(Changes(configs=dict.fromkeys(broker.image.configs)))
+        probes.BROKER_CONFIGURE.of(twin)(Changes(configs=dict.fromkeys(broker.image.configs)))
         live, loaded = getattr(broker, kind.attribute), getattr(twin, kind.attribute)
         cost = 1000
 
@@ -231,35 +231,31 @@ class CoordinatorsLoad(Check):
             yield 0
 
         if shortcut:
-            vars(loaded.journal).update(_read=read)
+            probes.JOURNAL_READ.replace(loaded.journal, read)
         changes = Changes()
         for index in live.journal.epochs:
-            partition = broker.replicas.partitions[live.journal._topic, index]
+            partition = broker.replicas.partitions[probes.topic_of(live.journal), index]
             twin.replicas.partitions[partition.topic, index] = _read_only(partition, twin)
             changes.partitions[partition.topic_id, index] = None
         with loading(broker.node_id, kind.name), disk.without_faults():
             loaded.changed(changes)
             raise_contained(twin)
         for problem in (*errors(twin), *kind.missing(twin)):
-            raise BrokenInvariant(
-                broker.node_id, f"{kind.name}, after a load from the log: {problem}", Guarantee.RESTORED
-            )
+            raise CheckFailed(broker.node_id, f"{kind.name}, after a load from the log: {problem}", Guarantee.RESTORED)
         if isinstance(live, GroupCoordinator):
             _allow_for_later_changes(live, loaded)
         if found := self._comparison.difference(live, loaded):
-            raise BrokenInvariant(
-                broker.node_id, found.text(kind.name, "after a load from the log"), Guarantee.RESTORED
-            )
+            raise CheckFailed(broker.node_id, found.text(kind.name, "after a load from the log"), Guarantee.RESTORED)
         _hand_over(twin, kind, changes)
         return cost
 
     def _fill(self, broker: Broker, disk: SimDisk, journal: Journal, index: int, replay: Replay) -> int:
         """Do the work of `Journal._read` for the records that the last load has not read. Return its cost."""
-        partition = broker.replicas.partitions[journal._topic, index]
+        partition = broker.replicas.partitions[probes.topic_of(journal), index]
         log, cost = partition.log, 0
         if not log.segments:
             return 0
-        version = log, log.start_offset, log._reader.version
+        version = log, log.start_offset, log.version
         known = self._read.get((broker.node_id, log.folder))
         if known is None or known.version != version:
             known = self._read[broker.node_id, log.folder] = _Read(version, Replay(), None, 0)
@@ -282,27 +278,25 @@ def _hand_over(twin: Services, kind: _Kind, changes: Changes) -> None:
     partitions = list(twin.replicas.partitions.values())
     for partition in partitions:  # another broker may have led in between
         partition.leader_epoch += 2
-    if any(journal._follows(partition.index) for partition in partitions):
-        raise BrokenInvariant(
-            twin.node_id, f"{kind.name} would not load again in a new leader epoch", Guarantee.RESTORED
-        )
+    if any(probes.JOURNAL_FOLLOWS.of(journal)(partition.index) for partition in partitions):
+        raise CheckFailed(twin.node_id, f"{kind.name} would not load again in a new leader epoch", Guarantee.RESTORED)
     twin.replicas.partitions.clear()
     journal.changed(changes)
     if left := next(_leftovers(twin), None):
-        raise BrokenInvariant(
-            twin.node_id, f"{kind.name} keeps {left} when it loses its partitions", Guarantee.RESTORED
-        )
+        raise CheckFailed(twin.node_id, f"{kind.name} keeps {left} when it loses its partitions", Guarantee.RESTORED)
     for name in foreign_states(twin):
         text = f"{kind.name} keeps a state of {name} when it loses its partitions"
-        raise BrokenInvariant(twin.node_id, text, Guarantee.RESTORED)
+        raise CheckFailed(twin.node_id, text, Guarantee.RESTORED)
 
 
 def _leftovers(twin: Services) -> Iterator[str]:
     """Timers and indexes that would meet a group when it comes back."""
     groups = twin.groups
-    for steps in groups._steps.values():
-        yield from (f"the session of {member_id}" for _, member_id in steps._sessions._timers)
-    yield from (f"the groups of {topic}" for topic in groups.offsets._groups_of)
+    for steps in probes.heartbeat_steps_of(groups).values():
+        yield from (
+            f"the session of {member_id}" for _, member_id in probes.session_timers_of(probes.member_sessions_of(steps))
+        )
+    yield from (f"the groups of {topic}" for topic in probes.groups_by_topic_of(groups.offsets))
 
 
 def _read_only(live: Partition, twin: Services) -> Partition:
@@ -320,12 +314,14 @@ def _allow_for_later_changes(live: GroupCoordinator, loaded: GroupCoordinator) -
             )  # a group that had only offsets has no record after the last of them
         twin = loaded.groups.get(name)
         if isinstance(group, ClassicGroup) and isinstance(twin, ClassicGroup):
-            too_large = len(group.members) > live._config.get_int("group.max.size")
-            if (
-                too_large or group in live.rebalances._emptied._later
+            too_large = len(group.members) > probes.config_of(live).get_int("group.max.size")
+            if too_large or group in probes.later_keys_of(
+                probes.emptied_groups_of(live.rebalances)
             ):  # the log has refused the record of the empty group
                 twin.state = GroupState.DEAD  # see `_rebalancing`
         elif isinstance(group, StreamsGroup) and isinstance(twin, StreamsGroup):
-            if name not in live.streams_heartbeats._checked:  # the topics have changed since the last heartbeat
+            if name not in probes.checked_groups_of(
+                live.streams_heartbeats
+            ):  # the topics have changed since the last heartbeat
                 twin.configured = group.configured
             twin.endpoints_epoch = min(twin.endpoints_epoch, group.endpoints_epoch)  # it must only not go back

@@ -6,11 +6,9 @@
 * A snapshot of the producers restores them. This is so cheap that it runs at each change, not only when the log writes one.
 """
 
-# ruff: noqa: SLF001  # these checks compare private state
-
 from __future__ import annotations
 
-from collections.abc import Iterator
+from collections.abc import Callable, Iterator
 from functools import partial
 from typing import Final
 
@@ -32,9 +30,9 @@ from tautolog.invariants.loading.recoveries import (
     recovered,
 )
 from tautolog.invariants.loading.sampling import Candidate, Sampler
+from tautolog.sim import probes
 from tautolog.sim.disk import SimDisk
-from tautolog.sim.guarantees import Guarantee
-from tautolog.sim.steps import BrokenInvariant
+from tautolog.sim.guarantees import CheckFailed, Guarantee
 
 _COST_PER_LOOK: Final = 250
 _EXACT: Final = Comparison(Rules())
@@ -54,33 +52,23 @@ class LogsLoad(Check):
     def watch(self, broker: Broker, disk: SimDisk) -> None:
         """Check each log that is closed in a clean stop."""
         self._recoveries.watch(broker)
-        closes, runtime = broker.replicas._closes, broker.replicas._runtime
-        say = runtime.report
+        said: list[str] = []
 
-        def reported(level: str, text: str) -> None:
+        def reported(_level: str, text: str) -> None:
+            said[:] = [text]
             folder, found, _ = text.partition(": a crash would lose the producers")
             if found:
                 self._incomplete.add((broker.node_id, folder))
-            say(level, text)
 
-        vars(runtime).update(report=reported)
-
-        def checked(log: Log, action: Action) -> bool:
-            complaints: list[str] = []
-            report = log._report
-
-            def noting(level: str, text: str) -> None:
-                complaints.append(text)
-                report(level, text)
-
-            log._report = noting
+        def checked(closes: Callable[[Log, Action], bool], log: Log, action: Action) -> bool:
+            said.clear()
             closed = closes(log, action)
-            log._report = report
-            if closed and action == log.close and log.segments and not complaints and not disk.damaged:
+            if closed and action == log.close and log.segments and not said and not disk.damaged:
                 _check_last_checkpoint(broker, disk, log)
             return closed
 
-        vars(broker.replicas).update(_closes=checked)
+        probes.BROKER_REPORT.before(broker, reported)
+        probes.REPLICAS_CLOSES.around(broker.replicas, checked)
 
     def look(self, running: Running) -> None:
         """See `Check.look`."""
@@ -109,9 +97,9 @@ class LogsLoad(Check):
     def _candidates(self, running: Running) -> Iterator[Candidate]:
         for broker, disk, partition in _settled(running):
             log = partition.log
-            shape = log, log.producers, log._reader.version, log.start_offset
+            shape = log, log.producers, log.version, log.start_offset
             check = partial(self._check, broker, disk, partition, running)
-            yield Candidate((broker.node_id, log.folder), (log.end_offset, log._written), shape, check)
+            yield Candidate((broker.node_id, log.folder), (log.end_offset, probes.checkpoint_of(log)), shape, check)
 
     def _check(self, broker: Broker, disk: SimDisk, partition: Partition, running: Running) -> int:
         log = partition.log
@@ -130,7 +118,7 @@ class LogsLoad(Check):
         live = partition.log
         loaded = recovered(broker, live, disk.copy(live.folder), name_of(live))
         # A deletion goes on without a snapshot if the disk refuses it.
-        complete = live._written.snapshot >= 0 and (broker.node_id, live.folder) not in self._incomplete
+        complete = probes.checkpoint_of(live).snapshot >= 0 and (broker.node_id, live.folder) not in self._incomplete
         found = self._recoveries.difference(partition, live, loaded, same_files=complete)
         _report(broker, live, found or _EXACT.difference(*_checkpoints(live, loaded)), "after a recovery")
         return loaded
@@ -154,7 +142,7 @@ class LogsLoad(Check):
 
 def _checkpoints(live: Log, loaded: Log) -> tuple[object, object]:
     """What the live log has written into its checkpoint, and what the recovery has made of it."""
-    written, start, end = live._written, loaded.start_offset, live.end_offset
+    written, start, end = probes.checkpoint_of(live), loaded.start_offset, live.end_offset
     return (
         {
             "checkpoint": written,
@@ -162,9 +150,9 @@ def _checkpoints(live: Log, loaded: Log) -> tuple[object, object]:
             "stored cleaned_to": min(written.cleaned_to, end),
         },
         {
-            "checkpoint": loaded._written,
+            "checkpoint": probes.checkpoint_of(loaded),
             "stored high watermark": loaded.high_watermark,
-            "stored cleaned_to": loaded._cleaned_to,
+            "stored cleaned_to": loaded.cleaned_to,
         },
     )
 
@@ -175,7 +163,7 @@ def _check_last_checkpoint(broker: Broker, disk: SimDisk, log: Log) -> None:
     with disk.without_faults():
         size = disk.size(path)
         stored = (checkpoint.Checkpoint.decode(disk.read(path, 0, size)) if size else None) or checkpoint.Checkpoint()
-    live = stored._replace(start_offset=log.start_offset, high_watermark=log.high_watermark, cleaned_to=log._cleaned_to)
+    live = stored._replace(start_offset=log.start_offset, high_watermark=log.high_watermark, cleaned_to=log.cleaned_to)
     _report(broker, log, _EXACT.difference(live, stored), "in its checkpoint after a clean stop")
 
 
@@ -195,7 +183,7 @@ def _check_lookups(broker: Broker, disk: SimDisk, live: Log, loaded: Log) -> Non
 
 def _report(broker: Broker, log: Log, found: Difference | None, other: str) -> None:
     if found:
-        raise BrokenInvariant(broker.node_id, found.text(name_of(log), other), Guarantee.RESTORED)
+        raise CheckFailed(broker.node_id, found.text(name_of(log), other), Guarantee.RESTORED)
 
 
 def _settled(running: Running) -> Iterator[tuple[Broker, SimDisk, Partition]]:

@@ -6,8 +6,6 @@
 * The configs of the broker, its partitions and the configs of their logs follow from the image.
 """
 
-# ruff: noqa: SLF001  # these checks compare private state
-
 from __future__ import annotations
 
 from collections import ChainMap
@@ -30,9 +28,9 @@ from tautolog.invariants import Check, Running
 from tautolog.invariants.loading.comparison import Comparison, Rules
 from tautolog.invariants.loading.sampling import Candidate, Sampler
 from tautolog.invariants.loading.twin import loading, raise_contained, twin_of
+from tautolog.sim import probes
 from tautolog.sim.disk import SimDisk
-from tautolog.sim.guarantees import Guarantee
-from tautolog.sim.steps import BrokenInvariant
+from tautolog.sim.guarantees import CheckFailed, Guarantee
 
 _COST_PER_LOOK: Final = 150
 _INHERITED: Final = {
@@ -106,7 +104,7 @@ class MetadataLoads(Check):
 
     def _compare(self, broker: Broker, what: str, live: object, loaded: object, other: str) -> None:
         if found := self._comparison.difference(live, loaded):
-            raise BrokenInvariant(broker.node_id, found.text(what, other), Guarantee.RESTORED)
+            raise CheckFailed(broker.node_id, found.text(what, other), Guarantee.RESTORED)
 
     def _check_snapshot(self, broker: Broker) -> int:
         restored = Metadata()
@@ -124,7 +122,8 @@ class MetadataLoads(Check):
         if offset > live.high_watermark:
             return 300  # the disk did not work, and the log has not caught up with the reader
         twin = twin_of(broker, copy)
-        vars(twin.quorum).update(start_election=lambda: None, _use_applied=lambda: None)
+        probes.QUORUM_START_ELECTION.replace(twin.quorum, lambda: None)
+        probes.QUORUM_USE_APPLIED.replace(twin.quorum, lambda: None)
         with loading(broker.node_id, "the metadata log"):
             twin.quorum.start()
             twin.quorum.advance_high_watermark(offset)
@@ -153,21 +152,21 @@ class MetadataLoads(Check):
         self._compare(
             broker,
             "the cache of the ACLs",
-            acls._cache,
-            {key: acls._decide(*key) for key in acls._cache},
+            probes.cached_decisions_of(acls),
+            {key: probes.ACLS_DECIDE.of(acls)(*key) for key in probes.cached_decisions_of(acls)},
             "in the ACLs",
         )
         return 500 + 30 * broker.image.partition_count
 
     def _check_configs(self, broker: Broker) -> None:
         """A start runs the same code as the live broker. So this finds the place that counts for each config a second time."""
-        if not broker.replicas._started:
+        if not probes.started_of(broker.replicas):
             return
-        image, cached = broker.image, broker.config._read
+        image, cached = broker.image, probes.cached_configs_of(broker.config)
         layers = ChainMap(
             image.configs.get((Resource.BROKER, str(broker.node_id)), {}),
             image.configs.get((Resource.BROKER, ""), {}),
-            broker.config._static,
+            probes.static_configs_of(broker.config),
         )
         known = definitions.broker()
         wanted = {name: known[name].read(layers[name]) for name in layers if name in cached and name in known}
@@ -194,10 +193,10 @@ class MetadataLoads(Check):
     def _check_effects(self, broker: Broker, twin: Services) -> None:
         """The live broker has followed each change, and a start gets the whole image at once."""
         replicas, image = broker.replicas, broker.image
-        if not replicas._started:
+        if not probes.started_of(replicas):
             return
         twin.metadata.image = image
-        twin._configure(Changes(configs=dict.fromkeys(image.configs)))
+        probes.BROKER_CONFIGURE.of(twin)(Changes(configs=dict.fromkeys(image.configs)))
         self._compare(
             broker, "the configs", dict(broker.config.all_layers()), dict(twin.config.all_layers()), "after a start"
         )
@@ -212,7 +211,7 @@ class MetadataLoads(Check):
                 wanted[key] = {"topic id": topic.topic_id, "config": twin.replicas.log_config(topic)}
                 if partition is not None:
                     live[key] = {"topic id": partition.topic_id, "config": partition.log.config}
-                    if known.leader == broker.node_id and partition in replicas.restarts._running:
+                    if known.leader == broker.node_id and partition in probes.restarting_of(replicas.restarts):
                         continue  # it takes the new state when its log continues the remote segments
                     if (
                         partition.partition_epoch <= known.partition_epoch

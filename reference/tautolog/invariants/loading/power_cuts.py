@@ -5,8 +5,6 @@ early. This check cuts the power of a copy instead. The recovery of the copy mus
 as a recovery from the batches that it has found.
 """
 
-# these checks compare private state
-
 from __future__ import annotations
 
 from functools import partial
@@ -31,8 +29,7 @@ from tautolog.invariants.loading.recoveries import (
 )
 from tautolog.invariants.loading.twin import loading, twin_of
 from tautolog.sim.disk import Event, SimDisk
-from tautolog.sim.guarantees import Guarantee
-from tautolog.sim.steps import BrokenInvariant
+from tautolog.sim.guarantees import CheckFailed, Guarantee
 
 _COST_PER_LOOK: Final = 400
 _RESERVE: Final[dict[Event, int]] = {
@@ -56,7 +53,7 @@ class PowerCutsAreSurvived(Check):
         self._brokers: dict[SimDisk, Broker] = {}
         self._rebuilt: dict[tuple[int, str], str] = {}
         """The unsynced index files of segments that were complete and synced before, each with the path of its segment."""
-        self._broken: BrokenInvariant | None = None
+        self._broken: CheckFailed | None = None
 
     def below(self, bound: int) -> int:
         """The chance of the power cuts. It takes nothing from the streams of the run."""
@@ -92,7 +89,7 @@ class PowerCutsAreSurvived(Check):
                 for folder, reserve in folders:
                     if self._credit > reserve:
                         self._credit -= self._check(broker, disk, folder)
-            except BrokenInvariant as error:
+            except CheckFailed as error:
                 self._broken = error
 
     def _observe_index(self, broker: Broker, event: Event, path: str) -> None:
@@ -133,7 +130,7 @@ class PowerCutsAreSurvived(Check):
                 return
             # A warning may say that unsynced records are removed. But all files that a checkpoint refers to were synced before it.
             if level == "error" or (level == "warning" and not text.endswith(("removed", "later segments"))):
-                raise BrokenInvariant(broker.node_id, f"{what} reports: {text}", Guarantee.DURABLE)
+                raise CheckFailed(broker.node_id, f"{what} reports: {text}", Guarantee.DURABLE)
 
         loaded = recovered(broker, live, copy, what, report)
         with disk.without_faults():
@@ -142,14 +139,14 @@ class PowerCutsAreSurvived(Check):
             text = (
                 f"{what} lacks the batch at offset {lost[0]}, which is below the recovery point {live.recovery_point}"
             )
-            raise BrokenInvariant(broker.node_id, text, Guarantee.DURABLE)
+            raise CheckFailed(broker.node_id, text, Guarantee.DURABLE)
         cost = cost_of(loaded) + 6 * len(synced)
         if is_cleaned(live) or is_cleaned(loaded) or not loaded.segments:
             return cost
         keep_only_batches(copy, loaded)
         alone = recovered(broker, live, copy, what)
         if found := self._recoveries.difference(partition, loaded, alone):
-            raise BrokenInvariant(broker.node_id, found.text(what, "in its batches"), Guarantee.RESTORED)
+            raise CheckFailed(broker.node_id, found.text(what, "in its batches"), Guarantee.RESTORED)
         return cost + cost_of(alone)
 
 

@@ -4,8 +4,6 @@ Two things depend on the history of a replica. Each one forgets idle producers a
 leader's log has never seen the deleted batches.
 """
 
-# ruff: noqa: SLF001  # these checks compare private state
-
 from __future__ import annotations
 
 from collections.abc import Collection
@@ -14,6 +12,7 @@ from copy import copy
 from tautolog.core.log.aborted import AbortedIndex
 from tautolog.core.log.log import Log
 from tautolog.core.log.producers import Producer, ProducerStates
+from tautolog.sim import probes
 
 
 def normal_states(
@@ -26,7 +25,7 @@ def normal_states(
     logs = live, loaded
     first = max((log.segments[0].base_offset if log.segments else log.start_offset) for log in logs)
     # As in Kafka, a snapshot does not say which of its markers were committed. Their outcome is final anyway.
-    committed = max(offset for log in logs for offset in (log.high_watermark, *log._snapshots.offsets))
+    committed = max(offset for log in logs for offset in (log.high_watermark, *probes.snapshots_of(log).offsets))
     one, other = (_normal(log.producers, expired, start, committed) for log in logs)
     if first and not same_files:
         _forget_deleted(one, other, start)
@@ -49,12 +48,16 @@ def _normal(states: ProducerStates, expired: Collection[int], start: int, commit
     # A recovery keeps the aborted transactions below the start offset until the next deletion. No fetch asks for them.
     normal.aborted = [ended for ended in states.aborted if ended.last_offset >= start]
     if len(normal.aborted) < len(states.aborted):
-        normal._index = AbortedIndex(normal.aborted)
+        index = AbortedIndex(normal.aborted)
     else:
-        normal._index = copy(states._index)
-        normal._index._by_length = {bits: group for bits, group in states._index._by_length.items() if group}
+        index = copy(probes.aborted_index_of(states))
+        probes.aborted_by_length_of.set(
+            index, {bits: group for bits, group in probes.aborted_by_length_of(index).items() if group}
+        )
+    probes.aborted_index_of.set(normal, index)
     # An ended transaction holds back the last stable offset only until its marker is committed.
-    normal._ended = type(states._ended)(ended for ended in states._ended if ended[0] >= committed)
+    ends = probes.ended_transactions_of(states)
+    probes.ended_transactions_of.set(normal, type(ends)(ended for ended in ends if ended[0] >= committed))
     return normal
 
 
@@ -71,7 +74,7 @@ def _producer(known: Producer) -> Producer:
 def _forget_deleted(one: ProducerStates, other: ProducerStates, start: int) -> None:
     """Remove all that only batches below `start` can tell."""
     pair = one, other
-    old = {key for states in pair for key, offset in states._open.items() if offset < start}
+    old = {key for states in pair for key, offset in probes.open_transactions_of(states).items() if offset < start}
     for key in list(one.producers | other.producers):
         found = [states.producers[key] for states in pair if key in states.producers]
         for known in found:
@@ -84,10 +87,11 @@ def _forget_deleted(one: ProducerStates, other: ProducerStates, start: int) -> N
             for states in pair:
                 states.producers.pop(key, None)
     markers = {ended.last_offset for states in pair for ended in states.aborted if ended.first_offset < start}
-    held = any(first < start for states in pair for _, first in states._ended)
+    held = any(first < start for states in pair for _, first in probes.ended_transactions_of(states))
     for states in pair:
-        states._open = type(states._open)(item for item in states._open.items() if item[0] not in old)
+        begun = probes.open_transactions_of(states)
+        probes.open_transactions_of.set(states, type(begun)(item for item in begun.items() if item[0] not in old))
         if markers:
             states.forget_aborted(markers)
         if held:
-            states._ended.clear()
+            probes.ended_transactions_of(states).clear()

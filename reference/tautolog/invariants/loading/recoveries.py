@@ -1,16 +1,13 @@
 """Recovers a log from a copy of its files, and compares two logs."""
 
-# ruff: noqa: SLF001  # these checks compare private state
-
 from __future__ import annotations
 
-from collections.abc import Collection
+from collections.abc import Callable, Collection
 from itertools import pairwise
 from typing import Any, Final
 
 import attrs
 
-from tautolog.common.steps import Steps
 from tautolog.core.broker import Broker
 from tautolog.core.log import checkpoint
 from tautolog.core.log.config import LogConfig
@@ -25,6 +22,7 @@ from tautolog.core.runtime.ports import Instant
 from tautolog.invariants.loading.comparison import Comparison, Difference, Rules
 from tautolog.invariants.loading.producer_states import normal_states
 from tautolog.invariants.loading.twin import loading
+from tautolog.sim import probes
 from tautolog.sim.disk import SimDisk
 
 _INDEXES: Final = "index", "times", "_last_indexed"
@@ -33,9 +31,9 @@ _INDEXES: Final = "index", "times", "_last_indexed"
 def _unread(live: Segment, _: Segment) -> Collection[str]:
     """A segment reads its indexes and its first batch when they are needed."""
     excused: list[str] = []
-    if live._first_timestamp is None or not live.size:
+    if probes.cached_first_timestamp_of(live) is None or not live.size:
         excused.append("_first_timestamp")
-    if not live._loaded:
+    if not probes.loaded_of(live):
         excused += (*_INDEXES, "_max_timestamp", "_max_offset")
     return excused
 
@@ -43,13 +41,17 @@ def _unread(live: Segment, _: Segment) -> Collection[str]:
 def _half_cleaned(live: Log, _: Log) -> Collection[str]:
     """A recovery completes or undoes the round of the cleaner."""
     swaps = any(not segment.log_path.endswith(LOG) for segment in live.segments)
-    return ("_segments", "_bases", "size_bytes") if swaps or live._rounds._round is not None else ()
+    return ("_segments", "_bases", "size_bytes") if swaps or live.cleaner_has_begun else ()
 
 
 def _begins_with_a_gap(live: Log, loaded: Log) -> Collection[str]:
     """Without a checkpoint, a log starts at its first batch. The cleaner of its leader may have removed all before it."""
     first = [start for _, start in live.epochs.entries[:1]]
-    return ("start_offset",) if live._written == checkpoint.Checkpoint() and first == [loaded.start_offset] else ()
+    return (
+        ("start_offset",)
+        if probes.checkpoint_of(live) == checkpoint.Checkpoint() and first == [loaded.start_offset]
+        else ()
+    )
 
 
 def _useless(log: Log) -> list[Segment]:
@@ -110,7 +112,7 @@ _RULES: Final = Rules(
     normal={
         Log: {
             "_segments": lambda log: log.segments[len(_useless(log)) :],
-            "_bases": lambda log: log._bases[len(_useless(log)) :],
+            "_bases": lambda log: probes.bases_of(log)[len(_useless(log)) :],
             "size_bytes": lambda log: log.size_bytes - sum(segment.size for segment in _useless(log)),
         },
         TimeIndex: {"_raw": lambda index: index.entries},
@@ -135,21 +137,18 @@ class Recoveries:
 
     def watch(self, broker: Broker) -> None:
         """Note the configs of the logs, and which producers may expire when retention runs."""
-        maintenance = broker.replicas._maintenance
-        guarded, log_config = maintenance._guarded, broker.replicas.log_config
 
-        def configured(topic: Topic) -> LogConfig:
+        def configured(log_config: Callable[[Topic], LogConfig], topic: Topic) -> LogConfig:
             config = log_config(topic)
             self._intervals.setdefault(topic.topic_id, set()).add(config.index_interval_bytes)
             return config
 
-        def noting(task: str, partition: Partition, *others: Any) -> Steps[bool]:
+        def noting(task: str, partition: Partition, *_: Any) -> None:
             if task == RETENTION:
                 self._note_idle(partition.log, broker.now)
-            return guarded(task, partition, *others)
 
-        vars(maintenance).update(_guarded=noting)
-        vars(broker.replicas).update(log_config=configured)
+        probes.MAINTENANCE_GUARDED.before(probes.maintenance_of(broker.replicas), noting)
+        probes.REPLICAS_LOG_CONFIG.around(broker.replicas, configured)
 
     def _note_idle(self, log: Log, now: Instant) -> None:
         oldest_ms = now.wall_ms - log.config.producer_id_expiration_ms
@@ -200,7 +199,7 @@ def name_of(log: Log) -> str:
 
 def is_cleaned(log: Log) -> bool:
     """Whether batches may be missing. Then only the checkpoint tells the gaps between the segments from lost data."""
-    return log.config.compacts or log._cleaned_to > log.start_offset
+    return log.config.compacts or log.cleaned_to > log.start_offset
 
 
 def keep_only_batches(copy: SimDisk, live: Log) -> None:

@@ -1,7 +1,5 @@
 """The next leader of a share-partition would read the records in flight that the present one has, without their locks."""
 
-# ruff: noqa: SLF001  # these checks compare private state
-
 from __future__ import annotations
 
 from collections.abc import Iterator
@@ -14,9 +12,9 @@ from tautolog.core.share.leader import ShareLeader, SharePartition
 from tautolog.core.share.records import Key
 from tautolog.invariants import Check, Running
 from tautolog.protocol.errors import ErrorCode
+from tautolog.sim import probes
 from tautolog.sim.disk import SimDisk
-from tautolog.sim.guarantees import Guarantee
-from tautolog.sim.steps import BrokenInvariant
+from tautolog.sim.guarantees import CheckFailed, Guarantee
 
 
 class SharePartitionsLoad(Check):
@@ -32,7 +30,6 @@ class SharePartitionsLoad(Check):
     def watch(self, broker: Broker, disk: SimDisk) -> None:  # noqa: ARG002  # the signature of a check
         """Note the writes that fail, and the start offsets that are set or deleted."""
         leader = broker.share_fetches.leader
-        written = leader._written
 
         def noting(shared: SharePartition, queue: Any, error: ErrorCode) -> None:
             if error is ErrorCode.COORDINATOR_NOT_AVAILABLE and shared.in_flight is not None:
@@ -43,30 +40,26 @@ class SharePartitionsLoad(Check):
                 )
             elif error:
                 self._replaced.add(shared)
-            written(shared, queue, error)
 
         def replace(key: Key) -> None:
-            found = (one._groups.get(key.group_id, {}).get(key) for one in self._leaders.values())
+            found = (probes.share_partitions_of(one).get(key.group_id, {}).get(key) for one in self._leaders.values())
             self._replaced.update(filter(None, found))
 
-        def deleting(key: Key) -> ErrorCode:
-            replace(key)  # the next state may have the same epochs
-            return delete(key)
-
-        def initializing(key: Key, state_epoch: int, start_offset: int) -> ErrorCode:
+        def initializing(key: Key, _state_epoch: int, start_offset: int) -> None:
             if start_offset != NO_OFFSET:  # an administrator can set a start offset twice in one state epoch
                 replace(key)
-            return initialize(key, state_epoch, start_offset)
 
-        initialize, delete = broker.share_coordinator.initialize, broker.share_coordinator.delete
         self._leaders[broker.node_id] = leader
-        vars(leader).update(_written=noting)
-        vars(broker.share_coordinator).update(initialize=initializing, delete=deleting)
+        probes.SHARE_LEADER_WRITTEN.before(leader, noting)
+        probes.SHARE_COORDINATOR_INITIALIZE.before(broker.share_coordinator, initializing)
+        probes.SHARE_COORDINATOR_DELETE.before(
+            broker.share_coordinator, replace
+        )  # the next state may have the same epochs
 
     def look(self, running: Running) -> None:
         """See `Check.look`."""
         for broker, _ in running:
-            for group in broker.share_fetches.leader._groups.values():
+            for group in probes.share_partitions_of(broker.share_fetches.leader).values():
                 for shared in group.values():
                     rests = shared.current and not shared.writes and not shared.owed
                     if shared.in_flight and shared.in_flight.runs and rests and shared not in self._replaced:
@@ -78,7 +71,7 @@ class SharePartitionsLoad(Check):
             return
         what = f"share group {shared.key.group_id} in {shared.partition.topic}-{shared.key.partition}"
         if stored.start_offset == NO_OFFSET:
-            raise BrokenInvariant(broker.node_id, f"{what}: its start offset is not stored", Guarantee.RESTORED)
+            raise CheckFailed(broker.node_id, f"{what}: its start offset is not stored", Guarantee.RESTORED)
         loaded, uncertain = InFlight(stored, live.limits), self._uncertain.get(shared.key, set())
         for run in live.runs:
             if not uncertain.isdisjoint(range(run.first, run.last + 1)):
@@ -89,7 +82,7 @@ class SharePartitionsLoad(Check):
             for offset, found in _states(loaded, run.first, run.last):
                 if found != wanted:
                     text = f"{what}: offset {offset} is {wanted}, but {found} after a load from the share coordinator"
-                    raise BrokenInvariant(broker.node_id, text, Guarantee.RESTORED)
+                    raise CheckFailed(broker.node_id, text, Guarantee.RESTORED)
 
 
 def _stored(shared: SharePartition, running: Running) -> Stored | None:
@@ -104,7 +97,7 @@ def _stored(shared: SharePartition, running: Running) -> Stored | None:
             and broker.metadata.end_offset == latest
             and partition.index not in coordinator.journal.unread
         ):
-            return coordinator._states.get(shared.key)
+            return probes.share_states_of(coordinator).get(shared.key)
     return None
 
 

@@ -10,8 +10,8 @@ from tautolog.core.configs.definitions import Source
 from tautolog.core.runtime.node import Contained, Report
 from tautolog.core.runtime.ports import Storage
 from tautolog.core.services import Services
-from tautolog.sim.guarantees import Guarantee
-from tautolog.sim.steps import BrokenInvariant
+from tautolog.sim import probes
+from tautolog.sim.guarantees import CheckFailed, Guarantee
 
 
 class _NoChance:
@@ -38,7 +38,8 @@ def twin_of(live: Broker, storage: Storage) -> Services:
         without=live.without,
     )
     twin.now = live.now
-    vars(twin.slices).update(_has_budget=lambda: True, _left=1 << 62)  # all work ends in the step that starts it
+    probes.SLICES_HAS_BUDGET.replace(twin.slices, lambda: True)  # all work ends in the step that starts it
+    probes.budget_of.set(twin.slices, 1 << 62)
     twin.slices.urgent = twin.slices
     return twin
 
@@ -60,9 +61,9 @@ def loading(node_id: int, what: str) -> Iterator[None]:
     """Report an exception of the loading code as a broken invariant: after a restart, the broker would meet it, too."""
     try:
         yield
-    except BrokenInvariant:
+    except CheckFailed:
         raise
     except Exception as error:
-        raise BrokenInvariant(
+        raise CheckFailed(
             node_id, f"{what} cannot be loaded: {type(error).__name__}: {error}", Guarantee.RESTORED
         ) from error

@@ -9,10 +9,11 @@ from tautolog.core.partition.flushes import NEVER
 from tautolog.core.runtime.node import Call
 from tautolog.core.runtime.ports import Instant
 from tautolog.invariants.logs import Entry
-from tautolog.invariants.observer import Node, Observer, Replica, Rule, around
+from tautolog.invariants.observer import Node, Observer, Replica, Rule
 from tautolog.protocol.messages._base import Buffer
 from tautolog.protocol.messages.fetch import FetchRequest
 from tautolog.protocol.records.batch import Batch, check
+from tautolog.sim import probes
 from tautolog.sim.guarantees import Guarantee
 
 
@@ -28,7 +29,7 @@ class Appends(Rule):
                 replica.fail(text, Guarantee.OFFSETS_GROW)
             append(data, batches, now)
 
-        around(replica.log, "append", append)
+        probes.LOG_APPEND.around(replica.log, append)
 
     def appending(self, replica: Replica, entry: Entry) -> None:
         """The batch has the leader's epoch and a right checksum, and it fits into its segment."""
@@ -90,7 +91,7 @@ class Checksums(Rule):
 
     def opened(self, replica: Replica) -> None:
         """Observe the appends of a follower, too."""
-        around(replica.log, "append", partial(self._append, replica))
+        probes.LOG_APPEND.around(replica.log, partial(self._append, replica))
 
     def _append(
         self, replica: Replica, append: Callable[..., None], data: Buffer, batches: list[Batch], now: Instant

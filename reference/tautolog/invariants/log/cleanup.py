@@ -22,9 +22,10 @@ from tautolog.core.log.segment import Segment
 from tautolog.core.runtime.ports import Instant
 from tautolog.core.runtime.slices import Work
 from tautolog.invariants.logs import Entry
-from tautolog.invariants.observer import Asked, Node, Observer, Replica, Rule, around
+from tautolog.invariants.observer import Asked, Node, Observer, Replica, Rule
 from tautolog.protocol.messages.delete_records import DeleteRecordsRequest, DeleteRecordsResponse
 from tautolog.protocol.records.record import Record
+from tautolog.sim import probes
 from tautolog.sim.disk import SimDisk
 from tautolog.sim.guarantees import Guarantee
 
@@ -52,7 +53,7 @@ class Retention(Rule):
             ended.append((segment.base_offset, broker.now.wall_ms))
             roll(segment)
 
-        around(log, "_roll", roll)
+        probes.LOG_ROLL.around(log, roll)
 
     def _ended_long_ago(self, replica: Replica, configs: list[LogConfig]) -> int:
         broker = replica.node.broker
@@ -174,8 +175,8 @@ class Compaction(Rule):
 
     def opened(self, replica: Replica) -> None:
         """Observe the cleaner of this log."""
-        around(replica.log, "cleaning", partial(self._cleaning, replica))
-        around(replica.log, "_replace", partial(self._replace, replica))
+        probes.LOG_CLEANING.around(replica.log, partial(self._cleaning, replica))
+        probes.LOG_REPLACE.around(replica.log, partial(self._replace, replica))
 
     def _cleaning(self, replica: Replica, cleaning: Callable[..., Work], now: Instant, *others: object) -> Work:
         self._began_ms[replica] = min(now.wall_ms, self._began_ms.get(replica, now.wall_ms))
@@ -253,7 +254,7 @@ class _Rewrite:
         self._replica.fail(f"the cleaner {text}", Guarantee.COMPACTION)
 
     def check(self) -> None:
-        """Raise `BrokenInvariant` unless the batches after the rewrite are a correct rest of those before."""
+        """Raise `CheckFailed` unless the batches after the rewrite are a correct rest of those before."""
         for base in sorted(self._after.keys() - {entry.base for entry in self._before}):
             self._fail(f"writes a batch at offset {base}, where there was none")
         for entry in self._before:
@@ -353,7 +354,7 @@ class Recovery(Rule):
                     del self._last[key]
             delete(folder)
 
-        around(node.broker.replicas._folders, "delete", delete)  # noqa: SLF001  # no effect shows it
+        probes.FOLDERS_DELETE.around(probes.folders_of(node.broker.replicas), delete)
 
     def checkpointed(self, replica: Replica) -> None:
         """A recovery does not read the data below the recovery point, so it must be durable."""

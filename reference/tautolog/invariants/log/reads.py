@@ -16,11 +16,10 @@ from typing import Any, Final, TypeAlias
 import attrs
 
 from tautolog.common.steps import finish
-from tautolog.core.api import list_offsets
 from tautolog.core.partition.partition import Partition
 from tautolog.core.runtime.node import CONTROLLERS
 from tautolog.invariants.logs import Entry
-from tautolog.invariants.observer import Asked, Node, Observer, Replica, Rule, around
+from tautolog.invariants.observer import Asked, Node, Observer, Replica, Rule
 from tautolog.protocol.errors import ErrorCode
 from tautolog.protocol.messages.fetch import FetchPartition, FetchRequest, FetchResponse, PartitionData
 from tautolog.protocol.messages.list_offsets import (
@@ -32,6 +31,7 @@ from tautolog.protocol.messages.list_offsets import (
 from tautolog.protocol.messages.offset_for_leader_epoch import OffsetForLeaderEpochRequest, OffsetForLeaderEpochResponse
 from tautolog.protocol.messages.share_fetch import ShareFetchRequest, ShareFetchResponse
 from tautolog.protocol.records.batch import Batch, batches, check, parse
+from tautolog.sim import probes
 from tautolog.sim.guarantees import Guarantee
 
 _READ_COMMITTED: Final = 1
@@ -332,11 +332,11 @@ class Lookups(Rule):
                 return
             wanted = ListOffsetsPartition(partition.index, -1, _LATEST)
             body = ListOffsetsRequest(-1)
-            answer = finish(list_offsets._look_up(node.broker, 5, body, partition.topic, wanted))  # noqa: SLF001  # the handler would take a turn
+            answer = finish(probes.look_up_offset(node.broker, 5, body, partition.topic, wanted))
             if isinstance(answer, ListOffsetsPartitionResponse) and not answer.error_code:
                 _check_listed(replica, wanted, answer, committed=False)
 
-        around(node.broker.replicas.replication, "placed", placed)
+        probes.REPLICATION_PLACED.around(node.broker.replicas.replication, placed)
 
     def received(self, node: Node, asked: Asked) -> None:
         """A search in the object store takes several steps."""

@@ -10,7 +10,8 @@ from collections.abc import Callable
 from tautolog.core.log import aside, cutting
 from tautolog.core.log.compaction import SWAP
 from tautolog.core.log.segment import LOG
-from tautolog.invariants.observer import Node, Observer, Replica, Rule, around
+from tautolog.invariants.observer import Node, Observer, Replica, Rule
+from tautolog.sim import probes
 from tautolog.sim.disk import SimDisk
 from tautolog.sim.guarantees import Guarantee
 
@@ -35,7 +36,7 @@ class SettingAside(Rule):
             before.pop(folder, None)
             delete(folder)
 
-        around(node.broker.replicas._folders, "delete", delete)  # noqa: SLF001  # no effect shows it
+        probes.FOLDERS_DELETE.around(probes.folders_of(node.broker.replicas), delete)
 
     def opened(self, replica: Replica) -> None:
         """The folders of this partition still have each batch that the log lacks."""

@@ -22,15 +22,15 @@ from tautolog.core.remote.objects import decode_index
 from tautolog.core.remote.segments import RemoteSegment
 from tautolog.invariants import Check, Running
 from tautolog.invariants.log.cleanup import is_expired
-from tautolog.invariants.observer import Asked, Node, Observer, Replica, Rule, around
+from tautolog.invariants.observer import Asked, Node, Observer, Replica, Rule
 from tautolog.protocol.messages.alter_remote_log import AlterRemoteLogRequest
 from tautolog.protocol.messages.delete_records import DeleteRecordsRequest
 from tautolog.protocol.records.batch import batches
 from tautolog.protocol.topic_partition import TopicIdPartition
+from tautolog.sim import probes
 from tautolog.sim.disk import SimDisk
-from tautolog.sim.guarantees import Guarantee
+from tautolog.sim.guarantees import CheckFailed, Guarantee
 from tautolog.sim.object_store import Objects
-from tautolog.sim.steps import BrokenInvariant
 
 
 def objects_of(folder: str, segment: RemoteSegment) -> list[str]:
@@ -64,7 +64,7 @@ class _Publications:
                         self._then(broker, key, keys.partition_folder(broker.cluster_id, name, *key), segment)
             apply(records, end_offset)
 
-        around(broker.metadata, "apply", apply)
+        probes.METADATA_APPLY.around(broker.metadata, apply)
 
 
 class RemoteObjects(Check):
@@ -79,12 +79,12 @@ class RemoteObjects(Check):
     def watch(self, broker: Broker, disk: SimDisk) -> None:  # noqa: ARG002  # the signature of a check
         """See `Check.watch`."""
         self._publications.watch(broker)
-        around(broker.object_store, "put", partial(self._put, broker))
-        around(broker.object_store, "delete", partial(self._delete, broker))
+        probes.STORE_PUT.around(broker.object_store, partial(self._put, broker))
+        probes.STORE_DELETE.around(broker.object_store, partial(self._delete, broker))
 
     def _put(self, broker: Broker, put: Callable[..., None], key: str, data: bytes, *rest: Any, **options: Any) -> None:
         if self._sent.setdefault(key, data) != data:
-            raise BrokenInvariant(broker.node_id, f"the object {key} is overwritten", Guarantee.REMOTE_RECORDS)
+            raise CheckFailed(broker.node_id, f"the object {key} is overwritten", Guarantee.REMOTE_RECORDS)
         put(key, data, *rest, **options)
 
     def _delete(
@@ -96,14 +96,14 @@ class RemoteObjects(Check):
                 text = (
                     f"{folder}: the published offsets {segment.base_offset} to {segment.end_offset - 1} lose an object"
                 )
-                raise BrokenInvariant(broker.node_id, text, Guarantee.REMOTE_RECORDS)
+                raise CheckFailed(broker.node_id, text, Guarantee.REMOTE_RECORDS)
         delete(gone, *rest, **options)
 
     def _published(self, broker: Broker, _key: object, folder: str, segment: RemoteSegment) -> None:
         for key in objects_of(folder, segment):
             if key in self._deleted or key not in self._store.data:
                 text = f"the object {key} is published, but it is {'deleted' if key in self._deleted else 'missing'}"
-                raise BrokenInvariant(broker.node_id, text, Guarantee.REMOTE_RECORDS)
+                raise CheckFailed(broker.node_id, text, Guarantee.REMOTE_RECORDS)
 
     def finish(self, running: Running) -> None:
         """See `Check.finish`."""
@@ -123,7 +123,7 @@ class Uploads(Rule):
     def watch(self, node: Node) -> None:
         """Observe the puts and the metadata."""
         self._publications.watch(node.broker)
-        around(node.broker.object_store, "put", partial(self._put, node))
+        probes.STORE_PUT.around(node.broker.object_store, partial(self._put, node))
 
     def _put(self, node: Node, put: Callable[..., None], key: str, data: bytes, *rest: Any, **options: Any) -> None:
         if key not in self._sent and key.endswith(".data"):
@@ -143,7 +143,7 @@ class Uploads(Rule):
 
         def fail(text: str, guarantee: Guarantee) -> None:
             what = f"{committed.topic}-{committed.partition}: the remote segment from {base} to {end - 1}"
-            raise BrokenInvariant(broker.node_id, f"{what} {text}", guarantee)
+            raise CheckFailed(broker.node_id, f"{what} {text}", guarantee)
 
         if not entries or entries[-1].end != end or b"".join(parts) != b"".join(entry.data for entry in entries):
             fail("has other batches than the committed log", Guarantee.REMOTE_RECORDS)
@@ -173,7 +173,7 @@ class RemoteRetention(Rule):
 
     def watch(self, node: Node) -> None:
         """A local controller gets the request without an effect."""
-        around(node.broker.channel, "send", partial(self._send, node))
+        probes.CONTROLLER_CHANNEL_SEND.around(node.broker.channel, partial(self._send, node))
 
     def answered(self, node: Node, asked: Asked, answer: Any) -> None:  # noqa: ARG002  # the signature of a rule
         """The deletion goes on after a timeout."""

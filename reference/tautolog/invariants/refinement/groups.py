@@ -29,6 +29,7 @@ from tautolog.invariants.refinement.lines import shortened
 from tautolog.protocol.messages.join_group import JoinGroupRequest
 from tautolog.protocol.messages.offset_commit import OffsetCommitRequest
 from tautolog.protocol.topic_partition import TopicPartition
+from tautolog.sim import probes
 from tautolog.sim.clients.consumer import Assigned, Committing, Consumer, ConsumerEvent, Revoked
 from tautolog.sim.clients.fetching import Consumed
 
@@ -180,7 +181,8 @@ class GroupsTrace:
                 note("poll", offsets=end, first=first)
             return records
 
-        vars(client).update(take_events=take_events, poll=poll)
+        probes.CONSUMER_TAKE_EVENTS.replace(client, take_events)
+        probes.CONSUMER_POLL.replace(client, poll)
 
     # writing
 

@@ -29,9 +29,10 @@ from tautolog.invariants.refinement.lines import Line, in_parts
 from tautolog.protocol.messages.alter_remote_log import AlterRemoteLogRequest
 from tautolog.protocol.records.batch import batches
 from tautolog.protocol.topic_partition import TopicIdPartition
-from tautolog.sim.guarantees import Guarantee
+from tautolog.sim import probes
+from tautolog.sim.guarantees import CheckFailed, Guarantee
 from tautolog.sim.object_store import SimStore
-from tautolog.sim.steps import BrokenInvariant, after_each_step
+from tautolog.sim.steps import after_each_step
 from tautolog_modelcheck.conform.trace_file import parse_trace
 from tautolog_modelcheck.conform.validate import Validator
 from tautolog_spec.models import load
@@ -102,9 +103,8 @@ class RemoteStorageTrace:
     def _watch(self, broker: Broker) -> None:
         self._brokers = max(self._brokers, broker.node_id)
         store, node_id = broker.object_store, broker.node_id
-        apply, put, delete, send = broker.metadata.apply, store.put, store.delete, broker.channel.send
 
-        def applied(records: list[MetadataRecord], end_offset: int) -> None:
+        def applied(apply: Callable[..., None], records: list[MetadataRecord], end_offset: int) -> None:
             self._observe(broker)
             is_news, self._metadata_end = end_offset > self._metadata_end, max(end_offset, self._metadata_end)
             for record in records if is_news else ():
@@ -115,26 +115,24 @@ class RemoteStorageTrace:
                     state = broker.image.by_id[change.topic_id].partitions[change.partition_id]
                     story.unclean += [state.leader_epoch] * state.recovering
 
-        def putting(key: str, data: bytes, *rest: Any, **options: Any) -> None:
+        def putting(key: str, data: bytes, *_: Any) -> None:
             if key.endswith(".data") and key not in self._senders:
                 self._observe(broker)
                 self._sent(node_id, key, data)
-            put(key, data, *rest, **options)
 
-        def deleting(gone: Sequence[str], *rest: Any, **options: Any) -> None:
+        def deleting(gone: Sequence[str], *_: Any) -> None:
             for key in (one for one in gone if one in self._senders):
                 self._senders[key][0].events.append((node_id, "deleting", key))
-            delete(gone, *rest, **options)
 
-        def sending(*values: Any, **options: Any) -> None:
+        def sending(*values: Any) -> None:
             if isinstance(body := values[2], AlterRemoteLogRequest) and body.segment:
                 upload = keys.name_of(SEGMENT.decode(body.segment))
                 self._note((body.topic_id, body.partition_index), node_id, "requested", upload)
-            send(*values, **options)
 
-        vars(broker.metadata).update(apply=applied)
-        vars(store).update(put=putting, delete=deleting)
-        vars(broker.channel).update(send=sending)
+        probes.METADATA_APPLY.around(broker.metadata, applied)
+        probes.STORE_PUT.before(store, putting)
+        probes.STORE_DELETE.before(store, deleting)
+        probes.CONTROLLER_CHANNEL_SEND.before(broker.channel, sending)
         after_each_step(broker, lambda _: self._observe(broker))
 
     def _note(self, key: TopicIdPartition, node_id: int, kind: str, value: object) -> None:
@@ -195,7 +193,7 @@ class RemoteStorageTrace:
         return _document(self._parts(), self._brokers)
 
     def check(self) -> None:
-        """Raise `BrokenInvariant` if the model does not allow the trace."""
+        """Raise `CheckFailed` if the model does not allow the trace."""
         parts = self._parts()
         if not parts:
             return
@@ -205,7 +203,7 @@ class RemoteStorageTrace:
         if found.verdict != "holds":
             part, line = parts[sum("part" in one for one in lines[: found.line])], lines[found.line - 1]
             text = f"{part.story.name}, offset {part.offset}: model {MODEL}: {found.reason}"
-            raise BrokenInvariant(int(line["node"].rpartition("-")[2]), text, Guarantee.REMOTE_RECORDS)
+            raise CheckFailed(int(line["node"].rpartition("-")[2]), text, Guarantee.REMOTE_RECORDS)
 
 
 def _document(parts: list[_Offset], brokers: int) -> list[Line]:

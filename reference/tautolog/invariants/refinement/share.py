@@ -21,8 +21,8 @@ from tautolog.core.share.in_flight import Acknowledged, Answer, Changes, InFligh
 from tautolog.core.share.leader import SharePartition
 from tautolog.core.share.records import Key
 from tautolog.invariants.refinement.lines import Line, shortened
-from tautolog.sim.guarantees import Guarantee
-from tautolog.sim.steps import BrokenInvariant
+from tautolog.sim import probes
+from tautolog.sim.guarantees import CheckFailed, Guarantee
 from tautolog_modelcheck.conform.trace_file import parse_trace
 from tautolog_modelcheck.conform.validate import Validator
 from tautolog_spec.models import load
@@ -63,8 +63,12 @@ class Term:
         self._order = self._start_offset = 0
         self._acknowledged: dict[int, list[Batch]] = {}
         self._advanced()
-        for name in ("acquire", "acknowledge", "settle", "expire", "end_session", "archive"):
-            setattr(records, name, getattr(self, f"_{name}"))
+        probes.IN_FLIGHT_ACQUIRE.around(records, self._acquire)
+        probes.IN_FLIGHT_ACKNOWLEDGE.around(records, self._acknowledge)
+        probes.IN_FLIGHT_SETTLE.around(records, self._settle)
+        probes.IN_FLIGHT_EXPIRE.around(records, self._expire)
+        probes.IN_FLIGHT_END_SESSION.around(records, self._end_session)
+        probes.IN_FLIGHT_ARCHIVE.around(records, self._archive)
 
     def deliveries(self, offset: int) -> int | None:
         """The delivery count of a record at the start of the term, or None if the record was not available."""
@@ -82,29 +86,31 @@ class Term:
             self._note(offset, "advance_start_offset")
         self._start_offset = self._records.start_offset
 
-    def _acquire(self, request: Request, *others: Any) -> list[Batch]:
-        acquired = InFlight.acquire(self._records, request, *others)
+    def _acquire(self, acquire: Callable[..., list[Batch]], request: Request, *others: Any) -> list[Batch]:
+        acquired = acquire(request, *others)
         for offset, batch in _each(acquired):
             self._note(offset, "acquire", request.member_id, batch)
         self._advanced()
         return acquired
 
-    def _acknowledge(self, member: str, batches: Sequence[Acknowledged], now_ms: int) -> Any:
-        changes = InFlight.acknowledge(self._records, member, batches, now_ms)
+    def _acknowledge(
+        self, acknowledge: Callable[..., Any], member: str, batches: Sequence[Acknowledged], now_ms: int
+    ) -> Any:
+        changes = acknowledge(member, batches, now_ms)
         if isinstance(changes, Changes):
             answers = {first + at: answer for first, _, given in batches for at, answer in enumerate(given)}
             self._acknowledged[changes.number] = changes.batches
             self._changed(changes, lambda offset: Answer(answers[offset]).name.lower(), member)
         return changes
 
-    def _expire(self, now_ms: int) -> Changes:
-        return self._changed(InFlight.expire(self._records, now_ms), lambda _: "expire_lock", None)
+    def _expire(self, expire: Callable[..., Changes], now_ms: int) -> Changes:
+        return self._changed(expire(now_ms), lambda _: "expire_lock", None)
 
-    def _end_session(self, member: str) -> Changes:
-        return self._changed(InFlight.end_session(self._records, member), lambda _: "end_session", member)
+    def _end_session(self, end_session: Callable[..., Changes], member: str) -> Changes:
+        return self._changed(end_session(member), lambda _: "end_session", member)
 
-    def _archive(self, *arguments: Any) -> Changes:
-        changes = InFlight.archive(self._records, *arguments)
+    def _archive(self, archive: Callable[..., Changes], *arguments: Any) -> Changes:
+        changes = archive(*arguments)
         self.unconfirmed.add(changes.number)
         self._advanced()
         return changes
@@ -116,10 +122,10 @@ class Term:
         self._advanced()
         return changes
 
-    def _settle(self, number: int, now_ms: int, *, stored: bool) -> None:
+    def _settle(self, settle: Callable[..., None], number: int, now_ms: int, *, stored: bool) -> None:
         late = [run.stored() for run in self._records.runs if run.before and run.before.deadline_ms <= now_ms]
         expired = dict(_each(late))
-        InFlight.settle(self._records, number, now_ms, stored=stored)
+        settle(number, now_ms, stored=stored)
         if stored:
             self.unconfirmed.discard(number)
         for offset, batch in _each(self._acknowledged.pop(number, [])):
@@ -142,15 +148,14 @@ class ShareTrace:
     def make_broker(self, *arguments: Any, **options: Any) -> Any:
         """Create a broker, and observe its share-partitions."""
         broker = self._make_broker(*arguments, **options)
-        begin, read = broker.share_fetches.leader.begin, broker.share_coordinator.read
 
-        def observed_read(key: Key, leader_epoch: int) -> Any:
+        def observed_read(read: Callable[..., Any], key: Key, leader_epoch: int) -> Any:
             state = read(key, leader_epoch)
             if isinstance(state, Stored):
                 self._fences[key, leader_epoch] = state.leader_epoch == leader_epoch
             return state
 
-        def observed(shared: SharePartition, state: Stored) -> Any:
+        def observed(begin: Callable[..., InFlight], shared: SharePartition, state: Stored) -> Any:
             records = begin(shared, state)
             if self._only not in {None, shared.key.group_id}:
                 return records
@@ -160,11 +165,12 @@ class ShareTrace:
             terms.sort(key=lambda term: term.read.leader_epoch)
             return records
 
-        broker.share_fetches.leader.begin, broker.share_coordinator.read = observed, observed_read
+        probes.SHARE_LEADER_BEGIN.around(broker.share_fetches.leader, observed)
+        probes.SHARE_COORDINATOR_READ.around(broker.share_coordinator, observed_read)
         return broker
 
     def check(self, records: Mapping[int, Container[int]] | None = None) -> None:
-        """Raise `BrokenInvariant` unless the model allows the events of each record.
+        """Raise `CheckFailed` unless the model allows the events of each record.
 
         `records` has the offsets of each partition's records, if other offsets are markers or aborted.
         """
@@ -254,7 +260,7 @@ def _lines(terms: list[Term], offsets: list[int]) -> list[Line]:
     return [{"model": "share", "bounds": bounds}, *lines]
 
 
-def _rejected(terms: list[Term], offset: int) -> BrokenInvariant | None:
+def _rejected(terms: list[Term], offset: int) -> CheckFailed | None:
     """The first event of a record that the model does not allow, or None."""
     lines = _lines(terms, [offset])
     bare = [{name: value for name, value in line.items() if name != "time"} for line in lines]  # the order is known
@@ -265,7 +271,7 @@ def _rejected(terms: list[Term], offset: int) -> BrokenInvariant | None:
     node_id = int(lines[found.line - 1]["node"].removeprefix("broker-"))
     before = ", ".join(line["action"] for line in lines[1 : found.line - 1])
     text = f"{terms[0].name}, offset {offset}, after [{before}]: model share: {found.reason}"
-    return BrokenInvariant(node_id, text, Guarantee.SHARED_RECORDS)
+    return CheckFailed(node_id, text, Guarantee.SHARED_RECORDS)
 
 
 @lru_cache

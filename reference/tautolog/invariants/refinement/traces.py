@@ -16,6 +16,7 @@ from tautolog.invariants.refinement.quorum import QuorumTrace
 from tautolog.invariants.refinement.replication import ReplicationTrace
 from tautolog.invariants.refinement.transactions import TransactionsTrace, Written
 from tautolog.protocol.topic_partition import TopicPartition
+from tautolog.sim import probes
 from tautolog.sim.clients.consumer import Consumer
 from tautolog.sim.clients.producer import Producer
 from tautolog.sim.steps import after_each_step
@@ -51,14 +52,12 @@ class Traces:
             self._consumer_groups.observe(broker, message, self._now_ns())
             self._transactions.observe(broker, self._now_ns())
 
-        apply = broker.metadata.apply
-
-        def applied(records: list[MetadataRecord], end_offset: int) -> None:
+        def applied(apply: Callable[..., None], records: list[MetadataRecord], end_offset: int) -> None:
             self._replication.decided(records, end_offset, self._now_ns())
             apply(records, end_offset)
             self._observe_replica(broker)  # one step can apply several batches
 
-        broker.metadata.apply = applied
+        probes.METADATA_APPLY.around(broker.metadata, applied)
         self._transactions.watch(broker, self._now_ns)
         after_each_step(broker, observe)
         return broker

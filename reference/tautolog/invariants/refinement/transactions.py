@@ -24,6 +24,7 @@ from tautolog.core.transactions.records import read_transaction
 from tautolog.core.transactions.transaction import COMMITTED, DECIDED, State, Transaction
 from tautolog.invariants.refinement.lines import in_parts
 from tautolog.protocol.topic_partition import TopicPartition
+from tautolog.sim import probes
 
 MOST_EPOCHS: Final = 8
 """After so many epochs, a new part of the trace begins as soon as no transaction is open. So a check takes seconds."""
@@ -85,27 +86,25 @@ class TransactionsTrace:
     def watch(self, broker: Any, now_ns: Callable[[], int]) -> None:
         """See the states that this broker writes as a coordinator."""
         coordinator, journal = broker.transactions, broker.transactions.journal
-        real_write, real_check, real_add, real_end = journal.write, coordinator.check, coordinator.add, coordinator.end
         checked: dict[str, int] = {}
         asked: dict[str, int] = {}
 
-        def check(name: str, producer_id: int, epoch: int) -> Any:
+        def check(name: str, _producer_id: int, epoch: int) -> None:
             checked[name] = epoch
-            return real_check(name, producer_id, epoch)
 
-        def add(transaction: Transaction, *arguments: Any, **options: Any) -> Any:
+        def add(real_add: Callable[..., Any], transaction: Transaction, *arguments: Any, **options: Any) -> Any:
             name = transaction.transactional_id
             asked[name] = checked[name]
             error = real_add(transaction, *arguments, **options)
             asked.pop(name, None)
             return error
 
-        def end(name: str, producer_id: int, epoch: int, **options: Any) -> None:
+        def end(real_end: Callable[..., None], name: str, producer_id: int, epoch: int, **options: Any) -> None:
             asked[name] = epoch
             real_end(name, producer_id, epoch, **options)
             asked.pop(name, None)
 
-        def write(name: str, entries: Any) -> Any:
+        def write(real_write: Callable[..., Any], name: str, entries: Any) -> Any:
             error = real_write(name, entries)
             value = entries[0][1]
             if not error and value is not None:
@@ -118,8 +117,10 @@ class TransactionsTrace:
                 self._events.append(Changed(now_ns(), f"broker-{broker.node_id}", written, transaction, epoch))
             return error
 
-        vars(coordinator).update(check=check, add=add, end=end)
-        vars(journal).update(write=write)
+        probes.TRANSACTIONS_CHECK.before(coordinator, check)
+        probes.TRANSACTIONS_ADD.around(coordinator, add)
+        probes.TRANSACTIONS_END.around(coordinator, end)
+        probes.JOURNAL_WRITE.around(journal, write)
 
     def observe(self, broker: Any, time_ns: int) -> None:
         """Note the transactions that have begun or ended in the partitions of this broker. Call this after each of its steps."""

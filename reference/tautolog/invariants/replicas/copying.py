@@ -22,9 +22,10 @@ from tautolog.core.partition.shortening import DISPUTE_MS
 from tautolog.core.partition.throttles import LOOK_AGAIN_MS, UNLIMITED
 from tautolog.core.runtime.node import Failure, Outcome, Report
 from tautolog.core.runtime.timers import Action
-from tautolog.invariants.observer import Due, Node, Observer, Replica, Rule, around
+from tautolog.invariants.observer import Due, Node, Observer, Replica, Rule
 from tautolog.protocol.messages.fetch import FetchableTopicResponse, FetchPartition, FetchTopic, PartitionData
 from tautolog.protocol.records.batch import parse
+from tautolog.sim import probes
 from tautolog.sim.guarantees import Guarantee
 
 
@@ -56,12 +57,12 @@ class FollowerFetches(Rule):
         def fetcher(create: Callable[[int], Fetcher], leader_id: int) -> Fetcher:
             if (found := create(leader_id)) not in observed:
                 observed.add(found)
-                around(found, "_positions", partial(self._fetching, node, leader_id))
-                around(found, "_fetched", partial(self._fetched, node, leader_id))
-                around(found, "_take", partial(self._take, node))
+                probes.FETCHER_POSITIONS.around(found, partial(self._fetching, node, leader_id))
+                probes.FETCHER_FETCHED.around(found, partial(self._fetched, node, leader_id))
+                probes.FETCHER_TAKE.around(found, partial(self._take, node))
             return found
 
-        around(node.broker.replicas.replication, "_fetcher", fetcher)
+        probes.REPLICATION_FETCHER.around(node.broker.replicas.replication, fetcher)
 
     def opened(self, replica: Replica) -> None:
         """Note the time between a truncation and its sync."""
@@ -74,7 +75,7 @@ class FollowerFetches(Rule):
             truncate(offset, done, **options)
             self._truncating.add(replica)
 
-        around(replica.log, "truncate", truncate)
+        probes.LOG_TRUNCATE.around(replica.log, truncate)
 
     def _position(self, replica: Replica) -> _Position:
         known = self._positions.get(replica)
@@ -154,8 +155,8 @@ class FollowerFetches(Rule):
 
 
 def _is_held(node: Node, partition: Partition) -> bool:
-    fetcher = node.broker.replicas.replication._fetchers.get(partition.leader)  # noqa: SLF001  # no effect shows a wait
-    return fetcher is not None and (partition.topic_id, partition.index) in fetcher._held  # noqa: SLF001  # see above
+    fetcher = probes.fetchers_of(node.broker.replicas.replication).get(partition.leader)
+    return fetcher is not None and (partition.topic_id, partition.index) in probes.throttled_of(fetcher)
 
 
 def _timers_have_run(node: Node) -> bool:
@@ -173,11 +174,11 @@ class LeaderNews(Rule):
 
     def watch(self, node: Node) -> None:
         """Observe the answers, also those whose connection has ended."""
-        around(node.broker.replicas.replication._followers, "_news", partial(self._news, node))  # noqa: SLF001  # it knows the positions
+        probes.FOLLOWERS_NEWS.around(probes.followers_of(node.broker.replicas.replication), partial(self._news, node))
 
     def _news(self, node: Node, news: Callable[..., Any], session: FollowerSession) -> list[FetchableTopicResponse]:
         behind = {(partition.topic_id, partition.index): partition for partition in session.behind}
-        timers, effects = node.broker.timers._sequence, len(node.broker.outbox)  # noqa: SLF001  # no effect shows a timer
+        timers, effects = node.broker.timers.count, len(node.broker.outbox)
         topics: list[FetchableTopicResponse] = news(session)
         for topic in topics:
             for data in topic.partitions:
@@ -190,7 +191,7 @@ class LeaderNews(Rule):
                         text = f"replica {session.node_id} gets {size} bytes of a partition, but has asked for {limit}"
                         node.fail(text, Guarantee.READS)
         failed = any(type(one) is Report and "for a follower" in one.text for one in node.broker.outbox[effects:])
-        if failed and node.broker.timers._sequence == timers:  # noqa: SLF001  # see above
+        if failed and node.broker.timers.count == timers:
             node.fail(f"a read for replica {session.node_id} has failed, and is not repeated", Guarantee.PROGRESS)
         return topics
 

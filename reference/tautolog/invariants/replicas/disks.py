@@ -21,9 +21,10 @@ from tautolog.core.metadata.image import Image
 from tautolog.core.partition.partition import Partition
 from tautolog.core.runtime.node import Effect, Report
 from tautolog.core.runtime.ports import Instant
-from tautolog.invariants.observer import Node, Observer, Rule, around
+from tautolog.invariants.observer import Node, Observer, Rule
 from tautolog.net.disk.disk_probe import GOOD_ROUNDS, HUNG, ROUNDS
 from tautolog.protocol.messages.broker_heartbeat import BrokerHeartbeatRequest
+from tautolog.sim import probes
 from tautolog.sim.guarantees import Guarantee
 
 _LONGEST_STEP_MS: Final = 300
@@ -72,10 +73,10 @@ class Disks(Rule):
                 node.fail("a heartbeat does not say whether the disk works", Guarantee.PROGRESS)
             send(key, versions, body, *rest, **options)
 
-        around(broker.controller, "write", write)
-        around(broker.brokers, "heartbeat", heartbeat)
-        around(broker.channel, "send", send)
-        around(broker.replicas.replication._isr_changes, "_propose", partial(_propose, node))  # noqa: SLF001  # it observes
+        probes.CONTROLLER_WRITE.around(broker.controller, write)
+        probes.BROKERS_HEARTBEAT.around(broker.brokers, heartbeat)
+        probes.CONTROLLER_CHANNEL_SEND.around(broker.channel, send)
+        probes.ISR_CHANGES_PROPOSE.around(probes.isr_changes_of(broker.replicas.replication), partial(_propose, node))
 
     def stepping(self, node: Node, now: Instant, arguments: tuple[Any, ...]) -> None:  # noqa: ARG002  # the signature of a rule
         """Count the time."""

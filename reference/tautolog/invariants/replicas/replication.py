@@ -18,8 +18,9 @@ from tautolog.core.partition.partition import Partition
 from tautolog.core.runtime.control import METADATA_TOPIC_ID
 from tautolog.core.runtime.node import CONTROLLERS, Call
 from tautolog.invariants.logs import Entry
-from tautolog.invariants.observer import Asked, Node, Observer, Replica, Rule, around
+from tautolog.invariants.observer import Asked, Node, Observer, Replica, Rule
 from tautolog.protocol.messages.fetch import FetchPartition, FetchRequest
+from tautolog.sim import probes
 from tautolog.sim.guarantees import Guarantee
 
 
@@ -48,8 +49,8 @@ class Replication(Rule):
                     self._electable_have_records((record.topic_id, record.partition_id))
             return refusal
 
-        around(node.broker.replicas.replication._isr_changes, "_propose", propose)  # noqa: SLF001  # no effect shows a local proposal
-        around(node.broker.controller, "write", write)
+        probes.ISR_CHANGES_PROPOSE.around(probes.isr_changes_of(node.broker.replicas.replication), propose)
+        probes.CONTROLLER_WRITE.around(node.broker.controller, write)
 
     # leaders
 

@@ -20,9 +20,10 @@ from tautolog.core.partition.followers import FollowerSession
 from tautolog.core.partition.isr_changes import RETRY_MS
 from tautolog.core.partition.partition import Partition
 from tautolog.core.runtime.node import Answer, Outcome
-from tautolog.invariants.observer import Due, Node, Observer, Replica, Rule, around
+from tautolog.invariants.observer import Due, Node, Observer, Replica, Rule
 from tautolog.protocol.messages.alter_partition import AlterPartitionRequest
 from tautolog.protocol.messages.fetch import FetchPartition
+from tautolog.sim import probes
 from tautolog.sim.guarantees import Guarantee
 
 
@@ -35,7 +36,7 @@ class LeaderEpochs(Rule):
 
     def watch(self, node: Node) -> None:
         """Observe the changes of the metadata."""
-        around(node.broker.replicas, "_update", partial(self._update, node))
+        probes.REPLICAS_UPDATE.around(node.broker.replicas, partial(self._update, node))
 
     @staticmethod
     def _update(node: Node, update: Callable[[Topic, int], None], topic: Topic, index: int) -> None:
@@ -82,7 +83,7 @@ class LeaderEpochs(Rule):
 
 
 def _waiting(partition: Partition) -> list[object]:
-    return [*partition._awaited, *partition._flushed, *partition.waiting]  # noqa: SLF001  # only their end has an effect
+    return [*probes.commit_waits_of(partition), *probes.flush_waits_of(partition), *partition.waiting]
 
 
 def _positions(leader: Replica) -> Iterator[tuple[FetchPartition, bool]]:
@@ -140,9 +141,9 @@ class Proposals(Rule):
     def watch(self, node: Node) -> None:
         """Observe the positions, the proposals and their requests. A local controller gets them without an effect."""
         replication = node.broker.replicas.replication
-        around(replication._followers, "_acknowledged", partial(self._acknowledged, node))  # noqa: SLF001  # see above
-        around(replication._isr_changes, "_propose", partial(self._propose, node))  # noqa: SLF001  # see above
-        around(node.broker.channel, "send", partial(self._send, node))
+        probes.FOLLOWERS_ACKNOWLEDGED.around(probes.followers_of(replication), partial(self._acknowledged, node))
+        probes.ISR_CHANGES_PROPOSE.around(probes.isr_changes_of(replication), partial(self._propose, node))
+        probes.CONTROLLER_CHANNEL_SEND.around(node.broker.channel, partial(self._send, node))
 
     def leading(self, replica: Replica) -> None:
         """Each follower gets the whole time again."""

@@ -42,8 +42,7 @@ from tautolog.protocol.messages.produce import ProduceRequest
 from tautolog.protocol.messages.streams_group_heartbeat import StreamsGroupHeartbeatRequest
 from tautolog.protocol.records.batch import Batch, parse
 from tautolog.protocol.records.record import Record
-from tautolog.sim.guarantees import Guarantee
-from tautolog.sim.steps import BrokenInvariant
+from tautolog.sim.guarantees import CheckFailed, Guarantee
 
 _OF_AN_ENDED_EPOCH: Final = {
     ErrorCode.PRODUCER_FENCED,
@@ -221,4 +220,4 @@ def _instance_id(body: Any) -> str | None:
 def _fail(heard: Heard, error: int, details: str) -> None:
     api = f"{type(heard.request.body).__name__.removesuffix('Request')} {heard.request.version}"
     text = f"the {api} of {heard.client} gets the fatal error {ErrorCode(error).name} without a reason; {details}"
-    raise BrokenInvariant(heard.node_id, text, Guarantee.NO_FATAL_ERRORS)
+    raise CheckFailed(heard.node_id, text, Guarantee.NO_FATAL_ERRORS)

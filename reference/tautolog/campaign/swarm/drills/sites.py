@@ -27,7 +27,7 @@ from tautolog.protocol.messages._base import Message
 from tautolog.protocol.messages.fetch import FetchPartition, FetchRequest, FetchTopic
 from tautolog.protocol.messages.produce import PartitionProduceData, ProduceRequest, TopicProduceData
 from tautolog.protocol.records.record import build, records
-from tautolog.sim import directories
+from tautolog.sim import directories, probes
 from tautolog.sim.choices import Seeded
 from tautolog.sim.clients.link import Destination
 from tautolog.sim.clients.scripts import Ask, Script, ScriptClient
@@ -119,7 +119,7 @@ class Site:
         self.cluster = Cluster(
             world, brokers, settings, make_broker=partial(Broker, without=sites.without, place=place)
         )
-        vars(world.store).update(send=partial(self._send, world.store.send))
+        probes.SIM_STORE_SEND.around(world.store, self._send)
 
     def _send(
         self, send: Callable[..., None], host: str, request: StoreRequest, answer: Callable[[StoreOutcome], None]

@@ -39,6 +39,7 @@ from tautolog.protocol.messages.delete_records import DeleteRecordsPartition, De
 from tautolog.protocol.messages.produce import PartitionProduceData, ProduceRequest, TopicProduceData
 from tautolog.protocol.messages.share_group_heartbeat import ShareGroupHeartbeatRequest
 from tautolog.protocol.records.record import build
+from tautolog.sim import probes
 from tautolog.sim.choices import Stream
 from tautolog.sim.clients.scripts import Script
 
@@ -141,7 +142,7 @@ class Sharers(Zombies):
         image, key = self.image(), Key(self.name, topic_id, 0)
         broker = coordinator_of(image, SHARE_STATE_TOPIC, name_of(*key)) if image else -1
         node = self.scene.node(broker) if broker > 0 else None
-        state = node and node.share_coordinator._states.get(key)  # noqa: SLF001  # no request tells the epochs without a change
+        state = node and probes.share_states_of(node.share_coordinator).get(key)
         if not state:
             return
         bodies: list[Message] = []

@@ -15,6 +15,7 @@ from tautolog.protocol.errors import ErrorCode
 from tautolog.protocol.messages._base import Buffer
 from tautolog.protocol.records.batch import MAX_SEQUENCE
 from tautolog.protocol.records.control import ControlType, EndMarker
+from tautolog.sim import probes
 from tautolog.sim.guarantees import Guarantee
 
 _IN_FLIGHT = 5
@@ -75,7 +76,7 @@ def check_indexes(log: Log, stored: Entries) -> None:
             places.add((entry.end - 1 - segment.base_offset, size))
             peaks.add((largest[0], largest[1] - segment.base_offset))
             size += len(entry.data)
-        if segment._loaded and not (  # noqa: SLF001  # a check must not load them
+        if probes.loaded_of(segment) and not (
             segment.largest == largest and places >= set(segment.index.entries) and peaks >= set(segment.times.entries)
         ):
             fail(f"the indexes of {segment.log_path} do not agree with its batches", Guarantee.READS)

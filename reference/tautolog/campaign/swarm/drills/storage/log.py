@@ -4,8 +4,6 @@ The drill is the owner of the log, and keeps the rules of `tautolog.core.log.log
 for what may be lost (`losses`), and the log gives the right answers (`answers`).
 """
 
-# ruff: noqa: SLF001  # these checks compare private state
-
 from __future__ import annotations
 
 import errno
@@ -34,10 +32,10 @@ from tautolog.net.disk.directory import sync_folder
 from tautolog.protocol.messages._base import Buffer
 from tautolog.protocol.records.batch import Batch, batches
 from tautolog.protocol.records.timestamps import mend
+from tautolog.sim import probes
 from tautolog.sim.choices import Stream
 from tautolog.sim.disk import ROOT, Event, Operation, Sync
-from tautolog.sim.guarantees import Guarantee
-from tautolog.sim.steps import BrokenInvariant
+from tautolog.sim.guarantees import CheckFailed, Guarantee
 
 _FOLDER: Final = "drill"
 _ANY: Final[tuple[Operation, ...]] = ("append", "replace", "replace", "remove", "rename", "truncate", "read")
@@ -157,7 +155,7 @@ class LogDrill(Drill):
 
     def _shape_now(self) -> object:
         log = self._log
-        return log, log.start_offset, log._cleaned_to, [(segment, segment.size) for segment in log.segments]
+        return log, log.start_offset, log.cleaned_to, [(segment, segment.size) for segment in log.segments]
 
     def _read_files(self) -> None:
         entries = []
@@ -177,7 +175,7 @@ class LogDrill(Drill):
         if log.size_bytes != sum(len(entry.data) for entry in stored.entries):
             fail(f"the log does not have {log.size_bytes} bytes", Guarantee.DESCRIPTIONS)
         self._losses.check(log, stored, history)
-        check_clean_part(log.start_offset, log._cleaned_to, stored, history)
+        check_clean_part(log.start_offset, log.cleaned_to, stored, history)
         answers.check_indexes(log, stored)
         answers.check_epochs(log, stored)
         answers.check_transactions(log, stored, history, self._loaded_to)
@@ -516,9 +514,12 @@ class LogDrill(Drill):
     def _kill(self) -> None:
         old = self._log
         self._open()
-        stored = old._written, min(old._written.cleaned_to, old.end_offset)
-        if (self._log._written, self._log._cleaned_to) != stored:
-            fail(f"the checkpoint was {old._written}, and is {self._log._written} now", Guarantee.RESTORED)
+        stored = probes.checkpoint_of(old), min(probes.checkpoint_of(old).cleaned_to, old.end_offset)
+        if (probes.checkpoint_of(self._log), self._log.cleaned_to) != stored:
+            fail(
+                f"the checkpoint was {probes.checkpoint_of(old)}, and is {probes.checkpoint_of(self._log)} now",
+                Guarantee.RESTORED,
+            )
         if self._half_appended and len(self._histories) > 1:  # as in `_append`
             for segment in self._log.segments:
                 self.disk.mark_dirty(segment.log_path)
@@ -563,7 +564,7 @@ class LogDrill(Drill):
         for index in reversed(range(len(histories))):
             try:
                 self._histories = [self._recovered(histories[index:])]
-            except BrokenInvariant as error:
+            except CheckFailed as error:
                 errors.append(error)
             else:
                 known = max(log.high_watermark, log.recovery_point)
