@@ -17,6 +17,7 @@ from collections.abc import Collection, Iterator
 from typing import Final
 
 from tautolog.common.steps import finish
+from tautolog.core.metadata import data_version
 from tautolog.core.metadata.image import Image, Partition
 from tautolog.core.metadata.publisher import Metadata
 from tautolog.core.metadata.records import NO_LEADER, BrokerRegistrationChangeRecord
@@ -132,8 +133,10 @@ class Recovery:
             image.apply(BrokerRegistrationChangeRecord(broker.node_id, broker.epoch, fenced=1))
         for _, partition in self._partitions():
             self._without_leader(partition)
+        # The lost metadata may have switched tiered storage on for any topic, unless a broker was too old for it.
+        possible = not data_version.older_than(image, data_version.TIERED)
         for topic in image.topics.values():
-            for partition in topic.partitions if topic.tiered else ():
+            for partition in topic.partitions if possible or topic.tiered else ():
                 partition.remote.unknown_below_epoch = partition.leader_epoch
         image.next_producer_id += SKIPPED_PRODUCER_IDS
         snapshot = SnapshotId(self.position[1] + SKIPPED_OFFSETS, self._epoch + SKIPPED_EPOCHS)

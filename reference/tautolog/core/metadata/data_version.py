@@ -13,6 +13,8 @@ from tautolog.core.metadata.image import Image
 
 FIRST: Final = 1
 """The version of a directory or a broker that names none."""
+TIERED: Final = 3
+"""The first version with tiered storage."""
 CURRENT: Final = 4
 FEATURE: Final = "tautolog.data.version"
 
@@ -21,7 +23,7 @@ _SINCE: Final = {
         [(0, 3), (1, 0), (2, 0), (3, 2), (4, 0), (5, 2), (9, 0), (12, 0), (14, 0), (15, 0), (17, 2)], FIRST
     ),
     **dict.fromkeys([(11, 0), (18, 0), (19, 0), (22, 0)], 2),
-    **dict.fromkeys([(100, 0), (101, 0)], 3),
+    **dict.fromkeys([(100, 0), (101, 0)], TIERED),
 }
 """Type and version of a metadata record -> the first data version with it. All other records need `CURRENT`.
 

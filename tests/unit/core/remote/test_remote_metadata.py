@@ -183,3 +183,25 @@ def test_recovered_cluster_keeps_the_segments_that_it_has_forgotten(marked, know
     assert marked != any("has lost the offsets 3 to 8" in text for text in world.problems())
     world.delete_records(9)
     assert not world.problems()
+
+
+def test_recovery_that_forgets_the_tiering_of_a_topic_keeps_its_segments():
+    world = TieredWorld(3).create_tiered({"local.retention.bytes": "1"})
+    survivor = world.processes[1]
+    world.write(10)
+    world.uploaded(9)
+    assert world.run(2000, lambda: world.replicas[0].log.start_offset == 9)
+    survivor.kill()
+    for node_id in (2, 3):
+        world.processes[node_id].replace_disk()
+    recovery = Recovery(Runtime(survivor.disk, Chance(world.rng)), 1, survivor.directory_id, [2, 3])
+    recovery._image.partition(TOPIC, 0).remote = RemoteLog()
+    del recovery._image.topics[TOPIC].configs["remote.storage.enable"]
+    recovery.write()
+    survivor.start()
+    assert world.run(20_000, lambda: survivor.ready and world.leader(TOPIC, 0) == 1)
+    assert world.alter({"remote.storage.enable": "true"})[0] == 0
+    world.write(3)
+    world.uploaded(12)
+    world.run(3000)
+    assert world.remote_values() == [value_of(number) for number in range(12)]
