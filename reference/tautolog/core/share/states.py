@@ -93,7 +93,9 @@ class States:
 
         `check` runs before each attempt. If it returns an error, this error is the result.
         """
-        deadline_ms = self._runtime.now.monotonic_ms + self._config.get_int("share.coordinator.write.timeout.ms")
+        # There is always time for one pause. A caller that asks again after each failure would otherwise never end its step.
+        timeout_ms = max(self._config.get_int("share.coordinator.write.timeout.ms"), RETRY_MS + 1)
+        deadline_ms = self._runtime.now.monotonic_ms + timeout_ms
 
         def attempt() -> None:
             if error := check():

@@ -2,6 +2,7 @@
 
 import random
 from itertools import pairwise
+from types import SimpleNamespace
 from unittest.mock import Mock
 
 import pytest
@@ -10,10 +11,13 @@ from support.share_members import GROUP, ShareMember, ShareWorld
 from support.whole_broker import PEER, WholeBroker
 from tautolog.core.configs.definitions import Resource
 from tautolog.core.metadata.names import OFFSETS_TOPIC, SHARE_STATE_TOPIC
-from tautolog.core.runtime.node import Reply, Request
+from tautolog.core.runtime.node import Failure, FailureKind, Reply, Request
+from tautolog.core.runtime.ports import Instant
+from tautolog.core.runtime.runtime import Runtime
 from tautolog.core.share.batches import Batch, RecordState, Stored, overlay
 from tautolog.core.share.in_flight import Answer
 from tautolog.core.share.records import Key, decode_key, decode_state, encode_key, encode_state
+from tautolog.core.share.states import States
 from tautolog.protocol.errors import ErrorCode
 from tautolog.protocol.messages import alter_share_group_offsets as altering
 from tautolog.protocol.messages import incremental_alter_configs as configuring
@@ -81,6 +85,17 @@ def test_delivery_counts_are_stored_when_the_disk_has_room_again(shares, leaves)
         wait(shares.world, 1000)
     shares.world.restart()
     assert ShareMember(shares, "m2").fetch() == [(0, b"a", 2), (1, b"b", 2), (2, b"c", 2)]
+
+
+def test_leader_pauses_between_two_reads_of_the_state_however_short_its_timeout():
+    """Its waiting fetches would otherwise read again and again, in a step that never ends."""
+    runtime, channel, results = Runtime(Mock(), Mock()), Mock(), []
+    channel.send.side_effect = lambda *arguments, **_: arguments[-1](Failure(FailureKind.RESET, ""))
+    metadata = SimpleNamespace(image=SimpleNamespace(topics={}))
+    States(runtime, metadata, Mock(get_int=lambda _: 1), channel).read(Key(GROUP, bytes(16), 0), 0, results.append)
+    assert results == []
+    runtime.wake(Instant(1000, 1000))
+    assert results == [ErrorCode.COORDINATOR_NOT_AVAILABLE]
 
 
 def test_one_fetch_stops_at_the_limit_of_records_in_flight():
