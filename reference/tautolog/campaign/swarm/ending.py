@@ -338,6 +338,13 @@ class SwarmEnding(Ending):
         unclean = self.shared.unclean | ({state.topic_id} if state is not None and is_unclean else set())
         if all(one.topic_id in unclean and one.why.startswith(lacks) for one in entries):
             kinds = [kind for kind in kinds if kind != "records-set-aside"]
+        # A broker cannot know that the synced records that damage has taken from it were not committed. The history shows whether they were.
+        damaged = {one.node.node_id for one in self.participants.brokers if one.node and one.disk.lost_records}
+        partitions = [
+            one for broker in self._brokers() for topic in broker.image.topics.values() for one in topic.partitions
+        ]
+        if {loss.node_id for one in partitions for loss in one.doubts.losses if loss.certain} <= damaged:
+            kinds = [kind for kind in kinds if kind != "records-lost"]
         return [f"the cluster keeps the problem {kind}" for kind in kinds]
 
     def _without_vote(self) -> list[str]:
