@@ -11,7 +11,7 @@ from functools import wraps
 from importlib.machinery import ModuleSpec
 from importlib.util import module_from_spec
 from operator import attrgetter
-from typing import Any, TypeVar, cast
+from typing import Any
 
 import attrs
 
@@ -20,35 +20,17 @@ from tautolog_checkers.history.events import Event, History
 from tautolog_checkers.history.first_vocabulary import translated
 from tautolog_checkers.kafka import rules
 from tautolog_checkers.kafka.checker import check_kafka
-from tautolog_checkers.verdict import Anomaly, LastState, Outcome, Verdict
-
-F = TypeVar("F", bound=Callable[..., Any])
+from tautolog_checkers.old_keywords import also_takes
+from tautolog_checkers.verdict import Anomaly, Outcome, Verdict
 
 DELIVERY = (*rules.WHOLE_RUN, "committed-offset-regression", "zombie-commit", "two-owners")
 """The classes of the module `delivery`."""
-
-_VALUES: dict[str, Callable[[Any], Any]] = {"stuck": lambda texts: tuple(map(LastState, texts))}
-"""Old keyword -> what makes today's value of its value."""
-
-
-def _accepting(function: F, **renamed: str) -> F:
-    """The function, which also takes these old keywords."""
-
-    @wraps(function)
-    def call(*arguments: Any, **keywords: Any) -> Any:
-        for old in renamed.keys() & keywords.keys():
-            value = keywords.pop(old)
-            keywords[renamed[old]] = _VALUES[old](value) if old in _VALUES else value
-        return function(*arguments, **keywords)
-
-    vars(call)["old_keywords"] = renamed
-    return cast("F", call)
 
 
 def _rename(kind: Any, **renamed: str) -> None:
     for old, new in renamed.items():
         setattr(kind, old, property(attrgetter(new)))
-    kind.__init__ = _accepting(kind.__init__, **renamed)
+    kind.__init__ = also_takes(**renamed)(kind.__init__)
 
 
 def _module(name: str, **names: Any) -> None:
@@ -101,8 +83,6 @@ def _with_profile(as_json: Callable[[Verdict], dict[str, Any]]) -> Callable[[Ver
     return wraps(as_json)(lambda self: as_json(self) | {"profile": self.rules})
 
 
-check_history = _accepting(checker.check_history, profile="rules")
-
 _rename(Anomaly, anomaly="name")
 _rename(Verdict, profile="rules", findings="examples", stuck="last_states")
 _rename(rules.Rules, owes="processes_all")
@@ -113,8 +93,8 @@ _verdict.stuck = property(lambda self: tuple(state.text for state in self.last_s
 _verdict.as_json = _with_profile(Verdict.as_json)
 vars(sys.modules[Verdict.__module__]).update(Finding=Anomaly)
 
-_module("judge", check_history=check_history, QuestionError=checker.CheckError)
-_module("kafka.judge", judge_kafka=_accepting(check_kafka, profile="rules"))
+_module("judge", check_history=checker.check_history, QuestionError=checker.CheckError)
+_module("kafka.judge", judge_kafka=also_takes(profile="rules")(check_kafka))
 _module(
     "kafka.profiles",
     Profile=_Profile,
