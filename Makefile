@@ -44,7 +44,7 @@ nightly: $(SLOW_READY)
 	@$(BIN)/python tests/nightly.py --minutes $(MINUTES) $(ARGS)
 
 nightly-bugs: $(READY)
-	@$(BIN)/python -m benchmarks.injected_bugs --shrink
+	@$(BIN)/python -m benchmarks.bugs histories --profiles small,small-cluster,default,power-cut,cluster --seconds 600 --shrink
 
 nightly-lowest: $(READY)
 	@$(BIN)/python -m pip install --quiet --disable-pip-version-check uv

@@ -28,9 +28,8 @@ TABLES = {  # the arguments, and the number of lines
     "benchmarks.worker": ("--messages 200 --only aiokafka SQLite routed copies-aiokafka", 5),
 }
 GATES = {  # they have goals and an exit code instead of a table of rounds
-    "benchmarks.fresh_bugs": ("--known KIP_106_CLEAN_ELECTION --seconds 0.1", "of 1 bugs found"),
+    "benchmarks.bugs": ("known KIP_106_CLEAN_ELECTION --seconds 0.1", "of 1 bugs found"),
     "benchmarks.growth": ("connections --size 20", "connections"),
-    "benchmarks.injected_bugs": ("accepts_every_producer_sequence --minutes 0.001", "of 1 bugs found"),
 }
 
 

@@ -1,20 +1,17 @@
 """A simulated client that follows the protocol and gets a fatal error without a reason fails the run."""
 
-import re
-
 import pytest
+from benchmarks.bugs.runs import prepare
+from benchmarks.bugs.sets import Runs
 
-from support.injected_bugs.fatal_errors import BUGS
-from tautolog.campaign.profiles import PROFILES
+from support.bugs import each_bug, find
 from tautolog.campaign.run import Run
-from tautolog.campaign.swarm.features import Feature, draw_mix
 from tautolog.invariants import loading, steps
 from tautolog.invariants.coordinators.fences import ProducerFences
 from tautolog.invariants.requests import fatal_errors
 from tautolog.invariants.requests.client_errors import is_fatal
 from tautolog.protocol.errors import ErrorCode
 from tautolog.protocol.messages import api_keys
-from tautolog.sim.choices import Seeded
 from tautolog.sim.guarantees import Guarantee
 from tautolog_checkers import Outcome
 from tautolog_checkers.guarantees import broken_guarantee
@@ -28,20 +25,10 @@ def without_other_checks_of_errors(monkeypatch):
     monkeypatch.setattr(Run, "_drill", lambda run: None)
 
 
-def run(seed, description):
-    brokers, *features = description.split()
-    mix = draw_mix(Seeded(seed), features=list(map(Feature, features)), brokers=int(brokers), seconds=2)
-    return Run(Seeded(seed), PROFILES["swarm"], None, seed=seed, mix=mix).execute()
-
-
 @pytest.mark.slow
-@pytest.mark.parametrize("name", BUGS)
-def test_fatal_error_for_a_temporary_state_fails_the_run(monkeypatch, name):
-    bug = BUGS[name]
-    bug.inject(monkeypatch)
-    verdicts = (run(seed, bug.profile).verdict for seed in range(60))
-    found = next((verdict for verdict in verdicts if re.search(bug.message, verdict.reason)), None)
-    assert found is not None
+@each_bug("fatal-errors")
+def test_fatal_error_for_a_temporary_state_fails_the_run(monkeypatch, bug):
+    found = find(bug, monkeypatch, seeds=60).result.verdict
     assert broken_guarantee(found) == Guarantee.NO_FATAL_ERRORS
 
 
@@ -49,8 +36,9 @@ def test_fatal_error_for_a_temporary_state_fails_the_run(monkeypatch, name):
 def test_producer_that_was_replaced_or_too_slow_may_get_a_fatal_error(monkeypatch):
     seen = []
     monkeypatch.setattr(fatal_errors, "is_fatal", lambda *answer: is_fatal(*answer) and not seen.append(answer))
+    aborts = Runs(brokers=1, features=["transactions", "early-aborts"], seconds=2)
     for seed in range(60):
-        assert run(seed, "1 transactions early-aborts").outcome is Outcome.HOLDS
+        assert prepare(aborts, seed).execute().outcome is Outcome.HOLDS
         if seen:
             return
     pytest.fail("no producer was fenced")

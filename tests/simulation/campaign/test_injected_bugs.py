@@ -2,7 +2,7 @@
 
 import pytest
 
-from support.injected_bugs import brokers, clients, replicas, servers
+from support.bugs import each_bug, findings
 from support.sizes import size
 from tautolog.campaign.profiles import PROFILES
 from tautolog.campaign.run import Run, run_seed
@@ -12,20 +12,14 @@ from tautolog.protocol.messages.produce import ProduceRequest
 from tautolog.sim.choices import Seeded
 from tautolog_checkers import Outcome
 
-BUGS = [
-    pytest.param(bug, id=bug.name)
-    for bug in (*servers.BUGS, *brokers.BUGS, *replicas.BUGS, *clients.BUGS)
-    if size(not bug.slow, True)
-]
-
 
 @pytest.mark.slow
-@pytest.mark.parametrize("bug", BUGS)
+@each_bug("histories", slow=size(False, True))
 def test_injected_bug_is_found(monkeypatch, contained, bug):
-    bug.inject(monkeypatch)
     found = set()
-    for seed in range(bug.seed, bug.seed + 20):  # if the random numbers change, one of the next seeds finds the bug
-        result = run_seed(seed, PROFILES[bug.profile])
+    for _, _, result in findings(
+        bug, monkeypatch, seeds=20
+    ):  # if the random numbers change, one of the next seeds finds the bug
         if result.outcome is Outcome.VIOLATED:
             found |= set(result.verdict.forbidden)
         if found & set(bug.anomalies or found):

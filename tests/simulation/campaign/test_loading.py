@@ -6,8 +6,10 @@ from collections import OrderedDict
 
 import attrs
 import pytest
+from benchmarks.bugs import edits
+from benchmarks.bugs.runs import prepare
 
-from support.injected_bugs.loading import BUGS, QUICK
+from support.bugs import each_bug
 from support.sizes import size
 from tautolog.campaign.profiles import PROFILES
 from tautolog.campaign.run import Run
@@ -18,10 +20,9 @@ from tautolog.invariants.loading.sampling import Candidate, Sampler
 from tautolog.sim.choices import Seeded
 
 
-def run_with_checks(profile, seed, features):
+def run_with_checks(runs, seed):
     """Run a seed with only these checks, so that no other one reports the bug first."""
-    mix = draw_mix(Seeded(seed), features=features, brokers=1) if features else None
-    run = Run(Seeded(seed), PROFILES[profile], None, seed=seed, mix=mix)
+    run = prepare(runs, seed)
     run._checks = loading.checks()
     if len(run.brokers) == 1 and run.mix is None:  # such a profile does not look at its broker
         run.world.scheduler.after(0, run._check_invariants)
@@ -34,13 +35,10 @@ def failure(result):
 
 
 @pytest.mark.slow
-@pytest.mark.parametrize(
-    "bug",
-    [pytest.param(BUGS[name], id=name) for name in size(QUICK, BUGS)],
-)
+@each_bug("loading", slow=size(False, True))
 def test_lost_state_is_found_and_named(monkeypatch, bug):
-    bug.inject(monkeypatch)
-    texts = (failure(run_with_checks(bug.profile, seed, bug.features)) for seed in range(1, 61))
+    edits.inject(bug, monkeypatch.setattr)
+    texts = (failure(run_with_checks(bug.run, seed)) for seed in range(1, 61))
     assert re.search(bug.message, next(filter(None, texts), "no run has failed"))
 
 

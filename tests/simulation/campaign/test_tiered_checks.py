@@ -7,53 +7,20 @@ import re
 
 import attrs
 import pytest
+from benchmarks.bugs.runs import prepare
+from benchmarks.bugs.sets import bugs_of
 
-from support.injected_bugs.loading import Edit
+from support.bugs import each_bug, find
 from support.sizes import size
 from tautolog.campaign import run as runs
 from tautolog.campaign.plans import known_bug, run_plan
-from tautolog.campaign.profiles import PROFILES
 from tautolog.campaign.swarm.ending import SwarmEnding
-from tautolog.campaign.swarm.features import Feature, draw_mix
-from tautolog.core.partition import reads
-from tautolog.core.remote import sweeps
-from tautolog.core.remote.uploads import Upload
 from tautolog.invariants import Check, loading, steps
-from tautolog.sim.choices import Seeded
-from tautolog.sim.faults import Fault
 from tautolog_modelcheck.conform.trace_file import parse_trace
 from tautolog_modelcheck.conform.validate import Validator
 from tautolog_spec.models import load
 
 pytestmark = pytest.mark.slow
-
-CRASH = [Fault(500, "kill", ("@node",), 20, on="uploading")]
-BUGS = {
-    "orphans_stay": Edit(
-        sweeps.is_garbage,
-        "if upload.leader_epoch > part",
-        "if True or upload.leader_epoch > part",
-        "",
-        "nobody refers to",
-    ),
-    "index_has_no_aborted_transactions": Edit(
-        Upload.copying, "Index(self._chunks, aborted)", "Index(self._chunks, [])", "", "wrongly calls the batch"
-    ),
-    "last_part_is_not_sent": Edit(
-        Upload.copying, "if self._part.tell():", "if self._part.tell() and not self._parts:", "", "other batches"
-    ),
-    "publication_does_not_wait": Edit(Upload.copying, "lambda: not self._open", "lambda: True", "", "it is missing"),
-    "remote_read_skips_a_record": Edit(
-        reads.read_partition,
-        "remote.read(partition, offset,",
-        "remote.read(partition, offset + 1,",
-        "",
-        "not the next committed",
-    ),
-    "remote_read_hides_aborted_transactions": Edit(
-        reads.read_partition, "in old.aborted", "in ()", "", "an aborted batch as committed"
-    ),
-}
 
 
 @pytest.fixture(autouse=True)
@@ -63,19 +30,13 @@ def cheaper(monkeypatch):
     monkeypatch.setattr(SwarmEnding, "finish_ms", 10_000)
 
 
-def run(seed, **options):
-    mix = draw_mix(Seeded(seed), features=[Feature.TIERED_STORAGE, Feature.TRANSACTIONS], brokers=1, seconds=3)
-    return runs.Run(Seeded(seed), PROFILES["swarm"], None, seed=seed, mix=mix, plan=CRASH, **options).execute()
-
-
-@pytest.mark.parametrize("name", size([*BUGS][:1], [*BUGS]))
-def test_injected_bug_is_found(monkeypatch, name):
-    BUGS[name].inject(monkeypatch)
-    assert any(re.search(BUGS[name].message, run(seed).verdict.reason) for seed in range(20))
+@each_bug("tiered", slow=size(False, True))
+def test_injected_bug_is_found(monkeypatch, bug):
+    assert find(bug, monkeypatch, seeds=20)
 
 
 def test_trace_has_the_whole_life_of_a_record_and_conforms():
-    result = run(0, traced=True)
+    result = prepare(bugs_of("tiered")["orphans_stay"].run, 0, traced=True).execute()
     assert not result.outcome, result.verdict.reason
     recording = parse_trace(result.traces["remote-storage"].decode().splitlines())
     assert Validator(load("remote-storage"), recording.bounds).run(recording).verdict == "holds"

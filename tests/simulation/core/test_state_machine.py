@@ -6,6 +6,8 @@ no value may be there twice, and each group must continue at its last commit.
 """
 
 import pytest
+from benchmarks.bugs import edits
+from benchmarks.bugs.sets import bugs_of
 from hypothesis import HealthCheck, Phase, settings
 from hypothesis import strategies as st
 from hypothesis.stateful import (
@@ -249,10 +251,7 @@ def test_one_broker_keeps_its_guarantees_despite_faults():
 
 
 def test_state_machine_finds_an_injected_bug(monkeypatch):
-    from tautolog.core.log.producers import ProducerStates
-    from tautolog.protocol.errors import ErrorCode
-
-    monkeypatch.setattr(ProducerStates, "check", lambda self, batch: ErrorCode.NONE)
+    edits.inject(bugs_of("histories")["accepts_every_producer_sequence"], monkeypatch.setattr)
     with pytest.raises(AssertionError, match="written twice"):
         run_state_machine_as_test(
             OneBroker,

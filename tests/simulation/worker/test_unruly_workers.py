@@ -3,14 +3,15 @@
 from __future__ import annotations
 
 import pytest
+from benchmarks.bugs import edits
+from benchmarks.bugs.sets import bugs_of
 
-from support.injected_bugs.workers import BUGS
 from support.sizes import seeds, size
 from support.unruly.scenario import GUARANTEES, play
 from tautolog.testing import simulated
 
 FAULT_SECONDS = size(12, 24)
-CHOSEN_BUGS = size([bug for bug in BUGS if not bug.slow][:2], BUGS)
+CHOSEN_BUGS = [bug for bug in bugs_of("workers").values() if size(not bug.slow, True)]
 
 
 def seed_of(world):
@@ -24,8 +25,8 @@ async def test_worker_keeps_its_guarantee(world):
 
 
 async def assert_is_found(world, bug):
-    bug.inject(pytest.MonkeyPatch())  # each run has a process of its own
-    assert set(await play(world, bug.seed, patience=60)) == bug.anomalies, bug.name
+    edits.inject(bug, setattr)  # each run has a process of its own
+    assert set(await play(world, bug.run.seed, patience=60)) == set(bug.anomalies), bug.name
 
 
 @pytest.mark.slow

@@ -1,12 +1,59 @@
 """The bugs of `benchmarks/bug_sets/` still fit the source. One that does not would silently leave the measurement."""
 
 import pytest
-from benchmarks.fresh_bugs import ROOT, read_set
+from benchmarks.bugs import edits
+from benchmarks.bugs.sets import SETS, Bug, Edit, bugs_of, read_set
+
+from tautolog.sim.stepped import cluster
+
+EDIT = "name = 'a'\nfile = 'f'\nold = 'x'\nnew = 'y'\n"
 
 
-@pytest.mark.parametrize("path", sorted((ROOT / "benchmarks" / "bug_sets").glob("*.toml")), ids=lambda path: path.stem)
-def test_each_bug_applies(path):
-    for bug in read_set(path):
-        source = (ROOT / "reference" / "tautolog" / bug.file).read_text(encoding="utf-8")
-        assert source.count(bug.old) == 1, f"{bug.name}: write the same bug for today's {bug.file}"
-        compile(source.replace(bug.old, bug.new), bug.name, "exec")
+@pytest.mark.slow
+@pytest.mark.parametrize("name", sorted(path.stem for path in SETS.glob("*.toml")))
+def test_each_bug_applies(name):
+    outdated = []
+    for bug in bugs_of(name).values():
+        try:
+            if bug.message or bug.anomalies or all(edit.function for edit in bug.edits):
+                edits.inject(bug, lambda *_: None)
+            else:
+                for file, source in edits.edited(bug).items():
+                    compile(source, file, "exec")
+        except (edits.DoesNotApply, SyntaxError) as error:
+            outdated.append(f"{bug.name}: {error}")
+    assert not outdated, "write the same bugs for today's source"
+
+
+def test_edit_changes_only_its_function_and_only_for_one_test():
+    bug = Bug("a", [Edit("sim/stepped/cluster.py", "node_id}", "node_id + 1}", "host_of")])
+    with pytest.MonkeyPatch.context() as patch:
+        edits.inject(bug, patch.setattr)
+        assert cluster.host_of(1) == "node-2"
+    assert cluster.host_of(1) == "node-1"
+
+
+@pytest.mark.parametrize(
+    ("function", "text"),
+    [("", r"occurs \d+ times in sim/"), ("callee_of", "occurs 0 times in callee_of"), ("gone", "no function gone")],
+)
+def test_edit_that_does_not_apply_says_why(function, text):
+    with pytest.raises(edits.DoesNotApply, match=text):
+        edits.edited(Bug("a", [Edit("sim/stepped/cluster.py", "node_id", "1", function)]))
+
+
+@pytest.mark.parametrize(
+    ("content", "text"),
+    [
+        ("[[bug]]\nname = 'a'\n", "bug 1 has no text 'file'"),
+        (f"[[bug]]\n{EDIT}" * 2, "2 bugs have the name a"),
+        (f"[[bug]]\n{EDIT}mesage = 'm'", "bug 1 has the unknown key 'mesage'"),
+        (f"run = {{ broker = 1 }}\n[[bug]]\n{EDIT}", "bug 1 has the unknown key 'broker'"),
+        (f"least = 1\n[[bug]]\n{EDIT}", "the set has the unknown key 'least'"),
+        ("", "no table"),
+    ],
+)
+def test_wrong_set_is_refused(tmp_path, content, text):
+    (tmp_path / "set.toml").write_text(content, encoding="utf-8")
+    with pytest.raises(ValueError, match=text):
+        read_set(tmp_path / "set.toml")

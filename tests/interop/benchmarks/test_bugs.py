@@ -1,13 +1,15 @@
-"""`benchmarks.fresh_bugs` counts a bug only if its edit makes a run violated that holds without it."""
+"""`benchmarks.bugs` counts a bug only if its edit makes a run violated that holds without it."""
 
 import json
 import math
 import sys
 
 import pytest
-from benchmarks import fresh_bugs
-from benchmarks.bug_search import CRASH, HOLDS, TIME_OVER, VIOLATED
-from benchmarks.fresh_bugs import Bug, Source, Stop
+from benchmarks.bugs import measuring
+from benchmarks.bugs.__main__ import main
+from benchmarks.bugs.measuring import Source
+from benchmarks.bugs.search import CRASH, HOLDS, TIME_OVER, VIOLATED, Order, Stop
+from benchmarks.bugs.sets import Bug, Runs
 
 RECEIVE = "    def receive(self, now: Instant, sender: Peer, message: Request) -> None:\n"
 POPULATE = "    def populate(self) -> None:\n"
@@ -23,8 +25,8 @@ def measure(tmp_path, monkeypatch, capsys):
             for name, (file, old, new) in edits.items()
         )
         (tmp_path / "set.toml").write_text("".join(tables), encoding="utf-8")
-        monkeypatch.setattr(sys, "argv", ["fresh_bugs", str(tmp_path / "set.toml"), *arguments])
-        return fresh_bugs.main(), capsys.readouterr().out.splitlines()
+        monkeypatch.setattr(sys, "argv", ["bugs", str(tmp_path / "set.toml"), *arguments])
+        return main(), capsys.readouterr().out.splitlines()
 
     return command
 
@@ -47,7 +49,7 @@ def test_bug_is_found_and_an_edit_that_does_not_apply_is_not_counted(measure):
 
 @pytest.mark.slow
 def test_run_without_a_verdict_is_reported_and_not_counted(measure, monkeypatch):
-    monkeypatch.setattr(fresh_bugs, "MOST_STOPS", 1)
+    monkeypatch.setattr(measuring, "MOST_STOPS", 1)
     edits = {
         "crash": ("campaign/swarm/clients.py", POPULATE, POPULATE + "        raise KeyError('injected')\n"),
         "syntax": ("core/broker.py", RECEIVE, "def\n"),
@@ -63,28 +65,33 @@ def test_run_without_a_verdict_is_reported_and_not_counted(measure, monkeypatch)
 def test_seed_that_fails_without_the_bug_does_not_count_and_runs_once(tmp_path, monkeypatch):
     baselines = []
 
-    def search(source, first, seconds, without=(), seeds=None):
-        if not without:
+    def search(source, order):
+        first, seconds = order.first, order.seconds
+        if not order.without:
             baselines.append(first)
             return Stop(VIOLATED if first == 0 else HOLDS, first, 1, "an old bug")
         return (
             Stop(CRASH if first == 1 else VIOLATED, first, 2, "lost") if seconds > 2 else Stop(TIME_OVER, first, 2, "")
         )
 
-    monkeypatch.setattr(fresh_bugs, "search", search)
-    monkeypatch.setattr(fresh_bugs.shutil, "copytree", lambda *_: None)
+    monkeypatch.setattr(measuring, "search", search)
+    monkeypatch.setattr(measuring.shutil, "copytree", lambda *_: None)
     source = Source(tmp_path)
-    status, seconds, text, notes = source.measure(Bug("FIX"), 0, 60)
+    status, seconds, text, notes, _ = source.measure(Bug("FIX"), Order([Runs()], 0, 60))
     assert (status, seconds, text) == ("found", 6, "seed 2: lost")
     assert notes == [
         "seed 0 does not hold without the bug either: an old bug",
         "seed 1, after 4.0 s, crash of the simulator: lost",
     ]
-    assert source.measure(Bug("FIX"), 0, 5)[:2] == (CRASH, math.inf)
+    assert source.measure(Bug("FIX"), Order([Runs()], 0, 5))[:2] == (CRASH, math.inf)
     assert baselines == [0, 1, 2]
 
 
-def test_wrong_set_is_refused(tmp_path):
-    (tmp_path / "set.toml").write_text("[[bug]]\nname = 'a'\n", encoding="utf-8")
-    with pytest.raises(ValueError, match="bug 1 has no text 'file'"):
-        fresh_bugs.read_set(tmp_path / "set.toml")
+@pytest.mark.slow
+def test_profiles_take_turns_and_the_failure_is_made_smaller(measure):
+    edits = {"raises": ("core/broker.py", RECEIVE, RECEIVE + "        raise KeyError('injected')\n")}
+    code, (found, shrunk, total) = measure(edits, "--profiles", "small,calm", "--first-seed", "2", "--shrink")
+    assert code == 0
+    assert " s  seed 2 of small: " in found
+    assert shrunk.endswith(" to 0 faults")
+    assert total.endswith("; 1 of 1 failures end with at most 3 faults")

@@ -1,0 +1,4 @@
+"""Injected bugs: small edits of the source that the simulator must find. The sets are in `benchmarks/bug_sets/`.
+
+The tests inject them into their own process, and `python -m benchmarks.bugs` measures how fast they are found.
+"""

@@ -1,0 +1,82 @@
+"""Runs one seed as the `run` of a bug describes it."""
+
+from __future__ import annotations
+
+import json
+from collections.abc import Sequence
+from pathlib import Path
+from tempfile import TemporaryDirectory
+from typing import Any, NamedTuple
+
+from benchmarks.bugs.sets import Runs
+from tautolog.campaign.profiles import PROFILES
+from tautolog.campaign.run import Result, Run
+from tautolog.campaign.swarm.drills import choice, storage
+from tautolog.campaign.swarm.features import Feature, Focus, draw_mix
+from tautolog.core.runtime.protections import Protection
+from tautolog.net.server.node import Fsync
+from tautolog.sim.choices import Seeded
+from tautolog.sim.faults import Fault
+from tautolog.sim.steps import BrokenInvariant
+from tautolog_checkers import Outcome
+
+
+class Finding(NamedTuple):
+    """How a run has ended. Only the run of a profile has a `result`."""
+
+    outcome: Outcome
+    reason: str = ""
+    result: Result | None = None
+
+
+def prepare(runs: Runs, seed: int, **options: Any) -> Run:
+    """The run of a profile. `options` are more arguments of `Run`."""
+    mix = plan = None
+    if (runs.brokers, runs.features, runs.focus, runs.seconds) != (None,) * 4:
+        features = None if runs.features is None else list(map(Feature, runs.features))
+        focus = None if runs.focus is None else Focus(runs.focus)
+        mix = draw_mix(Seeded(seed), focus=focus, features=features, brokers=runs.brokers, seconds=runs.seconds)
+    if runs.faults is not None:
+        plan = [Fault(**{**fault, "target": tuple(fault["target"])}) for fault in runs.faults]
+    options = {"mix": mix, "plan": plan, "clients": runs.clients, "configs": runs.configs} | options
+    profile = PROFILES[runs.profile]
+    return Run(Seeded(seed), profile, None if profile.fsync is None else Fsync(profile.fsync), seed=seed, **options)
+
+
+def run(runs: Runs, seed: int, without: Sequence[str] = ()) -> Finding:
+    """Run a seed of any kind, without some protections."""
+    if runs.drill is not None:
+        return _drill(runs.drill, seed, frozenset(map(Protection, without)))
+    if runs.workers:
+        return _workers(seed)
+    result = prepare(runs, seed, without=without).execute()
+    return Finding(result.outcome, result.verdict.reason, result)
+
+
+def _drill(name: str, seed: int, without: frozenset[Protection]) -> Finding:
+    stream, of_storage = Seeded(seed).stream("drill"), {kind.subject: kind for kind in storage.DRILLS}
+    try:
+        if (kind := of_storage.get(name)) is not None:
+            kind(stream).run(storage.DRILLS[kind][1])
+        else:
+            choice.run_drill(name, stream, without)
+    except BrokenInvariant as error:
+        return Finding(Outcome.VIOLATED, str(error))
+    return Finding(Outcome.HOLDS)
+
+
+def _workers(seed: int) -> Finding:
+    from support.unruly.scenario import play  # only this kind needs the libraries of the worker
+    from tautolog.testing import simulated
+
+    with TemporaryDirectory() as folder:
+        path = Path(folder, "broken.json")
+
+        @simulated(seeds=1, faults=())
+        async def in_a_process(world: Any) -> None:
+            found = json.dumps(sorted(await play(world, seed, patience=60)))
+            path.write_text(found, encoding="utf-8")  # noqa: ASYNC240  # the run is over
+
+        in_a_process()
+        broken = json.loads(path.read_text(encoding="utf-8"))
+    return Finding(Outcome.VIOLATED if broken else Outcome.HOLDS, ", ".join(broken))
