@@ -22,12 +22,12 @@ from benchmarks.framework import CommandLine, Row, Table, positive, profile, scr
 from tautolog.local.served import Served
 from tautolog.worker import Worker
 from tautolog.worker.connections import kafka
+from tautolog.worker.guarantees import GuaranteeName
 from tautolog.worker.handling.times import DELIVER_AT
-from tautolog.worker.options import Guarantee
 
 PARTITIONS, KEYS = 4, 1000
 COLUMNS = ["messages/s", "per CPU second", "ms late, median", "ms late, 99%"]
-LOADS: dict[str, tuple[str, Guarantee, int | None]] = {
+LOADS: dict[str, tuple[str, GuaranteeName, int | None]] = {
     "single": ("at least once, single handler", "at-least-once", None),
     "batches": ("at least once, batches of 500", "at-least-once", 500),
     "transactional": ("transactional, batches of 500", "transactional", 500),
@@ -49,7 +49,7 @@ def send(bootstrap: str, topic: str, messages: int, rate: int, longest: float) -
     producer.flush()
 
 
-async def measure(guarantee: Guarantee, batch: int | None, bootstrap: str, options: Namespace) -> tuple[float, ...]:
+async def measure(guarantee: GuaranteeName, batch: int | None, bootstrap: str, options: Namespace) -> tuple[float, ...]:
     """Return the figures of `COLUMNS`. The time of the last message's delay does not count for the rate."""
     name, messages = f"bench-{time.time_ns()}", max(2, int(options.rate * options.seconds))
     async with kafka.Admin(bootstrap, {}) as admin:
@@ -79,7 +79,7 @@ async def measure(guarantee: Guarantee, batch: int | None, bootstrap: str, optio
     return messages / seconds, messages / busy, statistics.median(late), statistics.quantiles(late, n=100)[-1]
 
 
-def run(guarantee: Guarantee, batch: int | None, bootstrap: str, options: Namespace) -> tuple[float, ...]:
+def run(guarantee: GuaranteeName, batch: int | None, bootstrap: str, options: Namespace) -> tuple[float, ...]:
     return uvloop.run(measure(guarantee, batch, bootstrap, options))
 
 

@@ -3,15 +3,14 @@
 from __future__ import annotations
 
 from collections.abc import Callable, Mapping, Sequence
-from typing import Any, Literal
+from typing import Any
 
 import attrs
 
+from tautolog.worker.guarantees import Guarantee
 from tautolog.worker.handling.steps import Step
 from tautolog.worker.sending.sending import Outgoing
 from tautolog.worker.subscription import Subscription
-
-Guarantee = Literal["at-least-once", "lease", "inbox", "transactional"]
 
 
 @attrs.frozen(kw_only=True)

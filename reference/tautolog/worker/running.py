@@ -46,12 +46,6 @@ from tautolog.worker.values.decoding import decoding
 
 log = logging.getLogger("tautolog.worker")
 
-IN_WORDS = {
-    "at-least-once": "at least once: after a crash, unfinished messages are processed again",
-    "lease": "at least once, and never by two workers at the same time",
-    "inbox": "exactly once: an effect in the store is committed together with its message",
-    "transactional": "exactly once: the records that a handler sends are committed together with its message",
-}
 CONNECT_SECONDS = 15.0
 """The timeout for Kafka and the store at the start. Later, the worker waits without a timeout."""
 REJOIN_SECONDS = 10.0
@@ -101,7 +95,7 @@ async def run(options: Options, stopping: asyncio.Event, ready: Callable[[str], 
 async def relaying(options: Options, store: Store, stopping: asyncio.Event) -> AsyncIterator[None]:
     """Relay the outbox of the store during the block. This needs no partition, and no rebalance interrupts it."""
     if store.outbox is None or not store.outbox.writable:
-        if options.guarantee == "inbox":
+        if options.guarantee.in_store:
             log.warning(
                 "the store has no outbox that this user may write, so handlers send their records before they commit: "
                 "let an administrator run %s",
@@ -127,12 +121,7 @@ def check(options: Options) -> None:
             )
         if subscription.processes and (problem := pool.conflict(subscription, options)):
             raise UsageError(f"processes= of topic {subscription.topic} {problem}")
-    if options.guarantee == "inbox" and options.store == "memory:":
-        raise UsageError(
-            "guarantee='inbox' needs a store that takes effects: sqlite:///FILE, postgresql://... or redis://..."
-        )
-    if options.guarantee == "transactional" and any(one.id for one in options.subscriptions.values()):
-        raise UsageError("guarantee='transactional' recognises messages by their offset only: remove id=")
+    options.guarantee.check(options.store, options.subscriptions.values())
     _check_connection(options)
 
 
@@ -169,7 +158,7 @@ async def announce(options: Options, membership: Membership, ready: Callable[[st
     """Describe this worker in one line after it has joined the group."""
     await membership.joined.wait()
     names, store = ", ".join(options.subscriptions), without_login(options.store)
-    ready(f"{options.group} is ready: {names} from {options.bootstrap}; store {store}; {IN_WORDS[options.guarantee]}")
+    ready(f"{options.group} is ready: {names} from {options.bootstrap}; store {store}; {options.guarantee.description}")
 
 
 def open_history(options: Options, resources: contextlib.AsyncExitStack) -> Operations | None:

@@ -60,8 +60,6 @@ LEAST = {
 MAY_BE_NONE = {"connections_max_idle_ms", "max_poll_records", "rebalance_timeout_ms"}
 CODECS = ("gzip", "lz4", "snappy", "zstd")
 HIGHEST = 2**31 - 1
-READ_COMMITTED = {"inbox", "transactional"}
-"""Otherwise a producer that aborts a transaction and repeats it would have two effects."""
 WITHOUT_EFFECT = {
     "auto_commit_interval_ms": "the worker commits only finished messages, several times a second",
     "check_crcs": "the worker always compares checksums, because a damaged batch could make it skip messages",
@@ -82,7 +80,7 @@ def of(options: Options, name: str) -> dict[str, Any]:
     if "heartbeat_interval_ms" not in options.kafka:
         settings["heartbeat_interval_ms"] = min(settings["heartbeat_interval_ms"], settings["session_timeout_ms"] // 3)
     settings["auto_offset_reset"] = settings["auto_offset_reset"].lower()
-    if options.guarantee in READ_COMMITTED:
+    if options.guarantee.exactly_once:
         settings["isolation_level"] = "read_committed"
     return settings
 
@@ -99,8 +97,8 @@ def warn(options: Options) -> None:
     for name, value in options.kafka.items():
         if name in WITHOUT_EFFECT and value != DEFAULTS[name]:
             log.warning("kafka={%r: %r} has no effect: %s", name, value, WITHOUT_EFFECT[name])
-    if options.kafka.get("isolation_level") == "read_uncommitted" and options.guarantee in READ_COMMITTED:
-        log.warning("isolation_level has no effect: guarantee=%r reads only committed records", options.guarantee)
+    if options.kafka.get("isolation_level") == "read_uncommitted" and options.guarantee.exactly_once:
+        log.warning("isolation_level has no effect: guarantee=%r reads only committed records", options.guarantee.name)
     settings = of(options, "")
     if (settings["rebalance_timeout_ms"] or settings["session_timeout_ms"]) < options.stop_seconds * 1000:
         log.warning("rebalance_timeout_ms is less than stop_seconds: the group may not wait for running handlers")

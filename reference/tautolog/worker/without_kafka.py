@@ -16,6 +16,7 @@ from tautolog.worker import running
 from tautolog.worker.errors import UsageError, WorkerError
 from tautolog.worker.group.assigned import Assigned, Job
 from tautolog.worker.group.leases import Leases
+from tautolog.worker.guarantees import guarantee_named
 from tautolog.worker.handling import times
 from tautolog.worker.handling.calls import Failed
 from tautolog.worker.handling.chain import composed
@@ -91,7 +92,8 @@ class WithoutKafka:
     """One worker between `start` and `stop`. `TestClient` describes the lists."""
 
     def __init__(self, worker: Worker, store: str | None) -> None:
-        if store is None and worker.guarantee == "inbox":  # the store of the worker may be the one in production
+        if store is None and guarantee_named(worker.guarantee).in_store:
+            # The store of the worker may be the one in production.
             raise UsageError(
                 "guarantee='inbox' writes to a store: give one for the test, as TestClient(worker, store=URL)"
             )
@@ -254,7 +256,7 @@ class WithoutKafka:
     ) -> None:
         self._outbox = store.outbox
         owner = f"test-{uuid.uuid4().hex[:8]}"
-        leased = options.guarantee in {"lease", "inbox"}
+        leased = options.guarantee.leases
         for topic, subscription in options.subscriptions.items():
             log = Partition(uuid.uuid4().hex[:22], 0)  # the store may have the messages of earlier tests
             held = await store.lease([str(log)], owner, LEASE_SECONDS) if leased else {}

@@ -11,16 +11,17 @@ import sys
 from collections.abc import Callable, Coroutine, Mapping
 from datetime import timedelta
 from functools import partial
-from typing import Any, TypeVar, get_args
+from typing import Any, TypeVar
 
 import attrs
 
 from tautolog.worker import running
 from tautolog.worker.errors import UsageError
+from tautolog.worker.guarantees import GuaranteeName, guarantee_named
 from tautolog.worker.handling.retries import RetryPolicy
 from tautolog.worker.handling.steps import Step
 from tautolog.worker.message import Message
-from tautolog.worker.options import Guarantee, Options
+from tautolog.worker.options import Options
 from tautolog.worker.schema_registry import SchemaRegistry
 from tautolog.worker.sending import own_transactions
 from tautolog.worker.sending.sending import GivenHeaders, Outgoing, Sent, record_of
@@ -62,7 +63,7 @@ class Worker:
         *,
         bootstrap: str = "127.0.0.1:9092",
         store: str = "sqlite:///tautolog-worker.sqlite",
-        guarantee: Guarantee = "at-least-once",
+        guarantee: GuaranteeName = "at-least-once",
         lifespan: Callable[[Any], object] | None = None,
         scale: int | str = 1,
         metrics: str | None = None,
@@ -75,8 +76,7 @@ class Worker:
     ) -> None:
         if not group:
             raise UsageError("a worker needs the name of its consumer group: Worker(GROUP)")
-        if guarantee not in get_args(Guarantee):
-            raise UsageError(f"guarantee={guarantee!r}: choose one of {', '.join(get_args(Guarantee))}")
+        guarantee_named(guarantee)
         if min(concurrency, in_flight, in_flight_bytes) < 1 or stop_seconds < 0:
             raise UsageError(
                 "concurrency, in_flight and in_flight_bytes are numbers from 1, stop_seconds is one from 0"
@@ -246,5 +246,7 @@ def _seconds(time: float | timedelta) -> float:
 
 def options_of(worker: Worker) -> Options:
     """The settings and the handlers that the worker has now."""
-    options = Options(**{field.name: getattr(worker, field.name) for field in attrs.fields(Options)})
-    return attrs.evolve(options, lifespan=None if worker.lifespan is None else partial(worker.lifespan, worker))
+    values = {field.name: getattr(worker, field.name) for field in attrs.fields(Options)}
+    values["guarantee"] = guarantee_named(worker.guarantee)
+    values["lifespan"] = None if worker.lifespan is None else partial(worker.lifespan, worker)
+    return Options(**values)

@@ -70,7 +70,7 @@ class Delays:
 
     async def prepare(self) -> bool:
         """Create and check the topics. Return whether there are any. Raises `UsageError` or `KafkaError`."""
-        new_producer = None if self._options.guarantee == "transactional" else self._new_producer
+        new_producer = None if self._options.guarantee.in_kafka else self._new_producer
         for names in self._all:
             most_bytes = await topics.prepare(names, self._cluster, self._admin)
             self._batch_bytes = min(self._batch_bytes, most_bytes // 2)

@@ -85,7 +85,7 @@ class Membership(ConsumerRebalanceListener):  # type: ignore[misc]  # aiokafka h
         subscriptions = self._delays.subscriptions
         self._cluster = Cluster(options.bootstrap, all_settings, subscriptions)
         self._fencing = Fencing(options.group)
-        fences = options.guarantee == "transactional" or any(one.delayed for one in subscriptions.values())
+        fences = options.guarantee.in_kafka or any(one.delayed for one in subscriptions.values())
         self._consumer = kafka.consumer(
             options.bootstrap, options.group, self._fencing.announced(all_settings) if fences else all_settings
         )
@@ -94,7 +94,7 @@ class Membership(ConsumerRebalanceListener):  # type: ignore[misc]  # aiokafka h
         self._dead_letters = DeadLetters(new_producer, options.group)
         retrying = self._retrying = RetryingStore(store)
         owner = f"{self._name}-{uuid.uuid4().hex[:8]}"  # a restarted worker is another owner of leases
-        self._leases = Leases(retrying, owner) if options.guarantee in {"lease", "inbox"} else None
+        self._leases = Leases(retrying, owner) if options.guarantee.leases else None
         self._transactions = (
             Transactions(
                 options.group,
@@ -106,7 +106,7 @@ class Membership(ConsumerRebalanceListener):  # type: ignore[misc]  # aiokafka h
                 Evidence(options.group, options.bootstrap, all_settings, self._admin),
                 self._cluster.warn,
             )
-            if options.guarantee == "transactional"
+            if options.guarantee.in_kafka
             else None
         )
         self._opener = Opener(

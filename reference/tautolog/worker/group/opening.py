@@ -27,7 +27,7 @@ from tautolog.worker.connections.kafka import Admin
 from tautolog.worker.errors import WorkerError
 from tautolog.worker.group.assigned import Assigned
 from tautolog.worker.group.leases import Leases
-from tautolog.worker.options import Guarantee
+from tautolog.worker.guarantees import Guarantee
 from tautolog.worker.sending.transactions import Transactions
 from tautolog.worker.store import Known, Partition, Progress
 from tautolog.worker.store.resume import MARK, Start, start
@@ -117,7 +117,7 @@ class Opener:
         }
         held: dict[str, int] = {}
         if self._leases:
-            held = await self._leases.take(list(map(str, logs.values())), force=self._guarantee == "inbox")
+            held = await self._leases.take(list(map(str, logs.values())), force=self._guarantee.takes_leases_over)
             self.leased = {topic_partition for topic_partition in partitions if str(logs[topic_partition]) not in held}
             logs = {topic_partition: one for topic_partition, one in logs.items() if topic_partition not in self.leased}
         known = await self._store.load(list(logs.values()))
@@ -168,7 +168,7 @@ class Opener:
 
         The store has two notes for each opened partition, one with the name and one with the id. Return the missing notes, too.
         """
-        if self._guarantee != "inbox":
+        if not self._guarantee.in_store:
             return {}, set()
         prefix = f"opened:{self._cluster.id}"
         notes = {
@@ -196,7 +196,7 @@ class Opener:
             committed.offset if committed else None,
             MARK if committed and _is_of_worker(committed.metadata) else None,
             known[partition],
-            inbox=self._guarantee == "inbox",
+            inbox=self._guarantee.in_store,
             ids=self._subscriptions[topic_partition.topic].id is not None,
         )
         if begin.message:
@@ -247,7 +247,7 @@ class Opener:
         return Partition(f"first:{self._cluster.id}:{self._cluster.topics[name].id}", 0)
 
     def _mark(self, topic: Topic) -> str:
-        plain = topic.uuid == ZERO_UUID or self._guarantee == "inbox"
+        plain = topic.uuid == ZERO_UUID or self._guarantee.in_store
         return MARK if plain else f"{MARK} {self._cluster.id} {topic.id}"
 
 

@@ -56,7 +56,7 @@ def conflict(subscription: Subscription, options: Options) -> str | None:
     """The reason why this handler cannot run in processes."""
     if subscription.is_async or subscription.awaits:
         return "needs a plain handler: remove `async`, because a process runs one message at a time"
-    if options.guarantee == "inbox":
+    if options.guarantee.in_store:
         return "does not work with guarantee='inbox', because a transaction of the store cannot move to another process"
     if (subscription.processes or 0) > options.concurrency:
         return f"is above concurrency={options.concurrency}, so some would never work: increase concurrency"

@@ -1,6 +1,6 @@
-"""Processes a job: calls the handler with the guarantee of the worker, and handles its failures.
+"""Processes a job: runs its messages when they are due, and turns a failed run into a retry or a dead letter.
 
-`docs/how-to/choose-a-guarantee.md` describes each guarantee.
+This is the same for all guarantees. `effects.py` has the part that differs.
 """
 
 from __future__ import annotations
@@ -12,7 +12,6 @@ import time
 from collections.abc import Callable, Iterator, Mapping, Sequence
 from concurrent.futures import Executor
 from contextlib import contextmanager, suppress
-from contextvars import Context
 from functools import partial
 
 import attrs
@@ -21,32 +20,25 @@ from aiokafka.errors import KafkaError
 from tautolog.history.operations import Operations
 from tautolog.worker.errors import Reject, Retry, SendError
 from tautolog.worker.group.assigned import Assigned, Job
-from tautolog.worker.group.offsets import to_ranges
-from tautolog.worker.handling.calls import Failed, Overdue, call
+from tautolog.worker.guarantees import Guarantee
+from tautolog.worker.handling.calls import Failed
 from tautolog.worker.handling.crashes import Crashes
 from tautolog.worker.handling.dead_letters import ID_HEADER, DeadLetters, is_for_another_group, one_line, reason
-from tautolog.worker.handling.django_connections import call_and_tidy
-from tautolog.worker.handling.ids import Claim, Ids, id_in_header, identify, key_of_copy
+from tautolog.worker.handling.effects import NotCommitted, PartlyCommitted, Revoked, restored
+from tautolog.worker.handling.ids import Ids, id_in_header, identify, key_of_copy
 from tautolog.worker.handling.retries import FIRST_RUN, Pending
 from tautolog.worker.handling.steps import NotNow, Unfit, through
 from tautolog.worker.handling.times import DELIVER_AT, EXPIRES_AT, Times, first_timestamp, now_ms
-from tautolog.worker.message import Message, Outbox, Record, bytes_of, names
+from tautolog.worker.message import Message, bytes_of, names
 from tautolog.worker.monitoring.counters import Counters
-from tautolog.worker.options import Guarantee
-from tautolog.worker.sending.delivering import Refused
-from tautolog.worker.sending.own_transactions import entry_of
-from tautolog.worker.sending.sending import Outgoing, add_ids, remove_copied_ids
+from tautolog.worker.sending.sending import Outgoing
 from tautolog.worker.store import (
     DeadLetter,
     LeaseLost,
     Note,
-    PartlyRefused,
     Progress,
-    Revocable,
     RolledBack,
-    StoreUnavailable,
 )
-from tautolog.worker.store.outbox import Journal
 from tautolog.worker.store.retrying import RetryingStore
 
 log = logging.getLogger("tautolog.worker")
@@ -59,10 +51,6 @@ FIRST_DELAY, LONGEST_DELAY = 0.5, 30.0
 """The delay before a dead letter is written again grows from the first to the second."""
 REPEATS, REPEAT_SECONDS = 8, 0.002
 """A run that the database has rolled back counts as failed only after this many repeats, because the message may be the cause."""
-
-
-class Revoked(Exception):  # noqa: N818  # the state of the partition
-    """The partition was revoked while a run waited for its beginning."""
 
 
 class Processor:
@@ -101,19 +89,23 @@ class Processor:
         clock_ms: Callable[[], int] = now_ms,
     ) -> None:
         self._store = store
-        self._ids = ids
-        self._dead_letters = dead_letters
         self._group = group
-        self._outgoing = outgoing
-        self._guarantee = guarantee
-        self._threads = threads
+        self._effects = guarantee.effects(
+            store=store,
+            ids=ids,
+            dead_letters=dead_letters,
+            group=group,
+            outgoing=outgoing,
+            threads=threads,
+            counters=counters,
+        )
         self._run = run
         self._lost = lost
         self._counters = counters
         self._history = history
         self._crashes = Crashes(store)
         self._times = Times(clock_ms)
-        self._plain = guarantee in {"at-least-once", "lease"} and history is None
+        self._plain = not guarantee.exactly_once and history is None
 
     async def process(self, job: Job) -> None:
         """Run the handler for the job's messages. Then schedule the next run of those that are left, or start the next job."""
@@ -165,8 +157,8 @@ class Processor:
             try:
                 plain = self._plain and partition.token is None and not partition.subscription.outer
                 if plain and not _needs_checks(partition, messages):
-                    if records := await self._call(job, messages):
-                        await self._deliver(job, records, messages)
+                    if records := await self._effects.call(job, messages):
+                        await self._effects.deliver(job, records, messages)
                     self._counters.finished += len(messages)
                 else:
                     await self._handle(job, messages, 1)
@@ -174,17 +166,17 @@ class Processor:
                 crashes.running -= 1
         except LeaseLost:
             await self._store.save(Progress(), partition.held)  # raises it again if the partition's lease is lost
-            return _restored(messages)  # only the lease on an id is lost: another worker has a copy of the message
+            return restored(messages)  # only the lease on an id is lost: another worker has a copy of the message
         except Failed as failed:
-            return await self._fail(job, _restored(messages), pending.attempt, failed.error)
-        except _Committed as committed:
-            return await self._give_up_refused(job, _restored(messages), pending.attempt, committed)
+            return await self._fail(job, restored(messages), pending.attempt, failed.error)
+        except PartlyCommitted as committed:
+            return await self._give_up_refused(job, restored(messages), pending.attempt, committed)
         except Unfit as unfit:
-            return await self._leave_out(job, _restored(messages), pending.attempt, unfit.reasons)
+            return await self._leave_out(job, restored(messages), pending.attempt, unfit.reasons)
         except NotNow as not_now:
             due = asyncio.get_running_loop().time() + not_now.seconds
             partition.pending |= dict.fromkeys(offsets, attrs.evolve(pending, due=due))
-            return _restored(messages)
+            return restored(messages)
         partition.offsets.finish(offsets)
         return []
 
@@ -231,7 +223,7 @@ class Processor:
         return messages
 
     async def _give_up_refused(
-        self, job: Job, messages: list[Message], attempt: int, committed: _Committed
+        self, job: Job, messages: list[Message], attempt: int, committed: PartlyCommitted
     ) -> list[Message]:
         """End a run whose transaction was committed in part. No message runs again: those with a refused command are dead letters."""
         partition, refusal, ran = job.partition, committed.refusal, committed.claim.messages
@@ -272,12 +264,12 @@ class Processor:
                 return await through(
                     partition.subscription.outer, messages, partial(self._call_unfinished, job, messages)
                 )
-            except _NotCommitted:
-                _restored(messages)
+            except NotCommitted:
+                restored(messages)
             except RolledBack as rolled_back:
                 if (repeats := repeats + 1) > REPEATS:
                     raise Failed(rolled_back.error) from None
-                _restored(messages)
+                restored(messages)
                 log.info("%s runs again: %s", names(messages), reason(rolled_back.error))
                 await asyncio.sleep(random.random() * REPEAT_SECONDS * 2**repeats)  # noqa: S311  # jitter
 
@@ -286,144 +278,7 @@ class Processor:
         partition = job.partition
         with recorded(self._history, partition, messages):
             found = identify(partition, messages) if _may_have_ids(partition, messages) else None
-            if not found:
-                await self._call_and_save(job, Claim(messages), 0)
-            elif self._guarantee == "transactional":
-                first = await self._ids.first_copies(found, messages)
-                await self._call_and_save(job, Claim(first), len(messages) - len(first))
-            elif self._guarantee == "inbox" and self._store.claims_ids:
-                await self._ids.run_claiming(
-                    found, messages, lambda claim: self._call_and_save(job, claim, len(messages) - len(claim.messages))
-                )
-            else:
-                async with self._ids.claim(found, messages) as claim:
-                    await self._call_and_save(job, claim, len(messages) - len(claim.messages))
-
-    async def _call_and_save(self, job: Job, claim: Claim, skipped: int) -> None:
-        """Call the handler, and then save the ids. With the guarantee "inbox" the store commits both in one transaction."""
-        partition, messages = job.partition, claim.messages
-        if not messages:
-            pass
-        elif self._guarantee == "inbox":
-            await self._call_in_transaction(job, claim)
-        elif self._guarantee == "transactional":
-            offsets, outbox = [message.offset for message in messages], Outbox(self._outgoing)
-            await self._call_with(job, messages, outbox, outbox)
-            remove_copied_ids(outbox.records, partition.subscription.topic, messages)
-            partition.finish_with(offsets, outbox.records)
-        else:
-            await self._deliver(job, await self._call(job, messages), messages)
-            if claim.keys:
-                await self._store.save(Progress(ids=list(claim.keys)), {**partition.held, **claim.held})
-        self._counters.finished += len(messages)
-        self._counters.skipped += skipped
-
-    async def _call_in_transaction(self, job: Job, claim: Claim) -> None:
-        """Call the handler in a transaction. Raises `RolledBack` or `_NotCommitted` if the run must be repeated."""
-        partition = job.partition
-        finished = to_ranges(message.offset for message in claim.messages)
-        progress = Progress(finished={partition.log: finished}, ids=list(claim.keys))
-        if job.together and not claim.held:  # or else it may have waited for another run since then
-            progress.ready = job.ready
-        called, journal = False, Journal()
-        try:
-            async with self._store.transaction(progress, {**partition.held, **claim.held}) as transaction:
-                _raise_if_revoked(partition)  # SQLite lets one transaction wait for the other
-                outbox, journal = Outbox(self._outgoing, transaction), transaction.journal
-                await self._call_with(job, claim.messages, transaction, outbox)
-                if journal.entries:
-                    await transaction.settle_journal()
-                    await self._add_records(job, progress, journal, claim.messages)
-                called = True
-        except StoreUnavailable as error:  # the transaction may have been committed: check that
-            await self._store.wait(error)
-            known = await self._store.load([partition.log])
-            if not known[partition.log].is_finished(finished[0].start):
-                raise _NotCommitted from None
-        except PartlyRefused as refusal:
-            raise _Committed(claim, progress, refusal) from None
-        except Exception as error:
-            if called and not isinstance(error, LeaseLost | RolledBack):
-                raise Failed(error) from None  # the store refuses what the handler has written
-            raise
-        if progress.sent and self._store.outbox:
-            self._store.outbox.added()
-        for function in filter(callable, journal.entries):
-            await asyncio.get_running_loop().run_in_executor(self._threads, Context().run, _after_commit, function)
-
-    async def _add_records(self, job: Job, progress: Progress, journal: Journal, messages: list[Message]) -> None:
-        """Put the records of a run into its transaction."""
-        records = [one for one in journal.entries if isinstance(one, Record)]
-        if self._store.outbox is None:  # they come first then, because a crash after the commit would lose them
-            await self._deliver(job, records, messages)
-        elif records:
-            add_ids(records, self._group, _restored(messages))
-            progress.sent = list(map(entry_of, records))
-
-    async def _call_with(
-        self, job: Job, messages: list[Message], transaction: object, outbox: Outbox | None = None
-    ) -> list[Record]:
-        """Call the handler with a transaction, which `Assigned.abandon` revokes at once: a handler may ignore its cancellation."""
-        revocable = transaction if isinstance(transaction, Revocable) else None
-        awaited = job.partition.subscription.awaits
-        for index, message in enumerate(messages):
-            message.transaction = transaction if revocable is None else revocable.for_message(index, awaited=awaited)
-        job.partition.transactions[job] = revocable
-        try:
-            return await self._call(job, messages, outbox, revocable)
-        finally:
-            del job.partition.transactions[job]
-            if revocable is not None:
-                revocable.seal()
-                for message in messages:
-                    message.transaction = revocable.after_run(message.transaction)
-
-    async def _call(
-        self, job: Job, messages: list[Message], outbox: Outbox | None = None, transaction: Revocable | None = None
-    ) -> list[Record]:
-        """Call the handler, and return its records. A run that the worker has cancelled has no result, even if the handler returns."""
-        outbox = outbox or Outbox(self._outgoing)
-        subscription, runner = job.partition.subscription, job.runner
-        runner.in_handler, runner.seen_at = True, None
-        try:
-            await call(subscription, messages, self._threads, outbox, transaction)
-        except Failed as failed:
-            outbox.open = False
-            if runner.task.cancelling():
-                await runner.end_if_dismissed()
-            if isinstance(failed, Overdue):
-                await self._wait_for_thread(job, failed)
-            raise
-        finally:
-            outbox.open = runner.in_handler = False
-        if runner.task.cancelling():
-            await runner.end_if_dismissed()
-        return outbox.records
-
-    async def _wait_for_thread(self, job: Job, overdue: Overdue) -> None:
-        """Wait for a thread that has outlived its timeout. It may never end, so the next owner must know that this run has failed."""
-        partition, limit = job.partition, overdue.limit
-        if running := [thread for thread in limit.threads if not thread.done()]:
-            why, subscription = reason(overdue.error), partition.subscription
-            log.warning("%s: %s; its key waits until its thread ends", job, why)
-            partition.attempts |= dict.fromkeys(limit.offsets, limit.attempt)
-            if subscription.policy.next_run(limit.attempt, overdue.error, len(limit.offsets), 0.0) is None:
-                letter = DeadLetter(subscription.dead_letter, limit.attempt, why)
-                await self._store.save(Progress(dead={partition.log: {limit.offsets[0]: letter}}), partition.held)
-            await asyncio.wait(running)
-
-    async def _deliver(self, job: Job, records: list[Record], messages: list[Message]) -> None:
-        """Write the records that the run of these messages has sent."""
-        if not records:
-            return
-        add_ids(records, self._group, _restored(messages))
-        try:
-            with job.runner.writing(pause=True):
-                await self._outgoing.deliver(records)
-        except Refused as error:
-            raise Failed(Reject(str(error))) from None
-        except SendError as error:
-            raise Failed(error) from None
+            await self._effects.run(job, messages, found)
 
     async def _write_dead_letter(self, job: Job, message: Message, *, saved: bool = False) -> list[Message]:
         """Write the dead letter that is pending. If Kafka does not take it now, return the message, so that no task waits."""
@@ -440,11 +295,7 @@ class Processor:
             await self._store.save(Progress(dead={partition.log: {message.offset: letter}}), partition.held)
         try:
             with job.runner.writing(pause=False):
-                if self._guarantee == "transactional":
-                    await self._ids.give_back(partition, message)
-                    partition.finish_with([message.offset], [await self._dead_letters.record(message, letter)])
-                else:
-                    await self._dead_letters.send(message, letter)
+                await self._effects.write_dead_letter(partition, message, letter)
         except KafkaError as error:
             log.warning(
                 "%s cannot be written to the dead-letter topic %s, and waits until it can: %s",
@@ -462,26 +313,6 @@ class Processor:
         return []
 
 
-class _NotCommitted(Exception):  # noqa: N818  # the result of a run
-    """The store did not answer during a run. It answers again, and has not committed the run."""
-
-
-class _Committed(Exception):  # noqa: N818  # the result of a run
-    """The store has committed a run, except for some commands of the handler."""
-
-    def __init__(self, claim: Claim, progress: Progress, refusal: PartlyRefused) -> None:
-        self.claim = claim
-        self.progress = progress
-        self.refusal = refusal
-
-
-def _after_commit(function: Callable[[], object]) -> None:
-    try:
-        call_and_tidy(lambda _: function(), None)
-    except BaseException:  # the code of the user, like a handler
-        log.exception("a function of on_commit has failed; its message is finished, so it does not run again")
-
-
 def _needs_checks(partition: Assigned, messages: Sequence[Message]) -> bool:
     for message in messages:
         for name, _ in message.headers:
@@ -496,17 +327,6 @@ def _may_have_ids(partition: Assigned, messages: Sequence[Message]) -> bool:
             if name == ID_HEADER or (message.origin and partition.held):
                 return True
     return partition.subscription.id is not None
-
-
-def _raise_if_revoked(partition: Assigned) -> None:
-    if partition.revoked:
-        raise Revoked
-
-
-def _restored(messages: list[Message]) -> list[Message]:
-    for message in messages:
-        message.restore()
-    return messages
 
 
 def trace_of_handler(error: BaseException) -> BaseException | None:

@@ -1,0 +1,88 @@
+"""The guarantees of a worker: one object for each, which says what the other parts must do for it.
+
+Users choose one by its name. `docs/how-to/choose-a-guarantee.md` describes what they get.
+"""
+
+from __future__ import annotations
+
+from collections.abc import Iterable
+from typing import Final, Literal
+
+import attrs
+
+from tautolog.worker.errors import UsageError
+from tautolog.worker.handling.effects import Effects, EffectsInKafka, EffectsInStore
+from tautolog.worker.subscription import Subscription
+
+GuaranteeName = Literal["at-least-once", "lease", "inbox", "transactional"]
+
+
+@attrs.frozen
+class Guarantee:
+    """One guarantee.
+
+    Attributes:
+        name: The argument `guarantee` of `Worker`.
+        description: The end of the line that a worker prints when it is ready.
+        effects: Commits what a handler has done.
+        leases: The worker holds a lease on each partition, and on each id while it processes it.
+
+    """
+
+    name: GuaranteeName
+    description: str
+    effects: type[Effects] = Effects
+    leases: bool = False
+
+    @property
+    def in_store(self) -> bool:
+        """Whether a handler runs in a transaction of the store."""
+        return self.effects is EffectsInStore
+
+    @property
+    def in_kafka(self) -> bool:
+        """Whether the offsets are committed in transactions of Kafka, together with the records."""
+        return self.effects is EffectsInKafka
+
+    @property
+    def exactly_once(self) -> bool:
+        """Such a worker reads only committed records. Otherwise a transaction that is aborted and repeated would have two effects."""
+        return self.in_store or self.in_kafka
+
+    @property
+    def takes_leases_over(self) -> bool:
+        """Whether a new owner need not wait for the lease of the old one, because the store then refuses the old one's effects."""
+        return self.in_store
+
+    def check(self, store: str, subscriptions: Iterable[Subscription]) -> None:
+        """Raise `UsageError` if the guarantee cannot hold with this store or these handlers."""
+        if self.in_store and store == "memory:":
+            stores = "sqlite:///FILE, postgresql://... or redis://..."
+            raise UsageError(f"guarantee={self.name!r} needs a store that takes effects: {stores}")
+        if self.in_kafka and any(one.id for one in subscriptions):
+            raise UsageError(f"guarantee={self.name!r} recognises messages by their offset only: remove id=")
+
+
+GUARANTEES: Final = (
+    Guarantee("at-least-once", "at least once: after a crash, unfinished messages are processed again"),
+    Guarantee("lease", "at least once, and never by two workers at the same time", leases=True),
+    Guarantee(
+        "inbox",
+        "exactly once: an effect in the store is committed together with its message",
+        EffectsInStore,
+        leases=True,
+    ),
+    Guarantee(
+        "transactional",
+        "exactly once: the records that a handler sends are committed together with its message",
+        EffectsInKafka,
+    ),
+)
+
+
+def guarantee_named(name: str) -> Guarantee:
+    """Return the guarantee with this name. Raises `UsageError`."""
+    for guarantee in GUARANTEES:
+        if guarantee.name == name:
+            return guarantee
+    raise UsageError(f"guarantee={name!r}: choose one of {', '.join(one.name for one in GUARANTEES)}")

@@ -1,0 +1,268 @@
+"""Calls a handler, and commits its effects: the records that it sends, what it writes to the store, and the ids of its messages.
+
+The guarantees differ in what is committed together:
+
+| class | guarantees | a crash between two steps |
+|---|---|---|
+| `Effects` | "at-least-once", "lease" | repeats the run: first the handler, then its records, then its ids |
+| `EffectsInStore` | "inbox" | cannot happen: one transaction of the store has the effects, the ids and the finished offsets |
+| `EffectsInKafka` | "transactional" | cannot happen: the records wait in their partition for the transaction that commits their offset |
+"""
+
+from __future__ import annotations
+
+import asyncio
+import logging
+from collections.abc import Callable, Mapping
+from concurrent.futures import Executor
+from contextvars import Context
+
+from tautolog.worker.errors import Reject, SendError
+from tautolog.worker.group.assigned import Assigned, Job
+from tautolog.worker.group.offsets import to_ranges
+from tautolog.worker.handling.calls import Failed, Overdue, call
+from tautolog.worker.handling.dead_letters import DeadLetters, reason
+from tautolog.worker.handling.django_connections import call_and_tidy
+from tautolog.worker.handling.ids import Claim, Identity, Ids
+from tautolog.worker.message import Message, Outbox, Record
+from tautolog.worker.monitoring.counters import Counters
+from tautolog.worker.sending.delivering import Refused
+from tautolog.worker.sending.own_transactions import entry_of
+from tautolog.worker.sending.sending import Outgoing, add_ids, remove_copied_ids
+from tautolog.worker.store import (
+    DeadLetter,
+    LeaseLost,
+    PartlyRefused,
+    Progress,
+    Revocable,
+    RolledBack,
+    StoreUnavailable,
+)
+from tautolog.worker.store.outbox import Journal
+from tautolog.worker.store.retrying import RetryingStore
+
+log = logging.getLogger("tautolog.worker")
+
+
+class Revoked(Exception):  # noqa: N818  # the state of the partition
+    """The partition was revoked while a run waited for its beginning."""
+
+
+class NotCommitted(Exception):  # noqa: N818  # the result of a run
+    """The store did not answer during a run. It answers again, and has not committed the run."""
+
+
+class PartlyCommitted(Exception):  # noqa: N818  # the result of a run
+    """The store has committed a run, except for some commands of the handler."""
+
+    def __init__(self, claim: Claim, progress: Progress, refusal: PartlyRefused) -> None:
+        self.claim = claim
+        self.progress = progress
+        self.refusal = refusal
+
+
+class Effects:
+    """Commits each effect of a run by itself. `Processor` describes the arguments."""
+
+    def __init__(
+        self,
+        *,
+        store: RetryingStore,
+        ids: Ids,
+        dead_letters: DeadLetters,
+        group: str,
+        outgoing: Outgoing,
+        threads: Executor,
+        counters: Counters,
+    ) -> None:
+        self._store = store
+        self._ids = ids
+        self._dead_letters = dead_letters
+        self._group = group
+        self._outgoing = outgoing
+        self._threads = threads
+        self._counters = counters
+
+    async def run(self, job: Job, messages: list[Message], found: Mapping[Message, Identity] | None) -> None:
+        """Call the handler for the messages that are no copies of finished ones. `found` has the messages with an id."""
+        if found:
+            await self._run_with_ids(job, messages, found)
+        else:
+            await self._run_claimed(job, Claim(messages), 0)
+
+    async def write_dead_letter(self, partition: Assigned, message: Message, letter: DeadLetter) -> None:  # noqa: ARG002  # for subclasses
+        """Write a dead letter. Raises `KafkaError`."""
+        await self._dead_letters.send(message, letter)
+
+    async def call(
+        self, job: Job, messages: list[Message], outbox: Outbox | None = None, transaction: Revocable | None = None
+    ) -> list[Record]:
+        """Call the handler, and return its records. A run that the worker has cancelled has no result, even if the handler returns."""
+        outbox = outbox or Outbox(self._outgoing)
+        subscription, runner = job.partition.subscription, job.runner
+        runner.in_handler, runner.seen_at = True, None
+        try:
+            await call(subscription, messages, self._threads, outbox, transaction)
+        except Failed as failed:
+            outbox.open = False
+            if runner.task.cancelling():
+                await runner.end_if_dismissed()
+            if isinstance(failed, Overdue):
+                await self._wait_for_thread(job, failed)
+            raise
+        finally:
+            outbox.open = runner.in_handler = False
+        if runner.task.cancelling():
+            await runner.end_if_dismissed()
+        return outbox.records
+
+    async def deliver(self, job: Job, records: list[Record], messages: list[Message]) -> None:
+        """Write the records that the run of these messages has sent."""
+        if not records:
+            return
+        add_ids(records, self._group, restored(messages))
+        try:
+            with job.runner.writing(pause=True):
+                await self._outgoing.deliver(records)
+        except Refused as error:
+            raise Failed(Reject(str(error))) from None
+        except SendError as error:
+            raise Failed(error) from None
+
+    async def _run_with_ids(self, job: Job, messages: list[Message], found: Mapping[Message, Identity]) -> None:
+        async with self._ids.claim(found, messages) as claim:
+            await self._run_claimed(job, claim, len(messages) - len(claim.messages))
+
+    async def _run_claimed(self, job: Job, claim: Claim, skipped: int) -> None:
+        if claim.messages:
+            await self._call_and_commit(job, claim)
+        self._counters.finished += len(claim.messages)
+        self._counters.skipped += skipped
+
+    async def _call_and_commit(self, job: Job, claim: Claim) -> None:
+        await self.deliver(job, await self.call(job, claim.messages), claim.messages)
+        if claim.keys:
+            await self._store.save(Progress(ids=list(claim.keys)), {**job.partition.held, **claim.held})
+
+    async def _call_with(
+        self, job: Job, messages: list[Message], transaction: object, outbox: Outbox | None = None
+    ) -> list[Record]:
+        """Call the handler with a transaction, which `Assigned.abandon` revokes at once: a handler may ignore its cancellation."""
+        revocable = transaction if isinstance(transaction, Revocable) else None
+        awaited = job.partition.subscription.awaits
+        for index, message in enumerate(messages):
+            message.transaction = transaction if revocable is None else revocable.for_message(index, awaited=awaited)
+        job.partition.transactions[job] = revocable
+        try:
+            return await self.call(job, messages, outbox, revocable)
+        finally:
+            del job.partition.transactions[job]
+            if revocable is not None:
+                revocable.seal()
+                for message in messages:
+                    message.transaction = revocable.after_run(message.transaction)
+
+    async def _wait_for_thread(self, job: Job, overdue: Overdue) -> None:
+        """Wait for a thread that has outlived its timeout. It may never end, so the next owner must know that this run has failed."""
+        partition, limit = job.partition, overdue.limit
+        if running := [thread for thread in limit.threads if not thread.done()]:
+            why, subscription = reason(overdue.error), partition.subscription
+            log.warning("%s: %s; its key waits until its thread ends", job, why)
+            partition.attempts |= dict.fromkeys(limit.offsets, limit.attempt)
+            if subscription.policy.next_run(limit.attempt, overdue.error, len(limit.offsets), 0.0) is None:
+                letter = DeadLetter(subscription.dead_letter, limit.attempt, why)
+                await self._store.save(Progress(dead={partition.log: {limit.offsets[0]: letter}}), partition.held)
+            await asyncio.wait(running)
+
+
+class EffectsInStore(Effects):
+    """Commits the effects of a run in one transaction of the store."""
+
+    async def _run_with_ids(self, job: Job, messages: list[Message], found: Mapping[Message, Identity]) -> None:
+        if self._store.claims_ids:
+            await self._ids.run_claiming(
+                found, messages, lambda claim: self._run_claimed(job, claim, len(messages) - len(claim.messages))
+            )
+        else:
+            await super()._run_with_ids(job, messages, found)
+
+    async def _call_and_commit(self, job: Job, claim: Claim) -> None:
+        """Call the handler in a transaction. Raises `RolledBack` or `NotCommitted` if the run must be repeated."""
+        partition = job.partition
+        finished = to_ranges(message.offset for message in claim.messages)
+        progress = Progress(finished={partition.log: finished}, ids=list(claim.keys))
+        if job.together and not claim.held:  # or else it may have waited for another run since then
+            progress.ready = job.ready
+        called, journal = False, Journal()
+        try:
+            async with self._store.transaction(progress, {**partition.held, **claim.held}) as transaction:
+                _raise_if_revoked(partition)  # SQLite lets one transaction wait for the other
+                outbox, journal = Outbox(self._outgoing, transaction), transaction.journal
+                await self._call_with(job, claim.messages, transaction, outbox)
+                if journal.entries:
+                    await transaction.settle_journal()
+                    await self._add_records(job, progress, journal, claim.messages)
+                called = True
+        except StoreUnavailable as error:  # the transaction may have been committed: check that
+            await self._store.wait(error)
+            known = await self._store.load([partition.log])
+            if not known[partition.log].is_finished(finished[0].start):
+                raise NotCommitted from None
+        except PartlyRefused as refusal:
+            raise PartlyCommitted(claim, progress, refusal) from None
+        except Exception as error:
+            if called and not isinstance(error, LeaseLost | RolledBack):
+                raise Failed(error) from None  # the store refuses what the handler has written
+            raise
+        if progress.sent and self._store.outbox:
+            self._store.outbox.added()
+        for function in filter(callable, journal.entries):
+            await asyncio.get_running_loop().run_in_executor(self._threads, Context().run, _after_commit, function)
+
+    async def _add_records(self, job: Job, progress: Progress, journal: Journal, messages: list[Message]) -> None:
+        """Put the records of a run into its transaction."""
+        records = [one for one in journal.entries if isinstance(one, Record)]
+        if self._store.outbox is None:  # they come first then, because a crash after the commit would lose them
+            await self.deliver(job, records, messages)
+        elif records:
+            add_ids(records, self._group, restored(messages))
+            progress.sent = list(map(entry_of, records))
+
+
+class EffectsInKafka(Effects):
+    """Keeps the records of a run for the transaction of Kafka that commits its offset (`sending/transactions.py`)."""
+
+    async def write_dead_letter(self, partition: Assigned, message: Message, letter: DeadLetter) -> None:
+        """Keep a dead letter like a record of the handler. Raises `KafkaError`."""
+        await self._ids.give_back(partition, message)
+        partition.finish_with([message.offset], [await self._dead_letters.record(message, letter)])
+
+    async def _run_with_ids(self, job: Job, messages: list[Message], found: Mapping[Message, Identity]) -> None:
+        first = await self._ids.first_copies(found, messages)
+        await self._run_claimed(job, Claim(first), len(messages) - len(first))
+
+    async def _call_and_commit(self, job: Job, claim: Claim) -> None:
+        partition, messages = job.partition, claim.messages
+        offsets, outbox = [message.offset for message in messages], Outbox(self._outgoing)
+        await self._call_with(job, messages, outbox, outbox)
+        remove_copied_ids(outbox.records, partition.subscription.topic, messages)
+        partition.finish_with(offsets, outbox.records)
+
+
+def _raise_if_revoked(partition: Assigned) -> None:
+    if partition.revoked:
+        raise Revoked
+
+
+def restored(messages: list[Message]) -> list[Message]:
+    """Undo what a handler has changed in these messages, and return them."""
+    for message in messages:
+        message.restore()
+    return messages
+
+
+def _after_commit(function: Callable[[], object]) -> None:
+    try:
+        call_and_tidy(lambda _: function(), None)
+    except BaseException:  # the code of the user, like a handler
+        log.exception("a function of on_commit has failed; its message is finished, so it does not run again")
