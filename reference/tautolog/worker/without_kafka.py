@@ -293,7 +293,7 @@ class WithoutKafka:
 
     async def _process(self, job: Job) -> None:
         await self._processor.process(job)
-        for _, record in job.partition.take_records(job.partition.offsets.committable):
+        for _, record in job.partition.records.take(job.partition.offsets.committable):
             (self._dead if record.letter else self._written)(record)
         self._jobs -= 1
         if not self._jobs:

@@ -88,7 +88,7 @@ def fail_to_commit(record, *errors, before=()):
         )
         await transactions.open([PLACE])
         partition = Assigned(PLACE, "orders:0", SimpleNamespace(dead_letter="dead"), 0, Known(), {})
-        partition.records[0] = [*before, record]
+        partition.records.add([0], [*before, record])
         return await transactions.commit({partition: 1})
 
     assert asyncio.run(scenario()) is False

@@ -7,6 +7,7 @@ import types
 
 import pytest
 
+from tautolog.worker.group.assigned_parts import ActiveJobs, CrashMarks
 from tautolog.worker.handling.runners import Runners
 
 COUNT = 4
@@ -26,7 +27,7 @@ def busy_seconds(jobs, monkeypatch, processes=None):
         async with asyncio.TaskGroup() as tasks:
             runners.start(tasks, lambda _: asyncio.Event().wait())
             partition = types.SimpleNamespace(
-                begin=int, end=int, revoked=False, slow_writes=0, subscription=subscription
+                jobs=ActiveJobs(), marks=CrashMarks(crashed=False), revoked=False, subscription=subscription
             )
             for _ in range(jobs):
                 runners.put(types.SimpleNamespace(partition=partition))

@@ -26,7 +26,7 @@ def test_store_learns_of_a_transaction_that_ends_after_its_save():
         partition.offsets.take([5, 6])
         partition.offsets.finish([5, 6])
         await saver.save([partition])
-        partition.committed = 7
+        partition.commit.offset = 7
         await saver.save([partition])
         await saver.save([partition])
 

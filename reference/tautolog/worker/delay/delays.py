@@ -88,7 +88,7 @@ class Delays:
         """Let an opened partition hand over its delayed messages, or unwrap its due ones."""
         topic = partition.topic_partition.topic
         if intake := self._intakes.get(topic):
-            partition.sort_out, partition.before_commit = intake.take, intake.address
+            partition.sort_out, partition.records.before_commit = intake.take, intake.address
         elif topic != partition.subscription.topic:
             partition.sort_out = _unwrap
             self._due[partition.topic_partition] = partition
@@ -147,7 +147,7 @@ class Delays:
         """Delete records one interval after their commit, because a store that loses its last writes needs them again."""
         done: dict[TopicPartition, int] = {}
         while True:
-            committed = {name: partition.committed for name, partition in self._due.items()}
+            committed = {name: partition.commit.offset for name, partition in self._due.items()}
             await asyncio.sleep(topics.TRIM_SECONDS)
             await topics.trim(
                 self._cluster, {one: at for one, at in committed.items() if not self._due[one].revoked}, done

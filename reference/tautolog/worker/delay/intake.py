@@ -73,7 +73,7 @@ class Intake:
                 taken.append((message.offset, wrapped, message.value))
         if self._new_producer is None:
             for offset, key, value in taken:
-                partition.finish_with((offset,), [Record(self._names.wait, {"key": key, "value": value})])
+                partition.records.add((offset,), [Record(self._names.wait, {"key": key, "value": value})])
             self._finish(partition, taken)
         elif taken:
             self._unwritten.setdefault(partition, []).extend(taken)
@@ -124,7 +124,7 @@ class Intake:
 
     async def _try(self, unwritten: dict[Assigned, Taken]) -> bool:
         for partition in unwritten:
-            partition.begin()  # a rebalance waits for the write, or the next owner would repeat it
+            partition.jobs.begin()  # a rebalance waits for the write, or the next owner would repeat it
         try:
             async with asyncio.timeout(TRANSACTION_SECONDS):
                 await self._write([one for taken in unwritten.values() for one in taken])
@@ -137,7 +137,7 @@ class Intake:
             return False
         finally:
             for partition in unwritten:
-                partition.end()
+                partition.jobs.end()
         return True
 
     async def _write(self, taken: Taken) -> None:

@@ -387,6 +387,8 @@ class Membership(ConsumerRebalanceListener):  # type: ignore[misc]  # aiokafka h
     def _why_paused(self) -> str | None:
         reasons = [pause.why for pause in self._transactions.paused.values()] if self._transactions else []
         reasons += [
-            f"{one} is paused until Kafka takes its records" for one in self._partitions.values() if one.slow_writes
+            f"{one} is paused until Kafka takes its records"
+            for one in self._partitions.values()
+            if one.jobs.slow_writes
         ]
         return next(iter(reasons), None)

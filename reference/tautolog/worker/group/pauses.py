@@ -69,4 +69,4 @@ class Evidence:
     async def is_unchanged(self, partition: Assigned) -> bool:
         """Whether no transaction was committed for the partition that this worker does not know of."""
         found = await self._admin.committed(self._group, [partition.topic_partition])
-        return [one.offset for one in found.values()] == [partition.committed]
+        return [one.offset for one in found.values()] == [partition.commit.offset]

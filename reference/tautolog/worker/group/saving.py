@@ -67,11 +67,11 @@ class Saver:
             held.update(partition.held)
             finished = partition.offsets.unsaved()
             # A slow or paused transaction is committed after the save that has seen its messages finish.
-            if self._transactions and (finished or partition.stored < partition.committed):
-                finished, partition.stored = [range(partition.committed)], partition.committed
+            if self._transactions and (finished or partition.commit.stored < partition.commit.offset):
+                finished, partition.commit.stored = [range(partition.commit.offset)], partition.commit.offset
             if finished:
                 progress.finished[partition.log] = finished
-            partition.move_runs(progress)
+            partition.unsaved.move_to(progress, partition.log)
             if partition.ends_cleanly():
                 progress.open[partition.log] = False
         if progress.partitions():
@@ -82,7 +82,7 @@ class Saver:
                     self._lost(partition)
 
     async def _commit(self, committable: Mapping[Assigned, int]) -> None:
-        offsets = {one: offset for one, offset in committable.items() if offset > one.committed and not one.lost}
+        offsets = {one: offset for one, offset in committable.items() if offset > one.commit.offset and not one.lost}
         if not offsets:
             return
         value = {str(partition): offset for partition, offset in offsets.items()}
@@ -99,7 +99,7 @@ class Saver:
         try:
             async with asyncio.timeout(COMMIT_SECONDS):
                 await self._consumer.commit(
-                    {p.topic_partition: OffsetAndMetadata(offset, p.mark) for p, offset in offsets.items()}
+                    {p.topic_partition: OffsetAndMetadata(offset, p.commit.metadata) for p, offset in offsets.items()}
                 )
         except (CommitFailedError, IllegalStateError):
             log.info("a rebalance came before offsets were committed: finished messages are fetched again and skipped")
@@ -110,5 +110,5 @@ class Saver:
             )
             return "info"
         for partition, offset in offsets.items():
-            partition.committed = offset
+            partition.commit.offset = offset
         return "ok"

@@ -47,22 +47,22 @@ class Crashes:
     async def watch(self, partition: Assigned, offsets: Sequence[int], pending: Pending) -> AsyncIterator[None]:
         """Surround a run. The block begins when the store knows what the next owner needs after a crash."""
         now = asyncio.get_running_loop().time()
-        if partition.watched_until is None:
-            partition.watched_until = now + WATCH_SECONDS if partition.crashed else now
-        watched = now < partition.watched_until
+        if partition.marks.watched_until is None:
+            partition.marks.watched_until = now + WATCH_SECONDS if partition.marks.crashed else now
+        watched = now < partition.marks.watched_until
         seconds = ALONE_SECONDS * 2 ** min(max(pending.crashes - 2, 0), 10)
         alone = await self._wait_for_turn(seconds if pending.crashes else None)
         self.running += 1
         ended, keeper = asyncio.Event(), None
-        marked = watched or pending.crashes or (partition.crashed and pending.attempt > 1)
+        marked = watched or pending.crashes or (partition.marks.crashed and pending.attempt > 1)
         try:
             mark = Note(crashes=pending.crashes, running=Running.ALONE if alone else Running.WITH_OTHERS)
             marks = dict.fromkeys(offsets if marked else (), mark)
-            partition.marked |= marks
+            partition.marks.marked |= marks
             if marked and pending.attempt > 1:
-                partition.attempts |= dict.fromkeys(offsets, pending.attempt - 1)
+                partition.unsaved.attempts |= dict.fromkeys(offsets, pending.attempt - 1)
             await self.save(partition, marks)
-            partition.careful = watched
+            partition.marks.careful = watched
             if alone:
                 keeper = asyncio.create_task(self._stay_alone(partition, marks, ended, seconds))
                 keeper.add_done_callback(lambda _: self.turn.release())
@@ -81,15 +81,15 @@ class Crashes:
 
     async def save(self, partition: Assigned, notes: Mapping[int, Note]) -> None:
         """Store these notes now. Runs that wait at the same time share one write."""
-        partition.urgent |= notes
-        async with partition.saving:
-            if partition.urgent or not partition.opened:
+        partition.marks.urgent |= notes
+        async with partition.marks.saving:
+            if partition.marks.urgent or not partition.marks.opened:
                 progress = Progress(open={partition.log: True})
-                partition.notes |= partition.urgent
-                partition.urgent = {}
-                partition.move_runs(progress)
+                partition.unsaved.notes |= partition.marks.urgent
+                partition.marks.urgent = {}
+                partition.unsaved.move_to(progress, partition.log)
                 await self._store.save(progress, partition.held)
-                partition.opened = True
+                partition.marks.opened = True
 
     async def _wait_for_turn(self, seconds: float | None) -> bool:
         """Wait while a suspect runs. With `seconds`, also wait for the end of all other runs, and keep the turn if they end."""
@@ -125,5 +125,5 @@ class Crashes:
         if keeper:
             await keeper
         for offset in offsets:
-            if partition.marked.pop(offset, None):
-                partition.notes[offset] = Note()
+            if partition.marks.marked.pop(offset, None):
+                partition.unsaved.notes[offset] = Note()

@@ -152,11 +152,11 @@ class Effects:
         awaited = job.partition.subscription.awaits
         for index, message in enumerate(messages):
             message.transaction = transaction if revocable is None else revocable.for_message(index, awaited=awaited)
-        job.partition.transactions[job] = revocable
+        job.partition.jobs.transactions[job] = revocable
         try:
             return await self.call(job, messages, outbox, revocable)
         finally:
-            del job.partition.transactions[job]
+            del job.partition.jobs.transactions[job]
             if revocable is not None:
                 revocable.seal()
                 for message in messages:
@@ -168,7 +168,7 @@ class Effects:
         if running := [thread for thread in limit.threads if not thread.done()]:
             why, subscription = reason(overdue.error), partition.subscription
             log.warning("%s: %s; its key waits until its thread ends", job, why)
-            partition.attempts |= dict.fromkeys(limit.offsets, limit.attempt)
+            partition.unsaved.attempts |= dict.fromkeys(limit.offsets, limit.attempt)
             if subscription.policy.next_run(limit.attempt, overdue.error, len(limit.offsets), 0.0) is None:
                 letter = DeadLetter(subscription.dead_letter, limit.attempt, why)
                 await self._store.save(Progress(dead={partition.log: {limit.offsets[0]: letter}}), partition.held)
@@ -235,7 +235,7 @@ class EffectsInKafka(Effects):
     async def write_dead_letter(self, partition: Assigned, message: Message, letter: DeadLetter) -> None:
         """Keep a dead letter like a record of the handler. Raises `KafkaError`."""
         await self._ids.give_back(partition, message)
-        partition.finish_with([message.offset], [await self._dead_letters.record(message, letter)])
+        partition.records.add([message.offset], [await self._dead_letters.record(message, letter)])
 
     async def _run_with_ids(self, job: Job, messages: list[Message], found: Mapping[Message, Identity]) -> None:
         first = await self._ids.first_copies(found, messages)
@@ -246,7 +246,7 @@ class EffectsInKafka(Effects):
         offsets, outbox = [message.offset for message in messages], Outbox(self._outgoing)
         await self._call_with(job, messages, outbox, outbox)
         remove_copied_ids(outbox.records, partition.subscription.topic, messages)
-        partition.finish_with(offsets, outbox.records)
+        partition.records.add(offsets, outbox.records)
 
 
 def _raise_if_revoked(partition: Assigned) -> None:

@@ -146,7 +146,7 @@ class Processor:
             if pending.letter is not None:  # this is decided: the handler must not run again
                 return await self._write_dead_letter(job, messages[0])
         try:
-            if pending is not FIRST_RUN or partition.careful or crashes.turn.locked():
+            if pending is not FIRST_RUN or partition.marks.careful or crashes.turn.locked():
                 async with crashes.watch(partition, offsets, pending):
                     if not partition.revoked:
                         await self._handle(job, messages, pending.attempt)
@@ -217,7 +217,7 @@ class Processor:
         offsets = [message.offset for message in messages]
         due = asyncio.get_running_loop().time() + following.delay
         partition.pending |= dict.fromkeys(offsets, Pending(attempt + 1, due))
-        partition.attempts |= dict.fromkeys(offsets, attempt)
+        partition.unsaved.attempts |= dict.fromkeys(offsets, attempt)
         if isinstance(error, Retry) and error.after and following.delay:
             await self._crashes.save(partition, dict.fromkeys(offsets, Note(due=time.time() + following.delay)))
         return messages

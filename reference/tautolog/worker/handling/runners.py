@@ -44,7 +44,7 @@ class Runner(HandlerTask):
         def step_aside() -> None:
             nonlocal slow
             slow = pause
-            partition.slow_writes += slow
+            partition.jobs.slow_writes += slow
             if not (self.retired or self.dismissed):
                 self.retired = True
                 self._start_another()
@@ -54,9 +54,9 @@ class Runner(HandlerTask):
             yield
         finally:
             timer.cancel()
-            partition.slow_writes -= slow
-            if slow and not partition.slow_writes:
-                held_back, partition.held_back = partition.held_back, []
+            partition.jobs.slow_writes -= slow
+            if slow and not partition.jobs.slow_writes:
+                held_back, partition.jobs.held_back = partition.jobs.held_back, []
                 for job in held_back:
                     self._put(job)
 
@@ -130,7 +130,7 @@ class Runners:
         try:
             async with asyncio.timeout(seconds):
                 for partition in partitions:
-                    await partition.idle.wait()
+                    await partition.jobs.idle.wait()
         except TimeoutError:
             return self.cancel(partitions)
         return []
@@ -182,19 +182,19 @@ class Runners:
                 await allowed.wait()
             partition = job.partition
             runner.job, job.runner = job, runner
-            partition.begin()
+            partition.jobs.begin()
             try:
-                if partition.slow_writes:
-                    partition.held_back.append(job)
+                if partition.jobs.slow_writes:
+                    partition.jobs.held_back.append(job)
                 elif not partition.revoked:
                     await self._process(job)
             except asyncio.CancelledError:
                 if not runner.replaced:
-                    partition.interrupted = True
+                    partition.marks.interrupted = True
                 raise
             finally:
                 runner.job = None
-                partition.end()
+                partition.jobs.end()
                 if ordered is not None:
                     ordered.ended(job)
                     self._wake_one()  # a job may have waited for this process

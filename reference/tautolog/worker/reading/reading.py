@@ -199,4 +199,4 @@ class Reader:
 
 def _memory(source: Source) -> int:
     partition = source.partition
-    return partition.offsets.unfinished_bytes + partition.outbox_bytes + source.backlog.open_bytes
+    return partition.offsets.unfinished_bytes + partition.records.size + source.backlog.open_bytes

@@ -132,7 +132,7 @@ class Transactions:
         A slow transaction continues after the call, so that it holds up no other partition. A revoked partition has no later call.
         """
         await asyncio.gather(*(self._commit_in_time(partition, offset) for partition, offset in offsets.items()))
-        return all(partition.committed >= offset for partition, offset in offsets.items())
+        return all(partition.commit.offset >= offset for partition, offset in offsets.items())
 
     async def _commit_in_time(self, partition: Assigned, offset: int) -> None:
         if task := self._running.get(partition):
@@ -144,7 +144,7 @@ class Transactions:
         pause = self.paused.get(partition)
         if pause and (partition.revoked or asyncio.get_running_loop().time() < pause.until):
             return
-        if not partition.lost and offset > partition.committed:
+        if not partition.lost and offset > partition.commit.offset:
             task = self._running[partition] = asyncio.create_task(self._commit(partition, offset))
             await asyncio.wait([task], timeout=None if partition.revoked else 0 if pause else SLOW_SECONDS)
             if task.done():
@@ -158,9 +158,9 @@ class Transactions:
 
     async def _commit(self, partition: Assigned, offset: int) -> None:
         producer = self._producers[partition.topic_partition]
-        records = partition.take_records(offset)
-        if partition.before_commit:
-            partition.before_commit(records)
+        records = partition.records.take(offset)
+        if partition.records.before_commit:
+            partition.records.before_commit(records)
         # The topics that have failed come first, because an open transaction holds up the readers of each topic in it.
         doubtful = pause.topics if (pause := self.paused.get(partition)) else frozenset()
         if doubtful:
@@ -180,13 +180,13 @@ class Transactions:
                     if one.topic in self._unbatched:
                         await sent[-1]
                 await asyncio.gather(*sent)  # aiokafka commits the transaction even if a record was refused
-                committed = {partition.topic_partition: OffsetAndMetadata(offset, partition.mark)}
+                committed = {partition.topic_partition: OffsetAndMetadata(offset, partition.commit.metadata)}
                 await producer.send_offsets_to_transaction(committed, self._group)
                 await producer.commit_transaction()
         except FAILED as error:
             await self._recover(partition, records, error, await _outcomes(sent))
             return
-        partition.committed = offset
+        partition.commit.offset = offset
         if self.paused.pop(partition, None):
             log.warning("%s continues", partition)
 
@@ -211,7 +211,7 @@ class Transactions:
                     return False
         except FAILED:
             return False
-        partition.put_back(records)
+        partition.records.put_back(records)
         why = f"{partition} is paused until {', '.join(sorted(topics))} can be written: {describe(cause)}"
         delay = min(2 * last.delay, LONGEST_DELAY) if last else FIRST_DELAY
         self.paused[partition] = Pause(topics, why, delay, asyncio.get_running_loop().time() + delay)

@@ -1,0 +1,192 @@
+"""The parts of an assigned partition (`assigned.py`). Each is the state of one module for this partition, and names that owner.
+
+They do no I/O. They end with the partition, so no owner keeps a table of partitions that a rebalance would have to clean.
+"""
+
+from __future__ import annotations
+
+import asyncio
+from collections.abc import Callable, Sequence
+from typing import Generic, TypeVar
+
+import attrs
+
+from tautolog.worker.message import Record
+from tautolog.worker.store import Note, Partition, Progress, Revocable, Running
+
+AnyJob = TypeVar("AnyJob")
+
+
+@attrs.define
+class Commit:
+    """The last commit. `saving.py` owns it, and leaves `offset` to `sending/transactions.py` if the worker has transactions.
+
+    Attributes:
+        offset: The committed offset.
+        metadata: The metadata of all commits of this worker.
+        stored: With transactions: the last committed offset that the store was given.
+
+    """
+
+    offset: int
+    metadata: str
+    stored: int
+
+
+@attrs.define
+class UnsavedRuns:
+    """What the store must learn about unfinished messages. Runs add to it, and each save takes all of it (`saving.py`).
+
+    Attributes:
+        attempts: The number of failed runs, by offset.
+        notes: The notes, by offset.
+
+    """
+
+    attempts: dict[int, int] = attrs.Factory(dict)
+    notes: dict[int, Note] = attrs.Factory(dict)
+
+    def move_to(self, progress: Progress, log: Partition) -> None:
+        """Put everything into `progress`, and forget it."""
+        if self.attempts:
+            progress.attempts[log], self.attempts = self.attempts, {}
+        if self.notes:
+            progress.notes[log], self.notes = self.notes, {}
+
+
+@attrs.define
+class CrashMarks:
+    """The search for a message that ends the process. `handling/crashes.py` owns it, and explains it.
+
+    Attributes:
+        crashed: The worker before this one did not give the partition back.
+        opened: The store knows that this worker runs handlers for the partition.
+        interrupted: The end of the event loop has cancelled a job. A handler can cause this, so it counts as a crash.
+        careful: Even the first run of a message needs `Crashes.watch`.
+        watched_until: The time until which runs are marked, from the first run on.
+        marked: The marks of the runs that have not ended.
+        urgent: The notes that runs wait for.
+        saving: The lock for their write.
+
+    """
+
+    crashed: bool
+    opened: bool = False
+    interrupted: bool = False
+    careful: bool = True
+    watched_until: float | None = None
+    marked: dict[int, Note] = attrs.Factory(dict)
+    urgent: dict[int, Note] = attrs.Factory(dict)
+    saving: asyncio.Lock = attrs.Factory(asyncio.Lock)
+
+    def withdraw(self) -> dict[int, Note]:
+        """Remove the marks, and return the notes that say that these runs have not caused a crash."""
+        notes = {offset: mark._replace(running=Running.NO) for offset, mark in self.marked.items()}
+        self.marked.clear()
+        return notes
+
+    def may_close(self) -> bool:
+        """Whether the store has the partition as open, and the next owner need not continue the search."""
+        if not self.opened or self.interrupted:
+            return False
+        return asyncio.get_running_loop().time() >= (self.watched_until or 0.0)
+
+
+class ActiveJobs(Generic[AnyJob]):
+    """The jobs that run, or wait for their next run. `handling/runners.py` owns it.
+
+    Attributes:
+        idle: Set when no job runs after `stop`.
+        abandoned: The worker has cancelled the running jobs.
+        transactions: The transactions that running handlers have.
+        slow_writes: The number of runs whose records Kafka has not taken for long.
+        held_back: The jobs that wait for the end of these runs.
+
+    """
+
+    def __init__(self) -> None:
+        self.idle = asyncio.Event()
+        self.abandoned = False
+        self.transactions: dict[AnyJob, Revocable | None] = {}
+        self.slow_writes = 0
+        self.held_back: list[AnyJob] = []
+        self._timers: dict[AnyJob, asyncio.TimerHandle] = {}
+        self._running = 0
+        self._stopped = False
+
+    def begin(self) -> None:
+        """Count a job that starts."""
+        self._running += 1
+
+    def end(self) -> None:
+        """Count a job that ends."""
+        self._running -= 1
+        if self._stopped and not self._running:
+            self.idle.set()
+
+    def run_at(self, due: float, job: AnyJob, run: Callable[[AnyJob], None]) -> None:
+        """Call `run` at this time of the event loop, unless `stop` comes first."""
+
+        def start() -> None:
+            del self._timers[job]
+            run(job)
+
+        if not self._stopped:
+            loop = asyncio.get_running_loop()
+            self._timers[job] = loop.call_later(max(0.0, due - loop.time()), start)
+
+    def stop(self) -> None:
+        """Forget the jobs that wait for their next run."""
+        self._stopped = True
+        for timer in self._timers.values():
+            timer.cancel()
+        self._timers.clear()
+        if not self._running:
+            self.idle.set()
+
+    def abandon(self) -> None:
+        """Take their transactions from the running handlers."""
+        self.abandoned = True
+        for transaction in self.transactions.values():
+            if transaction is not None:
+                transaction.revoke()
+
+
+class UncommittedRecords:
+    """The records of finished messages, until a transaction of Kafka has them. `sending/transactions.py` owns it.
+
+    Attributes:
+        size: Their bytes.
+        before_commit: The hook of `delay/`, which gets the records of each transaction.
+
+    """
+
+    def __init__(self) -> None:
+        self.size = 0
+        self.before_commit: Callable[[Sequence[tuple[int, Record]]], None] | None = None
+        self._by_offset: dict[int, list[Record]] = {}
+
+    def __len__(self) -> int:
+        """Return the number of runs that have records here."""
+        return len(self._by_offset)
+
+    def add(self, offsets: Sequence[int], records: list[Record]) -> None:
+        """Keep the records that the run of these messages has sent."""
+        if records:
+            if offsets[1:]:
+                records = [one if one.batch else one._replace(batch=offsets) for one in records]
+            self._by_offset[offsets[-1]] = records
+            self.size += sum(record.size for record in records)
+
+    def take(self, end: int) -> list[tuple[int, Record]]:
+        """Remove the records of the messages below this offset. Return them with the offsets of their messages, in this order."""
+        offsets = sorted(offset for offset in self._by_offset if offset < end)
+        taken = [(offset, record) for offset in offsets for record in self._by_offset.pop(offset)]
+        self.size -= sum(record.size for _, record in taken)
+        return taken
+
+    def put_back(self, taken: Sequence[tuple[int, Record]]) -> None:
+        """Undo `take` after a transaction was aborted."""
+        for offset, record in taken:
+            self._by_offset.setdefault(offset, []).append(record)
+            self.size += record.size
