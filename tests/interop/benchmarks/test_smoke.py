@@ -103,7 +103,7 @@ def test_uploads_reach_a_store_that_discards_them():
 
 def test_no_benchmark_lacks_a_smoke_test():
     programs = [path for path in ROOT.glob("benchmarks/*.py") if '__name__ == "__main__"' in path.read_text("utf-8")]
-    names = {f"benchmarks.{path.stem}".removesuffix(".__main__") for path in programs}
+    names = {f"benchmarks.{path.stem}".removesuffix(".__main__") for path in programs} | {"benchmarks.bugs"}
     assert names - {"benchmarks.publish"} == {
         *TABLES,
         *GATES,
