@@ -224,7 +224,7 @@ def overview(models: list[Model]) -> str:
         rows.append((f"`{model.name}`", model.title, ", ".join(proved), ", ".join(explored)))
     every = sum(_obligations(model) for model in models if model.proved)
     closing = (
-        f"The tests, with the nightly ones, check all {every:,} obligations. The answer `unknown` counts as a failure. "
+        f"The tests check all {every:,} obligations. The answer `unknown` counts as a failure. "
         "Mutation tests remove each part of a model, and show which check needs it."
     )
     return f"{OVERVIEW}\n\n{table(('model', 'subject', 'proved', 'only explored'), rows)}\n\n{closing}\n"
