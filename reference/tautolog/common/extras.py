@@ -13,6 +13,7 @@ EXTRAS = {
     "pamqp": "rabbitmq",
     "pydantic": "worker",
     "pydantic_core": "worker",
+    "psutil": "testing",
     "psycopg": "postgresql",
     "pytest": "testing",
     "re2": "regex",

@@ -5,7 +5,7 @@ from __future__ import annotations
 import asyncio
 import shutil
 import signal
-from base64 import b64encode
+from base64 import b64decode, b64encode
 from collections.abc import Awaitable, Callable, Iterable
 from contextlib import ExitStack
 from itertools import count
@@ -17,6 +17,7 @@ from tautolog.core.configs.broker import REPLICATION_FACTORS, BrokerConfig
 from tautolog.core.runtime.node import Call, Failure, Outcome
 from tautolog.local.broker_process import BrokerError, BrokerProcess
 from tautolog.local.ports import reserve
+from tautolog.local.programs.taps import Programs
 from tautolog.local.proxy import Proxy
 from tautolog.net.disk.directory import fresh_id
 from tautolog.net.run import Options
@@ -32,9 +33,11 @@ from tautolog.protocol.messages.fetch import FetchPartition, FetchRequest, Fetch
 from tautolog.protocol.messages.list_groups import ListGroupsRequest
 from tautolog.protocol.messages.list_offsets import ListOffsetsPartition, ListOffsetsRequest, ListOffsetsTopic
 from tautolog.protocol.messages.metadata import MetadataRequest, MetadataRequestTopic, MetadataResponseTopic
+from tautolog.protocol.messages.produce import PartitionProduceData, ProduceRequest, TopicProduceData
 from tautolog.protocol.records.errors import RecordsError
-from tautolog.protocol.records.record import batch_records
+from tautolog.protocol.records.record import Record, batch_records, build
 
+PRODUCE: Final = (api_keys.PRODUCE, (8, 12))
 FETCH: Final = (api_keys.FETCH, (4, 12))
 LIST_OFFSETS: Final = (api_keys.LIST_OFFSETS, (5, 7))
 METADATA: Final = (api_keys.METADATA, (4, 8))
@@ -60,7 +63,8 @@ class Cluster:
         if complaint is not None:
             raise BrokerError(complaint)
         self.folder = folder
-        self.proxy = Proxy(brokers, lambda number: ("127.0.0.1", ports[number - 1]))
+        self.programs = Programs(self._tell_all)
+        self.proxy = Proxy(brokers, lambda number: ("127.0.0.1", ports[number - 1]), self.programs.tap)
         self._log = (folder / "broker.log").open("a", encoding="utf-8")
         self._stack = ExitStack()
         ports = reserve(2 * brokers, self._stack)
@@ -99,6 +103,7 @@ class Cluster:
 
     async def stop(self) -> None:
         """End everything, and delete the data."""
+        await self.programs.close()
         await self._each(self.brokers, lambda broker: broker.end(signal.SIGKILL))
         self._calls.close()
         self.proxy.heal()
@@ -227,6 +232,27 @@ class Cluster:
             raise BrokerError(f"partition {partition} of {topic} cannot be read: {error}") from None
         return [following, rows] if following > start else None
 
+    async def produce(self, topic: str, partition: int, rows: list[Any]) -> int:
+        """Write one batch, and return its offset. A row has a timestamp, a key, a value and headers."""
+        records = [
+            Record(0, timestamp, _bytes(key), _bytes(value), [(name, _bytes(data)) for name, data in headers])
+            for timestamp, key, value, headers in rows
+        ]
+        data = [TopicProduceData(topic, partition_data=[PartitionProduceData(partition, build(records))])]
+        body = ProduceRequest(acks=-1, timeout_ms=TIMEOUT_MS, topic_data=data)
+        answer = await self._ask(PRODUCE, body, await self._until_led(topic, partition))
+        result = answer.responses[0].partition_responses[0]
+        if result.error_code:
+            raise BrokerError(
+                f"{topic} refuses the records: {result.error_message or ErrorCode(result.error_code).name}"
+            )
+        return int(result.base_offset)
+
+    async def _tell_all(self, key: int, version: int, body: Message) -> None:
+        """Send a request to each broker that runs, and ignore the answers."""
+        asked = [self._ask((key, (version, version)), body, number) for number in self._answering()]
+        await asyncio.shield(asyncio.gather(*asked, return_exceptions=True))
+
     async def _ask_leader(self, topic: str, partition: int, api: tuple[int, tuple[int, int]], body: Message) -> Any:
         """Return the answer of the leader of a partition, or None if no broker that runs is known to lead it."""
         (found,) = await self._topics(topic, create=False)
@@ -235,6 +261,7 @@ class Cluster:
 
     async def clean(self) -> None:
         """Delete all topics of clients, and all groups without members."""
+        self.programs.traffic.forget()
         topics = await self._topics(None)
         names = [str(topic.name) for topic in topics if not topic.is_internal]
         if names:
@@ -283,6 +310,10 @@ class Cluster:
         if isinstance(result, Failure):
             raise BrokerError(f"broker {asked or answering[0]} does not answer: {result}")
         return result.message
+
+
+def _bytes(text: str | None) -> bytes | None:
+    return None if text is None else b64decode(text)
 
 
 def _text(data: bytes | None) -> str | None:

@@ -14,7 +14,7 @@ import contextlib
 import socket
 import struct
 import threading
-from collections.abc import Callable
+from collections.abc import Awaitable, Callable
 from contextlib import ExitStack
 from functools import partial
 from typing import Self
@@ -43,16 +43,36 @@ class Link:
         await self.works.wait()
 
 
+class Tap:
+    """Sees the bytes of one connection before they pass. It can hold them, or end the connection with an `OSError`."""
+
+    async def request(self, data: bytes) -> None:
+        """Look at bytes of the client."""
+
+    async def answer(self, data: bytes) -> None:
+        """Look at bytes of the broker."""
+
+    async def closed(self, answers: asyncio.StreamReader) -> None:
+        """The connection of the client has ended. That to the broker lasts until this returns."""
+
+
 class Proxy:
     """Listens on one free port for each broker; they are numbered from 1.
 
     `with` runs it in a thread of its own. A program with an event loop runs `serve` there.
 
     `address_of` returns where a broker listens. The proxy asks for each new connection, so the broker may start later.
+    `tap` returns the `Tap` for a client id and its connection.
     """
 
-    def __init__(self, brokers: int, address_of: Callable[[int], Address]) -> None:
+    def __init__(
+        self,
+        brokers: int,
+        address_of: Callable[[int], Address],
+        tap: Callable[[str, asyncio.WriteTransport], Tap] = lambda *_: Tap(),
+    ) -> None:
         self._address_of = address_of
+        self._tap = tap
         self._stack = ExitStack()
         self._ports = reserve(brokers, self._stack)
         self._sockets = [listen(port) for port in self._ports]
@@ -121,25 +141,37 @@ class Proxy:
         with contextlib.closing(writer), contextlib.suppress(*ended):
             header = await reader.readexactly(HEADER.size)
             client_id = await reader.readexactly(max(0, HEADER.unpack(header)[-1]))
-            links = [self._link(client_id.decode(), broker), self._link(None, broker)]
+            name = client_id.decode(errors="replace")
+            links = [self._link(name, broker), self._link(None, broker)]
+            tap = self._tap(name, writer.transport)
+            await tap.request(header + client_id)
             for link in links:
                 await link.carry()
             answers, requests = await asyncio.open_connection(*self._address_of(broker), limit=CHUNK)
             with contextlib.closing(requests):
                 requests.write(header + client_id)
-                ways = [forward(reader, requests, links), forward(answers, writer, links)]
+                ways = [forward(reader, requests, links, tap.request), forward(answers, writer, links, tap.answer)]
                 tasks = [asyncio.create_task(way) for way in ways]
                 try:
                     await asyncio.wait(tasks, return_when=asyncio.FIRST_COMPLETED)
                 finally:
                     for task in tasks:
                         task.cancel()
+                writer.close()
+                await asyncio.wait(tasks)
+                await tap.closed(answers)
 
 
-async def forward(reader: asyncio.StreamReader, writer: asyncio.StreamWriter, links: list[Link]) -> None:
+async def forward(
+    reader: asyncio.StreamReader,
+    writer: asyncio.StreamWriter,
+    links: list[Link],
+    look: Callable[[bytes], Awaitable[None]],
+) -> None:
     """Copy bytes while the links work, until the sender closes the connection."""
     with contextlib.suppress(OSError):
         while data := await reader.read(CHUNK):
+            await look(data)
             for link in links:
                 await link.carry()
             writer.write(data)

@@ -1,9 +1,10 @@
 """Runs brokers that fail on demand: `python -m tautolog.local.supervisor FOLDER`.
 
 `Supervised` starts this program and sends commands. A command is a JSON list on a line: a number, a method of `Cluster`, and its arguments. The
-answer is {"number": …, "result": …} or {"number": …, "error": "one sentence"}. `start` replaces the cluster by a new one.
+answer is {"number": …, "result": …} or {"number": …, "error": "one sentence"}. `start` replaces the cluster by a new one, and a
+command such as `programs.start` goes to its programs.
 
-The program ends all its brokers when its standard input ends, or when the process that started it has ended for any reason. A
+The program ends all its brokers and programs when its standard input ends, or when the process that started it has ended for any reason. A
 broker is a fork of this program, so it starts fast.
 """
 
@@ -14,6 +15,7 @@ import json
 import os
 import sys
 from contextlib import suppress
+from operator import attrgetter
 from pathlib import Path
 from typing import Any, Final
 
@@ -33,7 +35,7 @@ class Supervisor:
 
     async def answer(self, number: int, command: str, *arguments: Any) -> dict[str, Any]:
         """Carry out one command."""
-        method = self._start if command == "start" else getattr(self._cluster, command)
+        method = self._start if command == "start" else attrgetter(command)(self._cluster)
         try:
             return {"number": number, "result": await method(*arguments)}
         except BrokerError as error:

@@ -5,8 +5,9 @@ This module runs in the process of the tests, so it imports no broker. `tautolog
 
 from __future__ import annotations
 
+import os
 import tempfile
-from collections.abc import Mapping, Sequence
+from collections.abc import Iterable, Mapping, Sequence
 from itertools import count
 from pathlib import Path
 from typing import Any, Final, Self
@@ -15,6 +16,10 @@ from tautolog.history.clients import History
 from tautolog.local.supervised import Supervised
 from tautolog.protocol.topic_partition import TopicPartition
 from tautolog.testing import recording
+from tautolog.testing.application.check import NotProcessed
+from tautolog.testing.application.comparison import Id
+from tautolog.testing.application.program import Command, Program
+from tautolog.testing.application.real import Results, Watcher, add_lines
 from tautolog.testing.last_read import Record, read_all
 
 LOG_LINES: Final = 50
@@ -103,6 +108,10 @@ class Kafka(Brokers):
         self._topics: dict[str, str] = {}
         self._numbers = count(1)
         self._history: History | None = None
+        self.programs: list[Program] = []
+        self._earlier_programs = 0
+        self._program_numbers = count(1)
+        self._lasting_folder = folder
 
     def __enter__(self) -> Self:
         """Start the brokers, and wait until they are ready."""
@@ -156,7 +165,7 @@ class Kafka(Brokers):
 
     def leader(self, topic: str, partition: int = 0) -> Brokers:
         """Return the broker that leads a partition now. After a fault, wait until there is a new leader."""
-        leader: int = self._ask("leader", self._topics.get(topic, topic), partition)
+        leader: int = self._ask("leader", self.real_name(topic), partition)
         return self.brokers[leader - 1]
 
     def records(self, topic: str, isolation_level: str = "read_uncommitted") -> list[Record]:
@@ -168,9 +177,66 @@ class Kafka(Brokers):
         __tracebackhide__ = True
         if isolation_level not in {"read_uncommitted", "read_committed"}:
             raise ValueError(f"isolation_level={isolation_level!r}: choose 'read_uncommitted' or 'read_committed'")
-        real = self._topics.get(topic, topic)
+        real = self.real_name(topic)
         partitions = [(real, number) for number in range(self._ask("partitions", real))]
         return read_all(self._ask, partitions, committed=isolation_level == "read_committed")
+
+    def assert_processed(
+        self,
+        topic: str,
+        results: Results,
+        *,
+        id: Id = None,  # noqa: A002  # the word that users look for
+        allow: str | Iterable[str] = (),
+        timeout: float = 30,
+    ) -> None:
+        """Wait until the application is done with a topic, and assert that it has processed each record once, in order for each key.
+
+        Records of aborted and open transactions do not count. A failure names the record, and tells who got it and who committed it.
+
+        Args:
+            topic: the topic that the application reads.
+            results: a function that returns the ids of the processed records, in the order of processing; or the `Path` of a file
+                with one in each line. Ids are compared as text. Records of another topic may stand for their ids.
+            id: the field of a record's JSON value that has its id, or a function that returns the id of a record. By default, the
+                id is the whole value. A record whose id is None need not be processed.
+            allow: what is not checked: some of `loss`, `duplicates` and `reordering`.
+            timeout: how many seconds the application may need from one result to the next.
+
+        """
+        __tracebackhide__ = True
+        watcher = Watcher(self._ask, self.real_name(topic), results, id, allow, timeout)
+        try:
+            while not watcher.look(lambda: self.records(topic, "read_committed")):
+                for program in self.programs:
+                    program.require_working()
+                watcher.wait()
+        except NotProcessed as error:
+            add_lines(error, self._lasting_folder)
+            raise
+
+    def run(
+        self,
+        command: Command,
+        *,
+        env: Mapping[str, object] | None = None,
+        cwd: str | os.PathLike[str] | None = None,
+        instances: int = 1,
+    ) -> Program:
+        """Start a program, and start it again whenever it ends, until the end of the test. A failed test shows its output.
+
+        Args:
+            command: a list of words, or a line for the shell.
+            env: more environment variables. `KAFKA_BOOTSTRAP_SERVERS` has the address of Kafka, and `TAUTOLOG_INSTANCE` the
+                number of the instance.
+            cwd: its working directory.
+            instances: how many copies run side by side.
+
+        """
+        __tracebackhide__ = True
+        log = self._folder.absolute() / f"program-{next(self._program_numbers)}.log"
+        self.programs.append(Program(self, self._ask, log, self._lasting_folder, command, env or {}, cwd, instances))
+        return self.programs[-1]
 
     def history(self) -> History:
         """Begin to record what the Kafka clients of this process send and get. `assert_holds` checks it."""
@@ -189,6 +255,14 @@ class Kafka(Brokers):
 
     # for the fixtures
 
+    def real_name(self, topic: str) -> str:
+        """Return the name that a topic of this test has in Kafka."""
+        return self._topics.get(topic, topic)
+
+    def _close_programs(self, first: int) -> None:
+        while len(self.programs) > first:
+            self.programs.pop().close()
+
     def begin_test(self, partitions: int, config: Mapping[str, object], *, own: bool) -> None:
         """Start new brokers if these cannot be used again, or if the test wants its `own`."""
         __tracebackhide__ = True
@@ -204,6 +278,7 @@ class Kafka(Brokers):
 
     def end_test(self) -> None:
         """Delete the topics and the groups of the test."""
+        self._close_programs(0)
         self._topics.clear()
         if self._history is not None:
             self._history.recording = False  # it would get the events of the next test, which has the same addresses
@@ -216,9 +291,11 @@ class Kafka(Brokers):
         self._log_begin = self._log.stat().st_size
         self._struck.clear()
         self._earlier_history = self._history
+        self._earlier_programs = len(self.programs)
 
     def end_shared_test(self) -> None:
-        """End the faults and the history of the test. The data stays."""
+        """End the faults and the history of the test, and its programs. The data stays."""
+        self._close_programs(self._earlier_programs)
         if self._history is not None and self._history is not self._earlier_history:
             self._history.recording = False
             self._history = None

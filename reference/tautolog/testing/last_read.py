@@ -70,9 +70,23 @@ def _answer(ask: Callable[..., Any], command: str, topic: str, partition: int, *
 
 
 def _record(topic: str, partition: int, row: list[Any]) -> Record:
-    epoch, offset, timestamp, timestamp_type = row[:4]
-    key, value = _bytes(row[4]), _bytes(row[5])
-    headers = [(name, _bytes(data)) for name, data in row[6]]
+    epoch, offset, timestamp, timestamp_type, key, value, pairs = row
+    headers = [(name, _bytes(data)) for name, data in pairs]
+    return as_record(topic, partition, epoch, offset, timestamp, timestamp_type, _bytes(key), _bytes(value), headers)
+
+
+def as_record(
+    topic: str,
+    partition: int,
+    epoch: int,
+    offset: int,
+    timestamp: int,
+    timestamp_type: int,
+    key: bytes | None,
+    value: bytes | None,
+    headers: list[tuple[str, bytes | None]],
+) -> Record:
+    """Return a record with its sizes."""
     key_size, value_size = (-1 if data is None else len(data) for data in (key, value))
     size = sum(len(name.encode()) + len(data or b"") for name, data in headers) if headers else -1
     return Record(

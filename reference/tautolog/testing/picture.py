@@ -18,6 +18,8 @@ from tautolog.drawing.page import render_scene
 from tautolog.drawing.scene import Moment, watched_scene
 from tautolog.drawing.watching import Message, Watch
 from tautolog.sim.faults import Fault
+from tautolog.sim.scheduler import SECOND
+from tautolog.testing.application.check import NotProcessed
 from tautolog.testing.world import TEST
 from tautolog_checkers import Outcome
 from tautolog_checkers.report.shell import plain
@@ -37,7 +39,7 @@ def draw(watch: Watch, faults: Iterable[Fault], end_ns: int, error: BaseExceptio
     brokers = {name for _, name in watch.started}
     programs = {message.source for message in watch.messages} - brokers - {TEST}
     ends = [Moment(time, "lost", f"{name} ends", (name,)) for time, name in watch.ended if name in programs]
-    scene = watched_scene(watch, faults, end_ns, [*ends, Moment(end_ns, "violated", sentence, ())])
+    scene = watched_scene(watch, faults, end_ns, [*ends, *_story(error), Moment(end_ns, "violated", sentence, ())])
     messages = tuple(
         (message, parts if {message.source, message.target} <= brokers else parts + _summary(message, parts))
         for message, parts in scene.messages
@@ -57,6 +59,16 @@ def draw(watch: Watch, faults: Iterable[Fault], end_ns: int, error: BaseExceptio
         shown={**scene.shown, APPLICATIONS: shown},
     )
     return render_scene(scene, sentence, Outcome.VIOLATED, f'<p class="what">{plain(sentence)}</p>')
+
+
+def _story(error: BaseException) -> list[Moment]:
+    """The deliveries and the commits of the record that `assert_processed` has named."""
+    steps = error.story.steps if isinstance(error, NotProcessed) and error.story else []
+    return [
+        Moment(int(event.seconds * SECOND), "operation", f"{event.actor} {words}", (event.actor.partition(" run ")[0],))
+        for event, words in steps
+        if event.topic
+    ]
 
 
 def _summary(message: Message, parts: Sequence[Said]) -> list[Said]:

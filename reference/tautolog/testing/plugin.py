@@ -13,8 +13,8 @@ import pytest
 if TYPE_CHECKING:
     from tautolog.testing.brokers import Kafka
 
-pytest_plugins = ["tautolog.testing.sim_options"]
-"""The options for simulated tests."""
+pytest_plugins = ["tautolog.testing.sim_options", "tautolog.testing.application.options"]
+"""The options for simulated tests, and for programs under faults."""
 USED = pytest.StashKey["list[Kafka]"]()
 """The Kafkas that a test uses."""
 BEGUN = pytest.StashKey["list[Kafka]"]()
@@ -149,8 +149,10 @@ def pytest_runtest_teardown(item: pytest.Item) -> Generator[None, Any, None]:
 
 @pytest.hookimpl(hookwrapper=True)
 def pytest_runtest_makereport(item: pytest.Item) -> Generator[None, Any, None]:
-    """Add the log of the brokers to the report of a failed test."""
+    """Add the log of the brokers and the output of the programs to the report of a failed test."""
     outcome = yield
     report = outcome.get_result()
     if report.failed:
-        report.sections += [("Kafka", kafka.report()) for kafka in item.stash.get(USED, [])]
+        for kafka in item.stash.get(USED, []):
+            report.sections.append(("Kafka", kafka.report()))
+            report.sections += [(f"Output of {program.name}", program.report()) for program in kafka.programs]

@@ -4,7 +4,7 @@ from __future__ import annotations
 
 import asyncio
 import math
-from collections.abc import Callable, Iterable, Mapping
+from collections.abc import Callable, Iterable, Mapping, Sequence
 from importlib import import_module
 from typing import TYPE_CHECKING, Any, Final
 
@@ -16,6 +16,7 @@ from tautolog.protocol.records.record import batch_records
 from tautolog.protocol.topic_partition import TopicPartition
 from tautolog.sim.clients.admin import Admin
 from tautolog.sim.cluster import Cluster
+from tautolog.sim.faults import Fault
 from tautolog.sim.process import State
 from tautolog.sim.programs.injector import Injector
 from tautolog.sim.programs.program import Program
@@ -23,6 +24,8 @@ from tautolog.sim.programs.unsupported import MissingExtra
 from tautolog.sim.scheduler import SECOND
 from tautolog.sim.world import World
 from tautolog.testing import recording
+from tautolog.testing.application.comparison import Id
+from tautolog.testing.application.simulated import Observer
 from tautolog.testing.brokers import as_text
 from tautolog.testing.hosts import POLL_SECONDS, Host
 
@@ -37,7 +40,8 @@ START_SECONDS: Final = 60
 class Kafka:
     """A Kafka cluster in the simulation. `bootstrap` is the value for `bootstrap_servers`."""
 
-    def __init__(self, cluster: Cluster) -> None:
+    def __init__(self, cluster: Cluster, faults: Sequence[Fault] = ()) -> None:
+        self._observer = Observer(cluster, faults)
         self.brokers = [Host(cluster.world, process.name) for process in cluster.brokers]
         self.bootstrap = ",".join(f"{host}:{port}" for host, port in cluster.bootstrap)
         self._world = cluster.world
@@ -51,6 +55,19 @@ class Kafka:
     def is_ready(self) -> bool:
         """Whether all brokers serve clients, and each partition has a leader."""
         return self._cluster.is_ready()
+
+    async def assert_processed(
+        self,
+        topic: str,
+        results: Callable[[], Any],
+        *,
+        id: Id = None,  # noqa: A002  # the word that users look for
+        allow: str | Iterable[str] = (),
+        timeout: float = 120,  # noqa: ASYNC109  # it counts from the last progress
+    ) -> None:
+        """The same as `Kafka.assert_processed` with real brokers. `results` may be a coroutine function, and the time is simulated."""
+        __tracebackhide__ = True
+        await self._observer.assert_processed(topic, results, id, allow, timeout)
 
     def history(self) -> History:
         """Begin to record what the clients of aiokafka send and get, on all hosts. `assert_holds` checks the result."""
@@ -146,7 +163,7 @@ class SimulatedWorld:
             process.start_soon()
         if not await self.until(cluster.has_all_brokers, START_SECONDS):
             raise RuntimeError(f"the Kafka cluster was not ready after {START_SECONDS} simulated seconds")
-        kafka = self._kafka = Kafka(cluster)
+        kafka = self._kafka = Kafka(cluster, self._injector.struck)
         for topic, partitions in (topics or {}).items():
             await kafka.create_topic(topic, partitions)
         return kafka

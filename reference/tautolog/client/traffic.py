@@ -1,0 +1,224 @@
+"""Follows the connections of any Kafka client, without I/O, and notes which records it gets and which offsets it commits.
+
+The proxy of the fixtures and the simulator both hand their bytes to it, so no client library is changed. It reads each version that
+the broker serves. It never raises for bytes: it skips a frame that it cannot decode, and gives up on a connection with TLS.
+"""
+
+from __future__ import annotations
+
+import struct
+from collections import deque
+from collections.abc import Callable, Iterator
+from contextlib import suppress
+from typing import Any, Final
+
+import attrs
+
+from tautolog.client import batches
+from tautolog.client.protocol import name_of_code
+from tautolog.history.consumption import Event, Kind
+from tautolog.protocol.codec import decode_request, decode_response
+from tautolog.protocol.errors import ProtocolError
+from tautolog.protocol.frames import SIZE_BYTES, frame_size
+from tautolog.protocol.messages import api_keys
+from tautolog.protocol.records.errors import RecordsError
+
+HEARTBEATS: Final = frozenset(
+    {api_keys.CONSUMER_GROUP_HEARTBEAT, api_keys.SHARE_GROUP_HEARTBEAT, api_keys.STREAMS_GROUP_HEARTBEAT}
+)
+"""The requests with which a member joins a group that is not a classic one."""
+FETCHES: Final = frozenset({api_keys.FETCH, api_keys.SHARE_FETCH})
+COMMITS: Final = frozenset({api_keys.OFFSET_COMMIT, api_keys.TXN_OFFSET_COMMIT, api_keys.END_TXN})
+DECODED: Final = HEARTBEATS | FETCHES | COMMITS | {api_keys.METADATA, api_keys.JOIN_GROUP, api_keys.INIT_PRODUCER_ID}
+MOST_WAITING: Final = 1000
+"""How many requests of a connection are kept. With `acks=0`, no answer ends them."""
+MOST_EVENTS: Final = 200_000
+"""Above this number, the older half of the events is dropped."""
+
+_HEADER: Final = struct.Struct(">hhi")
+_UNREADABLE: Final = (ProtocolError, RecordsError, struct.error)
+Place = tuple[str, int]
+"""A topic and a partition."""
+
+
+@attrs.define
+class Exchange:
+    """A request, and its answer once that has come. Only the APIs in `DECODED` have their messages."""
+
+    key: int
+    version: int
+    correlation_id: int
+    request: Any = None
+    answer: Any = None
+    places: list[Place] = attrs.field(factory=list)
+    """The partitions that a fetch asks for, or for which a commit has a new offset. With the answer of a fetch: those with records."""
+
+
+class Traffic:
+    """The events of all connections to one cluster. `now` returns the time in seconds."""
+
+    def __init__(self, now: Callable[[], float]) -> None:
+        self.topics: dict[bytes, str] = {}
+        """The name of each topic, by its id. A client can learn an id only from the metadata."""
+        self.committed: dict[tuple[str, Place], int] = {}
+        """The offset of each group."""
+        self.in_transactions: dict[str, dict[tuple[str, Place], int]] = {}
+        """The offsets that count when a transaction commits, by its transactional id."""
+        self._now = now
+        self._events: list[Event] = []
+        self._dropped = 0
+
+    def note(
+        self, actor: str, kind: Kind, text: str = "", place: Place = ("", -1), first: int = -1, end: int = -1
+    ) -> None:
+        """Add an event."""
+        self._events.append(Event(self._now(), actor, kind, text, *place, first, end))
+        if len(self._events) > MOST_EVENTS:
+            self._dropped += MOST_EVENTS // 2
+            del self._events[: MOST_EVENTS // 2]
+
+    def since(self, position: int) -> tuple[int, list[Event]]:
+        """Return the position for the next call, and the events from `position` on."""
+        return self._dropped + len(self._events), self._events[max(0, position - self._dropped) :]
+
+    def forget(self) -> None:
+        """Drop the events and the offsets, because their topics are deleted."""
+        self._dropped += len(self._events)
+        self._events.clear()
+        self.committed.clear()
+        self.in_transactions.clear()
+
+
+class _Frames:
+    """One direction of a connection."""
+
+    def __init__(self) -> None:
+        self._rest = bytearray()
+        self._is_kafka = True
+
+    def add(self, data: bytes) -> Iterator[bytes]:
+        """Yield the frames that these bytes complete."""
+        rest = self._rest
+        if self._is_kafka:
+            rest += data
+        while len(rest) >= SIZE_BYTES:
+            try:
+                end = SIZE_BYTES + frame_size(rest)
+            except ProtocolError:
+                self._is_kafka = False
+                rest.clear()
+                return
+            if len(rest) < end:
+                return
+            frame = bytes(rest[SIZE_BYTES:end])
+            del rest[:end]
+            yield frame
+
+
+class Conversation:
+    """One connection of `actor`."""
+
+    def __init__(self, traffic: Traffic, actor: str) -> None:
+        self.waiting: deque[Exchange] = deque(maxlen=MOST_WAITING)
+        """The requests without an answer."""
+        self._traffic = traffic
+        self._actor = actor
+        self._requests, self._answers = _Frames(), _Frames()
+        self._positions: dict[Place, int] = {}
+        """The offsets that the client has asked for. In a fetch session, it does not repeat them."""
+
+    def sent(self, data: bytes) -> list[Exchange]:
+        """Read bytes of the client. Return the requests that are complete now."""
+        found = []
+        for frame in self._requests.add(data):
+            with suppress(*_UNREADABLE):  # such as a token of SASL, which has no header
+                exchange = Exchange(*_HEADER.unpack_from(frame))
+                if exchange.key in DECODED:
+                    exchange.request = decode_request(frame)[4]
+                    self._asked(exchange)
+                found.append(exchange)
+        self.waiting += found
+        return found
+
+    def answered(self, data: bytes) -> list[Exchange]:
+        """Read bytes of the broker. Return the requests whose answers are complete now."""
+        found = []
+        for frame in self._answers.add(data):
+            number = int.from_bytes(frame[:4], "big", signed=True)
+            if any(one.correlation_id == number for one in self.waiting):
+                while (exchange := self.waiting.popleft()).correlation_id != number:
+                    pass  # answers keep the order of the requests, so this one gets none
+                with suppress(*_UNREADABLE):
+                    if exchange.key in DECODED:
+                        exchange.answer = decode_response(exchange.key, exchange.version, frame)[1]
+                        self._learn(exchange)
+                    found.append(exchange)
+        return found
+
+    def _asked(self, exchange: Exchange) -> None:
+        request = exchange.request
+        if exchange.key == api_keys.FETCH:
+            asked = {place: part.fetch_offset for place, part in self._partitions(request.topics)}
+            self._positions |= asked
+            exchange.places = list(asked)
+        elif exchange.key == api_keys.SHARE_FETCH:
+            exchange.places = [place for place, _ in self._partitions(request.topics)]
+        elif exchange.key == api_keys.OFFSET_COMMIT:
+            exchange.places = [
+                place
+                for place, part in self._partitions(request.topics)
+                if self._traffic.committed.get((request.group_id, place)) != part.committed_offset
+            ]
+
+    def _learn(self, exchange: Exchange) -> None:
+        request, answer, traffic = exchange.request, exchange.answer, self._traffic
+        match exchange.key:
+            case api_keys.METADATA:
+                traffic.topics |= {topic.topic_id: topic.name for topic in answer.topics if topic.name}
+            case api_keys.FETCH | api_keys.SHARE_FETCH:
+                exchange.places = []
+                for place, part in self._partitions(answer.responses):
+                    for first, end in self._delivered(exchange.key, place, part):
+                        traffic.note(self._actor, "delivered", "", place, first, end)
+                        exchange.places.append(place)
+            case api_keys.OFFSET_COMMIT:
+                self._commit(self._accepted(request, answer))
+            case api_keys.TXN_OFFSET_COMMIT:
+                traffic.in_transactions.setdefault(request.transactional_id, {}).update(self._accepted(request, answer))
+            case api_keys.END_TXN | api_keys.INIT_PRODUCER_ID if not answer.error_code:
+                offsets = traffic.in_transactions.pop(request.transactional_id, {})
+                if exchange.key == api_keys.END_TXN and request.committed:
+                    self._commit(offsets)
+
+    def _delivered(self, key: int, place: Place, part: Any) -> list[tuple[int, int]]:
+        """The ranges of offsets that a consumer sees in the answer to a fetch."""
+        if key == api_keys.SHARE_FETCH:
+            return [(one.first_offset, one.last_offset + 1) for one in part.acquired_records]
+        found = batches.split(part.records or b"", part.aborted_transactions or ())
+        ranges = [(first, end) for _, _, _, first, end, _, _, visible in found if visible]
+        return [(max(ranges[0][0], self._positions.get(place, 0)), ranges[-1][1])] if ranges else []
+
+    def _accepted(self, request: Any, answer: Any) -> dict[tuple[str, Place], int]:
+        """Return the offsets of a commit that Kafka has accepted, and note the others."""
+        errors = {place: part.error_code for place, part in self._partitions(answer.topics)}
+        found = {}
+        for place, part in self._partitions(request.topics):
+            if error := errors.get(place):
+                self._traffic.note(self._actor, "refused", name_of_code(error), place, end=part.committed_offset)
+            else:
+                found[request.group_id, place] = part.committed_offset
+        return found
+
+    def _commit(self, offsets: dict[tuple[str, Place], int]) -> None:
+        for (group, place), offset in offsets.items():
+            if self._traffic.committed.get((group, place)) != offset:
+                self._traffic.committed[group, place] = offset
+                self._traffic.note(self._actor, "committed", group, place, end=offset)
+
+    def _partitions(self, topics: list[Any]) -> Iterator[tuple[Place, Any]]:
+        """The APIs and their versions name topics and partitions in different ways."""
+        for topic in topics:
+            name = getattr(topic, "name", "") or getattr(topic, "topic", "")
+            name = name or self._traffic.topics.get(topic.topic_id, "")
+            for part in topic.partitions:
+                yield (name, part.partition_index if hasattr(part, "partition_index") else part.partition), part

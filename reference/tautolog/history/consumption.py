@@ -1,0 +1,33 @@
+"""What happened to the consumers of a test: which records they got, what they committed, and when their processes ended.
+
+An *actor* is one run of a program, or else a client. `tautolog.client.traffic` finds its events in the protocol.
+"""
+
+from __future__ import annotations
+
+from typing import Literal, NamedTuple
+
+Kind = Literal["delivered", "committed", "refused", "fault", "ended", "outage"]
+
+
+class Event(NamedTuple):
+    """One event of an actor.
+
+    | kind | meaning |
+    |---|---|
+    | `delivered` | Kafka sent it the offsets from `first` to before `end` |
+    | `committed` | Kafka stored the offset `end` for the group `text` |
+    | `refused` | Kafka refused the offset `end` with the error `text` |
+    | `fault` | a fault began or ended; `text` is a sentence without its subject |
+    | `ended` | its process ended; the same |
+    | `outage` | a fault of a server, whose name is `actor` |
+    """
+
+    seconds: float
+    actor: str
+    kind: Kind
+    text: str = ""
+    topic: str = ""
+    partition: int = -1
+    first: int = -1
+    end: int = -1

@@ -1,0 +1,102 @@
+"""One start of a program, until its processes have ended, and the faults that strike it.
+
+A fault begins without a wait, so it begins while the proxy holds a message. A run that is paused or cut off loses its sessions at
+once, as after an absence of a minute.
+"""
+
+from __future__ import annotations
+
+import asyncio
+import signal
+import time
+from typing import Final
+
+from tautolog.client.traffic import Traffic
+from tautolog.local.programs.names import FAULTS
+from tautolog.local.programs.process_tree import POLL_S, ProcessTree
+from tautolog.local.programs.sessions import Sessions
+
+GRACE_S: Final = 30.0
+"""The time from SIGTERM to SIGKILL, as in Kubernetes."""
+
+
+class Run:
+    """The processes of one start. `name` is its name in the events."""
+
+    def __init__(self, name: str, tree: ProcessTree, sessions: Sessions, traffic: Traffic) -> None:
+        self.name = name
+        self.tree = tree
+        self.sessions = sessions
+        self.fault: str | None = None
+        """The fault that lasts now."""
+        self.reachable = asyncio.Event()
+        """While it is not set, the proxy holds the bytes of this run."""
+        self.reachable.set()
+        self.connections: set[asyncio.WriteTransport] = set()
+        self.has_ended = False
+        self._traffic = traffic
+        self._kill_at = 0.0
+
+    @property
+    def is_absent(self) -> bool:
+        """Whether its groups would wait for it in vain."""
+        return self.has_ended or not self.reachable.is_set()
+
+    def strike(self, fault: str, when: str = "") -> None:
+        """Begin one of the `FAULTS`. It replaces the fault that lasts. `when` is for the story."""
+        if self.has_ended or self.fault == "kill":
+            return
+        if fault != "kill":
+            self.resume()
+        self.fault = fault
+        if fault == "kill":
+            self.tree.send(signal.SIGKILL)
+            self._break_connections()
+        elif fault == "stop":
+            self._kill_at = time.monotonic() + GRACE_S
+            self.tree.send(signal.SIGTERM)
+        else:
+            self.reachable.clear()
+            if fault == "pause":
+                self.tree.send(signal.SIGSTOP)
+        words = f"{FAULTS[fault]} {when}".strip()
+        self._traffic.note(self.name, "fault", f"{words}, and its session ends" if self.is_absent else words)
+
+    def resume(self) -> None:
+        """End a pause or a cut. After a cut, the connections are broken, and what was under way is lost."""
+        if self.fault == "pause":
+            self.tree.send(signal.SIGCONT)
+            self.reachable.set()
+            self._traffic.note(self.name, "fault", "continues")
+        elif self.fault == "cut_off":
+            self._break_connections()
+            self._traffic.note(self.name, "fault", "reaches Kafka again")
+        else:
+            return
+        self.fault = None
+
+    def _break_connections(self) -> None:
+        while self.connections:
+            self.connections.pop().abort()
+        self.reachable.set()
+
+    async def until_ended(self) -> str:
+        """Wait for the end of the first process, and kill the others, as the end of a container does. Return how it ended."""
+        while self.tree.code is None or (self.fault == "stop" and self.tree.members()):  # a shell ends first
+            if self.fault == "stop" and time.monotonic() > self._kill_at:
+                self.strike("kill", f"because it still runs after {GRACE_S:g} s")
+            await asyncio.sleep(POLL_S)
+        code = self.tree.code
+        await self.end(f"ends with exit code {code}" if code >= 0 else f"ends by signal {-code}")
+        return f"exit code {code}" if code >= 0 else f"signal {-code}"
+
+    async def end(self, words: str) -> None:
+        """Kill what is left of the run, and end its sessions."""
+        if not self.has_ended:
+            await self.tree.kill()
+            if not self.reachable.is_set():
+                self._break_connections()
+            self._traffic.note(self.name, "ended", "" if self.fault == "kill" else words)
+            self.has_ended = True
+        await self.sessions.abort_transactions()
+        await self.sessions.leave_groups()

@@ -1,0 +1,170 @@
+"""The programs of one cluster, and the taps through which the proxy shows them their traffic.
+
+The operating system says which process has opened a connection. So a program can take the address from anywhere, and needs no
+client id of its own. Other clients are followed too, under their client ids, but nothing holds their messages.
+"""
+
+from __future__ import annotations
+
+import asyncio
+import time
+from contextlib import suppress
+from itertools import count
+from pathlib import Path
+from typing import IO, TYPE_CHECKING, Any, Final
+
+from tautolog.client.traffic import COMMITS, HEARTBEATS, Conversation, Exchange, Traffic
+from tautolog.local.broker_process import BrokerError
+from tautolog.local.programs import moments
+from tautolog.local.programs.sessions import Sessions, Tell
+from tautolog.local.proxy import CHUNK, Tap
+from tautolog.protocol.messages import api_keys
+
+if TYPE_CHECKING:
+    from tautolog.local.programs.program import Program
+    from tautolog.local.programs.run import Run
+
+AWAITED: Final = COMMITS | HEARTBEATS | {api_keys.JOIN_GROUP}
+"""The answers that matter after the end of a run: they say whether its commit counts, and under which id it is a member."""
+LAST_ANSWER_S: Final = 60.0
+
+
+class ClientTap(Tap):
+    """Follows a connection."""
+
+    def __init__(self, conversation: Conversation) -> None:
+        self._conversation = conversation
+
+    async def request(self, data: bytes) -> None:
+        """Read bytes of the client."""
+        self._conversation.sent(data)
+
+    async def answer(self, data: bytes) -> None:
+        """Read bytes of the broker."""
+        self._conversation.answered(data)
+
+
+class RunTap(Tap):
+    """Follows a connection of a run, and holds its messages for the faults."""
+
+    def __init__(self, conversation: Conversation, program: Program, run: Run, client: asyncio.WriteTransport) -> None:
+        self._conversation = conversation
+        self._program = program
+        self._run = run
+        self._client = client
+        run.connections.add(client)
+
+    async def request(self, data: bytes) -> None:
+        """Read bytes of the program."""
+        for exchange in self._conversation.sent(data):
+            self._run.sessions.note(exchange)
+            await self._program.meet(self._run, exchange, moments.of_request(exchange))
+        await self._pass()
+
+    async def answer(self, data: bytes) -> None:
+        """Read bytes of the broker."""
+        for exchange in await self._answered(data):
+            await self._program.meet(self._run, exchange, moments.of_answer(exchange))
+        await self._pass()
+
+    async def closed(self, answers: asyncio.StreamReader) -> None:
+        """Read the last answers that matter."""
+        self._run.connections.discard(self._client)
+        with suppress(TimeoutError):
+            async with asyncio.timeout(LAST_ANSWER_S):
+                while any(one.key in AWAITED for one in self._conversation.waiting) and (
+                    data := await answers.read(CHUNK)
+                ):
+                    for exchange in await self._answered(data):
+                        await self._run.sessions.leave_unknown(exchange)
+
+    async def _answered(self, data: bytes) -> list[Exchange]:
+        exchanges = self._conversation.answered(data)
+        for exchange in exchanges:
+            self._run.sessions.note(exchange)
+        if self._run.is_absent:
+            await asyncio.shield(self._run.sessions.leave_groups())
+        return exchanges
+
+    async def _pass(self) -> None:
+        await self._run.reachable.wait()
+        if self._client not in self._run.connections or self._run.fault == "kill":
+            raise ConnectionResetError
+
+
+class Programs:
+    """The commands of the supervisor for programs. A program is known by the path of its output."""
+
+    def __init__(self, tell: Tell) -> None:
+        self.traffic = Traffic(time.monotonic)
+        self._tell = tell
+        self._programs: dict[str, Program] = {}
+        self._owners: dict[str, Sessions] = {}
+        self._marks = count(1)
+
+    def tap(self, client_id: str, client: asyncio.WriteTransport) -> Tap:
+        """Return the tap for a new connection."""
+        ports = client.get_extra_info("peername")[1], client.get_extra_info("sockname")[1]
+        for program in self._programs.values():
+            for run in program.runs.values():
+                if not run.has_ended and run.tree.has_connection(*ports):
+                    return RunTap(Conversation(self.traffic, run.name), program, run, client)
+        return ClientTap(Conversation(self.traffic, f"client {client_id}".strip()))
+
+    async def start(
+        self, log: str, name: str, command: list[str], environment: dict[str, str], folder: str, instances: int
+    ) -> None:
+        """Start a program."""
+        # They need psutil, which the brokers alone do not.
+        from tautolog.local.programs.process_tree import ProcessTree  # noqa: PLC0415
+        from tautolog.local.programs.program import Program  # noqa: PLC0415
+        from tautolog.local.programs.run import Run  # noqa: PLC0415
+
+        numbers = count(1)
+
+        def start(instance: int, output: IO[bytes]) -> Run:
+            run = f"{name} run {next(numbers)}"
+            output.write(f"--- {run} starts{f' as instance {instance}' if instances > 1 else ''}\n".encode())
+            own = environment | {"TAUTOLOG_INSTANCE": str(instance)}
+            tree = ProcessTree(command, own, folder, output, f"{log}:{next(self._marks)}")
+            return Run(run, tree, Sessions(self._tell, self._owners), self.traffic)
+
+        self._programs[log] = Program(start, instances, Path(log))
+        try:
+            self._programs[log].begin()
+        except (OSError, ValueError) as error:
+            await self.close(log)
+            raise BrokerError(f"{command[0]} cannot be started: {error}") from None
+
+    async def close(self, log: str | None = None) -> None:
+        """End a program, or all of them."""
+        for one in [one for one in self._programs if log in {None, one}]:
+            await self._programs.pop(one).close()
+
+    async def strike(self, log: str, fault: str) -> None:
+        """Cause a fault now."""
+        await self._get(log).strike_all(fault)
+
+    async def arm(self, log: str, *armed: Any) -> None:
+        """Let a fault wait for its moment, or without arguments no fault."""
+        from tautolog.local.programs.program import Armed  # noqa: PLC0415  # as above
+
+        self._get(log).arm(Armed(*armed) if armed else None)
+
+    async def state(self, log: str) -> dict[str, Any]:
+        """Describe a program."""
+        return self._get(log).state()
+
+    async def forget_failures(self) -> None:
+        """A check begins. Before it, the test may have ended the programs with a fault of the brokers."""
+        for program in self._programs.values():
+            program.forget_failures()
+
+    async def events(self, position: int) -> Any:
+        """Return the position for the next call, and the events from `position` on."""
+        return self.traffic.since(position)
+
+    def _get(self, log: str) -> Program:
+        if log not in self._programs:
+            raise BrokerError("this program has ended for good: start it with kafka.run()")
+        return self._programs[log]

@@ -1,0 +1,251 @@
+"""Decides from repeated comparisons whether an application has passed, has failed, or needs more time. It reads no clock.
+
+A record without a result may only be late, so time alone never proves a loss. A record is lost in two cases:
+
+* Its offset is committed, and a later record of its key has a result. If the result still came, it would be out of order.
+* Nothing has moved for the whole timeout, and the application has gone past the record, or no run that got it is alive.
+
+In all other cases, the timeout ends the check with `Unfinished`, which blames nobody.
+"""
+
+from __future__ import annotations
+
+import math
+from collections.abc import Callable, Collection, Iterable
+from collections.abc import Set as AbstractSet
+from typing import Any, Final
+
+from tautolog.history.consumption import Event
+from tautolog.testing.application.comparison import Comparison, Id, id_of, ids_of
+from tautolog.testing.application.story import Story, tell
+from tautolog.testing.last_read import Record
+
+ALLOWED: Final = ("loss", "duplicates", "reordering")
+MISTAKES: Final = (NameError, TypeError, AttributeError, ImportError)
+"""The errors of the function for the results that waiting cannot mend. After others, a table may be locked or not yet there."""
+NAMED: Final = 5
+"""How many other ids with the same fault a message names."""
+
+
+class NotProcessed(AssertionError):  # noqa: N818  # named after what happened
+    """The check has failed. The subclasses let the simulator tell failures apart when it shrinks the faults."""
+
+    def __init__(self, text: str, story: Story | None = None) -> None:
+        super().__init__(text)
+        self.story = story
+
+
+class Lost(NotProcessed):
+    """A record has no result, and will get none."""
+
+
+class Duplicated(NotProcessed):
+    """A record has several results."""
+
+
+class Reordered(NotProcessed):
+    """Two records of a key have their results in the wrong order."""
+
+
+class Unexpected(NotProcessed):
+    """A result belongs to no record."""
+
+
+class Unfinished(NotProcessed):
+    """The application has stopped working before a verdict was possible."""
+
+
+def chosen(given: str | Iterable[str], known: Collection[str], name: str) -> list[str]:
+    """Return the names in an argument that takes one name or several."""
+    __tracebackhide__ = True
+    names = [given] if isinstance(given, str) else list(given)
+    for one in names:
+        if one not in known:
+            raise ValueError(f"{name}: there is no {one!r}; choose from {', '.join(known)}")
+    return names
+
+
+class Check:
+    """The check of one topic.
+
+    Args:
+        topic: its real name.
+        how: how a record gets its id.
+        allow: some of `ALLOWED`.
+        timeout_s: how long the application may make no progress.
+        settle_s: how long a verdict that rests on a missing result or on a missing commit must stay the same.
+
+    """
+
+    def __init__(self, topic: str, how: Id, allow: str | Iterable[str], timeout_s: float, settle_s: float) -> None:
+        __tracebackhide__ = True
+        if not 0 < timeout_s < math.inf:
+            raise ValueError(f"timeout={timeout_s!r}: expected a number of seconds above 0")
+        if not (how is None or isinstance(how, str) or callable(how)):
+            raise TypeError(f"id={how!r}: expected a function of a record, or the name of a field in its JSON value")
+        self.topic = topic
+        self.how = how
+        self.ignored: set[str] = set()
+        """Ids from before the check."""
+        self.comparison = Comparison({}, [])
+        """The last comparison."""
+        self._allow = chosen(allow, ALLOWED, "allow")
+        self._timeout_s = timeout_s
+        self._settle_s = min(settle_s, timeout_s)
+        self._events: list[Event] = []
+        self._committed: dict[int, dict[str, int]] = {}
+        self._ended: set[str] = set()
+        self._progress: object = None
+        self._moved_at: float | None = None
+        self._suspected: dict[tuple[type[NotProcessed], str], float] = {}
+
+    def add(self, events: Iterable[Event]) -> None:
+        """Take new events."""
+        for event in events:
+            if event.topic in {self.topic, ""}:
+                self._events.append(event)
+                if event.kind == "committed":
+                    self._committed.setdefault(event.partition, {})[event.text] = event.end
+                elif event.kind == "ended":
+                    self._ended.add(event.actor)
+
+    def excuse(self, now: float) -> None:
+        """Begin the timeout again, because the test itself has held the application up."""
+        self._moved_at = now
+
+    def failed_to_read(self, now: float, error: Exception) -> None:
+        """Raise an error of the user's function, unless a later call may work."""
+        __tracebackhide__ = True
+        if isinstance(error, MISTAKES) or self._quiet_s(now) >= self._timeout_s:
+            raise error
+
+    def look(self, now: float, results: Any, records: Iterable[Record]) -> bool:
+        """Return whether the application is done, or raise `NotProcessed`. `records` were read after the `results`."""
+        __tracebackhide__ = True
+        if isinstance(results, AbstractSet) and "reordering" not in self._allow:
+            raise TypeError("the results are a set, which has no order: return a list, or give allow='reordering'")
+        expected: dict[str, list[Record]] = {}
+        for record in records:
+            name = id_of(record, self.how)
+            if name is not None and name not in self.ignored:
+                expected.setdefault(name, []).append(record)
+        done = [one for one in ids_of(results, self.how) if one not in self.ignored]
+        found = self.comparison = Comparison(expected, sorted(done) if isinstance(results, AbstractSet) else done)
+        progress = found.processed, [sorted(groups.items()) for groups in self._committed.values()]
+        if progress != self._progress:
+            self._progress, self._moved_at = progress, now
+        timed_out = self._quiet_s(now) >= self._timeout_s
+        if self._suspect(now, found, timed_out=timed_out):
+            return False
+        if self._is_done(found, self._quiet_s(now)):
+            return True
+        if timed_out:
+            raise self._unfinished(found)
+        return False
+
+    def _quiet_s(self, now: float) -> float:
+        if self._moved_at is None:
+            self._moved_at = now
+        return now - self._moved_at
+
+    def _suspect(self, now: float, found: Comparison, *, timed_out: bool) -> bool:
+        """Raise for a fault that an earlier look has seen too, because one look can meet a line that is half written."""
+        __tracebackhide__ = True
+        faults: dict[type[NotProcessed], list[str]] = {Unexpected: found.unknown}
+        if "loss" not in self._allow:
+            faults[Lost] = [one for one in found.missing if self._is_lost(found, one, timed_out=timed_out)]
+        if "duplicates" not in self._allow:
+            faults[Duplicated] = found.duplicates
+        if "reordering" not in self._allow:
+            faults[Reordered] = [one.late for one in found.reorderings]
+        before = self._suspected
+        self._suspected = {(kind, one): before.get((kind, one), now) for kind, names in faults.items() for one in names}
+        for (kind, name), since in self._suspected.items():
+            wait_s = self._settle_s if kind in {Lost, Unexpected} and not timed_out else 0
+            if (kind, name) in before and now - since >= wait_s:
+                raise self._failure(kind, name, [one for one in faults[kind] if one != name], found)
+        return bool(self._suspected)
+
+    def _is_committed(self, record: Record) -> bool:
+        groups = self._committed.get(record.partition)
+        return groups is not None and min(groups.values()) > record.offset
+
+    def _is_lost(self, found: Comparison, name: str, *, timed_out: bool) -> bool:
+        record = found.records[name][-1]
+        committed = self._is_committed(record)
+        if "reordering" not in self._allow and found.later_of_key(record):
+            return committed or timed_out
+        if not timed_out or not committed:
+            return False
+        return found.later_of_partition(record) or all(
+            event.actor in self._ended
+            for event in self._events
+            if event.kind == "delivered"
+            and event.partition == record.partition
+            and event.first <= record.offset < event.end
+        )
+
+    def _is_done(self, found: Comparison, quiet_s: float) -> bool:
+        """A record that is not committed can come again, so its result is not yet the only one."""
+        if not found.processed:
+            return False
+        if found.missing:
+            last = [found.records[one][-1] for one in found.missing]
+            passed = all(self._is_committed(one) or found.later_of_partition(one) for one in last)
+            if "loss" not in self._allow or not passed or quiet_s < self._settle_s:
+                return False
+        if "duplicates" in self._allow or all(self._is_committed(one[-1]) for one in found.records.values()):
+            return True
+        return quiet_s >= (self._timeout_s if self._committed else self._settle_s)
+
+    def _failure(self, kind: type[NotProcessed], name: str, others: list[str], found: Comparison) -> NotProcessed:
+        if kind is Unexpected:
+            example = f", such as {next(iter(found.records))!r:.80}" if found.records else ""
+            return Unexpected(
+                f"the results have {name!r:.80}, which is not among the {len(found.records)} ids of {self.topic}{example}\n"
+                "Either the application has processed an aborted record, or `id` must say where a record has its id."
+            )
+        records = found.records[name]
+        if kind is Lost:
+            what, advice = "is lost", "Kafka does not deliver a record again once a later offset is committed."
+            if not self._is_committed(records[-1]):
+                advice = "A later record of its key was processed."
+        elif kind is Duplicated:
+            what = f"was processed {_times(found.counts[name])}"
+            advice = "Kafka delivers a record again until a later offset is committed. If that does no harm, allow duplicates."
+            if len(records) > 1:
+                advice = (
+                    f"The topic has it {_times(len(records))}: a producer has sent it again, or the ids are not unique."
+                )
+        else:
+            early = next(one.early for one in found.reorderings if one.late == name)
+            what = f"was processed after {early!r:.80}, which follows it at offset {found.records[early][0].offset}"
+            advice = "Both have the same key. If their order does not matter, allow reordering."
+        if others:
+            named = ", ".join(f"{one!r:.40}" for one in others[:NAMED])
+            advice += f"\nThe same happened to {len(others)} more: {named}{', …' * (len(others) > NAMED)}"
+        story = tell(f"{name!r:.80} {what}", records, self._events)
+        return kind(f"{story}\n{advice}", story)
+
+    def _unfinished(self, found: Comparison) -> Unfinished:
+        if not found.records:
+            return Unfinished(f"{self.topic} has no records to process, so the check proves nothing")
+        name = found.missing[0]
+        story = tell(f"{name!r:.80} has no result yet", found.records[name], self._events)
+        return Unfinished(
+            f"{story}\nThe application has processed {found.processed} of {len(found.records)} records, and then nothing for "
+            f"{self._timeout_s:g} s. It is stuck, or has skipped this record, or needs a longer timeout.",
+            story,
+        )
+
+
+def _times(count: int) -> str:
+    return "twice" if count == 2 else f"{count} times"
+
+
+def require_function(results: object) -> Callable[[], Any]:
+    """The check reads the results many times, so a list that was made once would never change."""
+    __tracebackhide__ = True
+    if not callable(results):
+        raise TypeError(f"results: expected a function that returns the processed ids, not {type(results).__name__}")
+    return results

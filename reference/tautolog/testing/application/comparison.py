@@ -1,0 +1,105 @@
+"""Compares the results of an application with the records of a topic, at one point in time.
+
+Records with the same id are one thing, such as an order that a producer has sent again, so they must give one result. The order of
+a key is that of the first results of its records: a repetition is a duplicate, and not also a reordering.
+"""
+
+from __future__ import annotations
+
+import json
+from collections import Counter
+from collections.abc import Callable, Iterable, Mapping
+from typing import Any, NamedTuple
+
+from tautolog.testing.last_read import Record
+
+Id = Callable[[Record], object] | str | None
+"""A function that returns the id of a record, or the name of a field in its JSON value. None means the whole value."""
+
+
+def as_text(value: object) -> str:
+    r"""Return the form in which ids are compared, because files, Redis and SQL return different types.
+
+    >>> {as_text(one) for one in (7, "7", b"7", (7,), "7\n")}
+    {'7'}
+    """
+    if isinstance(value, tuple | list) and len(value) == 1:
+        return as_text(value[0])
+    if isinstance(value, bytes | bytearray | memoryview):
+        return bytes(value).decode(errors="backslashreplace").strip()
+    return json.dumps(value) if isinstance(value, dict) else str(value).strip()
+
+
+def id_of(record: Record, how: Id) -> str | None:
+    """Return the id of a record, or None if the application need not process it."""
+    __tracebackhide__ = True
+    if how is None or (isinstance(how, str) and record.value is None):
+        found: object = record.value
+    elif isinstance(how, str):
+        try:
+            found = json.loads(record.value or b"")[how]
+        except (ValueError, KeyError, TypeError):
+            value = f"{record.value!r:.80}"
+            raise ValueError(
+                f"id={how!r}: the value {value} in {record.topic} is no JSON object with this field"
+            ) from None
+    else:
+        found = how(record)
+    return None if found is None else as_text(found)
+
+
+def ids_of(results: Any, how: Id) -> list[str]:
+    """Return the ids in what the user's function has returned. A text has one in each line."""
+    __tracebackhide__ = True
+    if isinstance(results, str | bytes):
+        results = [line for line in results.splitlines() if line.strip()]
+    if not isinstance(results, Iterable):
+        raise TypeError(f"the function for the results returned {results!r:.80}: expected a list of ids or values")
+    found = (id_of(one, how) if isinstance(one, Record) else as_text(one) for one in results)
+    return [one for one in found if one is not None]
+
+
+class Reordering(NamedTuple):
+    """`late` was processed after `early`, although its offset is lower."""
+
+    late: str
+    early: str
+
+
+class Comparison:
+    """`records` has the records of each id, in the order of their offsets. `results` are ids, in the order of processing."""
+
+    def __init__(self, records: Mapping[str, list[Record]], results: list[str]) -> None:
+        self.records = records
+        self.counts = Counter(results)
+        self.unknown = [one for one in self.counts if one not in records]
+        self.missing = [one for one in records if one not in self.counts]
+        self.duplicates = [one for one, count in self.counts.items() if count > 1 and one in records]
+        self.reorderings: list[Reordering] = []
+        self._of_key: dict[tuple[int, bytes | None], tuple[int, str]] = {}
+        self._of_partition: dict[int, int] = {}
+        for one in self.counts:
+            if one in records:
+                self._add(one, records[one][0])
+
+    def _add(self, name: str, record: Record) -> None:
+        self._of_partition[record.partition] = max(record.offset, self._of_partition.get(record.partition, -1))
+        if record.key is not None:
+            offset, other = self._of_key.get((record.partition, record.key), (-1, ""))
+            if offset > record.offset:
+                self.reorderings.append(Reordering(name, other))
+            else:
+                self._of_key[record.partition, record.key] = record.offset, name
+
+    @property
+    def processed(self) -> int:
+        """How many ids have a result."""
+        return len(self.records) - len(self.missing)
+
+    def later_of_key(self, record: Record) -> bool:
+        """Whether a later record with the same key has a result."""
+        return self._of_key.get((record.partition, record.key), (-1, ""))[0] > record.offset
+
+    def later_of_partition(self, record: Record) -> bool:
+        """Whether a later record of the same partition has a result."""
+        return self._of_partition.get(record.partition, -1) > record.offset

@@ -1,0 +1,141 @@
+"""Feeds a check in the simulator. It keeps the bytes of all clients, and decodes them only if a test asks, so others pay nothing."""
+
+from __future__ import annotations
+
+import asyncio
+import inspect
+from collections.abc import Callable, Iterable, Iterator, Sequence
+from functools import partial
+from typing import Any, Final
+
+from tautolog.client.traffic import Conversation, Traffic
+from tautolog.history.consumption import Event
+from tautolog.protocol.records.control import ControlType, read_end_marker
+from tautolog.protocol.records.record import batch_records
+from tautolog.sim.cluster import Cluster
+from tautolog.sim.faults import Fault
+from tautolog.sim.network import Connection, Pipe
+from tautolog.sim.scheduler import SECOND
+from tautolog.testing.application.check import Check, require_function
+from tautolog.testing.application.comparison import Id
+from tautolog.testing.last_read import Record, as_record
+
+SETTLE_S: Final = 15.0
+POLL_S: Final = 1.0
+
+
+class Observer:
+    """Watches the clients of a simulated cluster from now on. `faults` is the growing list of those that have struck."""
+
+    def __init__(self, cluster: Cluster, faults: Sequence[Fault]) -> None:
+        world = self._world = cluster.world
+        self._cluster = cluster
+        self._brokers = {process.host for process in cluster.brokers}
+        self._faults = faults
+        self._known_faults = 0
+        self._unread: list[tuple[float, Callable[[], object]]] = []
+        self._seconds = 0.0
+        self._traffic = Traffic(lambda: self._seconds)
+        self._conversations: dict[Connection, Conversation] = {}
+        world.network.observers.append(self._sent)
+        on_end = world.on_end
+
+        def ended(process: str) -> None:
+            if process not in self._brokers:
+                self._keep(partial(self._traffic.note, self._actor(process), "ended", "ends"))
+            on_end(process)
+
+        world.on_end = ended
+
+    def _actor(self, host: str) -> str:
+        process = self._world.processes.get(host)
+        return host if process is None or host in self._world.observers else f"{host} run {process.runs}"
+
+    def _keep(self, read: Callable[[], object]) -> None:
+        self._note_faults()
+        self._unread.append((self._world.now_ns / SECOND, read))
+
+    def _note_faults(self) -> None:
+        for fault in self._faults[self._known_faults :]:
+            words = f"fault: {fault.kind}, for {fault.for_ms / 1000:g} s"
+            for host in fault.target:
+                actor = host if host in self._brokers else self._actor(host)
+                self._unread.append((fault.at_ms / 1000, partial(self._traffic.note, actor, "outage", words)))
+        self._known_faults = len(self._faults)
+
+    def _sent(self, pipe: Pipe, data: bytes) -> None:
+        client, server = pipe.link.source, pipe.link.target
+        if not pipe.to_listener:
+            client, server = server, client
+        if server in self._brokers and client not in self._brokers:
+            if pipe.connection not in self._conversations:
+                self._conversations[pipe.connection] = Conversation(self._traffic, self._actor(client))
+            conversation = self._conversations[pipe.connection]
+            self._keep(partial(conversation.sent if pipe.to_listener else conversation.answered, data))
+
+    def _events(self, position: int) -> tuple[int, list[Event]]:
+        self._note_faults()
+        for self._seconds, read in self._unread:  # noqa: B020  # it is the clock of the traffic
+            read()
+        self._unread.clear()
+        return self._traffic.since(position)
+
+    async def assert_processed(
+        self, topic: str, results: Callable[[], Any], how: Id, allow: str | Iterable[str], timeout_s: float
+    ) -> None:
+        """Look once in each simulated second, until there is a verdict."""
+        __tracebackhide__ = True
+        check, results = Check(topic, how, allow, timeout_s, SETTLE_S), require_function(results)
+        position, led_at = 0, self._world.now_ns
+        while True:
+            position, events = self._events(position)
+            check.add(events)
+            try:
+                found = results()
+                found = await found if inspect.isawaitable(found) else found
+            except Exception as error:  # noqa: BLE001  # the check raises it, now or after the timeout
+                check.failed_to_read(self._world.now_ns / SECOND, error)
+            else:
+                records = self.records(topic)
+                if records is not None:
+                    led_at = self._world.now_ns
+                    if check.look(led_at / SECOND, found, records):
+                        return
+                elif self._world.now_ns - led_at > timeout_s * SECOND:
+                    raise RuntimeError(f"a partition of {topic} has had no leader for {timeout_s:g} s")
+            await asyncio.sleep(POLL_S)
+
+    def records(self, topic: str) -> list[Record] | None:
+        """Return the records that a consumer with `read_committed` gets, or None while a partition has no leader."""
+        running = [process.node for process in self._cluster.brokers if process.is_alive and process.node is not None]
+        counts = [len(found.partitions) for node in running if (found := node.image.topics.get(topic))]
+        records: list[Record] = []
+        for partition in range(max(counts, default=0)):
+            process = self._cluster.serving(topic, partition)
+            if process is None:
+                return None
+            with process.disk.without_faults():
+                log = process.node.replicas.get(topic, partition).log
+                records += sorted(_committed(topic, partition, log), key=lambda record: record.offset)
+        return records if running else None
+
+
+def _committed(topic: str, partition: int, log: Any) -> Iterator[Record]:
+    transactions: dict[int, list[Record]] = {}
+    for batch, chunk in log.batches(0):
+        stored = list(batch_records(chunk, batch))
+        if batch.is_control:
+            marker, written = read_end_marker(stored[0]), transactions.pop(batch.producer_id, [])
+            if marker is not None and marker.type is ControlType.COMMIT:
+                yield from written
+            continue
+        records = [
+            as_record(
+                topic, partition, batch.leader_epoch, one.offset, one.timestamp, int(batch.log_append_time), *one[2:]
+            )
+            for one in stored
+        ]
+        if batch.is_transactional:
+            transactions.setdefault(batch.producer_id, []).extend(records)
+        else:
+            yield from records

@@ -1,0 +1,183 @@
+"""`kafka.run` and `assert_survives`, with real processes."""
+
+from __future__ import annotations
+
+import os
+import re
+import signal
+import subprocess
+import sys
+from pathlib import Path
+
+import psutil
+import pytest
+from confluent_kafka import Producer
+
+from support.served import wait_for
+from tautolog.testing import Kafka
+from tautolog.testing.application.check import Duplicated, Lost, Unfinished
+
+pytestmark = [pytest.mark.slow, pytest.mark.kafka(partitions=2)]
+pytest_plugins = ["pytester"]
+
+BILLING = [sys.executable, "-P", str(Path(__file__).parents[2] / "support" / "billing_program.py")]
+CLASSIC = "heartbeat.interval.ms=200"
+FOREVER = ("session.timeout.ms=600000", "max.poll.interval.ms=600000")
+"""A test that waits for the session of a dead member fails."""
+
+
+@pytest.fixture
+def billing(kafka, tmp_path):
+    def start(*arguments, instances=1):
+        kafka.topic("orders", exact=True)
+        kafka.topic("invoices", exact=True)
+        return kafka.run([*BILLING, *arguments], cwd=tmp_path, instances=instances)
+
+    return start
+
+
+def test_commit_before_the_work_loses_a_record_and_the_story_says_how(billing, tmp_path):
+    with pytest.raises(Lost) as failure:
+        billing("commit-first", *FOREVER).assert_survives(
+            "orders", tmp_path / "charged", moments="after_commit", seeds=[7]
+        )
+    text = str(failure.value)
+    name, offset = re.match(r"'(\d+)' is lost \(key 'key-\d+', offset (\d+) of partition \d of orders\)", text).groups()
+    assert name not in (tmp_path / "charged").read_text().split()
+    story = ("run \\d +gets it, ", f"commits offset {int(offset) + 1}, which is past it", "just after a commit")
+    assert re.search(".*".join(story), text, re.DOTALL)
+    assert text.endswith("--fault-seed 7")
+    assert "just after a commit" in Path(re.search(r"Picture: +(\S+)", text)[1]).read_text(encoding="utf-8")
+
+
+def test_paused_instance_repeats_what_the_other_one_has_done(billing, tmp_path):
+    program = billing("commit-last", CLASSIC, *FOREVER, instances=2)
+    with pytest.raises(Duplicated, match=r"(?s)was processed twice.*is paused before its commit.*gets it again"):
+        program.assert_survives("orders", tmp_path / "charged", faults="pause", moments="before_commit")
+
+
+def test_produce_without_a_flush_loses_a_record(billing, kafka):
+    with pytest.raises(Lost, match=r"(?s)which is past it.*is killed before its produced records reach Kafka"):
+        billing("no-flush").assert_survives(
+            "orders", lambda: kafka.records("invoices"), faults="kill", moments="before_produce", allow="duplicates"
+        )
+
+
+def test_commit_after_the_work_survives_each_fault(billing, tmp_path):
+    (tmp_path / "charged").write_text("1\n1\nfrom an earlier run\n")
+    program = billing("commit-last", CLASSIC, *FOREVER, instances=2)
+    struck = program.assert_survives("orders", tmp_path / "charged", allow="duplicates", seeds=1)
+    assert {fault for fault, _ in struck} == {"kill", "stop", "pause", "cut_off"}
+    assert {moment for _, moment in struck} == {"after_fetch", "before_commit", "after_commit", "in_rebalance"}
+    assert "closed in order" in program.output
+
+
+def test_dead_member_does_not_hold_a_group_of_the_new_protocol(billing, tmp_path):
+    """Its session has 45 s, which is longer than the timeout of the check."""
+    program = billing("commit-last", "group.protocol=consumer", "group.instance.id=one")
+    arguments = {"faults": "kill", "moments": ["in_rebalance", "after_commit"], "allow": "duplicates", "seeds": 1}
+    assert len(program.assert_survives("orders", tmp_path / "charged", **arguments)) == 2
+
+
+def test_transactions_survive_without_duplicates_and_without_their_timeout(billing, kafka):
+    struck = billing("transaction", *FOREVER).assert_survives(
+        "orders",
+        lambda: kafka.records("invoices", "read_committed"),
+        value=lambda number: {"order": number},
+        id="order",
+        faults="kill",
+        moments=["after_produce", "in_transaction", "before_commit", "after_commit"],
+        seeds=1,
+    )
+    assert len(struck) == 4
+    assert len(kafka.records("invoices")) > len(kafka.records("invoices", "read_committed"))
+
+
+def test_old_client_that_dies_in_its_first_join_does_not_hold_the_group(kafka, tmp_path):
+    """Before version 4 of JoinGroup, only the answer names the member."""
+    code = """if True:
+        import os, kafka
+        for order in kafka.KafkaConsumer(
+            "orders", bootstrap_servers=os.environ["KAFKA_BOOTSTRAP_SERVERS"], api_version=(2, 1), group_id="old",
+            auto_offset_reset="earliest", enable_auto_commit=False, session_timeout_ms=200_000, max_poll_interval_ms=200_000,
+        ):
+            print(order.value.decode(), file=open("charged", "a"), flush=True)
+    """
+    kafka.topic("orders", exact=True)
+    program = kafka.run([sys.executable, "-c", code], cwd=tmp_path)
+    arguments = {"faults": "kill", "moments": "in_rebalance", "allow": "duplicates", "seeds": 1}
+    assert program.assert_survives("orders", tmp_path / "charged", **arguments) == {("kill", "in_rebalance"): 1}
+
+
+def test_own_faults_and_the_assertion_for_own_records(billing, kafka, tmp_path):
+    program = billing("commit-last", CLASSIC, *FOREVER)
+    producer = Producer({"bootstrap.servers": kafka.bootstrap})
+    for fault in (program.kill, program.stop, program.pause, program.cut_off):
+        fault()
+        producer.produce("orders", fault.__name__, "alice")
+        producer.flush()
+        if fault in (program.pause, program.cut_off):
+            with pytest.raises(Unfinished, match=f"'{fault.__name__}' has no result yet"):
+                kafka.assert_processed("orders", tmp_path / "charged", allow="duplicates", timeout=0.3)
+            program.resume()
+        kafka.assert_processed("orders", tmp_path / "charged", allow="duplicates")
+
+
+def test_bad_arguments_and_a_program_that_never_fetches_are_named(kafka, tmp_path):
+    with pytest.raises(RuntimeError, match="no-such-program cannot be started"):
+        kafka.run(["no-such-program"])
+    program = kafka.run("sleep 600")
+    for wrong, message in (
+        ({"faults": "crash"}, "no 'crash'"),
+        ({"allow": "twice"}, "no 'twice'"),
+        ({"seeds": 0}, "seeds"),
+    ):
+        with pytest.raises(ValueError, match=message):
+            program.assert_survives("orders", list, **wrong)
+    with pytest.raises(Unfinished, match="fetched nothing from orders"):
+        program.assert_survives("orders", list, timeout=0.2)
+
+
+def test_failed_test_shows_the_output_of_a_program_that_ends_at_each_start(pytester):
+    pytester.makepyfile("""
+        def test_it(kafka):
+            kafka.run("echo no database at $URL; exit 3", env={"URL": 5432}).assert_survives("orders", list, timeout=600)
+    """)
+    result = pytester.runpytest_subprocess("-p", "no:cacheprovider")
+    result.stdout.fnmatch_lines(
+        ["*ended 5 times in a row*", "*Output of echo*", "no database at 5432", "*(exit code 3)"]
+    )
+
+
+FAMILY = (
+    "sleep 600 & echo $! >>pids; (setsid sleep 600 & echo $! >>pids); setsid env -i sleep 600 & echo $! >>pids; wait"
+)
+"""A child, a daemon without a parent, and a child without the session and the environment."""
+
+
+def family(folder, count=3):
+    path = folder / "pids"
+    wait_for(lambda: path.exists() and len(path.read_text().split()) >= count)
+    return [psutil.Process(int(pid)) for pid in path.read_text().split()[count - 3 :]]
+
+
+def test_faults_and_the_end_reach_all_descendants(tmp_path):
+    with Kafka() as kafka:
+        program = kafka.run(FAMILY, cwd=tmp_path)
+        first = family(tmp_path)
+        program.pause()
+        wait_for(lambda: all(one.status() == psutil.STATUS_STOPPED for one in first))
+        program.kill()
+        assert not any(one.is_running() for one in first)
+        second = family(tmp_path, 6)
+        program.pause()
+    assert not any(one.is_running() for one in second)
+
+
+def test_no_process_outlives_a_test_that_is_killed(tmp_path):
+    code = f"from tautolog.testing import Kafka; k = Kafka().__enter__(); k.run({FAMILY!r}); input()"
+    environment = os.environ | {"TMPDIR": str(tmp_path)}
+    with subprocess.Popen([sys.executable, "-c", code], cwd=tmp_path, stdin=subprocess.PIPE, env=environment) as test:
+        children = family(tmp_path)
+        test.send_signal(signal.SIGKILL)
+    wait_for(lambda: not any(one.is_running() for one in children))

@@ -1,0 +1,48 @@
+"""A consumer of `orders` for the tests of `kafka.run`: `python billing_program.py MODE [CONFIG=VALUE ...]`.
+
+It appends each order to the file `charged`, or in the modes with an output to the topic `invoices`.
+"""
+
+import os
+import signal
+import sys
+import time
+
+from confluent_kafka import Consumer, Producer, TopicPartition
+
+mode, *pairs = sys.argv[1:]
+kafka = {"bootstrap.servers": os.environ["KAFKA_BOOTSTRAP_SERVERS"], "reconnect.backoff.max.ms": 200}
+own = {"group.id": "billing", "auto.offset.reset": "earliest", "enable.auto.commit": False, "fetch.wait.max.ms": 50}
+consumer = Consumer(kafka | own | dict(pair.split("=") for pair in pairs))
+if mode == "transaction":
+    producer = Producer(kafka | {"transactional.id": f"billing-{os.getpid()}", "linger.ms": 0, "retry.backoff.ms": 10})
+    producer.init_transactions()
+elif mode == "no-flush":
+    producer = Producer(kafka)
+consumer.subscribe(["orders"])
+signal.signal(signal.SIGTERM, lambda *_: globals().update(stopping=True))
+stopping = False
+
+while not stopping:
+    order = consumer.poll(0.05)
+    if order is None or order.error():
+        continue
+    if mode == "transaction":
+        producer.begin_transaction()
+        producer.produce("invoices", order.value(), order.key())
+        done = TopicPartition("orders", order.partition(), order.offset() + 1)
+        producer.send_offsets_to_transaction([done], consumer.consumer_group_metadata())
+        producer.commit_transaction()
+        continue
+    if mode == "commit-first":
+        consumer.commit(order, asynchronous=False)
+    if mode == "no-flush":
+        producer.produce("invoices", order.value(), order.key())
+    else:
+        with open("charged", "ab") as charged:  # noqa: PTH123  # it starts often, and pathlib needs time
+            charged.write(order.value() + b"\n")
+    if mode != "commit-first":
+        consumer.commit(order, asynchronous=False)
+    time.sleep(0.005)
+consumer.close()
+print("closed in order")  # noqa: T201  # the test reads it
