@@ -50,7 +50,7 @@ class PipedBroker(Stepper):
             lambda: Instant(self.now_ms, WALL_MS),
         )
         self.now, self.run_length, self.say = self.instant, self.node.run_length, lambda *_: None
-        self.queues = Queues(self.node.kept_records)
+        self.limits, self.queues = self.node.limits, Queues(self.node.kept_records)
         self.runs, self._turns, self._muted_until_ms = [], [], None
         self.step(self.node.start)
         self.settle()

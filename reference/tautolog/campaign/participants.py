@@ -80,4 +80,6 @@ class Participants(ABC):
     def connect(self, kind: Callable[..., Any], process: ClientProcess, **options: Any) -> Any:
         """Create a client of this cluster for a process. All clients of a run are created here."""
         process.on_answer = partial(self.on_answer, process.host)
-        return kind(self.own_stream(process), bootstrap=self.bootstrap, client_id=process.host, **options)
+        client = kind(self.own_stream(process), bootstrap=self.bootstrap, client_id=process.host, **options)
+        client.timers.limits = self.world.limits
+        return client

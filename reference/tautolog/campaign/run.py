@@ -36,6 +36,7 @@ from tautolog.campaign.swarm.tolerance import Tolerance
 from tautolog.campaign.workload import Workload
 from tautolog.core.broker import Broker
 from tautolog.core.configs.definitions import Resource
+from tautolog.core.runtime.limits import SHIPPED
 from tautolog.core.runtime.node import Request
 from tautolog.core.runtime.protections import Protection
 from tautolog.core.runtime.situations import Situation
@@ -166,7 +167,7 @@ class Run:
         self.without = tuple(sorted(without))
         self.reached: set[Situation] = set()
         make_broker = partial(make_broker, without=frozenset(map(Protection, self.without)), reached=self.reached)
-        self.world = World(choices)
+        self.world = World(choices, SHIPPED if mix is None else settings.limits(choices, mix))
         self.recorder = Recorder(lambda: self.world.now_ns)
         self.shared = SharedState(self.recorder, dict(sharing.TOPICS if profile.group_protocol == "share" else TOPICS))
         self._share = ShareTrace(lambda: self.world.now_ns, make_broker, sharing.GROUP)
@@ -176,18 +177,15 @@ class Run:
         if self._traces is not None:
             make_broker = self._traces.make_broker
         self._checks: list[Check] = [BasicChecks()]
-        self._limits: dict[str, int] = {}
         self.participants: Participants
         make_broker = partial(self._watched, make_broker)
         if mix is None:
             self.participants = Workload(self.world, self.shared, profile, self.fsync, make_broker, configs, members)
         elif mix.focus is Focus.HEALING:
-            self._limits = settings.limits(choices, mix)
             self.participants = healing_cluster = Healing(self.world, self.shared, mix, make_broker)
             self._checks = [healing_cluster.observer]
         else:
             self._checks = [*steps.checks(mix.fsync), *loading.checks(), RemoteObjects(self.world.store)]
-            self._limits = settings.limits(choices, mix)
             self.participants = Swarm(self.world, self.shared, mix, make_broker)
             self._checks.append(Connections(self.participants.brokers))
             self.participants.on_answer = self._heard
@@ -248,17 +246,16 @@ class Run:
             about["without"] = " ".join(self.without)
         rules = TRANSACTION_RULES if self.profile.transactions else RULES
         if self.mix is not None:
-            about |= {**self.mix.as_json(), "configs": self.mix.settings, "limits": self._limits}
+            about |= {**self.mix.as_json(), "configs": self.mix.settings, "limits": settings.tiny(self.world.limits)}
             rules = HEALING_RULES if self._healing else rules_of(self.mix)
         self.recorder.note("cluster", "run", about)
         self.recorder.note("cluster", "rules", rules)
         try:
-            with settings.replaced(self._limits):
-                self._set_up()
-                if len(self.brokers) > 1 or self.mix is not None:
-                    self._check_invariants()
-                self._safety_phase()
-                self._quiet_phase()
+            self._set_up()
+            if len(self.brokers) > 1 or self.mix is not None:
+                self._check_invariants()
+            self._safety_phase()
+            self._quiet_phase()
             self._check_records()
             for model in self._models:
                 self._conform(model)

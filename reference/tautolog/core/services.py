@@ -46,6 +46,7 @@ from tautolog.core.remote.reading import RemoteReads
 from tautolog.core.remote.tiering import Tiering
 from tautolog.core.repair.repairs import Repairs
 from tautolog.core.repair.scrubber import Scrubber
+from tautolog.core.runtime.limits import SHIPPED, NodeLimits
 from tautolog.core.runtime.node import (
     CONTROLLERS,
     Address,
@@ -89,7 +90,7 @@ class Services(Runtime):
     `voters` are the controllers of a new cluster; by default, this node
     is the only one. None says that the metadata log on the disk must have them. `kept_data` says that the disk still has everything that this broker wrote before it stopped.
     `missing_folders` are the folders of partitions that had records then, and are gone. `syncs_always` is `--fsync always`.
-    `without` switches protections off, and `reached` collects rare situations, for a simulation.
+    `without` switches protections off, `reached` collects rare situations, and `limits` can be tiny, for a simulation.
     """
 
     def __init__(
@@ -112,8 +113,9 @@ class Services(Runtime):
         missing_folders: Collection[str] = (),
         without: frozenset[Protection] = frozenset(),
         reached: set[Situation] | None = None,
+        limits: NodeLimits = SHIPPED,
     ) -> None:
-        super().__init__(storage, chance, without, reached)
+        super().__init__(storage, chance, without, reached, limits)
         self.node_id = node_id
         self.cluster_id = cluster_id
         self.endpoint = endpoint

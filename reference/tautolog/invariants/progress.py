@@ -13,13 +13,11 @@ from typing import Any, Final
 import attrs
 
 from tautolog.core.channel import TRY_MS
-from tautolog.core.controller import partitions
 from tautolog.core.controller.brokers import STALLED_MS
 from tautolog.core.controller.by_logs import LOOK_MS
 from tautolog.core.coordinator.backlog import RETRY_MS
 from tautolog.core.groups.classic.group import ClassicGroup, GroupState
 from tautolog.core.groups.share.group import ShareGroup
-from tautolog.core.log import work
 from tautolog.core.metadata import disks
 from tautolog.core.partition.flushes import NEVER
 from tautolog.core.partition.folders import DELETED
@@ -200,7 +198,7 @@ class Progress(Rule):
             limit_ms = config("log.retention.check.interval.ms")
             yield f"the expired segment at offset {log.segments[0].base_offset} is not deleted", limit_ms
         replicas = replica.node.replicas.values()
-        has_turn = len(replicas) <= work.CHECKPOINTS_AT_ONCE  # else busier logs may always come first
+        has_turn = len(replicas) <= log.limits.checkpoints_at_once  # else busier logs may always come first
         if has_turn and log.unscanned and log.recovery_point < replica.end == replica.high_watermark:
             limit_ms = config("log.flush.offset.checkpoint.interval.ms")
             yield f"the records below offset {replica.end} get no checkpoint", limit_ms
@@ -263,7 +261,7 @@ class Progress(Rule):
         ]
         balance()
         refused = self._clocks[node].refused
-        for name, state in () if refused else wanted[: partitions.AT_ONCE]:
+        for name, state in () if refused else wanted[: node.broker.limits.elections_at_once]:
             if state.leader != state.replicas[0]:
                 node.fail(f"{name} does not get its preferred leader", Guarantee.PROGRESS)
 

@@ -78,6 +78,7 @@ class Cluster:
                     controller=name in voters,
                     cluster_id=None,
                     new_id=CLUSTER_ID,
+                    limits=world.limits,
                 )
             self.processes.append(process)
         self.brokers = [process for process in self.processes if process.name in ids]
@@ -99,6 +100,7 @@ class Cluster:
             kept_data=process.kept_data,
             syncs_always=process.fsync is Fsync.ALWAYS,
             missing_folders=process.missing_folders,
+            limits=self.world.limits,
         )
 
     # the state of the cluster

@@ -26,6 +26,7 @@ from hashlib import sha256
 from typing import Final, Literal, NamedTuple, TypeAlias
 
 from tautolog.core.errors import InvariantBroken
+from tautolog.core.runtime.limits import SHIPPED, NodeLimits
 from tautolog.core.runtime.ports import StorageError
 from tautolog.net.disk import storage as shipped
 from tautolog.net.disk.directory import OWN
@@ -278,12 +279,12 @@ class SimDisk:
 
     # the server's calls
 
-    def open(self, descriptors: int = 256) -> ReservingStorage:
+    def open(self, descriptors: int = 256, limits: NodeLimits = SHIPPED) -> ReservingStorage:
         """Start the storage of a new process, which finishes the replacements of the last one. Raises `SyncFailed`."""
         if not self.system.is_folder(_ROOT):
             self.system.root = _with_root(Folder())
         self.system.most_descriptors = descriptors + 1  # and the lock
-        self.storage = ReservingStorage(ROOT, descriptors=descriptors, system=self.system)
+        self.storage = ReservingStorage(ROOT, descriptors=descriptors, system=self.system, limits=limits)
         return self.storage
 
     @property

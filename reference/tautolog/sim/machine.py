@@ -11,6 +11,7 @@ import os
 from collections.abc import Callable
 from typing import Final, Protocol
 
+from tautolog.core.runtime.limits import SHIPPED, NodeLimits
 from tautolog.core.runtime.ports import Instant
 from tautolog.sim.choices import Choices
 from tautolog.sim.disk import Directory, SimDisk, Sync
@@ -27,8 +28,12 @@ SLOWEST_CLOSE_NS: Final = 5 * MILLISECOND
 class Site:
     """What all machines of a run share: the time, the network, the random choices, and who listens to their processes."""
 
-    def __init__(self, choices: Choices) -> None:
+    def __init__(self, choices: Choices, limits: NodeLimits = SHIPPED) -> None:
         self.choices = choices
+        self.limits = limits
+        """The limits of all brokers and clients."""
+        self.kernel_bytes = 256 * 1024
+        """The buffered bytes of one direction of a connection."""
         self.scheduler = Scheduler()
         self.network = Network(self.scheduler, choices)
         self.machines: dict[str, Machine] = {}

@@ -174,7 +174,7 @@ class ServerProcess(Process):
         disk.system.short_every = self._limits.pick(SHORT_CALLS)
         identity, _ = claim(ROOT, system=disk.system, voters=voters)
         self.found_voters = {node_id: (host, port) for node_id, host, port in read_voters(identity.voters)}
-        disk.open(self._limits.pick(DESCRIPTORS))
+        disk.open(self._limits.pick(DESCRIPTORS), self.site.limits)
         self.kept_data = kept_data(ROOT, disk.system)
         self.missing_folders = inventory.missing(ROOT, disk.system)
         self._check_start()

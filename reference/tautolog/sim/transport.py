@@ -21,8 +21,6 @@ from tautolog.sim.machine import Machine
 from tautolog.sim.network import DATA, Connection
 from tautolog.sim.scheduler import Scheduler
 
-KERNEL_BYTES: Final = 256 * 1024
-"""The buffered bytes of one direction of a connection."""
 LARGEST_READ: Final = 256 * 1024
 HIGH_WATER: Final = 64 * 1024
 _EOF: Final = object()
@@ -202,6 +200,7 @@ class SimTransport(asyncio.Transport):
         self._buffered = False
         self._context = contextvars.copy_context()
         self._machine = loop.machine
+        self._kernel_bytes = loop.machine.site.kernel_bytes
         self._incoming: deque[Any] = deque()
         self._read_due = False
         self._read_paused = False
@@ -287,7 +286,7 @@ class SimTransport(asyncio.Transport):
             raise RuntimeError("Cannot call write() after write_eof()")
         if not data or self._ended:
             return
-        if self._outgoing or self._unread_bytes + len(data) > KERNEL_BYTES:
+        if self._outgoing or self._unread_bytes + len(data) > self._kernel_bytes:
             self._outgoing.append(bytes(data))
             self._outgoing_bytes += len(data)
             self._fill_kernel()
@@ -331,9 +330,9 @@ class SimTransport(asyncio.Transport):
 
     def _fill_kernel(self) -> None:
         """Move waiting bytes to the kernel's buffer until it is full."""
-        while self._outgoing and self._unread_bytes < KERNEL_BYTES:
+        while self._outgoing and self._unread_bytes < self._kernel_bytes:
             data = self._outgoing.popleft()
-            room = KERNEL_BYTES - self._unread_bytes
+            room = self._kernel_bytes - self._unread_bytes
             if len(data) > room:
                 self._outgoing.appendleft(data[room:])
                 data = data[:room]

@@ -15,6 +15,7 @@ import warnings
 from collections.abc import Callable, Coroutine
 from typing import Any, Self
 
+from tautolog.core.runtime.limits import SHIPPED, NodeLimits
 from tautolog.core.runtime.node import CONTROLLERS
 from tautolog.core.services import CLIENTS
 from tautolog.net.server.node import Fsync
@@ -32,8 +33,8 @@ from tautolog.sim.server_process import ServerProcess
 class World(Site):
     """All parts of a run. Adding a process does not start it."""
 
-    def __init__(self, choices: Choices) -> None:
-        super().__init__(choices)
+    def __init__(self, choices: Choices, limits: NodeLimits = SHIPPED) -> None:
+        super().__init__(choices, limits)
         self.processes: dict[str, Process] = {}
         self.store = SimStore(self)
         """The object store of each broker that has a `remote.storage.url`."""

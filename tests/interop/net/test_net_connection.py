@@ -8,10 +8,9 @@ import pytest
 import uvloop
 
 from support.small_server import API_VERSIONS, FETCH, HEARTBEAT, PRODUCE, SmallServer, until
-from tautolog.core.runtime import queues
+from tautolog.core.runtime.limits import SHIPPED, NodeLimits
 from tautolog.core.runtime.node import Disconnect, Mute
 from tautolog.net.server import listener as listener_module
-from tautolog.net.server.answers import MOST_WAITING
 from tautolog.net.server.connection import SMALL_FETCH, Connection
 from tautolog.net.server.listener import Limits
 from tautolog.protocol.codec import encode_request
@@ -151,7 +150,7 @@ def test_acks_0_sends_no_answer(run):
 @pytest.mark.parametrize("wait", ["turns", "quota", "answers"])
 def test_produce_requests_are_served_after_their_producer_has_closed(run, wait):
     """A producer with `acks=0` closes as soon as it has sent its last request (KAFKA-3703)."""
-    count = MOST_WAITING + 100
+    count = SHIPPED.open_requests + 100
 
     async def scenario():
         async with SmallServer() as server:
@@ -167,7 +166,7 @@ def test_produce_requests_are_served_after_their_producer_has_closed(run, wait):
             client.writer.write(frame * count + frame[:10])
             client.writer.write_eof()
             if wait == "answers":
-                await until(lambda: server.node.senders.count(peer) == 1 + MOST_WAITING)
+                await until(lambda: server.node.senders.count(peer) == 1 + SHIPPED.open_requests)
                 await server.round()
                 server.node.later.clear()
                 server.answer_all()
@@ -282,7 +281,7 @@ def test_peer_that_does_not_read_is_not_served(run):
 
 def test_fetches_return_less_while_many_bytes_are_unsent(run, monkeypatch):
     async def scenario():
-        monkeypatch.setattr(queues, "ANSWER_BYTES", 1_500_000)
+        monkeypatch.setattr(NodeLimits, "answer_bytes", 1_500_000)
         async with SmallServer() as server:
             client, blocked = await server.client(), await server.client()
             blocked.writer.transport.pause_reading()
@@ -297,7 +296,7 @@ def test_fetches_return_less_while_many_bytes_are_unsent(run, monkeypatch):
 
 def test_too_many_unsent_bytes_delay_fetches_and_close_blocked_peers(run, monkeypatch):
     async def scenario():
-        monkeypatch.setattr(queues, "ANSWER_BYTES", 500_000)
+        monkeypatch.setattr(NodeLimits, "answer_bytes", 500_000)
         monkeypatch.setattr(listener_module, "SWEEP_MS", 10)
         async with SmallServer(listeners={"PLAINTEXT": Limits(), "CONTROLLER": Limits()}) as server:
             client, blocked, broker = await server.client(), await server.client(), await server.client("CONTROLLER")

@@ -12,12 +12,13 @@ from hypothesis import given, settings
 from hypothesis import strategies as st
 
 from support.sizes import size
+from tautolog.core.runtime.limits import SHIPPED
 from tautolog.core.runtime.node import Reply
 from tautolog.core.runtime.ports import Instant
-from tautolog.net.server.connection import MOST_UNSERVED, Connection
+from tautolog.net.server.connection import Connection
 from tautolog.net.server.listener import Limits, Listener
 from tautolog.net.server.node import Driver, Fsync
-from tautolog.net.server.receiving import SHARED_BYTES, SMALLEST_BYTES, ReceiveBuffer
+from tautolog.net.server.receiving import ReceiveBuffer
 from tautolog.protocol.codec import decode_response, encode_request
 from tautolog.protocol.messages.heartbeat import HeartbeatRequest, HeartbeatResponse
 from tautolog.protocol.messages.produce import (
@@ -137,7 +138,7 @@ class SingleConnection:
         size = min(len(room), len(data))
         room[:size] = data[:size]
         self.connection.buffer_updated(size)
-        self.listener.shared_buffer[:] = b"\xee" * SHARED_BYTES
+        self.listener.shared_buffer[:] = b"\xee" * SHIPPED.shared_buffer_bytes
         return size
 
 
@@ -162,8 +163,8 @@ requests = st.lists(
 )
 steps = st.lists(
     st.one_of(
-        st.sampled_from([1, 3, 4, 37, 1000, 65_536, SHARED_BYTES]),
-        st.sampled_from([1000, 65_536, SHARED_BYTES]),
+        st.sampled_from([1, 3, 4, 37, 1000, 65_536, SHIPPED.shared_buffer_bytes]),
+        st.sampled_from([1000, 65_536, SHIPPED.shared_buffer_bytes]),
         st.sampled_from(["answer", "answer last", "pause", "resume", "run"]),
     ),
     max_size=60,
@@ -214,12 +215,12 @@ def test_every_request_is_answered_once_and_in_order(wanted, plan):
 
         for action in plan:
             await step(action)
-            assert transport.reading or fed >= MOST_UNSERVED
+            assert transport.reading or fed >= SHIPPED.unserved_bytes
         await step("resume")
         for _ in range(1000):
             if fed == len(stream) and not node.open and node.served == len(wanted):
                 break
-            for action in (SHARED_BYTES, "answer", "run"):
+            for action in (SHIPPED.shared_buffer_bytes, "answer", "run"):
                 await step(action)
         await asyncio.sleep(0)
         return stage
@@ -268,16 +269,18 @@ def test_any_bytes_close_the_connection_or_wait_for_more(data, cut):
 
 @given(
     st.lists(st.sampled_from([0, 1, 100, 5000, 70_000, 300_000]), min_size=1, max_size=8),
-    st.lists(st.tuples(st.sampled_from([1, 3, 1000, 65_536, SHARED_BYTES]), st.integers(0, 3)), min_size=1),
+    st.lists(
+        st.tuples(st.sampled_from([1, 3, 1000, 65_536, SHIPPED.shared_buffer_bytes]), st.integers(0, 3)), min_size=1
+    ),
 )
 def test_receive_buffer_returns_every_frame_and_uses_little_memory(sizes, plan):
     frames = [bytes([number]) * size for number, size in enumerate(sizes)]
     stream = b"".join(len(frame).to_bytes(4, "big") + frame for frame in frames)
-    shared = memoryview(bytearray(SHARED_BYTES))
+    shared = memoryview(bytearray(SHIPPED.shared_buffer_bytes))
     buffer = ReceiveBuffer(shared)
     fed = 0
     taken = []
-    for piece, most in itertools.chain(plan, itertools.repeat((SHARED_BYTES, 10))):
+    for piece, most in itertools.chain(plan, itertools.repeat((SHIPPED.shared_buffer_bytes, 10))):
         room = buffer.room()
         size = min(piece, len(room), len(stream) - fed)
         room[:size] = stream[fed : fed + size]
@@ -288,11 +291,11 @@ def test_receive_buffer_returns_every_frame_and_uses_little_memory(sizes, plan):
                 break
             taken.append(bytes(frame))
         buffer.settle()
-        shared[:] = b"\xee" * SHARED_BYTES
-        assert len(buffer.data) <= max(SMALLEST_BYTES, 2 * SHARED_BYTES, 2 * fed)
+        shared[:] = b"\xee" * SHIPPED.shared_buffer_bytes
+        assert len(buffer.data) <= max(SHIPPED.least_buffer_bytes, 2 * SHIPPED.shared_buffer_bytes, 2 * fed)
         if fed == len(stream) and buffer.begin == buffer.end:
             break
     assert taken == frames
-    assert buffer.data is shared or len(buffer.data) >= SHARED_BYTES
+    assert buffer.data is shared or len(buffer.data) >= SHIPPED.shared_buffer_bytes
     buffer.release()
     assert buffer.data is shared

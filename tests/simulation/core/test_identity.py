@@ -8,6 +8,7 @@ import pytest
 from support.mistakes import Mistakes, files, kinds, restart_with
 from tautolog.core.metadata import displaced, founding
 from tautolog.core.metadata.records import ConfigRecord
+from tautolog.core.runtime.limits import NodeLimits
 from tautolog.core.runtime.protections import Protection
 from tautolog.net.disk.directory import sync_folder
 from tautolog.net.disk.system import missing_folders, write_file
@@ -318,7 +319,7 @@ def test_voter_keeps_committed_metadata_that_a_restored_majority_lacks(advice, s
 @pytest.mark.parametrize("new_epoch", [False, True])
 def test_restored_majority_is_refused_also_when_its_log_has_become_longer(new_epoch, snapshot_bytes, monkeypatch):
     """With `new_epoch`, both sides have an epoch with the same number, and other records in it."""
-    monkeypatch.setattr("tautolog.core.quorum.log._SEGMENT_BYTES", 200)  # so that a snapshot replaces records
+    monkeypatch.setattr(NodeLimits, "metadata_segment_bytes", 200)  # so that a snapshot replaces records
     with Mistakes(3, {"metadata.log.max.record.bytes.between.snapshots": str(snapshot_bytes)}) as lab:
         copies = {one: one.disk.directory() for one in lab.brokers[:2]}
         third = lab.brokers[2]

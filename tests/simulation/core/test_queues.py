@@ -7,8 +7,8 @@ import pytest
 
 from conformance.batches import NOW
 from support.extremes.lab import Lab, Socket
-from tautolog.core.partition import turns
-from tautolog.core.runtime import queues, slices
+from tautolog.core.runtime import queues
+from tautolog.core.runtime.limits import SHIPPED, NodeLimits
 from tautolog.net.server import calls
 from tautolog.net.server.node import Fsync
 from tautolog.protocol import runs
@@ -86,8 +86,8 @@ def site(replicas=([1], [1]), configs=None, *, brokers=1, unit_ns=0):
 @pytest.fixture
 def compressing(monkeypatch):
     """The broker compresses each batch in slices, and is slower than the network."""
-    monkeypatch.setattr(turns, "BUDGET", 0)
-    monkeypatch.setattr(queues, "RECORD_SHARE_BYTES", 2 * len(BATCH))
+    monkeypatch.setattr(NodeLimits, "short_request_cost", 0)
+    monkeypatch.setattr(NodeLimits, "record_share_bytes", 2 * len(BATCH))
     return lambda: site(configs={"compression.type": "gzip"}, unit_ns=5000)
 
 
@@ -114,7 +114,7 @@ def confirmed(socket):
 
 def test_fast_producer_is_slowed_down_and_loses_nothing(compressing, monkeypatch):
     with compressing() as at:
-        monkeypatch.setattr(slices, "BUDGET", 1)
+        monkeypatch.setattr(NodeLimits, "slice_cost", 1)
         at.send(produce(0) * 60).close()
         waiting = at.lab.brokers[0].node.replicas.turns.waiting
         assert at.most(waiting.total, lambda: at.partition(0).log_end_offset == 60 * RECORDS) <= 2
@@ -122,7 +122,7 @@ def test_fast_producer_is_slowed_down_and_loses_nothing(compressing, monkeypatch
 
 
 def test_producers_share_a_total_and_each_gets_its_turn(compressing, monkeypatch):
-    monkeypatch.setattr(queues, "RECORD_BYTES", 2 * len(BATCH))
+    monkeypatch.setattr(NodeLimits, "record_bytes", 2 * len(BATCH))
     with compressing() as at:
         sockets = [at.send(b"") for _ in range(8)]
         for socket in sockets:
@@ -134,9 +134,9 @@ def test_producers_share_a_total_and_each_gets_its_turn(compressing, monkeypatch
 
 
 def test_request_does_not_wait_for_all_requests_of_another_connection(compressing, monkeypatch):
-    monkeypatch.setattr(queues, "RECORD_SHARE_BYTES", 100 * len(BATCH))
+    monkeypatch.setattr(NodeLimits, "record_share_bytes", 100 * len(BATCH))
     with compressing() as at:
-        monkeypatch.setattr(slices, "BUDGET", 1)
+        monkeypatch.setattr(NodeLimits, "slice_cost", 1)
         monkeypatch.setattr(runs, "MOST_BYTES", 1)
         with at.without_slices():
             at.send(produce(0) * 10)
@@ -170,7 +170,7 @@ def test_stop_does_not_wait_for_a_producer_that_goes_on_and_says_so(compressing)
 
 
 def test_stop_says_how_many_records_it_has_not_stored(compressing, monkeypatch):
-    monkeypatch.setattr(queues, "RECORD_SHARE_BYTES", 100 * len(BATCH))
+    monkeypatch.setattr(NodeLimits, "record_share_bytes", 100 * len(BATCH))
     with compressing() as at, at.without_slices():
         log = at.partition(0).log
         at.send(produce(0) * 5)
@@ -183,8 +183,8 @@ def test_stop_says_how_many_records_it_has_not_stored(compressing, monkeypatch):
 
 @pytest.mark.parametrize("configs", [{"compression.type": "gzip"}, {}], ids=["compression", "sync"])
 def test_records_behind_another_request_are_stored_after_their_producer_has_closed(monkeypatch, configs):
-    monkeypatch.setattr(turns, "BUDGET", 0 if configs else turns.BUDGET)
-    monkeypatch.setattr(slices, "BUDGET", 1 if configs else slices.BUDGET)
+    monkeypatch.setattr(NodeLimits, "short_request_cost", 0 if configs else SHIPPED.short_request_cost)
+    monkeypatch.setattr(NodeLimits, "slice_cost", 1 if configs else SHIPPED.slice_cost)
     with site(configs=configs) as at:
         socket = at.send(produce(0) + metadata() + produce(1, records=SMALL))
         at.lab.client.loop.call_soon(socket.transport.write_eof)
@@ -233,7 +233,7 @@ def test_stop_says_that_it_has_discarded_records_that_nobody_sends_again(acks):
 
 def test_incomplete_requests_have_a_total_and_a_stalled_one_holds_nobody_up(monkeypatch):
     large = produce(0, 1, build([(None, bytes(900_000))], timestamp=NOW))
-    monkeypatch.setattr(queues, "RECEIVING_BYTES", len(large) // 2)
+    monkeypatch.setattr(NodeLimits, "receiving_bytes", len(large) // 2)
     with site() as at:
         stalled = at.send(large[:-1])
         at.lab.run(500)

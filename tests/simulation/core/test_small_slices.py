@@ -5,14 +5,13 @@ import pytest
 from support.sizes import seeds, size
 from support.traces import failures
 from tautolog.campaign.profiles import PROFILES
-from tautolog.core.partition import partition
-from tautolog.core.runtime import slices
+from tautolog.core.runtime.limits import NodeLimits
 
 
 @pytest.fixture(autouse=True)
 def small_slices(monkeypatch):
-    monkeypatch.setattr(slices, "BUDGET", 60)
-    monkeypatch.setattr(partition, "FETCHED_AT_ONCE", 1)
+    monkeypatch.setattr(NodeLimits, "slice_cost", 60)
+    monkeypatch.setattr(NodeLimits, "fetched_batches_at_once", 1)
 
 
 @pytest.mark.slow

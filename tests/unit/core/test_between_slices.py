@@ -10,8 +10,8 @@ from tautolog.core.groups.records import OffsetKey
 from tautolog.core.log.log import Log
 from tautolog.core.metadata.names import OFFSETS_TOPIC
 from tautolog.core.metadata.records import RemoveTopicRecord
-from tautolog.core.partition import partition as partition_module
 from tautolog.core.runtime import slices
+from tautolog.core.runtime.limits import NodeLimits
 from tautolog.core.runtime.node import CONTROLLERS, Peer, Request
 from tautolog.protocol.errors import ErrorCode
 from tautolog.protocol.messages import api_keys
@@ -38,7 +38,7 @@ WIDE = 300
 
 @pytest.fixture
 def world(monkeypatch):
-    monkeypatch.setattr(slices, "BUDGET", 300)
+    monkeypatch.setattr(NodeLimits, "slice_cost", 300)
     return ClusterWorld(0).start()
 
 
@@ -108,7 +108,7 @@ def test_the_old_image_serves_while_a_snapshot_is_loaded(world):
 
 
 def test_a_coordinator_loads_a_partition_that_was_opened_in_a_later_slice(monkeypatch):
-    monkeypatch.setattr(slices, "BUDGET", 300)
+    monkeypatch.setattr(NodeLimits, "slice_cost", 300)
     world = ClusterWorld(0, offsets_topic_num_partitions=30).start()
     world.send(1, api_keys.FIND_COORDINATOR, 4, FindCoordinatorRequest(coordinator_keys=["g"]), lambda _: None)
     assert world.run(2000, lambda: any(broker.replicas.opening for broker in brokers(world)))
@@ -158,7 +158,7 @@ def test_the_next_controller_creates_a_topic_if_this_one_resigns_during_the_prep
 
 def appending(world, monkeypatch):
     """Return a follower that has appended a part of one answer with 40 batches, its partition, and the leader."""
-    monkeypatch.setattr(partition_module, "FETCHED_AT_ONCE", 2)
+    monkeypatch.setattr(NodeLimits, "fetched_batches_at_once", 2)
     world.create("orders")
     world.run(100)
     leader = world.processes[world.leader("orders", 0)]
@@ -198,7 +198,7 @@ def test_a_follower_keeps_the_rest_of_an_answer_when_the_server_uses_its_buffer_
 
 def test_a_follower_drops_the_rest_of_an_answer_from_a_former_leader(world, monkeypatch):
     follower, partition, leader = appending(world, monkeypatch)
-    monkeypatch.setattr(slices, "BUDGET", 60)
+    monkeypatch.setattr(NodeLimits, "slice_cost", 60)
     monkeypatch.setattr(slices, "PAUSE_MS", 100)
     leader.kill()
     assert world.run(5000, lambda: partition.leader != leader.node_id)

@@ -8,7 +8,7 @@ from benchmarks.growth_scenarios import SCENARIOS, run
 
 from support.calls import CallCounter
 from support.sizes import size
-from tautolog.core.runtime import slices
+from tautolog.core.runtime.limits import SHIPPED, NodeLimits
 
 SCALE = 20
 MOST_GROWTH = 13
@@ -22,7 +22,7 @@ LONGER_STEPS = {("topics", "create"): 33_000}
 @pytest.mark.slow
 @pytest.mark.parametrize("name", size([name for name in SCENARIOS if name != "compacted-keys"], [*SCENARIOS]))
 def test_work_grows_linearly_and_no_step_is_long(name, monkeypatch):
-    monkeypatch.setattr(slices, "BUDGET", slices.BUDGET // SCALE)
+    monkeypatch.setattr(NodeLimits, "slice_cost", SHIPPED.slice_cost // SCALE)
     scenario = SCENARIOS[name]
     count = max(scenario.usual // SCALE, 5)
     usual, large = run(scenario, count, CallCounter()), run(scenario, 10 * count, CallCounter())

@@ -4,13 +4,13 @@ import pytest
 
 from support.stepper import Counting
 from tautolog.core.errors import InvariantBroken
+from tautolog.core.runtime.limits import SHIPPED
 from tautolog.core.runtime.node import Contained
 from tautolog.core.runtime.ports import Instant, SyncFailed
 from tautolog.core.runtime.runtime import Runtime
-from tautolog.core.runtime.slices import BUDGET
 from tautolog.sim.disk import SimDisk
 
-TENTH = BUDGET // 10
+TENTH = SHIPPED.slice_cost // 10
 
 
 @pytest.fixture

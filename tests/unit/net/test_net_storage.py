@@ -11,6 +11,7 @@ from pathlib import Path
 import pytest
 
 from support import power
+from tautolog.core.runtime.limits import NodeLimits
 from tautolog.core.runtime.ports import StorageError, StorageFull, SyncFailed
 from tautolog.net.disk import storage as storage_module
 from tautolog.net.disk.directory import Refused, claim, joined, kept_data, stopped_cleanly
@@ -322,7 +323,7 @@ def test_content_that_is_replaced_during_its_sync_becomes_durable(storage, synce
 
 
 def test_end_of_a_sync_renames_a_limited_number_of_files_at_once(storage, tmp_path, monkeypatch):
-    monkeypatch.setattr(storage_module, "MOST_RENAMED", 2)
+    monkeypatch.setattr(NodeLimits, "renames_at_once", 2)
     for name in "abcde":
         storage.replace(name, b"x")
     sync = storage.begin_sync()

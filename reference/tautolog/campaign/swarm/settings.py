@@ -6,18 +6,16 @@ does in weeks. The first value of each list is the mildest, because a shrunk pla
 
 from __future__ import annotations
 
-from collections.abc import Iterator, Mapping, Sequence
-from contextlib import ExitStack, contextmanager
-from typing import Final
-from unittest.mock import patch
+from collections.abc import Mapping, Sequence
+from typing import Final, NamedTuple
 
 from tautolog.campaign import sharing
 from tautolog.campaign.swarm.features import Feature, Focus, Mix
 from tautolog.campaign.swarm.operators import logins
-from tautolog.core import api
 from tautolog.core.metadata import displaced
 from tautolog.core.partition.fetches import BY_RACK
 from tautolog.core.repair import scrubber
+from tautolog.core.runtime.limits import SHIPPED, NodeLimits
 from tautolog.core.share.states import RETRY_MS
 from tautolog.sim import object_store
 from tautolog.sim.choices import Choices
@@ -26,30 +24,42 @@ Values = Mapping[str, Sequence[int | float | str]]
 
 NEVER: Final = 2**63 - 1
 
-_LIMITS: Final[Mapping[tuple[str, ...], Sequence[int]]] = {
-    ("slices.BUDGET",): (400, 60, 150),
-    ("partition.turns.BUDGET",): (0,),
-    ("queues.RECORD_SHARE_BYTES",): (1000, 1),
-    ("queues.RECORD_BYTES",): (2000, 1),
-    ("api.produce._WIDE",): (1, 0),
-    ("api.produce._AT_ONCE",): (1,),
-    ("partition.partition.FETCHED_AT_ONCE",): (4, 1),
-    ("partition.followers.MOST_PARTITIONS",): (3, 1),
-    ("partition.read_ahead.SMALLEST",): (1,),
-    ("timers.MOST_AT_ONCE",): (4, 1),
-    ("journal._READ_BYTES",): (1000, 1),
-    ("log.compaction.MAX_KEYS",): (50, 12),
-    ("log.work.CHECKPOINTS_AT_ONCE",): (3, 1),
-    ("quorum.log._SEGMENT_BYTES",): (4000, 500),
-    ("quorum.snapshots._RECORDS_A_BATCH",): (10, 1),
-    ("groups.offsets._SLICE_BYTES",): (1,),
-    ("controller.partitions.AT_ONCE",): (2, 1),
-    ("controller.controller.PRODUCER_IDS_A_BLOCK", "api.allocate_producer_ids.PRODUCER_IDS_A_BLOCK"): (3, 1),
-    ("transactions.transaction.LAST_EPOCH", "transactions.coordinator.LAST_EPOCH"): (6, 2),
+
+class _Limit(NamedTuple):
+    """The tiny values of a limit. Stored plans and histories know it by its `names`, so these must stay."""
+
+    values: Sequence[int]
+    names: str
+    of_producers: bool = False
+    """Such a limit costs no steps, so each seed with a focus may have it."""
+
+
+_LIMITS: Final = {
+    "slice_cost": _Limit((400, 60, 150), "slices.BUDGET"),
+    "short_request_cost": _Limit((0,), "partition.turns.BUDGET"),
+    "record_share_bytes": _Limit((1000, 1), "queues.RECORD_SHARE_BYTES"),
+    "record_bytes": _Limit((2000, 1), "queues.RECORD_BYTES"),
+    "wide_produce_batches": _Limit((1, 0), "api.produce._WIDE", of_producers=True),
+    "produce_batches_at_once": _Limit((1,), "api.produce._AT_ONCE", of_producers=True),
+    "fetched_batches_at_once": _Limit((4, 1), "partition.partition.FETCHED_AT_ONCE"),
+    "follower_partitions_at_once": _Limit((3, 1), "partition.followers.MOST_PARTITIONS"),
+    "least_read_ahead_bytes": _Limit((1,), "partition.read_ahead.SMALLEST"),
+    "timers_at_once": _Limit((4, 1), "timers.MOST_AT_ONCE"),
+    "journal_read_bytes": _Limit((1000, 1), "journal._READ_BYTES"),
+    "cleaner_keys": _Limit((50, 12), "log.compaction.MAX_KEYS"),
+    "checkpoints_at_once": _Limit((3, 1), "log.work.CHECKPOINTS_AT_ONCE"),
+    "metadata_segment_bytes": _Limit((4000, 500), "quorum.log._SEGMENT_BYTES"),
+    "snapshot_batch_records": _Limit((10, 1), "quorum.snapshots._RECORDS_A_BATCH"),
+    "offset_key_bytes": _Limit((1,), "groups.offsets._SLICE_BYTES"),
+    "elections_at_once": _Limit((2, 1), "controller.partitions.AT_ONCE"),
+    "producer_id_block": _Limit(
+        (3, 1), "controller.controller.PRODUCER_IDS_A_BLOCK api.allocate_producer_ids.PRODUCER_IDS_A_BLOCK"
+    ),
+    "highest_producer_epoch": _Limit(
+        (6, 2), "transactions.transaction.LAST_EPOCH transactions.coordinator.LAST_EPOCH", of_producers=True
+    ),
 }
-"""Constants of `tautolog.core`, with all names under which each is imported, and their tiny values."""
-_OF_PRODUCERS: Final = ("api.produce._WIDE", "api.produce._AT_ONCE", "transactions.transaction.LAST_EPOCH")
-"""These limits cost no steps, so each seed with a focus may have them."""
+"""The fields of `NodeLimits` that a seed may make tiny."""
 
 
 def _draw(choices: Choices, values: Values) -> dict[str, str]:
@@ -240,28 +250,19 @@ def topic_configs(choices: Choices, mix: Mix, *, expiring: bool) -> dict[str, st
     return {name.removeprefix(prefix): value for name, value in drawn.items()}
 
 
-def limits(choices: Choices, mix: Mix) -> dict[str, int]:
-    """Draw the constants of the core that this run replaces, each with its tiny value."""
+def limits(choices: Choices, mix: Mix) -> NodeLimits:
+    """Draw the limits that are tiny in this run."""
     chosen: dict[str, int] = {}
-    for names, values in _LIMITS.items():
-        if Feature.SMALL_LIMITS not in mix and (names[0] not in _OF_PRODUCERS or mix.focus is Focus.ANY):
+    for field, (values, names, of_producers) in _LIMITS.items():
+        if Feature.SMALL_LIMITS not in mix and (not of_producers or mix.focus is Focus.ANY):
             continue
-        stream = choices.stream(f"workload/{names[0]}")
-        if stream.below(2) or (names[0] in _OF_PRODUCERS and mix.focus is Focus.MOVES and stream.below(2)):
-            chosen |= dict.fromkeys(names, stream.pick(values))
-    return chosen
+        stream = choices.stream(f"workload/{names.split()[0]}")
+        if stream.below(2) or (of_producers and mix.focus is Focus.MOVES and stream.below(2)):
+            chosen[field] = stream.pick(values)
+    return NodeLimits(**chosen)
 
 
-_FOLDERS: Final = {"slices": "runtime.", "queues": "runtime.", "timers": "runtime.", "journal": "coordinator."}
-"""The name of a limit is in the history and chooses its random stream, so it stays when its module moves."""
-
-
-@contextmanager
-def replaced(constants: Mapping[str, int]) -> Iterator[None]:
-    """Replace constants of the core for the whole process. They are no configs, because no user should change them."""
-    api.handlers()  # a handler that is imported later would keep a replaced value for ever
-    api.handlers(for_nodes=True)
-    with ExitStack() as stack:
-        for name, value in constants.items():
-            stack.enter_context(patch(f"tautolog.core.{_FOLDERS.get(name.split('.')[0], '')}{name}", value))
-        yield
+def tiny(drawn: NodeLimits) -> dict[str, int]:
+    """The limits that a real broker does not have, as a history names them."""
+    changed = (field for field in _LIMITS if getattr(drawn, field) != getattr(SHIPPED, field))
+    return {name: getattr(drawn, field) for field in changed for name in _LIMITS[field].names.split()}

@@ -5,7 +5,6 @@ from __future__ import annotations
 from collections.abc import Callable
 from itertools import accumulate
 
-from tautolog.core.runtime import slices
 from tautolog.core.runtime.node import Disconnect, Peer, Request
 from tautolog.core.runtime.slices import Work
 from tautolog.core.services import Services
@@ -16,12 +15,12 @@ def now_or_in_slices(broker: Services, peer: Peer, request: Request, work: Work)
 
     def the_rest() -> Work:
         try:
-            yield slices.BUDGET  # this step has done enough
+            yield broker.limits.slice_cost  # this step has done enough
             yield from work
         except Exception as error:  # noqa: BLE001  # a failure ends only this request
             broker.end_request(peer, request, error)
 
-    if any(spent > slices.BUDGET for spent in accumulate(work)):
+    if any(spent > broker.limits.slice_cost for spent in accumulate(work)):
         broker.slices.start(type(request.body).__name__, the_rest())
 
 

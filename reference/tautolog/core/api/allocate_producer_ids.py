@@ -2,7 +2,6 @@
 
 from __future__ import annotations
 
-from tautolog.core.controller.controller import PRODUCER_IDS_A_BLOCK
 from tautolog.core.controller.creation import Refusal
 from tautolog.core.runtime.node import Peer, Request
 from tautolog.core.services import Services
@@ -22,5 +21,5 @@ def handle(broker: Services, peer: Peer, request: Request) -> None:  # noqa: ARG
         if isinstance(first, Refusal):
             answer = AllocateProducerIdsResponse(0, first.error)
         else:
-            answer = AllocateProducerIdsResponse(0, 0, first, PRODUCER_IDS_A_BLOCK)
+            answer = AllocateProducerIdsResponse(0, 0, first, broker.limits.producer_id_block)
     broker.controller.answer(request.token, answer)

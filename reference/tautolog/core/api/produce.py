@@ -39,8 +39,9 @@ from tautolog.core.partition.results import Appended
 from tautolog.core.partition.validation import Checked, marked_zstd
 from tautolog.core.quotas import PRODUCED
 from tautolog.core.remote.backpressure import REFUSAL
+from tautolog.core.runtime.limits import SHIPPED
 from tautolog.core.runtime.node import CONTROLLERS, Disconnect, Mute, Peer, Request
-from tautolog.core.runtime.slices import BUDGET, Work
+from tautolog.core.runtime.slices import Work
 from tautolog.core.services import Services
 from tautolog.core.transactions.verification import Errors
 from tautolog.protocol.errors import ErrorCode
@@ -65,9 +66,6 @@ ADMIN_CLIENT_ID: Final = "__admin_client"
 _ZSTD_SINCE: Final = 7
 _LEADER_SINCE: Final = 10
 _IDS_SINCE: Final = 13
-_WIDE: Final = 256
-"""A request with more batches is appended in slices, `_AT_ONCE` at a time."""
-_AT_ONCE: Final = 32
 _NO_LEADER: Final = LeaderIdAndEpoch()
 _NONE: Final = ErrorCode.NONE
 _INDEX: Final[Callable[[PartitionProduceData], int]] = attrgetter("index")
@@ -316,7 +314,7 @@ class _Produce:
     def _verified(self, outside: Errors) -> None:
         self.outside = outside
         confirmation = None
-        if self.checks and self._count() > _WIDE:  # a small request has no checks
+        if self.checks and self._count() > self.broker.limits.wide_produce_batches:  # a small request has no checks
             keys = (key for topic in self.body.topic_data for key in self._keys(topic, topic.partition_data))
             confirmation = Confirmation.of(self.broker, self.request, keys)
         if confirmation is None:
@@ -347,7 +345,7 @@ class _Produce:
     def take_turn(self) -> bool:
         """Check the batches. Return True if that was quick; otherwise the request goes on in slices, and answers by itself."""
         turns = self.broker.replicas.turns
-        if self.body.transactional_id is None and self._count() > _WIDE:
+        if self.body.transactional_id is None and self._count() > self.broker.limits.wide_produce_batches:
             return turns.now_or_later(self.peer, self._appending, None)
         return turns.now_or_later(self.peer, self._checking, self.verify_and_answer)
 
@@ -357,7 +355,9 @@ class _Produce:
     def _appending(self) -> Work:
         """Check, append and answer a request with very many batches and without a transaction."""
         yield from self._checking()
-        yield BUDGET + 1  # `Turns` does not begin the work again after this, and earlier requests append first
+        yield (
+            SHIPPED.short_request_cost + 1
+        )  # `Turns` does not begin the work again after this, and earlier requests append first
         self._reply((yield from self._appending_in_slices(None)))
 
     def _appending_in_slices(self, confirmation: Confirmation | None) -> Steps[ProduceResponse | None]:
@@ -367,8 +367,9 @@ class _Produce:
         for topic in self.body.topic_data:
             answers: list[PartitionProduceResponse] = []
             topics.append(TopicProduceResponse(topic.name, topic.topic_id, answers))
-            for first in range(0, len(topic.partition_data), _AT_ONCE):
-                batches = topic.partition_data[first : first + _AT_ONCE]
+            at_once = self.broker.limits.produce_batches_at_once
+            for first in range(0, len(topic.partition_data), at_once):
+                batches = topic.partition_data[first : first + at_once]
                 if confirmation is not None and self.outside is not None:
                     for key in filterfalse(confirmation.covers, self._keys(topic, batches)):
                         self.outside.setdefault(key, ErrorCode.NOT_ENOUGH_REPLICAS)  # every client tries again

@@ -49,7 +49,6 @@ from tautolog.protocol.messages.create_topics import CreatableTopic
 
 CHANGES = Part.QUORUM
 
-PRODUCER_IDS_A_BLOCK: Final = 1000
 
 RESERVED_IDS: Final = frozenset([bytes(16), bytes(15) + b"\x01"])
 """The zero id, and the topic id of the metadata log in Kafka."""
@@ -321,6 +320,6 @@ class Controller:
 
     def allocate_producer_ids(self, broker_id: int, broker_epoch: int) -> int | Refusal:
         """Allocate a block of producer ids for a broker, and return the first id."""
-        first = self.image.next_producer_id
-        refusal = self.write([ProducerIdsRecord(broker_id, broker_epoch, first + PRODUCER_IDS_A_BLOCK)])
+        first, count = self.image.next_producer_id, self.runtime.limits.producer_id_block
+        refusal = self.write([ProducerIdsRecord(broker_id, broker_epoch, first + count)])
         return first if refusal is None else refusal

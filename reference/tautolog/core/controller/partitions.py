@@ -49,8 +49,6 @@ NOT_AVAILABLE: Final = Refusal(
     ErrorCode.PREFERRED_LEADER_NOT_AVAILABLE, "The preferred leader is not in sync, or its broker is down."
 )
 NONE_ELIGIBLE: Final = Refusal(ErrorCode.ELIGIBLE_LEADERS_NOT_AVAILABLE, "No replica that may lead is available.")
-AT_ONCE: Final = 1000
-"""The most preferred leaders that the periodic election elects in one step, as in Kafka."""
 NEXT_MS: Final = 100
 
 TopicAndIndex: TypeAlias = tuple[Topic, int]
@@ -96,8 +94,9 @@ class Partitions:
             for index, partition in enumerate(topic.partitions)
             if partition.leader != partition.replicas[0]
         )
-        changes = list(islice(filter(None, possible), AT_ONCE))
-        if self._controller.write(changes) is None and len(changes) == AT_ONCE:
+        most = self._controller.runtime.limits.elections_at_once
+        changes = list(islice(filter(None, possible), most))
+        if self._controller.write(changes) is None and len(changes) == most:
             self._balance_after(NEXT_MS)
 
     def _write(

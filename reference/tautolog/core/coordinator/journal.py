@@ -64,7 +64,6 @@ FINAL: Final = frozenset(
 )
 """Refusals that stop a client, and that a former coordinator would give to a client of its successor."""
 
-_READ_BYTES = 128 << 10
 _BATCH_OVERHEAD = 61
 _RECORD_OVERHEAD = 32  # an upper limit for the lengths and deltas of a record
 
@@ -229,7 +228,7 @@ class Journal:
             for batch, chunk in log.batches(offset):  # a new reader each time: the cleaner replaces files
                 found.append((batch, chunk))
                 size += batch.size
-                if size >= _READ_BYTES:
+                if size >= self._runtime.limits.journal_read_bytes:
                     break
             if not found:
                 return

@@ -43,9 +43,6 @@ OF_TRANSACTION: Final = 0
 SENDS_EPOCHS: Final = 9
 """The first version of OffsetCommit that has member epochs and their errors."""
 
-_SLICE_BYTES: Final = 32 << 10
-"""The size of the keys of the offsets that are deleted in one slice."""
-
 
 class Offsets:
     """The committed offsets of all groups of this broker. `groups` is the coordinator's table."""
@@ -325,7 +322,7 @@ class Offsets:
         offsets = {} if group is None else group.offsets
         topics = offsets if only is None else {only: offsets.get(only, {})}
         found = ((topic, index) for topic in list(topics) for index in list(topics.get(topic, ())))
-        while some := list(islice(found, _per_slice(group_id))):
+        while some := list(islice(found, self._per_slice(group_id))):
             group = self._groups.get(group_id)
             if group is None:
                 break
@@ -339,7 +336,7 @@ class Offsets:
         """Delete the offsets of a group in open transactions. Otherwise a commit marker would bring the group back."""
         group_id = group.group_id
         found = iter(list(self.open.of_group(group_id)))
-        while (some := list(islice(found, _per_slice(group_id)))) and self._groups.get(group_id) is group:
+        while (some := list(islice(found, self._per_slice(group_id)))) and self._groups.get(group_id) is group:
             if error := self._forget(group, [(key.topic, key.partition) for key in some]):
                 return error
             yield (RECORD + len(group_id) // 64) * len(some) + 5 * RECORD
@@ -390,9 +387,8 @@ class Offsets:
         """Delete the expired offsets of one group in this step. If a write fails, the next call tries again."""
         finish(self.remove(group.group_id, self.expired))
 
-
-def _per_slice(group_id: str) -> int:
-    return max(_SLICE_BYTES // (len(group_id) + 64), 1)
+    def _per_slice(self, group_id: str) -> int:
+        return max(self._runtime.limits.offset_key_bytes // (len(group_id) + 64), 1)
 
 
 def _end_of(committed: CommittedOffset, since_ms: int | None, retention_ms: int) -> int:

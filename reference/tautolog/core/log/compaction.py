@@ -33,8 +33,8 @@ from tautolog.core.log.producers import ProducerStates
 from tautolog.core.log.rewriting import cleaned_batch, emptied, with_horizon
 from tautolog.core.log.scan import scan
 from tautolog.core.log.segment import INDEX, LOG, MAX_RELATIVE_OFFSET, TIMEINDEX, Report, Segment, file_name, offsets_of
+from tautolog.core.runtime.limits import SHIPPED, NodeLimits
 from tautolog.core.runtime.ports import Storage, StorageError
-from tautolog.core.runtime.slices import BUDGET
 from tautolog.protocol.messages._base import Buffer
 from tautolog.protocol.records.batch import HEADER_SIZE, MAX_TIMESTAMP, Batch, parse
 from tautolog.protocol.records.codecs import Codec, packing, unpacked
@@ -44,13 +44,10 @@ from tautolog.protocol.records.timestamps import mend
 
 CLEANED: Final = ".log.cleaned"
 SWAP: Final = ".log.swap"
-MAX_KEYS: Final = 1_000_000
-"""The maximum number of keys in one round. The next round processes the others."""
 MAX_KEY_BYTES: Final = 128 << 20
-"""The same for the size of all keys together."""
+"""The size of all keys in one round. The next round processes the others."""
 
-_PIECE: Final = 1 << 18
-_UNREADABLE: Final = BUDGET
+_UNREADABLE: Final = SHIPPED.slice_cost
 """The cost of a batch that cannot be read. Its decompression may have failed only at the limit."""
 
 WAIT: Final = -1
@@ -139,7 +136,9 @@ class Cleaner:
         replace: Callable[[list[Segment], Segment], None],
         renamed: Callable[[], None],
         batches: Callable[[Segment, int], Iterator[Found]],
+        limits: NodeLimits,
     ) -> None:
+        self._limits = limits
         self.cleaned_to = cleaned_to
         self._storage = storage
         self._report = report
@@ -202,7 +201,7 @@ class Cleaner:
         """Add the keys of a batch while there is room, and return the offset after them. A damaged batch adds none."""
         buffer, batch = yield from _opened(chunk, batch)
         keys: dict[bytes, int] = {}
-        mapped_to, room = batch.next_offset, MAX_KEYS - len(self._map)
+        mapped_to, room = batch.next_offset, self._limits.cleaner_keys - len(self._map)
         for span in spans(buffer, batch):
             offset = batch.base_offset + span.offset_delta
             if span.key_end >= 0 and offset >= dirty_from:
@@ -317,7 +316,7 @@ class Cleaner:
                     yield mend(cleaned, header)
                     target.note(header, target.size)
                     out += cleaned
-                if len(out) >= _PIECE:
+                if len(out) >= self._limits.cleaner_write_bytes:
                     storage.append(path, out)
                     out = bytearray()
                 yield 2 * (RECORD + bytes_cost(batch.size))

@@ -57,6 +57,7 @@ from tautolog.core.log.segment import MAX_RELATIVE_OFFSET, Report, Segment
 from tautolog.core.log.snapshots import Snapshots
 from tautolog.core.log.work import BATCH_COST, LIMIT, RecoveryWork
 from tautolog.core.runtime.clock import BEFORE_ALL_MS
+from tautolog.core.runtime.limits import NodeLimits
 from tautolog.core.runtime.ports import Instant, Storage, StorageError, WhenDurable
 from tautolog.core.runtime.slices import Work
 from tautolog.core.runtime.timers import Action
@@ -109,7 +110,7 @@ class Log:
         self._segments: list[Segment] = []
         self._bases: list[int] = []
         self._active: Segment | None = None
-        self._reader = Reader(storage, self._segments, self._bases)
+        self._reader = Reader(storage, self._segments, self._bases, self.limits)
         self._written = Checkpoint()  # the content of the file
         self._planned: Checkpoint | None = None  # will be written when its data is durable and committed
         self._uncommitted: tuple[Checkpoint, int] | None = None  # the arguments of a `_complete` that came too early
@@ -131,6 +132,11 @@ class Log:
         self._period = -2  # of the last append
         self._period_start = self._recent_start = 0  # the first offsets of that period, and of the one before it
         self._rounds = Rounds(when_durable)
+
+    @property
+    def limits(self) -> NodeLimits:
+        """The limits of its node."""
+        return self._work.limits
 
     @property
     def recovery_point(self) -> int:
@@ -887,6 +893,7 @@ class Log:
             replace=self._replace,
             renamed=self._forget,
             batches=self._to_clean,
+            limits=self.limits,
         )
         yield from cleaner.run()
         self._forget_aborted(cleaner.without_records)

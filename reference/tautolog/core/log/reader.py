@@ -14,6 +14,7 @@ from typing import Final, NamedTuple
 from weakref import ref
 
 from tautolog.core.log.segment import Segment
+from tautolog.core.runtime.limits import NodeLimits
 from tautolog.core.runtime.ports import Storage, StorageError
 from tautolog.protocol.messages._base import Buffer
 from tautolog.protocol.records.batch import HEADER_SIZE, OVERHEAD
@@ -21,7 +22,6 @@ from tautolog.protocol.records.batch import HEADER_SIZE, OVERHEAD
 _HEADER: Final = Struct(">qi11xi")
 """Base offset, length and last offset delta."""
 _POSITIONS_KEPT: Final = 64
-_BOUNDED_FROM: Final = 1 << 16
 
 
 class Ahead(NamedTuple):
@@ -48,6 +48,7 @@ class Reader:
         "_last",
         "_last_end",
         "_last_request",
+        "_limits",
         "_positions",
         "_segments",
         "_storage",
@@ -56,7 +57,8 @@ class Reader:
         "version",
     )
 
-    def __init__(self, storage: Storage, segments: list[Segment], bases: list[int]) -> None:
+    def __init__(self, storage: Storage, segments: list[Segment], bases: list[int], limits: NodeLimits) -> None:
+        self._limits = limits
         self.read_end = self._last_end = 0
         self.version = 0
         """Changes when positions in the files, or their names, are no longer valid."""
@@ -93,7 +95,8 @@ class Reader:
                 return b""
         segment, position = place
         length = min(max_bytes, segment.size - position)
-        if length > _BOUNDED_FROM:  # do not read far beyond `end_offset`, for example behind an open transaction
+        # Do not read far beyond `end_offset`, for example behind an open transaction.
+        if length > self._limits.unbounded_read_bytes:
             beyond = segment.index.around(end_offset - segment.base_offset)[1]
             length = length if beyond < 0 else min(length, beyond + HEADER_SIZE - position)
         data = self._storage.read(segment.log_path, position, max(length, HEADER_SIZE))

@@ -11,6 +11,7 @@ from operator import attrgetter
 from typing import Final, Protocol
 
 from tautolog.common.steps import finish
+from tautolog.core.runtime.limits import SHIPPED, NodeLimits
 from tautolog.core.runtime.slices import Work
 
 BATCH_COST: Final = 8192
@@ -19,11 +20,9 @@ BATCH_COST: Final = 8192
 LIMIT: Final = 128 << 20
 """After this much more data, some logs get a checkpoint."""
 
-CHECKPOINTS_AT_ONCE: Final = 32
-"""So many logs get one in any case."""
 
 MOST_LEFT: Final = 384 << 20
-"""More logs get one until the others have at most this much to scan. With a fixed number, the scan would grow with the logs."""
+"""Logs get one until the others have at most this much to scan. With a fixed number, the scan would grow with the logs."""
 
 WORTH_A_CHECKPOINT: Final = 512 << 10
 """A checkpoint writes and syncs several files. That takes longer than a scan of less data than this."""
@@ -41,9 +40,10 @@ class Recoverable(Protocol):
 class RecoveryWork:
     """The logs of a node. Each has its own count, `unscanned`. `added` is the increase since the last checkpoints."""
 
-    __slots__ = ("added", "exceeded", "logs", "start")
+    __slots__ = ("added", "exceeded", "limits", "logs", "start")
 
-    def __init__(self) -> None:
+    def __init__(self, limits: NodeLimits = SHIPPED) -> None:
+        self.limits = limits
         self.logs: dict[Recoverable, None] = {}
         self.added = 0
         self.exceeded: Callable[[], None] = self._reduce
@@ -55,7 +55,7 @@ class RecoveryWork:
         """Return the logs that need a checkpoint most, and count from 0 again."""
         self.added = 0
         logs = sorted((log for log in self.logs if log.unscanned), key=attrgetter("unscanned"), reverse=True)
-        count = CHECKPOINTS_AT_ONCE
+        count = self.limits.checkpoints_at_once
         left = sum(log.unscanned for log in logs[count:])
         while left > MOST_LEFT and logs[count].unscanned >= WORTH_A_CHECKPOINT:
             left -= logs[count].unscanned

@@ -261,7 +261,7 @@ class Fetches:
             fetch.counts.append((partition.topic_id, size, max(read_end - request.fetch_offset, 0)))
         if is_old:
             fetch.urgent = True  # more records follow, and no append would announce them
-        elif read_ahead.SMALLEST <= size <= limit <= read_ahead.LARGEST:
+        elif self._runtime.limits.least_read_ahead_bytes <= size <= limit <= read_ahead.LARGEST:
             end = data.last_stable_offset if fetch.committed else data.high_watermark
             # A consumer near the end would get more with its own read.
             if end - log.read_end >= log.read_end - request.fetch_offset:

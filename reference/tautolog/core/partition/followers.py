@@ -41,8 +41,6 @@ LARGEST_ANSWER: Final = 1 << 20
 """The records in one answer, unless the follower asks for more of one partition. Commits wait for the whole answer."""
 LARGEST_PART: Final = 32 << 20
 """The records of one partition in an answer, whatever `replica.fetch.max.bytes` allows. The leader reads them in one step."""
-MOST_PARTITIONS: Final = 1000
-"""The partitions in one answer. The leader reads all of them in one step."""
 
 
 READ_AGAIN_MS: Final = 1000
@@ -285,7 +283,7 @@ class Followers:
         """Return the news for a follower, within its limits. The first batch of each partition may be larger than they are."""
         topics: list[FetchableTopicResponse] = []
         size = 0
-        for partition in list(islice(session.behind, MOST_PARTITIONS)):
+        for partition in list(islice(session.behind, self._runtime.limits.follower_partitions_at_once)):
             wanted = session.positions.get(partition)
             if wanted is None or not partition.leads:
                 session.forget(partition)

@@ -20,7 +20,6 @@ from tautolog.core.configs.broker import BrokerConfig
 from tautolog.core.metadata import disks, image
 from tautolog.core.metadata.publisher import Metadata
 from tautolog.core.partition.partition import Partition
-from tautolog.core.runtime import slices
 from tautolog.core.runtime.node import Answer, Durable, Outcome
 from tautolog.core.runtime.reloading import Part
 from tautolog.core.runtime.runtime import Runtime
@@ -128,7 +127,7 @@ class IsrChanges:
         if own is None:  # it is about to register again
             self._runtime.after(RETRY_MS, self._send)
             return
-        keys = list(islice(self._proposed, slices.BUDGET // _COST))
+        keys = list(islice(self._proposed, self._runtime.limits.slice_cost // _COST))
         proposed = {key: self._proposed.pop(key) for key in keys}
         sent: dict[TopicIdPartition, tuple[Partition, int]] = {}
         topics: dict[bytes, AlterPartitionRequestTopicData] = {}

@@ -80,9 +80,6 @@ HIGH_WATERMARK: Final = -1
 NO_LEADER_ID: Final = -1
 _NONE: Final = ErrorCode.NONE
 
-FETCHED_AT_ONCE: Final = 256
-"""The batches that a follower appends with one write. An answer of the leader can have 15,000."""
-
 
 class Partition:
     """One partition on this broker. `update` tells it who leads.
@@ -435,11 +432,11 @@ class Partition:
             self.advance_high_watermark()
 
     def append_fetched(self, records: Buffer, now: Instant) -> tuple[int, int]:
-        """On a follower: append the leader's batches, but at most `FETCHED_AT_ONCE`. Return their number and their size.
+        """On a follower: append the leader's batches, or the first ones if they are many. Return their number and their size.
 
         Raises `StorageError`, or `RecordsError` if they do not continue this log.
         """
-        found = list(islice(batches(records), FETCHED_AT_ONCE))
+        found = list(islice(batches(records), self.log.limits.fetched_batches_at_once))
         for batch in found:
             if not check(records, batch.position, batch):
                 raise RecordsError(f"the batch at offset {batch.base_offset} is damaged")

@@ -17,8 +17,6 @@ from tautolog.core.log.log import Log
 from tautolog.core.runtime.ports import StorageError
 from tautolog.core.runtime.runtime import Runtime
 
-SMALLEST: Final = 256 << 10
-"""A smaller read is cheaper than the additional step."""
 LARGEST: Final = 2 << 20
 MOST_LOGS: Final = 8
 KEPT_MS: Final = 100

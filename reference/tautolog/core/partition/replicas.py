@@ -78,7 +78,7 @@ class Replicas:
         self._started = False
         self._log_configs: dict[tuple[tuple[str, str], ...], LogConfig] = {}
         self._folders = Folders(runtime)
-        self._work = RecoveryWork()
+        self._work = RecoveryWork(runtime.limits)
         self.watch = Watch()
         self._unopened: OrderedDict[TopicPartition, Work | None] = OrderedDict()  # with the recovery, if it has begun
         self._opener: Job | None = None

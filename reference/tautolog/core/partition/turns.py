@@ -16,7 +16,7 @@ from typing import NamedTuple
 from tautolog.common.steps import FILE
 from tautolog.core.runtime.node import Disconnect, Peer
 from tautolog.core.runtime.runtime import Runtime
-from tautolog.core.runtime.slices import BUDGET, Job, Work
+from tautolog.core.runtime.slices import Job, Work
 from tautolog.core.runtime.timers import Action
 
 
@@ -41,9 +41,9 @@ class Turns:
 
         A request never overtakes an earlier one of its connection. `begin` may be called twice; then it starts from scratch.
         """
-        work = begin()
+        work, short = begin(), self._runtime.limits.short_request_cost
         if peer.connection not in self.waiting:
-            if not any(spent > BUDGET for spent in accumulate(work)):
+            if not any(spent > short for spent in accumulate(work)):
                 return True
             if self._line:
                 work.close()  # it would keep its memory while it waits
@@ -55,7 +55,8 @@ class Turns:
         return False
 
     def _serve(self) -> Work:
-        yield BUDGET  # this step has done enough, and the caller must first copy what it has borrowed
+        # This step has done enough, and the caller must first copy what it has borrowed.
+        yield self._runtime.limits.short_request_cost
         while self._line:
             requests = next(iter(self._line.values()))
             peer, work, then = requests[0]

@@ -22,6 +22,7 @@ from typing import Final, NamedTuple, cast
 
 from tautolog.core.quorum.member import TOPIC
 from tautolog.core.runtime.control import METADATA_TOPIC_ID
+from tautolog.core.runtime.limits import SHIPPED, NodeLimits
 from tautolog.core.runtime.node import Address, Disconnect, Durable, Failure, Left, Outcome, Peer, Ready, Request
 from tautolog.core.runtime.ports import Chance, Instant, Storage
 from tautolog.core.runtime.reloading import Part
@@ -91,8 +92,9 @@ class Discovery(Runtime):
         controller: bool,
         cluster_id: str | None,
         new_id: str,
+        limits: NodeLimits = SHIPPED,
     ) -> None:
-        super().__init__(storage, chance)
+        super().__init__(storage, chance, limits=limits)
         self.found: Found | None = None
         self._servers = list(dict.fromkeys(servers))
         self._node_id = node_id

@@ -13,6 +13,7 @@ from tautolog.common.steps import KIBIBYTE, RECORD
 from tautolog.core.log.config import LogConfig
 from tautolog.core.log.integrity import Watch
 from tautolog.core.log.log import Log
+from tautolog.core.log.work import RecoveryWork
 from tautolog.core.quorum import snapshots
 from tautolog.core.quorum.records import ControlType, EpochStart, control_type, read_voters
 from tautolog.core.quorum.snapshots import Snapshot, SnapshotId
@@ -32,7 +33,6 @@ CHANGES = Part.METADATA_LOG
 MAX_BATCH_BYTES: Final = 8 << 20
 """The largest batch that is written, as in Kafka."""
 
-_SEGMENT_BYTES: Final = 4 << 20
 _EPOCHS_A_SNAPSHOT: Final = 1000
 
 
@@ -45,10 +45,16 @@ class MetadataLog:
 
     def __init__(self, runtime: Runtime, first_voters: Voters) -> None:
         self._runtime = runtime
-        config = LogConfig(segment_bytes=_SEGMENT_BYTES, retention_ms=-1)
+        config = LogConfig(segment_bytes=runtime.limits.metadata_segment_bytes, retention_ms=-1)
         self.watch = Watch()
         self._log = Log(
-            runtime.storage, METADATA_FOLDER, config, runtime.report, runtime.when_durable, watch=self.watch
+            runtime.storage,
+            METADATA_FOLDER,
+            config,
+            runtime.report,
+            runtime.when_durable,
+            RecoveryWork(runtime.limits),
+            self.watch,
         )
         self.voters = VoterHistory(first_voters)
         self.snapshot = SnapshotId(0, 0)
@@ -228,7 +234,9 @@ class MetadataLog:
         data = bytearray()
         epochs = [start for start in self._epochs.values() if start.offset < snapshot.offset][-_EPOCHS_A_SNAPSHOT:]
         wall_ms = self._runtime.now.wall_ms
-        for count, batch in snapshots.encoded(values, voters, epoch=snapshot.epoch, wall_ms=wall_ms, epochs=epochs):
+        for count, batch in snapshots.encoded(
+            values, voters, epoch=snapshot.epoch, wall_ms=wall_ms, epochs=epochs, limits=self._runtime.limits
+        ):
             data += batch
             yield 2 * RECORD * count + KIBIBYTE * (len(batch) >> 10)  # the values are encoded now, too
         try:

@@ -23,6 +23,7 @@ from tautolog.core.quorum.records import (
     voters_record,
 )
 from tautolog.core.quorum.voters import Voters
+from tautolog.core.runtime.limits import SHIPPED, NodeLimits
 from tautolog.core.runtime.node import METADATA_FOLDER
 from tautolog.core.runtime.ports import Storage
 from tautolog.core.runtime.reloading import Part
@@ -34,7 +35,6 @@ from tautolog.protocol.records.record import Pair, batch_records, build
 CHANGES = Part.QUORUM
 
 _NAME: Final = re.compile(r"(\d{20})-(\d{10})\.checkpoint")
-_RECORDS_A_BATCH: Final = 1000
 
 
 class SnapshotId(NamedTuple):
@@ -72,7 +72,13 @@ def encode(values: Sequence[bytes], voters: Voters, *, epoch: int, wall_ms: int)
 
 
 def encoded(
-    values: Iterable[bytes], voters: Voters, *, epoch: int, wall_ms: int, epochs: Sequence[EpochStart] = ()
+    values: Iterable[bytes],
+    voters: Voters,
+    *,
+    epoch: int,
+    wall_ms: int,
+    epochs: Sequence[EpochStart] = (),
+    limits: NodeLimits = SHIPPED,
 ) -> Iterator[tuple[int, Buffer]]:
     """Yield the batches of a snapshot file, each after the number of its records."""
     offset = 0
@@ -84,7 +90,7 @@ def encoded(
 
     yield batch([snapshot_header(wall_ms, epochs), kraft_version(1), voters_record(voters.record)], control=True)
     left = iter(values)
-    while some := list(islice(left, _RECORDS_A_BATCH)):
+    while some := list(islice(left, limits.snapshot_batch_records)):
         yield batch([(None, value) for value in some], control=False)
     yield batch([snapshot_footer()], control=True)
 

@@ -18,21 +18,15 @@ from collections.abc import Callable, Iterator
 from contextlib import suppress
 from typing import Final
 
+from tautolog.core.runtime.limits import SHIPPED, NodeLimits
 from tautolog.protocol.messages._base import Buffer
 from tautolog.protocol.messages.produce import ProduceRequest
 from tautolog.protocol.records.batch import parse
 from tautolog.protocol.records.errors import RecordsError
 
-RECEIVING_BYTES: Final = 256 << 20
-"""The large receive buffers of all connections. That of one connection is limited by `socket.request.max.bytes`."""
-RECORD_BYTES: Final = 64 << 20
-RECORD_SHARE_BYTES: Final = 2 << 20
-"""Records that wait for their check or for the confirmation of their transaction: of all connections, and of one."""
 REQUEST_BYTES: Final = 128 << 20
 REQUEST_SHARE_BYTES: Final = 16 << 20
 """Large requests without an answer, which are parked, forwarded or run in slices: of all connections, and of one."""
-ANSWER_BYTES: Final = 96 << 20
-"""Answers that wait for a sync or for a socket. A connection with such an answer is not served."""
 LINK_BYTES: Final = 32 << 20
 """Requests that wait for the socket of one connection to another node. Further calls on it fail."""
 BATCH_BYTES: Final = 256
@@ -117,8 +111,8 @@ class RecordQueue(ByteQueue):
 
     __slots__ = ("_kept",)
 
-    def __init__(self) -> None:
-        super().__init__(RECORD_BYTES, RECORD_SHARE_BYTES)
+    def __init__(self, limits: NodeLimits = SHIPPED) -> None:
+        super().__init__(limits.record_bytes, limits.record_share_bytes)
         self._kept: dict[object, tuple[int, int, ProduceRequest]] = {}
 
     def keep(self, owner: object, connection: int, body: ProduceRequest) -> None:
@@ -147,12 +141,12 @@ class Queues:
 
     __slots__ = ("answers", "receiving", "records", "requests")
 
-    def __init__(self, records: RecordQueue | None) -> None:
+    def __init__(self, records: RecordQueue | None, limits: NodeLimits = SHIPPED) -> None:
         scale = math.inf if records is None else 1
-        self.receiving = ReceiveQueue(scale * RECEIVING_BYTES)
-        self.records = records or RecordQueue()
+        self.receiving = ReceiveQueue(scale * limits.receiving_bytes)
+        self.records = records or RecordQueue(limits)
         self.requests = ByteQueue(scale * REQUEST_BYTES, scale * REQUEST_SHARE_BYTES)
-        self.answers = ByteQueue(scale * ANSWER_BYTES)
+        self.answers = ByteQueue(scale * limits.answer_bytes)
 
 
 def count_records(body: ProduceRequest) -> int:

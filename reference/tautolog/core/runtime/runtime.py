@@ -15,6 +15,7 @@ from typing import Final, NamedTuple, TypeAlias
 from tautolog.core.configs.loggers import Loggers
 from tautolog.core.errors import InvariantBroken
 from tautolog.core.runtime.clock import Clock
+from tautolog.core.runtime.limits import SHIPPED, NodeLimits
 from tautolog.core.runtime.node import (
     Address,
     Answer,
@@ -81,8 +82,10 @@ class Runtime:
         chance: Chance,
         without: frozenset[Protection] = frozenset(),
         reached: set[Situation] | None = None,
+        limits: NodeLimits = SHIPPED,
     ) -> None:
         self.without = without
+        self.limits = limits
         self.reached: set[Situation] = set() if reached is None else reached
         self.storage = storage
         self.chance = chance
@@ -92,10 +95,10 @@ class Runtime:
         self.founding_id = ""
         self.forbids: Callable[[str], str] = lambda _channel: ""
         """Why no request may leave on a channel. `tautolog.core.identity` sets this and `founding_id`."""
-        self.timers = Timers()
+        self.timers = Timers(limits)
         self.slices = Slices(self.timers, lambda: self.now, self.contain, self.recover)
         self.outbox: list[Effect] = []
-        self.kept_records = RecordQueue()
+        self.kept_records = RecordQueue(limits)
         """The server serves no Produce request of a connection that has too many here."""
         self.loggers = Loggers()
         self.problems = Problems()

@@ -9,7 +9,7 @@ what it has just done, at a point where other steps may run:
             self._storage.remove(path)
             yield FILE
 
-All work of a node shares one budget for each step, because a budget for each partition would grow with the partitions. The costs
+All work of a node shares one budget for each step (`NodeLimits.slice_cost`), because a budget for each partition would grow with the partitions. The costs
 count things, not time, because the core has no clock. They are chosen so that one unit takes about a microsecond.
 
 The only exception is `Slices.urgent`, a second budget for the work that commits wait for.
@@ -27,8 +27,6 @@ from typing import Final, TypeAlias
 from tautolog.core.runtime.ports import Instant
 from tautolog.core.runtime.timers import Action, Timer, Timers
 
-BUDGET: Final = 15_000
-"""The cost after which a step does no more long work."""
 PAUSE_MS: Final = 1
 """The time between two slices. With 0, the next slice would be due in the same step."""
 
@@ -67,7 +65,7 @@ class Slices:
         self._jobs: deque[Job] = deque()
         self._timer: Timer | None = None
         self._step_ms = -1
-        self._left = BUDGET
+        self._left = timers.limits.slice_cost
 
     @cached_property
     def urgent(self) -> Slices:
@@ -99,7 +97,7 @@ class Slices:
         """Steps in the same millisecond share a budget, so that the frequent steps without long work need not reset it."""
         now_ms = self._now().monotonic_ms
         if now_ms != self._step_ms:
-            self._step_ms, self._left = now_ms, BUDGET
+            self._step_ms, self._left = now_ms, self._timers.limits.slice_cost
         return self._left > 0
 
     def _advance(self, job: Job) -> None:

@@ -5,12 +5,11 @@ from __future__ import annotations
 import heapq
 from collections.abc import Callable, Iterator
 from enum import Enum
-from typing import Final, TypeAlias
+from typing import TypeAlias
+
+from tautolog.core.runtime.limits import SHIPPED, NodeLimits
 
 Action: TypeAlias = Callable[[], None]
-
-MOST_AT_ONCE: Final = 200
-"""The timers of one step. When thousands of sessions end in the same millisecond, requests are served between them."""
 
 
 class TimerName(Enum):
@@ -54,9 +53,10 @@ def is_set(timer: Timer | None) -> bool:
 class Timers:
     """A heap of timers. Timers with the same deadline run in the order in which they were set."""
 
-    __slots__ = ("_earliest_ms", "_heap", "_sequence")
+    __slots__ = ("_earliest_ms", "_heap", "_sequence", "limits")
 
-    def __init__(self) -> None:
+    def __init__(self, limits: NodeLimits = SHIPPED) -> None:
+        self.limits = limits
         self._heap: list[tuple[int, int, Timer]] = []
         self._sequence = 0
         self._earliest_ms: int | None = None
@@ -94,7 +94,7 @@ class Timers:
     def due(self, monotonic_ms: int) -> Iterator[Action]:
         """Yield the actions that are due. Each is removed just before it runs, so an action may set or cancel other timers."""
         heap = self._heap
-        left = MOST_AT_ONCE
+        left = self.limits.timers_at_once
         self._earliest_ms = monotonic_ms + 1
         try:
             while left and heap and heap[0][0] <= monotonic_ms:

@@ -39,7 +39,7 @@ from tautolog.core.runtime.timers import Timer, TimerName
 from tautolog.core.transactions.early_begins import EarlyBegins
 from tautolog.core.transactions.markers import Markers
 from tautolog.core.transactions.records import read_key, read_transaction, transaction_key, transaction_value
-from tautolog.core.transactions.transaction import COMMITTED, DECIDED, LAST_EPOCH, NO_EPOCH, NO_ID, State, Transaction
+from tautolog.core.transactions.transaction import COMMITTED, DECIDED, NO_EPOCH, NO_ID, State, Transaction
 from tautolog.protocol.errors import ErrorCode
 from tautolog.protocol.records.errors import RecordsError
 from tautolog.protocol.topic_partition import TopicPartition
@@ -75,6 +75,7 @@ class TransactionCoordinator:
     ) -> None:
         self._runtime = runtime
         self._config = config
+        self._highest_epoch = runtime.limits.highest_producer_epoch
         self._producer_ids = producer_ids
         self._markers = Markers(runtime, metadata, channel)
         self._timeouts: dict[str, Timer] = {}
@@ -173,22 +174,22 @@ class TransactionCoordinator:
             then(Identity(error))
         elif transaction is None:
             self._with_new_id(then, lambda new_id: self._create(name, timeout_ms, new_id, known_as, then))
-        elif known_as[0] != NO_ID and not _is_current(transaction, *known_as):
+        elif known_as[0] != NO_ID and not _is_current(transaction, *known_as, self._highest_epoch):
             # A producer that was replaced must not take the id back from its successor by recovering from an error (KIP-360).
             then(Identity(ErrorCode.PRODUCER_FENCED))
-        elif known_as[0] != NO_ID and known_as != transaction.identity and transaction.epoch <= LAST_EPOCH:
+        elif known_as[0] != NO_ID and known_as != transaction.identity and transaction.epoch <= self._highest_epoch:
             # The producer has its new epoch already. The answer was lost, or this is a late copy, which must not abort anything.
             then(Identity(ErrorCode.NONE, *transaction.identity))
         elif transaction.state is State.ONGOING:
             # Nobody knows whether the open transaction is whole, so it is aborted. The client tries again, and gets its epoch then.
             self._fence(transaction, last_epoch=known_as[1])
             then(Identity(ErrorCode.CONCURRENT_TRANSACTIONS))
-        elif transaction.exhausted:
+        elif transaction.is_exhausted(self._highest_epoch):
             self._with_new_id(then, lambda new_id: self._replace_id(transaction, timeout_ms, new_id, known_as, then))
         else:
             # The next epoch fences the earlier producer, which may only be paused. It may repeat this request with its old epoch
             # only if it has asked for the new one itself.
-            following = transaction.raised()
+            following = transaction.raised(self._highest_epoch)
             if Protection.KIP_98_INIT_PRODUCER_ID_EPOCH in self._runtime.without:
                 following = transaction
             last_epoch = transaction.epoch if known_as[0] != NO_ID else NO_EPOCH
@@ -240,7 +241,7 @@ class TransactionCoordinator:
         late = epoch != transaction.epoch
         if Protection.KIP_890_PRODUCE_EPOCH in self._runtime.without:
             late = False
-        return ErrorCode.PRODUCER_FENCED if late or epoch > LAST_EPOCH else transaction
+        return ErrorCode.PRODUCER_FENCED if late or epoch > self._highest_epoch else transaction
 
     def too_early(self, name: str, identity: tuple[int, int], connection: int) -> None:
         """A client's request to add to a transaction has got CONCURRENT_TRANSACTIONS (see `early_begins`)."""
@@ -288,11 +289,16 @@ class TransactionCoordinator:
         if Protection.KAFKA_17754_END_TXN_EPOCH in self._runtime.without and state is State.ONGOING:
             other_epoch = False
 
-        if new_epoch and ended and transaction.new_epochs and transaction.repeats(producer_id, epoch):
+        if (
+            new_epoch
+            and ended
+            and transaction.new_epochs
+            and transaction.repeats(producer_id, epoch, self._highest_epoch)
+        ):
             self._end_in_previous_epoch(transaction, then, commit=commit)
         elif transaction.producer_id != producer_id:
             then(Identity(ErrorCode.INVALID_PRODUCER_ID_MAPPING))
-        elif other_epoch or epoch > LAST_EPOCH:
+        elif other_epoch or epoch > self._highest_epoch:
             # The sender was replaced, or this is a late copy of an earlier request, which would end the next transaction half
             # way (KAFKA-17754).
             then(Identity(ErrorCode.PRODUCER_FENCED))
@@ -317,7 +323,7 @@ class TransactionCoordinator:
         if commit and transaction.state is State.COMPLETE_ABORT:
             # Applications start again after this error, but treat INVALID_TXN_STATE as their own bug (KAFKA-20785).
             then(Identity(ErrorCode.PRODUCER_FENCED))
-        elif transaction.epoch > LAST_EPOCH:
+        elif transaction.epoch > self._highest_epoch:
             # The abort has used the last epoch. It did not take a new id, because a timeout must not wait for the controller.
             self._abort_empty(transaction, then)
         else:
@@ -337,8 +343,10 @@ class TransactionCoordinator:
             else:
                 then(Identity(ErrorCode.CONCURRENT_TRANSACTIONS))
 
-        raised = attrs.evolve(transaction.raised() if new_epoch else transaction, new_epochs=new_epoch)
-        if new_epoch and transaction.exhausted:
+        raised = attrs.evolve(
+            transaction.raised(self._highest_epoch) if new_epoch else transaction, new_epochs=new_epoch
+        )
+        if new_epoch and transaction.is_exhausted(self._highest_epoch):
             self._with_new_id(then, replace)
         else:
             self._prepare(raised, then, commit=commit)
@@ -379,7 +387,7 @@ class TransactionCoordinator:
 
         # The producer does not know of the abort. In the same epoch, its next batches would begin a new transaction, and it
         # would commit only the second half of its work (KAFKA-6119).
-        fenced = attrs.evolve(transaction.raised(), last_epoch=last_epoch, new_epochs=True)
+        fenced = attrs.evolve(transaction.raised(self._highest_epoch), last_epoch=last_epoch, new_epochs=True)
         if Protection.KAFKA_6119_TIMEOUT_EPOCH in self._runtime.without:
             fenced = attrs.evolve(transaction, last_epoch=NO_EPOCH, new_epochs=False)
         self._prepare(fenced, decided, commit=False)
@@ -449,8 +457,8 @@ def _repeated_end(transaction: Transaction, *, commit: bool) -> Identity:
     return Identity(ErrorCode.NONE, transaction.producer_id, transaction.epoch)
 
 
-def _is_current(transaction: Transaction, producer_id: int, epoch: int) -> bool:
+def _is_current(transaction: Transaction, producer_id: int, epoch: int, highest_epoch: int) -> bool:
     """Whether a producer that continues after an error is the last one with this transactional id."""
     if producer_id != transaction.producer_id:
-        return producer_id == transaction.previous_producer_id and epoch >= LAST_EPOCH and transaction.epoch == 0
+        return producer_id == transaction.previous_producer_id and epoch >= highest_epoch and transaction.epoch == 0
     return epoch in {transaction.epoch, transaction.last_epoch}

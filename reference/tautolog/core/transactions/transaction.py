@@ -21,8 +21,6 @@ from tautolog.protocol.topic_partition import TopicPartition
 
 CHANGES = Part.TRANSACTIONS
 
-LAST_EPOCH: Final = 32766
-"""The last epoch of a producer. The next one can only end its transaction."""
 
 NO_ID: Final = -1
 NO_EPOCH: Final = -1
@@ -75,19 +73,18 @@ class Transaction:
         """The producer id and the epoch."""
         return self.producer_id, self.epoch
 
-    @property
-    def exhausted(self) -> bool:
+    def is_exhausted(self, highest_epoch: int) -> bool:
         """Whether the producer needs a new id, because it has used all epochs of this one."""
-        return self.epoch >= LAST_EPOCH
+        return self.epoch >= highest_epoch
 
     @cached_property
     def open_in(self) -> frozenset[TopicPartition]:
         """The partitions of the ongoing transaction."""
         return frozenset(self.partitions if self.state is State.ONGOING else ())
 
-    def raised(self) -> Transaction:
+    def raised(self, highest_epoch: int) -> Transaction:
         """Return the state with the next epoch. The largest one stays, because only a forged record has it in an open transaction."""
-        return attrs.evolve(self, epoch=min(self.epoch, LAST_EPOCH) + 1, last_epoch=self.epoch)
+        return attrs.evolve(self, epoch=min(self.epoch, highest_epoch) + 1, last_epoch=self.epoch)
 
     def with_id(self, producer_id: int) -> Transaction:
         """Return the state with a new producer id."""
@@ -106,8 +103,8 @@ class Transaction:
         ended = attrs.evolve(self, state=state, partitions=(), updated_ms=now_ms)
         return ended if self.next_producer_id < 0 else ended.with_id(self.next_producer_id)
 
-    def repeats(self, producer_id: int, epoch: int) -> bool:
+    def repeats(self, producer_id: int, epoch: int, highest_epoch: int) -> bool:
         """Whether a request has the epoch of the transaction that ended last, because its answer was lost."""
         if producer_id == self.producer_id:
             return epoch == self.epoch - 1
-        return producer_id == self.previous_producer_id and epoch >= LAST_EPOCH and self.epoch == 0
+        return producer_id == self.previous_producer_id and epoch >= highest_epoch and self.epoch == 0

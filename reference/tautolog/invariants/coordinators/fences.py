@@ -14,7 +14,6 @@ from tautolog.core.groups.consumer.group import ConsumerGroup
 from tautolog.core.groups.epoch_group import EpochGroup
 from tautolog.core.groups.epoch_member import LEFT_FOR_A_MOMENT
 from tautolog.core.groups.exclusive_group import ExclusiveGroup
-from tautolog.core.transactions import transaction
 from tautolog.core.transactions.transaction import COMMITTED, DECIDED, State, Transaction
 from tautolog.invariants.cluster.confirmations import error_codes
 from tautolog.invariants.observer import Asked, Node, Observer, Rule
@@ -236,6 +235,7 @@ class ProducerFences(Rule):
 
     def __init__(self, observer: Observer) -> None:
         super().__init__(observer)
+        self._highest_epoch = 0
         self._raised: dict[tuple[int, int], Transaction] = {}
         """The state after each request with which a producer has raised its own epoch. Only then it may come with the old one."""
         self._given_up: set[tuple[int, int]] = set()
@@ -244,6 +244,10 @@ class ProducerFences(Rule):
         """The producer ids that a new producer has got. The producer with the id before has no claim to them."""
         self._early: set[str] = set()
         """The transactional ids that have tried to begin a transaction while the markers of their last one were missing."""
+
+    def watch(self, node: Node) -> None:
+        """All brokers of a run have the same limits."""
+        self._highest_epoch = node.broker.limits.highest_producer_epoch
 
     def received(self, node: Node, asked: Asked) -> None:
         """Compute the right errors. A producer that has used its last epoch may still ask for the id that has replaced its own."""
@@ -262,7 +266,7 @@ class ProducerFences(Rule):
             follows = producer_id == state.previous_producer_id and not state.epoch
             follows = follows and state.producer_id not in self._taken_over
             ends = isinstance(body, EndTxnRequest) and (producer_id, epoch + 1) == (state.producer_id, state.epoch)
-            if epoch < transaction.LAST_EPOCH or not (follows or ends):
+            if epoch < self._highest_epoch or not (follows or ends):
                 right = self._right(body, asked.version, state, *identity)
         asked.notes[self] = right, state
 
@@ -279,7 +283,7 @@ class ProducerFences(Rule):
             return (*_ACCEPTED, *_FENCED) if asked_for else _FENCED  # the record of its request may be lost
         if producer_id != state.producer_id:
             return _OTHER_ID
-        if epoch > transaction.LAST_EPOCH:
+        if epoch > self._highest_epoch:
             return _FENCED
         if isinstance(body, EndTxnRequest) and not (current and state.state is State.ONGOING):
             ended, raises = state.state not in {State.EMPTY, State.ONGOING}, version >= _NEW_EPOCH_SINCE
@@ -297,7 +301,11 @@ class ProducerFences(Rule):
         body, (_, before) = asked.body, asked.notes[self]
         name, *identity = _producer(body)
         after = node.broker.transactions.transactions.get(name)
-        if before is not None and before.exhausted and probes.waiting_producers_of(node.broker.producer_ids):
+        if (
+            before is not None
+            and before.is_exhausted(self._highest_epoch)
+            and probes.waiting_producers_of(node.broker.producer_ids)
+        ):
             asked.notes[self] = (), before  # the state may change until the next producer id arrives
         if before is None or after is None or after is before:
             return
@@ -314,7 +322,7 @@ class ProducerFences(Rule):
         sender = f"producer {producer_id} with epoch {epoch} of {name}"
         _check_answer(node, asked, asked.notes[self][0], answer, sender, Guarantee.FENCED_PRODUCER)
         if name and isinstance(asked.body, InitProducerIdRequest | EndTxnRequest) and not answer.error_code:
-            if answer.producer_epoch > transaction.LAST_EPOCH:
+            if answer.producer_epoch > self._highest_epoch:
                 text = f"{sender} gets epoch {answer.producer_epoch}, with which it cannot begin a transaction"
                 node.fail(text, Guarantee.PROGRESS)
             if producer_id < 0 and not answer.producer_epoch:

@@ -14,7 +14,6 @@ from typing import Any, Final
 
 from tautolog.core.metadata.names import OFFSETS_TOPIC, TRANSACTIONS_TOPIC
 from tautolog.core.runtime.node import CONTROLLERS, Call
-from tautolog.core.transactions import transaction
 from tautolog.core.transactions.records import read_key, read_transaction, transaction_key
 from tautolog.core.transactions.transaction import COMMITTED, DECIDED, State, Transaction
 from tautolog.invariants.cluster.confirmations import confirm, coordinator_log, succeeded
@@ -130,7 +129,7 @@ class Transactions(Rule):
                 text = f"the transactional id {old.transactional_id} expires too early, in the state {old.state.title}"
                 node.fail(text, Guarantee.NO_EARLY_EXPIRY)
             return
-        name = new.transactional_id
+        name, highest_epoch = new.transactional_id, node.broker.limits.highest_producer_epoch
         for producer_id in {new.producer_id, new.next_producer_id} - {-1}:
             if old is None or producer_id not in {old.producer_id, old.next_producer_id}:
                 self._give_out(node, producer_id, name)
@@ -140,7 +139,7 @@ class Transactions(Rule):
         if old is None:
             return
         if old.producer_id != new.producer_id:
-            if not old.exhausted:
+            if not old.is_exhausted(highest_epoch):
                 text = f"transaction {name} gets another producer id, although {old.producer_id} has epochs left"
                 node.fail(text, Guarantee.FENCED_PRODUCER)
             return
@@ -148,7 +147,7 @@ class Transactions(Rule):
         ends = isinstance(body, EndTxnRequest) and body.transactional_id == name
         # Only an end that the producer has asked for can keep its epoch, because it must learn of each other one.
         fences = new.state is State.EMPTY or (new.state in DECIDED and not ends)
-        held = min(old.epoch, transaction.LAST_EPOCH)  # no producer gets the epoch after the last one
+        held = min(old.epoch, highest_epoch)  # no producer gets the epoch after the last one
         if new.epoch < max(old.epoch, held + fences):
             text = f"transaction {name} goes to {new.state.title} with epoch {new.epoch}, after epoch {old.epoch}"
             node.fail(text, Guarantee.FENCED_PRODUCER)

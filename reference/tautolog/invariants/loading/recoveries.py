@@ -14,7 +14,7 @@ from tautolog.core.log.config import LogConfig
 from tautolog.core.log.index import OffsetIndex, TimeIndex
 from tautolog.core.log.log import Log
 from tautolog.core.log.segment import LOG, Report, Segment
-from tautolog.core.log.work import BATCH_COST
+from tautolog.core.log.work import BATCH_COST, RecoveryWork
 from tautolog.core.metadata.image import Topic
 from tautolog.core.partition.maintenance import RETENTION
 from tautolog.core.partition.partition import Partition
@@ -178,7 +178,7 @@ class Recoveries:
 
 def recovered(broker: Broker, live: Log, copy: SimDisk, what: str, report: Report = lambda _level, _text: None) -> Log:
     """Recover a log from a copy of its folder, and read all its indexes. `what` names it if that fails."""
-    log = Log(copy, live.folder, live.config, report, lambda _: None)
+    log = Log(copy, live.folder, live.config, report, lambda _: None, RecoveryWork(live.limits))
     with loading(broker.node_id, what):
         log.open(broker.now)
         for segment in log.segments:

@@ -36,6 +36,7 @@ def twin_of(live: Broker, storage: Storage) -> Services:
         directory_id=live.quorum.directory_id,
         voters=list(live.quorum.log.voters.at(-1)),
         without=live.without,
+        limits=live.limits,
     )
     twin.now = live.now
     probes.SLICES_HAS_BUDGET.replace(twin.slices, lambda: True)  # all work ends in the step that starts it

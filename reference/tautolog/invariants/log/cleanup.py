@@ -322,7 +322,7 @@ class _Rewrite:
 
     def _check_completeness(self) -> None:
         """A rewritten file has no aborted record, and each key once."""
-        if len(self._newest) >= compaction.MAX_KEYS:
+        if len(self._newest) >= self._replica.log.limits.cleaner_keys:
             return  # a round may end in the middle of the file
         offsets: dict[bytes | None, int] = {}
         for entry in self._after.values():

@@ -14,9 +14,9 @@ from collections.abc import Iterator, Sequence
 from typing import Final
 
 from tautolog.core.broker import Broker
+from tautolog.core.runtime.limits import NodeLimits
 from tautolog.core.runtime.node import Call
 from tautolog.invariants import Check, Running
-from tautolog.net.server import answers as net_answers
 from tautolog.net.server.connection import Connection, State
 from tautolog.net.server.server import Server
 from tautolog.protocol.frames import SIZE_BYTES
@@ -64,7 +64,7 @@ class Connections(Check):
                 yield "a call to another node is on no connection, and has no outcome"
         for listener, _ in probes.listeners_of(server).values():
             for connection in probes.connections_of(listener).values():
-                if isinstance(connection, Connection) and (text := _forgotten(connection)):
+                if isinstance(connection, Connection) and (text := _forgotten(connection, driver.limits)):
                     yield f"the connection of {connection.peer.host} {text}"
 
 
@@ -73,7 +73,7 @@ def _counted(connection: Connection) -> tuple[int, int]:
     return queues.receiving.held.get(number, 0), queues.requests.held.get(number, 0)
 
 
-def _forgotten(connection: Connection) -> str | None:
+def _forgotten(connection: Connection, limits: NodeLimits) -> str | None:
     """The work of a connection for which it has no turn."""
     if (
         probes.state_of(connection) is not State.OPEN
@@ -94,7 +94,7 @@ def _forgotten(connection: Connection) -> str | None:
     for queue in (queues.receiving, queues.records, queues.requests, queues.answers):
         if number in queue.waiting and not queue.admits(number):
             return None
-    is_full = len(answers.open) >= net_answers.MOST_WAITING
+    is_full = len(answers.open) >= limits.open_requests
     if is_full or any(request.key != PRODUCE or not request.decided for request in answers.open):
         return None
     unserved = buffer.data[buffer.begin : buffer.end]

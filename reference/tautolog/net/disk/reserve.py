@@ -17,6 +17,7 @@ from functools import partial
 from pathlib import Path
 from typing import Final, TypeVar
 
+from tautolog.core.runtime.limits import SHIPPED, NodeLimits
 from tautolog.core.runtime.node import METADATA_FOLDER
 from tautolog.core.runtime.ports import StorageFull
 from tautolog.net.disk.directory import RESERVE, release
@@ -35,8 +36,10 @@ Result = TypeVar("Result")
 class ReservingStorage(FileStorage):
     """A `FileStorage` with a reserve, from `keep` on."""
 
-    def __init__(self, root: Path, *, descriptors: int = 256, system: System = REAL) -> None:
-        super().__init__(root, descriptors=descriptors, system=system)
+    def __init__(
+        self, root: Path, *, descriptors: int = 256, system: System = REAL, limits: NodeLimits = SHIPPED
+    ) -> None:
+        super().__init__(root, descriptors=descriptors, system=system, limits=limits)
         self._wanted = 0
         self.missing_bytes = 0
         """How much of the reserve is used."""

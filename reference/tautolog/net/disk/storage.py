@@ -28,6 +28,7 @@ from concurrent.futures import wait
 from functools import partial
 from pathlib import Path
 
+from tautolog.core.runtime.limits import SHIPPED, NodeLimits
 from tautolog.core.runtime.ports import StorageError, StorageFull, SyncFailed
 from tautolog.net.disk import inventory
 from tautolog.net.disk.directory import OWN
@@ -39,8 +40,6 @@ from tautolog.protocol.records.crc32c import crc32c
 FULL = frozenset({errno.ENOSPC, errno.EDQUOT, errno.EFBIG})
 """The errors of a full disk, a quota and a file size limit."""
 
-MOST_RENAMED = 500
-"""The maximum number of replacements that one call of `end_sync` gives their final names."""
 
 _REPLACEMENT = re.compile(r"(.+)~(\d+)~([0-9a-f]{8})")
 
@@ -116,7 +115,10 @@ class FileStorage:
     It first finishes the replacements of the last process, which can raise `StorageError` or `SyncFailed`.
     """
 
-    def __init__(self, root: Path, *, descriptors: int = 256, system: System = REAL) -> None:
+    def __init__(
+        self, root: Path, *, descriptors: int = 256, system: System = REAL, limits: NodeLimits = SHIPPED
+    ) -> None:
+        self._node_limits = limits
         self._root = str(root)
         self._system = system
         self._pwrite, self._pread = system.pwrite, system.pread
@@ -373,7 +375,7 @@ class FileStorage:
             if file.gone and not file.pins:
                 self._gone -= 1
                 self._system.close(file.descriptor)
-        for _ in range(min(len(sync.replaced), MOST_RENAMED)):
+        for _ in range(min(len(sync.replaced), self._node_limits.renames_at_once)):
             path, suffix = sync.replaced.pop()
             if self._syncing.get(path) == suffix:
                 del self._syncing[path]

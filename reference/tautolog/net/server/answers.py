@@ -10,6 +10,7 @@ from __future__ import annotations
 from collections import deque
 from typing import Any, Final, Protocol
 
+from tautolog.core.runtime.limits import SHIPPED, NodeLimits
 from tautolog.net.monitor.meter import Timing
 from tautolog.protocol.codec import encode_response
 from tautolog.protocol.errors import ErrorCode, ProtocolError
@@ -18,8 +19,6 @@ from tautolog.protocol.messages.api_keys import API_VERSIONS, FETCH, PRODUCE, SH
 from tautolog.protocol.messages.produce import ProduceResponse
 from tautolog.protocol.runs import Run, encode_answer, encode_answers
 
-MOST_WAITING: Final = 512
-"""The maximum number of requests of one connection without an answer. A run counts as one."""
 FETCHES: Final = frozenset({FETCH, SHARE_FETCH})
 """The requests whose answers have records."""
 
@@ -153,9 +152,10 @@ class OpenRun(OpenRequest):
 class Answers:
     """The open requests of one connection, and the encoded answers that can be sent: `ready`, with `size` bytes in total."""
 
-    __slots__ = ("open", "ready", "size")
+    __slots__ = ("_most_open", "open", "ready", "size")
 
-    def __init__(self) -> None:
+    def __init__(self, limits: NodeLimits = SHIPPED) -> None:
+        self._most_open = limits.open_requests
         self.open: deque[OpenRequest] = deque()
         self.ready: list[Buffer] = []
         self.size = 0
@@ -165,7 +165,7 @@ class Answers:
         waiting = self.open
         if not waiting:
             return False
-        if waiting[-1].key != PRODUCE or len(waiting) >= MOST_WAITING:
+        if waiting[-1].key != PRODUCE or len(waiting) >= self._most_open:
             return True
         return key != PRODUCE and any(not request.decided for request in waiting)
 

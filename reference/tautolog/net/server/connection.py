@@ -25,6 +25,7 @@ from contextlib import suppress
 from enum import Enum
 from typing import Final, cast
 
+from tautolog.core.runtime.limits import SHIPPED
 from tautolog.core.runtime.node import Peer, Request
 from tautolog.core.runtime.ports import Instant
 from tautolog.core.runtime.queues import BATCH_BYTES, count_records
@@ -44,18 +45,8 @@ from tautolog.protocol.messages.fetch import FetchRequest
 from tautolog.protocol.messages.produce import ProduceRequest
 from tautolog.protocol.records.batch import HEADER_SIZE
 
-MOST_UNSERVED: Final = 64 * 1024
-"""If requests of a peer have to wait and this many bytes are unserved, nothing more is read."""
-MOST_UNSENT: Final = 256 * 1024
-"""If this many bytes of answers are ready, they are written before the next request is served."""
-TURN: Final = 64
-"""After this number of requests, other connections have their turn."""
-JOINED: Final = 128 * 1024
-"""Small answers up to this size are joined, and written with one call."""
 SMALL_FETCH: Final = 256 * 1024
 """The most that a fetch returns while the queue of answers is crowded."""
-LARGE_REQUEST: Final = 16 * 1024
-"""A smaller request neither counts in the queue of requests nor waits for it, so heartbeats and commits always pass."""
 ORPHANED_MS: Final = 35_000
 """A request without an answer counts for this time after its connection has ended, because the node may still forward it."""
 
@@ -78,6 +69,7 @@ class Connection(asyncio.BufferedProtocol):
         "_ended",
         "_frame_limit",
         "_large",
+        "_limits",
         "_listener",
         "_muted",
         "_open_bytes",
@@ -99,10 +91,11 @@ class Connection(asyncio.BufferedProtocol):
 
     def __init__(self, listener: Listener) -> None:
         self._listener = listener
+        self._limits = listener.driver.limits
         self._transport: asyncio.Transport = None  # type: ignore[assignment]  # set before anything else is called
         self._state = State.OPEN
-        self._buffer = ReceiveBuffer(listener.shared_buffer)
-        self._answers = Answers()
+        self._buffer = ReceiveBuffer(listener.shared_buffer, self._limits)
+        self._answers = Answers(self._limits)
         self._acks: int | None = None  # of the last Produce request; with 0, only the log can tell of a loss
         self._ended = False  # the peer sends nothing more
         self._frame_limit = listener.frame_limit
@@ -141,7 +134,7 @@ class Connection(asyncio.BufferedProtocol):
                 f"{self.name}: the connection has ended, and its last records with acks=0 are not stored"
             )
         self._leave_queues()
-        self._answers = Answers()
+        self._answers = Answers(self._limits)
         if self._muted is not None:
             self._muted.cancel()
         self._listener.disconnected(self)
@@ -231,7 +224,7 @@ class Connection(asyncio.BufferedProtocol):
             queues.receiving.full
             and self._reading
             and silent
-            and self._buffer.end - self._buffer.begin >= MOST_UNSERVED
+            and self._buffer.end - self._buffer.begin >= self._limits.unserved_bytes
         ):
             return "does not send the rest of its request"
         if queues.requests.full and queues.requests.waiting and self._open_bytes and silent:
@@ -418,21 +411,21 @@ class Connection(asyncio.BufferedProtocol):
             self._queues.receiving.leave(self.peer.connection)
         if buffer.large != self._large:
             self._count_buffer()
-        if served >= TURN:
+        if served >= self._limits.requests_in_turn:
             self.continue_soon()
-        if not self._reading or buffer.end - buffer.begin >= MOST_UNSERVED:
+        if not self._reading or buffer.end - buffer.begin >= self._limits.unserved_bytes:
             self._read_on()
 
     def _read_on(self) -> None:
-        """Continue to read, unless `MOST_UNSERVED` bytes have to wait."""
+        """Continue to read, unless too many bytes have to wait."""
         data, begin, end = self._buffer.data, self._buffer.begin, self._buffer.end
-        reading = end - begin < MOST_UNSERVED or not (
+        reading = end - begin < self._limits.unserved_bytes or not (
             self._turn_due or self._has_to_wait(data[begin + SIZE_BYTES : end])
         )
         if self._read_enough:
             reading = False
         elif (receiving := self._queues.receiving).full:
-            if reading and end - begin >= MOST_UNSERVED:
+            if reading and end - begin >= self._limits.unserved_bytes:
                 reading = not receiving.holds_back(self.peer.connection, self._read_again)
             else:
                 receiving.leave(self.peer.connection)
@@ -456,14 +449,14 @@ class Connection(asyncio.BufferedProtocol):
         served = 0
         try:
             for frame in self._buffer.frames(self._frame_limit):
-                if served >= TURN or self._state is not State.OPEN:
+                if served >= self._limits.requests_in_turn or self._state is not State.OPEN:
                     break
                 may_wait = answers.open or self.blocked_ms is not None or self._muted
                 may_lack_room = records.total or records.waiting or queues.answers.full or queues.requests.full
                 if (may_wait or may_lack_room) and self._has_to_wait(frame):
                     break
                 served += self._request(now, frame)
-                if answers.size >= MOST_UNSENT:
+                if answers.size >= self._limits.unsent_bytes:
                     self._send()
         except ProtocolError as error:
             self.refuse(str(error))
@@ -486,7 +479,7 @@ class Connection(asyncio.BufferedProtocol):
             return queues.records.holds_back(*place) or (self._open_bytes > 0 and queues.requests.holds_back(*place))
         if key in FETCHES and queues.answers.holds_back(*place):
             return True
-        return len(frame) >= LARGE_REQUEST and queues.requests.holds_back(*place)
+        return len(frame) >= self._limits.large_request_bytes and queues.requests.holds_back(*place)
 
     def _request(self, now: Instant, frame: memoryview) -> int:
         """Decode one frame and give it to the node, with the next ones if they are a run. Return the number of requests."""
@@ -525,7 +518,7 @@ class Connection(asyncio.BufferedProtocol):
             driver.receive(now, self.peer, message)
         else:
             driver.meter.receive(now, self.peer, message, size, self._sample)
-        if size >= LARGE_REQUEST and request.answer_bytes is None and not message.run:
+        if size >= self._limits.large_request_bytes and request.answer_bytes is None and not message.run:
             request.size = _wide_answer_bytes(cast("ProduceRequest", body)) if key == PRODUCE else size
             if request.size:
                 self._count_open()
@@ -564,7 +557,7 @@ class Connection(asyncio.BufferedProtocol):
         if not answers.size:
             return
         ready = answers.ready
-        if answers.size <= JOINED:
+        if answers.size <= self._limits.joined_bytes:
             self._write(ready[0] if len(ready) == 1 else b"".join(ready))
         else:
             self._write_all(ready)
@@ -582,7 +575,7 @@ class Connection(asyncio.BufferedProtocol):
         if type(self._transport).__module__.startswith("uvloop"):
             self._transport.writelines(chunks)
         else:
-            for chunk in joined(chunks):
+            for chunk in joined(chunks, self._limits.joined_bytes):
                 self._transport.write(chunk)
 
     # queues
@@ -620,16 +613,16 @@ def _wide_answer_bytes(body: ProduceRequest) -> int:
     return batches * BATCH_BYTES if batches > runs.MOST_BATCHES else 0
 
 
-def joined(chunks: Iterable[Buffer]) -> Iterator[Buffer]:
+def joined(chunks: Iterable[Buffer], most_bytes: int = SHIPPED.joined_bytes) -> Iterator[Buffer]:
     """Join consecutive small chunks, so that one call writes them. A result stays small enough for the cache of the processor."""
     small: list[Buffer] = []
     size = 0
     for chunk in chunks:
-        if small and (len(chunk) > JOINED or size > JOINED):
+        if small and (len(chunk) > most_bytes or size > most_bytes):
             yield b"".join(small)
             small.clear()
             size = 0
-        if len(chunk) > JOINED:
+        if len(chunk) > most_bytes:
             yield chunk
         else:
             small.append(chunk)

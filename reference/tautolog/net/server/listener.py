@@ -19,7 +19,6 @@ from tautolog.core.runtime.queues import Queues
 from tautolog.core.security import audit
 from tautolog.net.server.client_limits import ClientLimits
 from tautolog.net.server.node import Driver
-from tautolog.net.server.receiving import SHARED_BYTES
 from tautolog.protocol.messages.api_keys import API_VERSIONS
 
 SWEEP_MS: Final = 2000
@@ -121,10 +120,10 @@ class Listener:
         self.say = driver.say
         self.next_connection = next_connection
         self.loop = asyncio.get_running_loop()
-        self.shared_buffer = memoryview(bytearray(SHARED_BYTES))
+        self.shared_buffer = memoryview(bytearray(driver.limits.shared_buffer_bytes))
         self.frame_limit = limits.socket_request_max_bytes
         self.client_limits = limits.of_clients
-        self.queues = Queues(None) if name == CONTROLLERS else driver.queues
+        self.queues = Queues(None, driver.limits) if name == CONTROLLERS else driver.queues
         self.acks_seen: set[int] = set()
         """The values of `acks` that producers have used."""
         self.cut_off: set[int] = set()

@@ -19,6 +19,7 @@ from enum import StrEnum
 from typing import Any, Protocol
 
 from tautolog.core.errors import InvariantBroken
+from tautolog.core.runtime.limits import SHIPPED, NodeLimits
 from tautolog.core.runtime.node import (
     Call,
     Contained,
@@ -133,7 +134,8 @@ class Driver:
         """`Broker.run_length`. A node without it gets each Produce request alone."""
         self.unreplicated: Callable[[], Callable[[], int]] = getattr(node, "unreplicated", lambda: lambda: 0)
         """`Broker.unreplicated`."""
-        self.queues = Queues(getattr(node, "kept_records", None) or RecordQueue())
+        self.limits: NodeLimits = getattr(node, "limits", SHIPPED)
+        self.queues = Queues(getattr(node, "kept_records", None) or RecordQueue(self.limits), self.limits)
         self.stops_on_bugs = False
         """Whether a contained exception stops the node, too, so that no test or simulation can miss it."""
         self.contained = 0

@@ -9,13 +9,9 @@ from __future__ import annotations
 
 from collections.abc import Iterator
 from struct import Struct
-from typing import Final
 
+from tautolog.core.runtime.limits import SHIPPED, NodeLimits
 from tautolog.protocol.frames import SIZE_BYTES, frame_size
-
-SHARED_BYTES: Final = 256 * 1024
-"""The size of the shared buffer. An own buffer of this size or more is kept for a while, for the next large frame."""
-SMALLEST_BYTES: Final = 4096
 
 _size = Struct(">i").unpack_from
 
@@ -26,9 +22,10 @@ class ReceiveBuffer:
     After each read, and before another connection reads, the caller takes the `frames` and then calls `settle`.
     """
 
-    __slots__ = ("_shared", "begin", "data", "end", "large", "served")
+    __slots__ = ("_least_bytes", "_shared", "begin", "data", "end", "large", "served")
 
-    def __init__(self, shared: memoryview) -> None:
+    def __init__(self, shared: memoryview, limits: NodeLimits = SHIPPED) -> None:
+        self._least_bytes = limits.least_buffer_bytes
         self._shared = shared
         self.data = shared
         self.begin = self.end = 0
@@ -64,10 +61,10 @@ class ReceiveBuffer:
         """Keep the incomplete frame, and release memory that is not needed."""
         if self.begin == self.end:
             self.begin = self.end = 0
-            if len(self.data) < SHARED_BYTES:
+            if len(self.data) < len(self._shared):
                 self.data = self._shared
         elif self.data is self._shared:
-            self._move(max(SMALLEST_BYTES, 2 * self.end))  # more bytes of this frame will follow
+            self._move(max(self._least_bytes, 2 * self.end))  # more bytes of this frame will follow
         elif self.begin > len(self.data) // 2:
             self._move_down()
 
@@ -81,7 +78,7 @@ class ReceiveBuffer:
         if self.begin == self.end:
             self.release()
         elif self.large > 2 * (self.end - self.begin):
-            self._move(max(SMALLEST_BYTES, 2 * (self.end - self.begin)))
+            self._move(max(self._least_bytes, 2 * (self.end - self.begin)))
 
     def _make_room(self) -> None:
         """Make room in a full buffer: move the bytes to its beginning, or if they fill it, to a larger one.
@@ -101,7 +98,7 @@ class ReceiveBuffer:
         old, self.data = self.data, memoryview(bytearray(size))
         left = self.end - self.begin
         self.data[:left] = old[self.begin : self.end]
-        self.begin, self.end, self.large = 0, left, size if size > SHARED_BYTES else 0
+        self.begin, self.end, self.large = 0, left, size if size > len(self._shared) else 0
 
     def _move_down(self) -> None:
         left = self.end - self.begin

@@ -9,9 +9,8 @@ import pytest
 
 from support.extremes.lists import HANDLERS, ONLY_OF_NODES, THINGS, FullBroker, entries_in, errors_in, newest_versions
 from support.whole_broker import WholeBroker
-from tautolog.core.api import SHARE_STATES, _lists, produce
-from tautolog.core.partition import turns
-from tautolog.core.runtime import slices
+from tautolog.core.api import SHARE_STATES, _lists
+from tautolog.core.runtime.limits import SHIPPED, NodeLimits
 from tautolog.protocol.errors import ErrorCode
 from tautolog.protocol.messages.describe_configs import DescribeConfigsRequest, DescribeConfigsResource
 from tautolog.protocol.messages.describe_producers import DescribeProducersRequest, TopicRequest
@@ -73,8 +72,8 @@ def longest_served(cost, numbers, size, api):
 @contextmanager
 def scaled(entries_a_thing):
     with pytest.MonkeyPatch.context() as patch:
-        for module in (slices, turns, produce):
-            patch.setattr(module, "BUDGET", module.BUDGET // SCALE)
+        for cost in ("slice_cost", "short_request_cost"):
+            patch.setattr(NodeLimits, cost, getattr(SHIPPED, cost) // SCALE)
         patch.setattr(_lists, "MOST_ENTRIES", _lists.MOST_ENTRIES // SCALE)
         patch.setattr(_lists, "ENTRIES_A_THING", entries_a_thing)
         yield

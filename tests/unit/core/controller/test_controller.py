@@ -6,9 +6,9 @@ from support.whole_broker import WholeBroker
 from tautolog.core.configs.definitions import Resource
 from tautolog.core.controller import creation
 from tautolog.core.controller.config_changes import Change, Operation
-from tautolog.core.controller.controller import PRODUCER_IDS_A_BLOCK
 from tautolog.core.metadata.names import OFFSETS_TOPIC, SHARE_STATE_TOPIC, TRANSACTIONS_TOPIC
 from tautolog.core.metadata.records import PartitionRecord
+from tautolog.core.runtime.limits import SHIPPED
 from tautolog.core.runtime.node import METADATA_FOLDER
 from tautolog.protocol.errors import ErrorCode
 from tautolog.protocol.messages.create_partitions import CreatePartitionsTopic
@@ -165,10 +165,10 @@ def test_validate_only_changes_nothing(world):
 def test_producer_ids_are_unique_after_restarts(world):
     given = []
     for _ in range(3):
-        given += [world.controller.next_producer_id() for _ in range(PRODUCER_IDS_A_BLOCK + 1)]
+        given += [world.controller.next_producer_id() for _ in range(SHIPPED.producer_id_block + 1)]
         world.restart()
     assert len(set(given)) == len(given)
-    assert given[: PRODUCER_IDS_A_BLOCK + 1] == list(range(PRODUCER_IDS_A_BLOCK + 1))
+    assert given[: SHIPPED.producer_id_block + 1] == list(range(SHIPPED.producer_id_block + 1))
 
 
 def test_no_producer_id_is_given_if_the_disk_fails(world):

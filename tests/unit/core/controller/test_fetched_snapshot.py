@@ -6,12 +6,13 @@ from support.stepper import WALL_MS, Counting, PartOfBroker
 from tautolog.core.quorum import log as metadata_log
 from tautolog.core.quorum import snapshots
 from tautolog.core.quorum.voters import Voters
+from tautolog.core.runtime.limits import NodeLimits
 from tautolog.core.runtime.ports import Instant, StorageError
 from tautolog.sim.disk import SimDisk
 
 
 def test_refused_removal_leaves_no_old_records_behind_the_snapshot(monkeypatch):
-    monkeypatch.setattr(metadata_log, "_SEGMENT_BYTES", 1)
+    monkeypatch.setattr(NodeLimits, "metadata_segment_bytes", 1)
     disk = SimDisk()
     node = PartOfBroker(disk, Counting(), Instant(0, WALL_MS))
     log = metadata_log.MetadataLog(node, Voters([]))

@@ -14,7 +14,7 @@ from tautolog.core.groups.streams import records as streams_records
 from tautolog.core.groups.streams.group import StreamsGroup
 from tautolog.core.groups.streams.tasks import Candidate, assign_tasks, task
 from tautolog.core.log.config import LogConfig
-from tautolog.core.runtime import slices
+from tautolog.core.runtime.limits import SHIPPED, NodeLimits
 from tautolog.protocol.errors import ErrorCode
 from tautolog.protocol.messages.join_group import JoinGroupRequest, JoinGroupRequestProtocol
 from tautolog.protocol.messages.sync_group import SyncGroupRequest, SyncGroupRequestAssignment
@@ -97,7 +97,7 @@ def test_share_group_forgets_a_deleted_topic_after_a_full_disk(restarts):
 
 def test_regular_expression_is_compared_with_many_topics_in_slices(monkeypatch):
     world = world_of(*((f"t{number}", 1) for number in range(100)))
-    monkeypatch.setattr(slices, "BUDGET", 100)
+    monkeypatch.setattr(NodeLimits, "slice_cost", 100)
     member = ConsumerMember(world, "a", subscribed_topic_regex="t.*0")
     for count in (10, 11):
         list(world.wait(1))
@@ -115,7 +115,7 @@ def test_load_charges_for_the_records_of_members():
         ConsumerMember(world, "a", "t", group_id=f"g{number}").beat()
     world.restart()
     assert len(world.records()) == 1000
-    assert len(list(world.wait(100))) >= 1000 * 45 // slices.BUDGET + 1  # one takes about 45 microseconds
+    assert len(list(world.wait(100))) >= 1000 * 45 // SHIPPED.slice_cost + 1  # one takes about 45 microseconds
 
 
 @pytest.mark.parametrize(

@@ -6,6 +6,7 @@ import pytest
 
 from support.logs import FOLDER, TryLog, at, compressed, everything, sealed
 from tautolog.core.log import compaction
+from tautolog.core.runtime.limits import NodeLimits
 from tautolog.core.runtime.ports import StorageError
 from tautolog.protocol.records.batch import check, parse
 from tautolog.protocol.records.codecs import Codec
@@ -396,7 +397,7 @@ class TestRounds:
 
     def test_that_ends_within_a_segment_keeps_its_aborted_records_hidden(self, monkeypatch):
         """KAFKA-13727."""
-        monkeypatch.setattr(compaction, "MAX_KEYS", 1)
+        monkeypatch.setattr(NodeLimits, "cleaner_keys", 1)
         tried = compacting(segment_bytes=900, delete_retention_ms=0)
         for key, kind in ((b"a", "COMMIT"), (b"b", "COMMIT"), (b"a", "ABORT"), (b"c", "COMMIT")):
             transaction(tried, key, ControlType[kind])
@@ -408,7 +409,7 @@ class TestRounds:
             assert [batch.base_offset for batch in visible if batch.record_count] == [0, 2, 6, 8, 9]
 
     def test_many_keys_need_several_rounds(self, monkeypatch):
-        monkeypatch.setattr(compaction, "MAX_KEYS", 3)
+        monkeypatch.setattr(NodeLimits, "cleaner_keys", 3)
         tried = compacting()
         for number in range(30):
             tried.append(keyed(b"%d" % (number % 10)))
@@ -421,7 +422,7 @@ class TestRounds:
         assert kept(tried) == [(20 + n, b"%d" % n) for n in range(10)] + [(30, b"filler"), (31, b"active")]
 
     def test_key_counts_once_for_the_limit_of_a_round(self, monkeypatch):
-        monkeypatch.setattr(compaction, "MAX_KEYS", 4)
+        monkeypatch.setattr(NodeLimits, "cleaner_keys", 4)
         tried = compacting()
         tried.append(keyed(b"a"), keyed(b"b"))
         tried.append(keyed(b"a"), keyed(b"b"), keyed(b"c"))

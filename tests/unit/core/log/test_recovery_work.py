@@ -9,6 +9,7 @@ from tautolog.core.log import work as work_module
 from tautolog.core.log.config import LogConfig
 from tautolog.core.log.log import Log
 from tautolog.core.log.work import BATCH_COST, RecoveryWork
+from tautolog.core.runtime.limits import NodeLimits
 from tautolog.protocol.records.batch import assign, parse
 from tautolog.protocol.records.record import build
 from tautolog.sim.disk import SimDisk
@@ -17,7 +18,7 @@ from tautolog.sim.disk import SimDisk
 def test_logs_with_the_most_data_to_scan_get_checkpoints(monkeypatch):
     limit = 20 * BATCH_COST
     monkeypatch.setattr(log_module, "LIMIT", limit)
-    monkeypatch.setattr(work_module, "CHECKPOINTS_AT_ONCE", 2)
+    monkeypatch.setattr(NodeLimits, "checkpoints_at_once", 2)
     disk, work, waiting = SimDisk(), RecoveryWork(), []
     logs = [Log(disk, f"t-{index}", LogConfig(), print, waiting.append, work) for index in range(6)]
     for log in logs:

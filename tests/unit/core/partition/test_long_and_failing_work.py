@@ -8,7 +8,7 @@ import pytest
 from support.logs import compressed, sealed
 from support.small_broker import START, SmallBroker, batch
 from tautolog.core.log import compaction
-from tautolog.core.runtime import slices
+from tautolog.core.runtime.limits import NodeLimits
 from tautolog.protocol.errors import ErrorCode
 from tautolog.protocol.messages.produce import PartitionProduceData, ProduceRequest, TopicProduceData
 from tautolog.protocol.messages.write_txn_markers import (
@@ -99,7 +99,7 @@ def restarted_with_a_long_recovery(monkeypatch):
     topic = broker.controller.add("orders")
     for number in range(200):
         broker.produce("orders", batch(producer_id=number, producer_epoch=0, base_sequence=0))
-    monkeypatch.setattr(slices, "BUDGET", 500)
+    monkeypatch.setattr(NodeLimits, "slice_cost", 500)
     broker = SmallBroker(broker.storage, topics=[topic])
     assert broker.replicas.opening
     assert broker.produce("orders", batch()).error_code == ErrorCode.NOT_LEADER_OR_FOLLOWER
@@ -180,7 +180,7 @@ def test_wide_request_is_not_acknowledged_after_its_leader_has_changed():
 
 
 def test_transactional_batch_is_verified_also_if_its_request_opens_the_log(monkeypatch):
-    monkeypatch.setattr(slices, "BUDGET", 500)
+    monkeypatch.setattr(NodeLimits, "slice_cost", 500)
     broker = SmallBroker()
     broker.controller.add("orders", 50)
     assert broker.replicas.get("orders", 49) is None

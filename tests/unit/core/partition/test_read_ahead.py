@@ -5,6 +5,7 @@ import pytest
 from support.logs import TryLog, offsets
 from support.small_broker import SmallBroker, batch, found
 from tautolog.core.partition import read_ahead
+from tautolog.core.runtime.limits import NodeLimits
 from tautolog.protocol.errors import ErrorCode
 
 SIZE = len(batch(size=1000))
@@ -13,7 +14,7 @@ LIMIT = {"partition_max_bytes": 2 * SIZE}
 
 @pytest.fixture
 def broker(monkeypatch):
-    monkeypatch.setattr(read_ahead, "SMALLEST", SIZE)
+    monkeypatch.setattr(NodeLimits, "least_read_ahead_bytes", SIZE)
     monkeypatch.setattr(read_ahead, "MOST_LOGS", 2)
     broker = SmallBroker()
     broker.controller.add("orders", 3)

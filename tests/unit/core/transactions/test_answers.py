@@ -24,11 +24,14 @@ from support.transactional import (
     wait,
 )
 from tautolog.core.metadata.names import OFFSETS_TOPIC
+from tautolog.core.runtime.limits import SHIPPED
 from tautolog.core.transactions import verification
 from tautolog.core.transactions.markers import Markers
-from tautolog.core.transactions.transaction import LAST_EPOCH, Transaction
+from tautolog.core.transactions.transaction import Transaction
 from tautolog.protocol.errors import ErrorCode
 from tautolog.protocol.messages.init_producer_id import InitProducerIdRequest
+
+LAST_EPOCH = SHIPPED.highest_producer_epoch
 
 LATER = ErrorCode.CONCURRENT_TRANSACTIONS
 FENCED = ErrorCode.PRODUCER_FENCED

@@ -7,8 +7,9 @@ from support.stepper import WALL_MS
 from support.transactional import NAME, broker, end, init, produce, put, stable_offset
 from tautolog.core.coordinator.journal import refuse
 from tautolog.core.metadata.names import OFFSETS_TOPIC, TRANSACTIONS_TOPIC
+from tautolog.core.runtime.limits import SHIPPED
 from tautolog.core.transactions.records import read_key, read_transaction, transaction_key, transaction_value
-from tautolog.core.transactions.transaction import LAST_EPOCH, State, Transaction
+from tautolog.core.transactions.transaction import State, Transaction
 from tautolog.protocol.errors import ErrorCode
 from tautolog.protocol.messages.add_partitions_to_txn import (
     AddPartitionsToTxnPartitionResult,
@@ -36,6 +37,8 @@ from tautolog.protocol.messages.txn_offset_commit import (
 )
 from tautolog.protocol.records.errors import RecordsError
 from tautolog.protocol.records.record import build
+
+LAST_EPOCH = SHIPPED.highest_producer_epoch
 
 STATE = Transaction(
     NAME,
@@ -92,7 +95,7 @@ def test_open_transaction_survives_a_restart(world):
 def test_decided_transaction_ends_after_a_restart(world):
     init(world)
     produce(world, 0, 0)
-    decided = world.broker.transactions.transactions[NAME].raised()
+    decided = world.broker.transactions.transactions[NAME].raised(LAST_EPOCH)
     put(world, attrs.evolve(decided, state=State.PREPARE_ABORT))
     assert stable_offset(world) == 2
     assert world.broker.transactions.transactions[NAME].state is State.COMPLETE_ABORT

@@ -4,7 +4,7 @@ import pytest
 
 from support.whole_broker import PEER, WholeBroker
 from tautolog.core.metadata.names import TRANSACTIONS_TOPIC
-from tautolog.core.runtime import slices
+from tautolog.core.runtime.limits import NodeLimits
 from tautolog.core.runtime.node import Reply, Request
 from tautolog.protocol.errors import ErrorCode
 from tautolog.protocol.messages.init_producer_id import InitProducerIdRequest
@@ -22,7 +22,7 @@ def broker_with(*names):
 @pytest.mark.parametrize(("pattern", "count"), [(None, 100), ("t.*7", 10)])
 def test_many_transactions_are_listed_in_slices(pattern, count, monkeypatch):
     world = broker_with(*(f"t{number}" for number in range(100)))
-    monkeypatch.setattr(slices, "BUDGET", 100)
+    monkeypatch.setattr(NodeLimits, "slice_cost", 100)
     world.monotonic_ms += 1
     body = ListTransactionsRequest(transactional_id_pattern=pattern)
     world.broker.receive(world.now(), PEER, Request(66, 2, "tests", body, "token"))

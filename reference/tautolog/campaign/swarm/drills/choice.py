@@ -3,9 +3,7 @@
 from __future__ import annotations
 
 from collections.abc import Callable, Mapping
-from contextlib import ExitStack
 from typing import Final, NamedTuple
-from unittest.mock import patch
 
 from tautolog.campaign.swarm.drills.acls import drill_acls
 from tautolog.campaign.swarm.drills.connections import ConnectionDrill
@@ -13,6 +11,7 @@ from tautolog.campaign.swarm.drills.controller import ControllerDrill
 from tautolog.campaign.swarm.drills.quorum import QuorumDrill
 from tautolog.campaign.swarm.drills.storage import run_storage_drills
 from tautolog.campaign.swarm.drills.store import StoreDrill
+from tautolog.core.runtime.limits import NodeLimits
 from tautolog.core.runtime.protections import Protection
 from tautolog.sim.choices import Choices, Stream
 from tautolog.sim.steps import BrokenInvariant, guarantee_of
@@ -23,38 +22,43 @@ class DrillFailed(Exception):  # noqa: N818  # it is a result of the run, not an
 
 
 class Drill(NamedTuple):
-    """A drill, and the constants that it may replace: each with all names under which it is imported, and its tiny value."""
+    """A drill, and the tiny values that it may have for some fields of `NodeLimits`."""
 
-    run: Callable[[Stream, frozenset[Protection]], None]
-    limits: Mapping[tuple[str, ...], int]
+    run: Callable[[Stream, frozenset[Protection], dict[str, int]], None]
+    limits: Mapping[str, int]
     every: int = 2
     """One of so many seeds has it."""
 
 
-_OF_METADATA: Final[Mapping[tuple[str, ...], int]] = {
-    ("core.runtime.slices.BUDGET",): 60,
-    ("core.quorum.log._SEGMENT_BYTES",): 500,
-    ("core.quorum.snapshots._RECORDS_A_BATCH",): 5,
-}
+def _connections(stream: Stream, _without: frozenset[Protection], tiny: dict[str, int]) -> None:
+    kernel_bytes = tiny.pop("kernel_bytes", None)  # a limit of the machines
+    ConnectionDrill(stream, NodeLimits(**tiny), kernel_bytes).run()
+
+
+_OF_METADATA: Final = {"slice_cost": 60, "metadata_segment_bytes": 500, "snapshot_batch_records": 5}
 _OF_CONNECTIONS: Final = {
-    ("sim.transport.KERNEL_BYTES",): 600,
-    ("net.server.connection.TURN",): 2,
-    ("net.server.connection.MOST_UNSERVED",): 300,
-    ("net.server.connection.MOST_UNSENT",): 500,
-    ("net.server.connection.JOINED",): 100,
-    ("net.server.answers.MOST_WAITING",): 3,
-    ("net.server.receiving.SHARED_BYTES", "net.server.listener.SHARED_BYTES"): 512,
-    ("net.server.receiving.SMALLEST_BYTES",): 16,
-    ("net.server.connection.LARGE_REQUEST",): 100,
-    ("core.runtime.queues.ANSWER_BYTES",): 300,
-    ("core.runtime.queues.RECEIVING_BYTES",): 1000,
+    "kernel_bytes": 600,
+    "requests_in_turn": 2,
+    "unserved_bytes": 300,
+    "unsent_bytes": 500,
+    "joined_bytes": 100,
+    "open_requests": 3,
+    "shared_buffer_bytes": 512,
+    "least_buffer_bytes": 16,
+    "large_request_bytes": 100,
+    "answer_bytes": 300,
+    "receiving_bytes": 1000,
 }
 DRILLS: Final = {
-    "quorum": Drill(lambda stream, without: QuorumDrill(stream, without).run(), _OF_METADATA, every=3),
-    "controller": Drill(lambda stream, without: ControllerDrill(stream, without).run(), _OF_METADATA),
-    "connections": Drill(lambda stream, _: ConnectionDrill(stream).run(), _OF_CONNECTIONS),
-    "store": Drill(lambda stream, without: StoreDrill(stream, without).run(), {}, every=6),
-    "ACLs": Drill(lambda stream, _: drill_acls(stream), {}),
+    "quorum": Drill(
+        lambda stream, without, tiny: QuorumDrill(stream, without, NodeLimits(**tiny)).run(), _OF_METADATA, every=3
+    ),
+    "controller": Drill(
+        lambda stream, without, tiny: ControllerDrill(stream, without, NodeLimits(**tiny)).run(), _OF_METADATA
+    ),
+    "connections": Drill(_connections, _OF_CONNECTIONS),
+    "store": Drill(lambda stream, without, _: StoreDrill(stream, without).run(), {}, every=6),
+    "ACLs": Drill(lambda stream, *_: drill_acls(stream), {}),
 }
 
 
@@ -75,8 +79,4 @@ def run_drills(choices: Choices, without: frozenset[Protection]) -> None:
 def run_drill(name: str, stream: Stream, without: frozenset[Protection] = frozenset()) -> None:
     """Run one drill, with some tiny limits. Raises `BrokenInvariant`, or the error that stops a node."""
     drill = DRILLS[name]
-    with ExitStack() as stack:
-        for constants in stream.some(list(drill.limits), 600_000):
-            for constant in constants:
-                stack.enter_context(patch(f"tautolog.{constant}", drill.limits[constants]))
-        drill.run(stream, without)
+    drill.run(stream, without, {field: drill.limits[field] for field in stream.some(list(drill.limits), 600_000)})

@@ -14,6 +14,7 @@ from typing import Any, Final, NoReturn
 
 import attrs
 
+from tautolog.core.runtime.limits import SHIPPED, NodeLimits
 from tautolog.core.runtime.node import (
     CONTROLLERS,
     Answer,
@@ -106,8 +107,8 @@ class _Node(Runtime):
 
     node_id = 1
 
-    def __init__(self, asked: list[_Asked], stream: Stream, disk: SimDisk, _process: ServerProcess) -> None:
-        super().__init__(disk, stream)
+    def __init__(self, asked: list[_Asked], stream: Stream, disk: SimDisk, process: ServerProcess) -> None:
+        super().__init__(disk, stream, limits=process.site.limits)
         self._asked = asked
         self._muted_ms: dict[int, int] = {}
         self.served: dict[Peer, list[_Asked]] = {}
@@ -172,9 +173,10 @@ class _Node(Runtime):
 class ConnectionDrill:
     """One drill, in a world of its own."""
 
-    def __init__(self, stream: Stream) -> None:
+    def __init__(self, stream: Stream, limits: NodeLimits = SHIPPED, kernel_bytes: int | None = None) -> None:
         self._stream = stream
-        self._world = World(Seeded(stream.below(1 << 30)))
+        self._world = World(Seeded(stream.below(1 << 30)), limits)
+        self._world.kernel_bytes = kernel_bytes or self._world.kernel_bytes
         self._asked: list[_Asked] = []
         make = partial(_Node, self._asked, stream)
         self._servers = [self._world.add_server(name, PORT, make, node_port=NODE_PORT) for name in ("server", "caller")]

@@ -20,6 +20,7 @@ from tautolog.core.configs.definitions import Resource
 from tautolog.core.metadata import data_version
 from tautolog.core.metadata.features import SUPPORTED
 from tautolog.core.metadata.image import Image, Partition, Topic
+from tautolog.core.runtime.limits import SHIPPED, NodeLimits
 from tautolog.core.runtime.node import CONTROLLERS, Peer
 from tautolog.core.runtime.protections import Protection
 from tautolog.invariants.loading.metadata import MetadataLoads
@@ -57,7 +58,7 @@ class _Broker:
 class ControllerDrill:
     """One drill."""
 
-    def __init__(self, stream: Stream, without: frozenset[Protection]) -> None:
+    def __init__(self, stream: Stream, without: frozenset[Protection], limits: NodeLimits = SHIPPED) -> None:
         self._stream = stream
         settings = {
             "process.roles": "controller",
@@ -69,7 +70,7 @@ class ControllerDrill:
             "leader.imbalance.check.interval.seconds": "2",
             "metadata.log.max.record.bytes.between.snapshots": stream.pick(["100000", "5000"]),
         }
-        self._nodes = DrillCluster(stream, [CONTROLLER_ID], settings, without)
+        self._nodes = DrillCluster(stream, [CONTROLLER_ID], settings, without, limits=limits)
         self._ids = list(range(1, stream.between(3, 4) + 1))
         self._racks = stream.pick([1, 2, 3])
         self._features = [Feature(data_version.FEATURE, data_version.FIRST, data_version.CURRENT)] * stream.below(2)

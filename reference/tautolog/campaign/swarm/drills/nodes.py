@@ -7,6 +7,7 @@ from typing import Any, Final, NoReturn
 
 import attrs
 
+from tautolog.core.runtime.limits import SHIPPED, NodeLimits
 from tautolog.core.runtime.node import ITSELF, Contained, Effect, Left, Peer
 from tautolog.core.runtime.protections import Protection
 from tautolog.invariants import Running
@@ -40,9 +41,11 @@ class DrillCluster(SteppedCluster):
         *,
         rules: Sequence[Callable[[Observer], Rule]] = _OF_METADATA,
         synced: bool = False,
+        limits: NodeLimits = SHIPPED,
     ) -> None:
         super().__init__(stream, ids, settings, network=OrderedCalls, without=without, synced=synced)
         self.ids = list(self.processes)
+        self.limits = limits
         self.voters = [voter._replace(voter_directory_id=ZERO_UUID) for voter in self.voters]
         self.observer = Observer(Fsync.ALWAYS if synced else Fsync.NEVER, rules)
         slowest_sync_ms = stream.pick([1, 3, 10])
@@ -59,7 +62,7 @@ class DrillCluster(SteppedCluster):
         disk.capacity, process.disk_may_fail = None, False
         disk.open()
         sync_folder(ROOT, disk.system)  # as each real start does, so the folders of a killed process keep their names
-        broker = super().make_node(process, **options)
+        broker = super().make_node(process, **({"limits": self.limits} | options))
         self.observer.watch(broker, disk)
         return broker
 

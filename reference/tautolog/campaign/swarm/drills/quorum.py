@@ -13,6 +13,7 @@ from typing import Any, Final
 from tautolog.campaign.swarm.drills.nodes import DrillCluster
 from tautolog.core.configs.definitions import Resource
 from tautolog.core.quorum.leader import Leader
+from tautolog.core.runtime.limits import SHIPPED, NodeLimits
 from tautolog.core.runtime.protections import Protection
 from tautolog.invariants.cluster.confirmations import succeeded
 from tautolog.invariants.loading.metadata import MetadataLoads
@@ -41,7 +42,7 @@ def _resign(process: SteppedProcess, _now: object) -> None:
 class QuorumDrill:
     """One drill. Its nodes are controllers, and sometimes also brokers without partitions."""
 
-    def __init__(self, stream: Stream, without: frozenset[Protection]) -> None:
+    def __init__(self, stream: Stream, without: frozenset[Protection], limits: NodeLimits = SHIPPED) -> None:
         self._stream = stream
         self._with_brokers = stream.happens(300_000)
         settings = {
@@ -56,7 +57,9 @@ class QuorumDrill:
             "metadata.log.max.record.bytes.between.snapshots": stream.pick([100_000, 1000, 400, 400]),
         }
         ids = list(range(1, stream.pick([3, 3, 3, 3, 4, 5, 2]) + 1))
-        self._nodes = DrillCluster(stream, ids, {name: str(value) for name, value in settings.items()}, without)
+        self._nodes = DrillCluster(
+            stream, ids, {name: str(value) for name, value in settings.items()}, without, limits=limits
+        )
         self._nodes.on_step = self._stepped
         for node_id, process in self._nodes.processes.items():
             process.disk.observers.append(partial(self._written, node_id))

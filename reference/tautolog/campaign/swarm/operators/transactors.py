@@ -17,7 +17,6 @@ from tautolog.campaign.swarm.operators.topics import creation, deletion
 from tautolog.campaign.swarm.operators.zombies import Zombies
 from tautolog.core.metadata.image import Topic
 from tautolog.core.metadata.names import TRANSACTIONS_TOPIC
-from tautolog.core.transactions import transaction
 from tautolog.protocol.errors import ErrorCode
 from tautolog.protocol.messages import offset_commit as plain
 from tautolog.protocol.messages import offset_delete as deleting
@@ -83,7 +82,7 @@ class Transactors(Zombies):
         roll = stream.below(100)
         if roll < 5 or producer.identity == _NOBODY:
             yield from self._init(broker, producer)
-        elif producer.identity[1] == transaction.LAST_EPOCH and stream.happens(400_000):
+        elif producer.identity[1] == self.scene.world.limits.highest_producer_epoch and stream.happens(400_000):
             yield from self._succeed(broker, producer)
         elif len(topic.partitions[0].isr) > 1 and stream.happens(500_000):  # only this meets a move
             yield from self._produce(broker, topic, producer)

@@ -7,6 +7,7 @@ from collections.abc import Callable, Iterator, Mapping, Sequence
 from contextlib import contextmanager
 from typing import ClassVar, Final, NoReturn
 
+from tautolog.core.runtime.limits import SHIPPED
 from tautolog.core.runtime.ports import StorageError
 from tautolog.sim.choices import Stream
 from tautolog.sim.disk import Operation, SimDisk
@@ -31,6 +32,7 @@ class Drill(ABC):
         self.disk = SimDisk(stream)
         self.disk.check_storage()
         self.disk.system.short_every = stream.pick([0, 0, 3])
+        self.limits = SHIPPED
         self.refusals = 0
         self.failed = False
         self.done: list[str] = []

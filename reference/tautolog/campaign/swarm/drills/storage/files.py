@@ -11,12 +11,11 @@ from collections import deque
 from collections.abc import Callable, Mapping
 from os.path import commonprefix
 from typing import Final
-from unittest.mock import patch
 
 from tautolog.campaign.swarm.drills.storage.drill import Drill, fail
+from tautolog.core.runtime.limits import SHIPPED, NodeLimits
 from tautolog.core.runtime.node import METADATA_FOLDER, Durable, Effect, Synced
 from tautolog.core.runtime.ports import SyncFailed
-from tautolog.net.disk import storage
 from tautolog.net.server.durability import Durability, RunningSync, Series
 from tautolog.sim.choices import Stream
 from tautolog.sim.disk import ROOT
@@ -55,8 +54,8 @@ class FileDrill(Drill):
 
     def run(self, actions: int) -> None:
         """See `Drill.run`. The end of a sync may need several calls."""
-        with patch.object(storage, "MOST_RENAMED", self.stream.pick([storage.MOST_RENAMED, 1])):
-            super().run(actions)
+        self.limits = NodeLimits(renames_at_once=self.stream.pick([SHIPPED.renames_at_once, 1]))
+        super().run(actions)
 
     def begin(self) -> Mapping[Callable[[], None], int]:
         """See `Drill.begin`."""
@@ -285,7 +284,7 @@ class FileDrill(Drill):
         disk.close()
         folders = (disk.system.find(f"{ROOT}/{name[:-1]}") for name in disk.list(""))
         unfinished = [one for one in folders if isinstance(one, Folder) and "~" in "".join(one.entries)]
-        disk.open(self.stream.pick([8, 256]))
+        disk.open(self.stream.pick([8, 256]), self.limits)
         if any(folder.pending for folder in unfinished):
             fail("a replacement of the last process is in use before it is durable", Guarantee.DURABLE)
         self._durability = Durability(disk, self._syncs.setdefault, always=self._always)

@@ -13,18 +13,18 @@ from contextlib import suppress
 from functools import partial
 from itertools import count, islice
 from typing import Final
-from unittest.mock import patch
 
 from tautolog.campaign.swarm.drills.storage import answers
 from tautolog.campaign.swarm.drills.storage.drill import Drill, fail
 from tautolog.campaign.swarm.drills.storage.history import IDEMPOTENT, History, newest_ms
 from tautolog.campaign.swarm.drills.storage.losses import Losses, check_clean_part
-from tautolog.core.log import compaction, epochs, reader
+from tautolog.core.log import epochs
 from tautolog.core.log.config import LogConfig
 from tautolog.core.log.dropping import StillThere
 from tautolog.core.log.log import Log
 from tautolog.core.log.segment import INDEX, LOG, SNAPSHOT, TIMEINDEX
 from tautolog.core.log.work import RecoveryWork
+from tautolog.core.runtime.limits import NodeLimits
 from tautolog.core.runtime.ports import Instant
 from tautolog.core.runtime.timers import Action
 from tautolog.invariants.logs import Entries, Entry
@@ -90,11 +90,9 @@ class LogDrill(Drill):
 
     def run(self, actions: int) -> None:
         """See `Drill.run`. The limits for large reads and many keys are tiny."""
-        with (
-            patch.multiple(reader, _BOUNDED_FROM=100),
-            patch.multiple(compaction, MAX_KEYS=self.stream.pick([100, 100, 2]), _PIECE=150),
-        ):
-            super().run(actions)
+        keys = self.stream.pick([100, 100, 2])
+        self.limits = NodeLimits(unbounded_read_bytes=100, cleaner_keys=keys, cleaner_write_bytes=150)
+        super().run(actions)
 
     def begin(self) -> Mapping[Callable[[], None], int]:
         """See `Drill.begin`."""
@@ -477,7 +475,7 @@ class LogDrill(Drill):
     # crashes
 
     def _open(self, *, new_process: bool = True) -> None:
-        work = RecoveryWork()
+        work = RecoveryWork(self.limits)
         work.start = self._start
         self._jobs = {name: job for name, job in self._jobs.items() if name[0].isdigit() and not new_process}
         self._cutting, self._last_read = False, None

@@ -1,0 +1,88 @@
+"""The limits of a node that are no configs, because no user should change them.
+
+A real broker always has `SHIPPED`. But a simulated run is too small to reach most of these limits, so the code behind them would never
+run. So each part gets its limits from its node, and a run can give it tiny ones. A limit that no run changes is a constant of its module.
+"""
+
+from __future__ import annotations
+
+from typing import Final, NamedTuple
+
+
+class NodeLimits(NamedTuple):
+    """The limits of one node. Costs are in the units of `tautolog.common.steps`."""
+
+    # steps
+    slice_cost: int = 15_000
+    """The cost after which a step does no more long work."""
+    short_request_cost: int = 15_000
+    """A request that costs more waits for its turn."""
+    timers_at_once: int = 200
+    """The timers of one step. When thousands of sessions end in the same millisecond, requests are served between them."""
+
+    # partitions
+    wide_produce_batches: int = 256
+    """A Produce request with more batches is appended in slices, `produce_batches_at_once` at a time."""
+    produce_batches_at_once: int = 32
+    fetched_batches_at_once: int = 256
+    """The batches that a follower appends with one write. An answer of the leader can have 15,000."""
+    follower_partitions_at_once: int = 1000
+    """The partitions in one answer to a follower. The leader reads all of them in one step."""
+    least_read_ahead_bytes: int = 256 << 10
+    """A smaller read is cheaper than the additional step."""
+
+    # logs
+    unbounded_read_bytes: int = 1 << 16
+    """A larger read first asks the index where it must end."""
+    checkpoints_at_once: int = 32
+    """When a recovery would have too much to scan, so many logs get a checkpoint in any case."""
+    cleaner_keys: int = 1_000_000
+    """The keys in one round of the cleaner. The next round processes the others."""
+    cleaner_write_bytes: int = 1 << 18
+    renames_at_once: int = 500
+    """The replaced files that get their final names in one call at the end of a sync."""
+
+    # the metadata and the controller
+    metadata_segment_bytes: int = 4 << 20
+    snapshot_batch_records: int = 1000
+    elections_at_once: int = 1000
+    """The preferred leaders that the periodic election elects in one step, as in Kafka."""
+    producer_id_block: int = 1000
+    """The producer ids that a broker gets with one request."""
+
+    # coordinators
+    journal_read_bytes: int = 128 << 10
+    """A coordinator that loads its log reads this much at a time."""
+    offset_key_bytes: int = 32 << 10
+    """The size of the keys of the offsets that are deleted in one slice."""
+    highest_producer_epoch: int = 32766
+    """The last epoch that a producer gets. The next one can only end its transaction."""
+
+    # queues: see `tautolog.core.runtime.queues`
+    receiving_bytes: int = 256 << 20
+    """The large receive buffers of all connections. That of one connection is limited by `socket.request.max.bytes`."""
+    record_bytes: int = 64 << 20
+    record_share_bytes: int = 2 << 20
+    """Records that wait for their check or for the confirmation of their transaction: of all connections, and of one."""
+    answer_bytes: int = 96 << 20
+    """Answers that wait for a sync or for a socket. A connection with such an answer is not served."""
+
+    # one connection
+    requests_in_turn: int = 64
+    """After this number of requests, other connections have their turn."""
+    open_requests: int = 512
+    """The requests without an answer. A run counts as one."""
+    large_request_bytes: int = 16 << 10
+    """A smaller request neither counts in the queue of requests nor waits for it, so heartbeats and commits always pass."""
+    unserved_bytes: int = 64 << 10
+    """If requests have to wait and this many bytes are unserved, nothing more is read."""
+    unsent_bytes: int = 256 << 10
+    """If this many bytes of answers are ready, they are written before the next request is served."""
+    joined_bytes: int = 128 << 10
+    """Small answers up to this size are joined, and written with one call."""
+    shared_buffer_bytes: int = 256 << 10
+    """The size of the shared receive buffer. An own buffer of this size or more is kept for a while, for the next large frame."""
+    least_buffer_bytes: int = 4096
+
+
+SHIPPED: Final = NodeLimits()
