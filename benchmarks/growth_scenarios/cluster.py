@@ -13,9 +13,8 @@ from pathlib import Path
 from typing import Any, NamedTuple
 
 from benchmarks.growth_scenarios.meter import Meter
-from support.cluster_world import BrokerProcess, ClusterWorld
+from support.cluster_world import ClusterWorld, LateProcess
 from support.stepper import WALL_MS
-from support.whole_broker import KEYS
 from tautolog.core.runtime.node import METADATA_FOLDER, Answer, Call, Contained, Effect, Peer, Reply, Request
 from tautolog.core.runtime.ports import Instant
 from tautolog.net.disk.storage import FileStorage
@@ -27,7 +26,9 @@ from tautolog.protocol.messages.api_keys import NAMES
 from tautolog.protocol.messages.create_topics import CreatableTopic, CreatableTopicConfig, CreateTopicsRequest
 from tautolog.protocol.messages.delete_topics import DeleteTopicsRequest
 from tautolog.protocol.messages.find_coordinator import FindCoordinatorRequest
-from tautolog.protocol.messages.produce import PartitionProduceData, ProduceRequest, TopicProduceData
+from tautolog.protocol.messages.produce import ProduceRequest
+from tautolog.sim import requests
+from tautolog.sim.clients.scripts import key_of
 
 CLIENT = Peer(10**6, "/127.0.0.1")
 DAY_MS = 86_400_000
@@ -62,15 +63,8 @@ SETTINGS = {
 class _Token(NamedTuple):
     """The token of a request, with the codec of its answer."""
 
-    then: Callable[[Any], None]
+    answer: Callable[[Any], None]
     codec: Any
-
-    def __call__(self, message: Any) -> None:
-        self.then(message)
-
-
-def _key(message: Message) -> int:
-    return KEYS[type(message).__module__.rpartition(".")[2]]
 
 
 def _encoded(compiled: Any, message: Message) -> memoryview:
@@ -88,28 +82,28 @@ def errors(message: Any) -> Iterator[int]:
                 yield from errors(part)
 
 
-class MeteredProcess(BrokerProcess):
-    def __init__(self, world: Cluster, node_id: int) -> None:
-        super().__init__(world, node_id)
-        self.folder = world.folder / str(node_id)
+class MeteredProcess(LateProcess):
+    def __init__(self, cluster: Cluster, node_id: int) -> None:
+        super().__init__(cluster, node_id)
+        self.folder = cluster.folder / str(node_id)
         self.folder.mkdir()
 
     def start(self) -> None:
         self.disk = FileStorage(self.folder, descriptors=2000)
-        self.world.meter.step("start", super().start, serving=False)
+        self.cluster.meter.step("start", super().start, serving=False)
 
     def step(self, act: Callable[..., None], *arguments: Any) -> None:
-        now, last = self.world.instant(), arguments[-1] if arguments else None
+        now, last = self.cluster.instant(), arguments[-1] if arguments else None
         name, decode = act.__name__, lambda: None
         if isinstance(last, Request):
             name, compiled = NAMES[last.key], codec.request_codec(last.key, last.version)
-            token = _Token(last.token, codec.response_codec(last.key, last.version))
+            token = _Token(last.token.answer, codec.response_codec(last.key, last.version))
             request = Request(last.key, last.version, last.client_id, last.body, token)
             data, arguments = _encoded(compiled, last.body), (*arguments[:-1], request)
             decode = lambda: setattr(request, "body", compiled.read(data, 0)[0])  # noqa: E731  # one of three
         elif isinstance(last, Answer) and isinstance(last.message, Message):
-            name = f"answer to {NAMES[_key(last.message)]}"
-            compiled = codec.response_codec(_key(last.message), last.version)
+            name = f"answer to {NAMES[key_of(type(last.message))]}"
+            compiled = codec.response_codec(key_of(type(last.message)), last.version)
             decode = partial(compiled.read, _encoded(compiled, last.message), 0)
 
         def whole() -> None:
@@ -121,7 +115,7 @@ class MeteredProcess(BrokerProcess):
                 elif type(effect) is Call:
                     codec.request_codec(effect.key, effect.versions[1]).write(effect.body, bytearray())
 
-        self.world.meter.step(name, whole)
+        self.cluster.meter.step(name, whole)
         self.take_effects()
 
     def carry_out(self, effect: Effect) -> None:
@@ -143,7 +137,7 @@ class MeteredProcess(BrokerProcess):
 
     def _metered(self, name: str, act: Callable[[], Any]) -> Any:
         results = []
-        self.world.meter.step(name, lambda: results.append(act()))
+        self.cluster.meter.step(name, lambda: results.append(act()))
         return results[0]
 
 
@@ -151,11 +145,10 @@ class Cluster(ClusterWorld):
     """The cluster, with the actions of clients and operators that many scenarios need."""
 
     def __init__(self, folder: Path, meter: Meter) -> None:
-        super().__init__(0, synced=False, **SETTINGS)
         self.folder = folder
         self.meter = meter
         self.skipped_ms = 0
-        self.processes = {node_id: MeteredProcess(self, node_id) for node_id in self.processes}
+        super().__init__(0, synced=False, process=MeteredProcess, **SETTINGS)
 
     def close(self) -> None:
         for process in self.running():
@@ -192,8 +185,7 @@ class Cluster(ClusterWorld):
     def post(self, node_id: int, version: int, body: Message, then: Callable[[Any], None], peer: Peer = CLIENT) -> None:
         """Send one request. `then` gets the answer."""
         process = self.processes[node_id]
-        request = Request(_key(body), version, "growth", body, then)
-        self.after(1, lambda: process.step(process.broker.receive, peer, request), process)
+        process.later(1, partial(process.request, body, version, then, peer=peer, client_id="growth"))
 
     def call_all(
         self,
@@ -297,5 +289,4 @@ class Cluster(ClusterWorld):
 
 
 def producing(topic: str, batch: bytes, transactional_id: str | None = None) -> ProduceRequest:
-    data = TopicProduceData(topic, partition_data=[PartitionProduceData(0, batch)])
-    return ProduceRequest(transactional_id, -1, 30_000, [data])
+    return requests.produce(topic, batch, transactional_id=transactional_id, timeout_ms=30_000)

@@ -19,7 +19,7 @@ from typing import Any, Protocol
 
 from conformance import debugger
 from conformance.talk import KEYS, Closed, Connection
-from support.cluster_world import BrokerProcess, ClusterWorld
+from support.cluster_world import ClusterWorld
 from tautolog.core.runtime.control import METADATA_TOPIC_ID
 from tautolog.core.runtime.node import Call, Peer, Request
 from tautolog.experiments.systems.kafka import ApacheKafka, start_all
@@ -27,6 +27,7 @@ from tautolog.local.ports import free_port
 from tautolog.protocol import codec
 from tautolog.protocol.messages._base import Message
 from tautolog.protocol.messages.api_keys import FETCH
+from tautolog.sim.stepped.cluster import ReplyTo, SteppedProcess
 
 _GROUPS = ("consumer", "share", "streams")
 _LOGS = ("offsets.topic", "transaction.state.log", "share.coordinator.state.topic")
@@ -137,7 +138,7 @@ class HeldKafka:
 class _SteppedConnection(Connection):
     """Passes requests to a broker without a socket. They are encoded all the same, because a version lacks some fields."""
 
-    def __init__(self, process: BrokerProcess, number: int, client_id: str) -> None:
+    def __init__(self, process: SteppedProcess, number: int, client_id: str) -> None:
         self._process = process
         self._peer = Peer(number, "/127.0.0.1")
         self._answers: dict[int, bytes] = {}
@@ -155,14 +156,14 @@ class _SteppedConnection(Connection):
         frame = bytearray().join(codec.encode_request(key, version, self.correlation, self.client_id, body))
         self.awaited.append((key, version, self.correlation))
         token = partial(self._answered, *self.awaited[-1])
-        request = Request(key, version, self.client_id, codec.decode_request(frame[4:])[-1], token)
+        request = Request(key, version, self.client_id, codec.decode_request(frame[4:])[-1], ReplyTo(token))
         self._step(self._process.broker.receive, self._peer, request)
 
     def _answered(self, key: int, version: int, correlation: int, answer: Message) -> None:
         self._answers[correlation] = b"".join(codec.encode_response(key, version, correlation, answer))[4:]
 
     def ready(self, seconds: float) -> bool:
-        return self._process.world.run(int(1000 * seconds), lambda: self.awaited[0][2] in self._answers)
+        return self._process.cluster.run(int(1000 * seconds), lambda: self.awaited[0][2] in self._answers)
 
     def receive(self) -> Message:
         if self.awaited[0][2] not in self._answers and not self.ready(120):
@@ -205,7 +206,7 @@ class HeldOurs(ClusterWorld):
         for carry in self._delayed.pop(number):
             carry()
 
-    def carry(self, sender: BrokerProcess, call: Call) -> None:
+    def carry(self, sender: SteppedProcess, call: Call) -> None:
         topics = call.body.topics if call.key == FETCH else []
         if sender.node_id in self._delayed and any(topic.topic_id == METADATA_TOPIC_ID for topic in topics):
             self._delayed[sender.node_id].append(partial(super().carry, sender, call))

@@ -1,4 +1,4 @@
-"""Several complete brokers as `support.nodes`. Tests with many elections run fastest here.
+"""The stepped cluster (`tautolog.sim.stepped`) for tests. Tests with many elections run fastest here.
 
 `produce` sends a record as a client does and stores the acknowledgement. `check` tests the guarantees that hold at any time, `settled`
 those that hold after all faults.
@@ -6,53 +6,59 @@ those that hold after all faults.
 
 from __future__ import annotations
 
-from support.nodes import CLIENTS, Chance, NodeProcess, Nodes
+import random
+from functools import partial
+
 from support.stepper import WALL_MS
-from tautolog.core.broker import Broker
 from tautolog.core.metadata.names import OFFSETS_TOPIC
-from tautolog.core.runtime.node import Peer, Request
+from tautolog.core.runtime.node import Left
 from tautolog.invariants.samples import Invariants
-from tautolog.protocol.messages.create_topics import CreatableTopic, CreateTopicsRequest
 from tautolog.protocol.messages.find_coordinator import FindCoordinatorRequest
-from tautolog.protocol.messages.offset_commit import (
-    OffsetCommitRequest,
-    OffsetCommitRequestPartition,
-    OffsetCommitRequestTopic,
-)
-from tautolog.protocol.messages.produce import PartitionProduceData, ProduceRequest, TopicProduceData
 from tautolog.protocol.records.record import build, records
+from tautolog.sim import requests
+from tautolog.sim.choices import Stream
+from tautolog.sim.stepped.cluster import SteppedCluster, SteppedProcess
+from tautolog.sim.stepped.networks import IndependentCalls
 
 
-class BrokerProcess(NodeProcess):
-    """The process of one broker."""
+class RandomStream(Stream):
+    """The decisions of a `random.Random`."""
 
-    @property
-    def broker(self):
-        return self.node
+    def __init__(self, rng):
+        self._rng = rng
 
-    def make_node(self):
-        world = self.world
-        return Broker(
-            self.disk,
-            Chance(world.rng),
-            node_id=self.node_id,
-            cluster_id="cluster",
-            endpoint=("host", CLIENTS + self.node_id),
-            node_endpoint=("host", world.moved + self.node_id),
-            voters=world.voters,
-            directory_id=self.directory_id,
-            kept_data=self.kept_data,
-            syncs_always=world.synced,
-            settings=world.settings | {"broker.rack": f"rack-{self.node_id}"},
-            without=world.without,
+    def below(self, bound):
+        return self._rng.randrange(bound)
+
+    def uuid(self):
+        return self._rng.randbytes(16)
+
+
+class LateProcess(SteppedProcess):
+    """Its effects leave in an event of their own. So a test can put a fault between a step and its effects."""
+
+    def carry_out(self, effect):
+        self.later(0, partial(super().carry_out, effect))
+
+
+class SeededCluster(SteppedCluster):
+    """The nodes 1 to `count`. They and the test draw from `rng`."""
+
+    cluster_id = "cluster"
+
+    def __init__(self, seed, count, *, process=LateProcess, **options):
+        self.rng = random.Random(seed)
+        super().__init__(
+            RandomStream(self.rng), range(1, count + 1), network=IndependentCalls, process=process, **options
         )
+        self.run(1000)  # so that no node starts at the time 0
 
 
-class ClusterWorld(Nodes):
+class ClusterWorld(SeededCluster):
     """`synced` means `--fsync always`: a power cut loses no acknowledged record."""
 
-    def __init__(self, seed, brokers=3, *, synced=True, without=frozenset(), **settings):
-        super().__init__(seed, BrokerProcess, brokers, synced=synced, without=without)
+    def __init__(self, seed, brokers=3, *, synced=True, without=frozenset(), process=LateProcess, **settings):
+        super().__init__(seed, brokers, process=process, synced=synced, without=without)
         defaults = {
             "default_replication_factor": 3,
             "min_insync_replicas": 2,
@@ -68,29 +74,14 @@ class ClusterWorld(Nodes):
         """Topic and partition -> all values that a consumer can have read so far."""
         self.invariants = Invariants()
 
-    def start(self):
-        for process in self.processes.values():
-            process.start()
-        assert self.run(20_000, lambda: all(process.ready for process in self.processes.values())), self.reports
-        return self
+    def make_node(self, process):
+        process.settings = {"broker.rack": f"rack-{process.node_id}"} | process.settings
+        return super().make_node(process)
 
     # clients
 
-    def send(self, node_id, key, version, body, then):
-        """Send a request of a client. `then` is called with the answer, if there is one."""
-        process = self.processes[node_id]
-        if process.up and process.ready:
-            request = Request(key, version, "test", body, then)
-            self.after(1, lambda: process.step(process.broker.receive, Peer(10**6, "/client"), request), process)
-
-    def ask(self, node_id, key, version, body, milliseconds=10_000):
-        answers = []
-        self.send(node_id, key, version, body, answers.append)
-        self.run(milliseconds, lambda: answers)
-        return answers[0] if answers else None
-
     def create(self, name, partitions=1, factor=-1):
-        answer = self.ask(1, 19, 7, CreateTopicsRequest([CreatableTopic(name, partitions, factor)], 5000))
+        answer = self.ask(1, requests.create_topic(name, partitions, replication_factor=factor, timeout_ms=5000), 7)
         assert answer.topics[0].error_code == 0, answer
         copies = factor if factor > 0 else len(self.processes)
 
@@ -104,9 +95,7 @@ class ClusterWorld(Nodes):
     def produce(self, node_id, topic, index, value, acks=-1):
         """Send one record to a broker. With `acks=all`, store the acknowledgement, because only this one is a promise."""
         data = bytearray(build([(None, value)], timestamp=WALL_MS))
-        body = ProduceRequest(
-            None, acks, 3000, [TopicProduceData(topic, partition_data=[PartitionProduceData(index, data)])]
-        )
+        body = requests.produce(topic, data, index, acks=acks, timeout_ms=3000)
 
         def answered(answer):
             result = answer.responses[0].partition_responses[0]
@@ -117,11 +106,11 @@ class ClusterWorld(Nodes):
                 )
                 known[result.base_offset] = value
 
-        self.send(node_id, 0, 9, body, answered)
+        self.send(node_id, body, 9, answered)
 
     def create_groups(self):
         """Create the topic with the offsets of all groups."""
-        self.ask(1, 10, 4, FindCoordinatorRequest(key_type=0, coordinator_keys=["readers"]))
+        self.ask(1, FindCoordinatorRequest(key_type=0, coordinator_keys=["readers"]), 4)
         assert self.run(2000, lambda: self.leader(OFFSETS_TOPIC, 0) > 0)
         self.run(100)
 
@@ -132,24 +121,25 @@ class ClusterWorld(Nodes):
             if not answer.topics[0].partitions[0].error_code:
                 self.offset = max(self.offset, offset)
 
-        topic = OffsetCommitRequestTopic("orders", partitions=[OffsetCommitRequestPartition(0, offset)])
         coordinator = self.leader(OFFSETS_TOPIC, 0)
         if coordinator > 0:
-            self.send(coordinator, 8, 9, OffsetCommitRequest("readers", topics=[topic]), answered)
+            self.send(coordinator, requests.commit_offset("readers", "orders", offset), 9, answered)
+
+    # brokers
+
+    def act(self, node_id, action):
+        """Call `action(broker)` as one step."""
+        process = self.processes[node_id]
+        process.step(lambda _: action(process.broker))
+
+    def leave(self, node_id):
+        """Begin a controlled shutdown. The returned list gets an item when the broker may stop."""
+        process, left = self.processes[node_id], []
+        process.on_step = lambda: left.extend(one for one in process.broker.outbox if isinstance(one, Left))
+        process.step(process.broker.leave)
+        return left
 
     # guarantees
-
-    def controller(self):
-        """The image of the latest active controller."""
-        leaders = [p for p in self.processes.values() if p.up and p.broker.quorum.leader is not None]
-        return max(leaders, key=lambda p: p.broker.quorum.epoch, default=None)
-
-    def leader(self, topic, index):
-        """The leader of a partition according to the latest metadata of any broker."""
-        up = [p for p in self.processes.values() if p.up]
-        latest = max(up, key=lambda p: p.broker.metadata.end_offset, default=None)
-        state = None if latest is None else latest.broker.image.partition(topic, index)
-        return -1 if state is None else state.leader
 
     def check(self):
         """Check the invariants of the running brokers, and read what their leaders have committed."""

@@ -2,10 +2,9 @@
 
 from support.cluster_world import ClusterWorld
 from support.stepper import WALL_MS
-from tautolog.protocol.messages.fetch import FetchPartition, FetchRequest, FetchTopic
-from tautolog.protocol.messages.produce import PartitionProduceData, ProduceRequest, TopicProduceData
 from tautolog.protocol.records.batch import batches
 from tautolog.protocol.records.record import build, records
+from tautolog.sim import requests
 
 
 class DamagedCluster(ClusterWorld):
@@ -24,9 +23,9 @@ class DamagedCluster(ClusterWorld):
 
     def write(self, *pairs, **header):
         """Produce one batch, and return its offset."""
-        data = PartitionProduceData(0, bytearray(build(pairs, timestamp=WALL_MS + self.now_ms, **header)))
-        body = ProduceRequest(None, -1, 9000, [TopicProduceData("t", bytes(16), [data])])
-        result = self.ask(self.leader("t", 0), 0, 9, body).responses[0].partition_responses[0]
+        batch = bytearray(build(pairs, timestamp=WALL_MS + self.now_ms, **header))
+        body = requests.produce("t", batch, timeout_ms=9000)
+        result = self.ask(self.leader("t", 0), body, 9).responses[0].partition_responses[0]
         assert result.error_code == 0
         return result.base_offset
 
@@ -41,20 +40,9 @@ class DamagedCluster(ClusterWorld):
         for node_id in node_ids:
             self.act(node_id, lambda broker, node_id=node_id: self.log(node_id).roll(broker.now))
 
-    def act(self, node_id, action):
-        """Call `action(broker)` as one step."""
-        process = self.processes[node_id]
-
-        def step(now):
-            process.broker.now = now
-            action(process.broker)
-
-        process.step(step)
-
     def fetch(self, offset, node_id=None):
         """Return the error code and the offsets that a consumer gets."""
-        wanted = FetchTopic("t", bytes(16), [FetchPartition(0, -1, offset, -1, -1, 1 << 20)])
-        answer = self.ask(node_id or self.leader("t", 0), 1, 12, FetchRequest(max_bytes=1 << 20, topics=[wanted]))
+        answer = self.ask(node_id or self.leader("t", 0), requests.fetch("t", offset, max_bytes=1 << 20), 12)
         data = answer.responses[0].partitions[0]
         return data.error_code, [record.offset for record in records(data.records)]
 
@@ -88,14 +76,9 @@ class DamagedCluster(ClusterWorld):
     def problems(self, node_id):
         return [problem.text for problem in self.processes[node_id].broker.problems.now()]
 
-    def said(self, text):
-        return [line for line in self.reports if text in line]
-
     def restart(self, node_id, *, cleanly=True, meanwhile=lambda: None):
         process = self.processes[node_id]
-        if cleanly:
-            self.act(node_id, lambda broker: broker.stop(broker.now))
-        process.kill()
+        process.stop() if cleanly else process.kill()
         meanwhile()
         process.start()
         assert self.run(20_000, lambda: process.ready)

@@ -10,7 +10,6 @@ from typing import ClassVar
 
 from support.core_parts import Process, Search
 from support.core_search import Behaviour, event, fingerprint
-from support.nodes import directory_id
 from support.quorum_world import Machine, QuorumNode
 from support.stepper import NoDelays
 from tautolog.core.log.log import Log
@@ -22,6 +21,7 @@ from tautolog.core.runtime.node import Request
 from tautolog.core.runtime.timers import Timer, Timers
 from tautolog.invariants.refinement.quorum import QuorumTrace
 from tautolog.sim.disk import SimDisk
+from tautolog.sim.stepped.cluster import directory_id
 
 VOTERS = [Voter(n, directory_id(n), [VoterEndpoint("CONTROLLER", "host", n)]) for n in (1, 2, 3)]
 
@@ -56,7 +56,7 @@ class VoterProcess(Process):
 
     def start(self):
         """Start, or start again with the data on the disk."""
-        self._run(QuorumNode(self._disk, NoDelays(), self._without, self._node_id, VOTERS))
+        self._run(QuorumNode(self._disk, NoDelays(), self._without, self._node_id, VOTERS, directory_id(self._node_id)))
         self._runtime.start(self._now())
         self._quorum = self._runtime.quorum
 

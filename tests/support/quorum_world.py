@@ -1,8 +1,8 @@
-"""The members of a metadata quorum as `support.nodes`, without the rest of a broker. Their state machines only store their input."""
+"""The members of a metadata quorum in a stepped cluster, without the rest of a broker. Their state machines only store their input."""
 
 from __future__ import annotations
 
-from support.nodes import Chance, NodeProcess, Nodes, directory_id
+from support.cluster_world import LateProcess, SeededCluster
 from tautolog.core.quorum.quorum import Quorum
 from tautolog.core.quorum.voters import Voters
 from tautolog.core.runtime.node import Durable
@@ -41,10 +41,10 @@ class Machine:
 class QuorumNode(Runtime):
     """A node that has only a quorum."""
 
-    def __init__(self, disk, chance, without, node_id, voters):
+    def __init__(self, disk, chance, without, node_id, voters, directory_id):
         super().__init__(disk, chance, without)
         self.machine = Machine()
-        self._options = {"node_id": node_id, "directory_id": directory_id(node_id), "voters": Voters(voters)}
+        self._options = {"node_id": node_id, "directory_id": directory_id, "voters": Voters(voters)}
 
     def start(self, now):
         self.now = now
@@ -71,11 +71,7 @@ class QuorumNode(Runtime):
         """The quorum learns of a dead peer from its own calls."""
 
 
-class MemberProcess(NodeProcess):
-    def make_node(self):
-        world = self.world
-        return QuorumNode(self.disk, Chance(world.rng), world.without, self.node_id, world.voters)
-
+class MemberProcess(LateProcess):
     @property
     def machine(self):
         return self.node.machine
@@ -85,10 +81,15 @@ class MemberProcess(NodeProcess):
         return self.node.quorum
 
 
-class QuorumWorld(Nodes):
+class QuorumWorld(SeededCluster):
     def __init__(self, seed, members=3, without=frozenset(), slowest_sync_ms=3):
-        super().__init__(seed, MemberProcess, members, synced=False, without=without, slowest_sync_ms=slowest_sync_ms)
+        super().__init__(seed, members, process=MemberProcess, without=without)
         self.members = self.processes
+        for member in self.members.values():
+            member.slowest_sync_ms = slowest_sync_ms
+
+    def make_node(self, process):
+        return QuorumNode(process.disk, self.stream, self.without, process.node_id, self.voters, process.directory_id)
 
     def leader(self):
         found = [m for m in self.members.values() if m.up and m.machine.leads is not None]

@@ -1,4 +1,4 @@
-"""Tools for tests that drive one node with `tautolog.sim.stepper`. `support.nodes` has several nodes, and virtual time."""
+"""Tools for tests that drive one node with `tautolog.sim.stepper`. `support.cluster_world` has several nodes, and virtual time."""
 
 from __future__ import annotations
 

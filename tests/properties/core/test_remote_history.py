@@ -6,15 +6,14 @@ import pytest
 
 from support.sizes import seeds
 from support.stepper import WALL_MS
-from support.tiered_clients import TieredClients
-from support.tiered_world import value_of
+from support.tiered_cluster import TieredCluster, value_of
 from tautolog.core.log.producers import ProducerStates
 from tautolog.protocol.records.batch import batches
 from tautolog.protocol.records.control import ControlType, EndMarker
 from tautolog.protocol.records.record import build
 
 
-class World(TieredClients):
+class World(TieredCluster):
     """Two of five brokers have the partition, so that the quorum survives both."""
 
     def __init__(self, seed):

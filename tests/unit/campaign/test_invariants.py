@@ -55,12 +55,12 @@ def test_second_active_controller_in_an_epoch_is_found(world):
 
 def two_members(world):
     """The coordinator of a consumer group with the members a and b. The partition belongs to a."""
-    world.ask(1, 10, 4, FindCoordinatorRequest(key_type=0, coordinator_keys=["readers"]))
+    world.ask(1, FindCoordinatorRequest(key_type=0, coordinator_keys=["readers"]), 4)
     world.run(1000)
     coordinator = world.leader(OFFSETS_TOPIC, 0)
     for member_id in "ab":
         join = ConsumerGroupHeartbeatRequest("readers", member_id, 0, None, None, 1000, ["orders"], topic_partitions=[])
-        assert world.ask(coordinator, 68, 1, join).error_code == 0
+        assert world.ask(coordinator, join, 1).error_code == 0
     return world.processes[coordinator].broker
 
 
@@ -81,7 +81,7 @@ def test_commit_of_a_member_without_the_partition_is_found(world):
     def commit(member_id):
         topic = OffsetCommitRequestTopic("orders", partitions=[OffsetCommitRequestPartition(0, 1)])
         body = OffsetCommitRequest("readers", epoch, member_id, topics=[topic])
-        return world.ask(broker.node_id, 8, 9, body).topics[0].partitions[0].error_code
+        return world.ask(broker.node_id, body, 9).topics[0].partitions[0].error_code
 
     assert commit("a") == 0
     assert commit("b") == ErrorCode.UNKNOWN_MEMBER_ID

@@ -6,7 +6,7 @@ import shutil
 import pytest
 
 from support.command import command
-from support.tiered_world import TIERED, TOPIC, TieredWorld, value_of
+from support.tiered_cluster import TIERED, TOPIC, TieredCluster, value_of
 from tautolog.cli import printing
 from tautolog.client.remote_restore import description
 from tautolog.core.remote.objects import decode_published, decode_state, encode_published, encode_state
@@ -16,9 +16,9 @@ from tautolog.protocol.messages.create_topics import CreatableTopic, CreatableTo
 @pytest.fixture(scope="module")
 def objects():
     """Three partitions with three segments each."""
-    world = TieredWorld()
+    world = TieredCluster()
     topic = CreatableTopic(TOPIC, 3, 1, [], [CreatableTopicConfig(*pair) for pair in TIERED.items()])
-    assert world.admin(19, 7, CreateTopicsRequest([topic], 5000)).topics[0].error_code == 0
+    assert world.admin(CreateTopicsRequest([topic], 5000), 7).topics[0].error_code == 0
     for number in range(30):
         world.run(20)
         world.produce(1, TOPIC, number % 3, value_of(number))

@@ -16,7 +16,7 @@ def world():
 
 
 def described(world, names):
-    (result,) = world.ask(2, 32, 4, DescribeConfigsRequest([DescribeConfigsResource(4, "2", names)])).results
+    (result,) = world.ask(2, DescribeConfigsRequest([DescribeConfigsResource(4, "2", names)]), 4).results
     return {one.name: one.value for one in result.configs}
 
 

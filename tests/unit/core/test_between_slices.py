@@ -12,9 +12,8 @@ from tautolog.core.metadata.names import OFFSETS_TOPIC
 from tautolog.core.metadata.records import RemoveTopicRecord
 from tautolog.core.runtime import slices
 from tautolog.core.runtime.limits import NodeLimits
-from tautolog.core.runtime.node import CONTROLLERS, Peer, Request
+from tautolog.core.runtime.node import CONTROLLERS, Peer
 from tautolog.protocol.errors import ErrorCode
-from tautolog.protocol.messages import api_keys
 from tautolog.protocol.messages.create_topics import CreatableTopic, CreateTopicsRequest
 from tautolog.protocol.messages.find_coordinator import FindCoordinatorRequest
 from tautolog.protocol.messages.init_producer_id import InitProducerIdRequest
@@ -50,7 +49,7 @@ def send_create(world, node_id, name, partitions, factor=3):
     """Return the list that gets the result."""
     results = []
     body = CreateTopicsRequest([CreatableTopic(name, partitions, factor)], 5000)
-    world.send(node_id, api_keys.CREATE_TOPICS, 7, body, lambda answer: results.extend(answer.topics))
+    world.send(node_id, body, 7, lambda answer: results.extend(answer.topics))
     return results
 
 
@@ -72,7 +71,7 @@ def test_no_step_sees_a_part_of_a_change_and_the_answer_comes_after_it(world, no
 
     assert world.run(2000, look)
     assert (sizes, behind) == ({0, 60}, {1, 2, 3})
-    assert len(world.ask(node_id, api_keys.METADATA, 12, MetadataRequest(None)).topics[0].partitions) == 60
+    assert len(world.ask(node_id, MetadataRequest(None), 12).topics[0].partitions) == 60
 
 
 def test_a_new_controller_leads_only_after_it_has_applied_all_committed_changes(world, monkeypatch):
@@ -110,7 +109,7 @@ def test_the_old_image_serves_while_a_snapshot_is_loaded(world):
 def test_a_coordinator_loads_a_partition_that_was_opened_in_a_later_slice(monkeypatch):
     monkeypatch.setattr(NodeLimits, "slice_cost", 300)
     world = ClusterWorld(0, offsets_topic_num_partitions=30).start()
-    world.send(1, api_keys.FIND_COORDINATOR, 4, FindCoordinatorRequest(coordinator_keys=["g"]), lambda _: None)
+    world.send(1, FindCoordinatorRequest(coordinator_keys=["g"]), 4, lambda _: None)
     assert world.run(2000, lambda: any(broker.replicas.opening for broker in brokers(world)))
     world.run(200)
     for broker in brokers(world):
@@ -228,11 +227,11 @@ def fetching_offsets(world, version):
     world.create_groups()
     process = world.processes[coordinator_of(world.controller().broker.image, OFFSETS_TOPIC, "g")]
     topic = OffsetCommitRequestTopic("wide", partitions=[OffsetCommitRequestPartition(n, 7) for n in range(WIDE)])
-    world.ask(process.node_id, api_keys.OFFSET_COMMIT, 9, OffsetCommitRequest("g", topics=[topic]))
+    world.ask(process.node_id, OffsetCommitRequest("g", topics=[topic]), 9)
     world.run(100)
     answers = []
     body = OffsetFetchRequest("g", None, [OffsetFetchRequestGroup("g", topics=None)])
-    world.send(process.node_id, api_keys.OFFSET_FETCH, version, body, answers.append)
+    world.send(process.node_id, body, version, answers.append)
     assert world.run(10, lambda: process.broker.slices.busy)
     return process, answers
 
@@ -293,9 +292,9 @@ class Transaction:
         ).start()
         self.process = world.processes[1]
         world.create("wide", WIDE)
-        world.ask(1, api_keys.FIND_COORDINATOR, 4, FindCoordinatorRequest(key_type=1, coordinator_keys=["t"]))
+        world.ask(1, FindCoordinatorRequest(key_type=1, coordinator_keys=["t"]), 4)
         world.run(100)
-        self.id = world.ask(1, api_keys.INIT_PRODUCER_ID, 5, InitProducerIdRequest("t", 60_000)).producer_id
+        self.id = world.ask(1, InitProducerIdRequest("t", 60_000), 5).producer_id
         self.partitions = self.process.broker.replicas.of_topic("wide")
 
     def send(self, indexes, sequence, peer):
@@ -308,7 +307,7 @@ class Transaction:
         def answered(answer):
             errors.extend(part.error_code for part in answer.responses[0].partition_responses)
 
-        self.process.step(self.process.broker.receive, peer, Request(api_keys.PRODUCE, 12, "test", body, answered))
+        self.process.request(body, 12, answered, peer=peer)
         return errors
 
     def begin(self):
@@ -330,8 +329,7 @@ def test_no_batch_is_appended_after_the_marker_of_its_transaction():
     transaction = Transaction()
     errors, process = transaction.begin(), transaction.process
     marker = WritableTxnMarker(transaction.id, 0, False, [WritableTxnMarkerTopic("wide", list(range(WIDE)))], 0)
-    request = Request(api_keys.WRITE_TXN_MARKERS, 1, "test", WriteTxnMarkersRequest([marker]), lambda _: None)
-    process.step(process.broker.receive, Peer(8, "/host", CONTROLLERS), request)
+    process.request(WriteTxnMarkersRequest([marker]), 1, peer=Peer(8, "/host", CONTROLLERS))
     assert transaction.world.run(1000, lambda: errors)
     assert (errors[0], errors[-1]) == (0, ErrorCode.NOT_ENOUGH_REPLICAS)
     assert all(one.last_stable_offset == one.log_end_offset for one in transaction.partitions)

@@ -39,7 +39,7 @@ def problems(world, node_id):
 def create(world, name, replicas, least):
     config = CreatableTopicConfig("min.insync.replicas", str(least))
     topic = CreatableTopic(name, -1, -1, [CreatableReplicaAssignment(0, replicas)], [config])
-    assert not world.ask(1, 19, 7, CreateTopicsRequest([topic], 5000)).topics[0].error_code
+    assert not world.ask(1, CreateTopicsRequest([topic], 5000), 7).topics[0].error_code
 
 
 def test_kinds_are_those_of_cluster_health():
@@ -57,13 +57,13 @@ def test_active_controller_counts_the_problems_of_a_dead_broker():
     rate = AlterConfigsResource(
         Resource.BROKER, str(other), [AlterableConfig("leader.replication.throttled.rate", 0, "9")]
     )
-    world.ask(other, 44, 1, IncrementalAlterConfigsRequest([rate]))
+    world.ask(other, IncrementalAlterConfigsRequest([rate]), 1)
     world.run(100)
     assert problems(world, active) == {"throttle-left": 1}
     assert health.quorum(world.processes[active].broker).spare == 1
     world.processes[dead].kill()
     move = ReassignableTopic("moving", [ReassignablePartition(0, [dead])])
-    world.ask(active, 45, 0, AlterPartitionReassignmentsRequest(topics=[move]))
+    world.ask(active, AlterPartitionReassignmentsRequest(topics=[move]), 0)
     world.run(6000)
     kinds = "voter-silent", "broker-down", "no-leader", "under-min-isr", "under-replicated", "moving"
     assert (problems(world, active), problems(world, other)) == (dict.fromkeys(kinds, 1), {})

@@ -4,7 +4,6 @@ import json
 
 import pytest
 
-from support.nodes import MOVE, directory_id
 from support.operated_cluster import TOPIC, OperatedCluster
 from tautolog.core.quorum import state
 from tautolog.core.runtime.node import CONTROLLERS
@@ -12,21 +11,23 @@ from tautolog.core.runtime.ports import NewerDataError
 from tautolog.protocol.errors import ErrorCode
 from tautolog.protocol.messages.add_raft_voter import AddRaftVoterRequest, Listener
 from tautolog.protocol.messages.remove_raft_voter import RemoveRaftVoterRequest
+from tautolog.sim.cluster import NODE_PORT
+from tautolog.sim.stepped.cluster import directory_id, host_of
 
 
-def addition(node_id, port):
-    return AddRaftVoterRequest("cluster", 3000, node_id, directory_id(node_id), [Listener(CONTROLLERS, "host", port)])
+def addition(node_id, host, port):
+    return AddRaftVoterRequest("cluster", 3000, node_id, directory_id(node_id), [Listener(CONTROLLERS, host, port)])
 
 
-@pytest.mark.parametrize("port", [MOVE + 4, 3], ids=["nobody", "another node"])
-def test_voter_with_a_wrong_address_is_not_added(port):
+@pytest.mark.parametrize(("host", "port"), [(host_of(4), 1), (host_of(3), NODE_PORT)], ids=["nobody", "another node"])
+def test_voter_with_a_wrong_address_is_not_added(host, port):
     """KAFKA-16535 and KAFKA-20661. It would count for commits, but nobody could ask for its vote or follow it."""
     world = OperatedCluster(voters=2)
-    answer = world.ask(1, 80, 1, addition(4, port))
+    answer = world.ask(1, addition(4, host, port), 1)
     assert answer.error_code == ErrorCode.REQUEST_TIMED_OUT
-    assert f"host:{port}" in answer.error_message
+    assert f"{host}:{port}" in answer.error_message
     assert world.controller().broker.quorum.voters.ids == [1, 2]
-    assert world.ask(1, 80, 1, addition(4, 4)).error_code == 0
+    assert world.ask(1, addition(4, host_of(4), NODE_PORT), 1).error_code == 0
     assert world.controller().broker.quorum.voters.ids == [1, 2, 4]
 
 
@@ -34,7 +35,7 @@ def test_next_controller_adds_the_voter_if_the_first_resigns_while_it_tries_the_
     world = OperatedCluster(voters=3)
     first, answers = world.controller(), []
     world.processes[4].paused = True
-    world.send(first.node_id, 80, 1, addition(4, 4), answers.append)
+    world.send(first.node_id, addition(4, host_of(4), NODE_PORT), 1, answers.append)
     world.run(10)
     first.step(lambda _: first.broker.quorum.end_epoch())
     world.processes[4].resume()
@@ -80,7 +81,7 @@ def test_leader_that_removes_itself_counts_for_no_majority():
     world.run(100)
     silent.paused, committed = True, quorum.high_watermark
     removal = RemoveRaftVoterRequest("cluster", leader.node_id, leader.directory_id)
-    world.send(leader.node_id, 81, 0, removal, answers.append)
+    world.send(leader.node_id, removal, 0, answers.append)
     assert world.run(7000, lambda: quorum.leader is None)
     assert (quorum.high_watermark, answers) == (committed, [])
     silent.resume()

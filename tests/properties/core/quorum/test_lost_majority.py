@@ -5,7 +5,6 @@ from __future__ import annotations
 import pytest
 
 from support.cluster_world import ClusterWorld
-from support.nodes import Chance
 from tautolog.core.controller.recovery import NotRecoverable, Recovery
 from tautolog.core.quorum.voter_changes import remove_voter
 from tautolog.core.runtime.ports import DiskGivenUpError
@@ -22,7 +21,7 @@ def cluster(brokers=3, **settings):
 
 def place(world, name, *replicas):
     topic = CreatableTopic(name, -1, -1, [CreatableReplicaAssignment(0, list(replicas))])
-    assert world.ask(1, 19, 7, CreateTopicsRequest([topic], 5000)).topics[0].error_code == 0
+    assert world.ask(1, CreateTopicsRequest([topic], 5000), 7).topics[0].error_code == 0
     world.run(200)
 
 
@@ -35,7 +34,7 @@ def recovery(world, node_id, lost):
     for process in world.processes.values():
         process.kill()
     process = world.processes[node_id]
-    return Recovery(Runtime(process.disk, Chance(world.rng)), node_id, process.directory_id, lost)
+    return Recovery(Runtime(process.disk, world.stream), node_id, process.directory_id, lost)
 
 
 def all_vote(world):

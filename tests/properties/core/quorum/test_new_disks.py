@@ -4,12 +4,14 @@ from __future__ import annotations
 
 import pytest
 
-from support.cluster_world import BrokerProcess, ClusterWorld
+from support.cluster_world import ClusterWorld, LateProcess
 from tautolog.core.quorum import standing
 from tautolog.core.quorum.records import Voter, VoterEndpoint
 from tautolog.core.quorum.voter_changes import join, remove_voter
 from tautolog.core.runtime.protections import Protection
 from tautolog.protocol.errors import ErrorCode
+from tautolog.sim.cluster import NODE_PORT
+from tautolog.sim.stepped.cluster import host_of
 
 
 def cluster(seed=0, brokers=3, **settings):
@@ -114,7 +116,12 @@ def test_removed_voter_does_not_come_back(when):
     world.run(10_000)
     assert removed.ready
     assert removed.node_id not in described(world).voters
-    late = None, removed.node_id, removed.directory_id, [VoterEndpoint("CONTROLLER", "host", removed.node_id)]
+    late = (
+        None,
+        removed.node_id,
+        removed.directory_id,
+        [VoterEndpoint("CONTROLLER", host_of(removed.node_id), NODE_PORT)],
+    )
     assert join(world.controller().broker.quorum, *late)[0] == ErrorCode.INVALID_REQUEST
 
 
@@ -140,7 +147,7 @@ def test_second_process_with_the_same_id_does_not_take_the_vote():
     world = cluster()
     _, other, voter = roles(world)
     world.without = frozenset({Protection.ONE_NODE_FOR_EACH_ID})  # as if it could not reach the first process
-    twin = BrokerProcess(world, voter.node_id)
+    twin = LateProcess(world, voter.node_id)
     twin.directory_id = b"the second disk."
     twin.start()
     world.run(12_000)
@@ -193,9 +200,9 @@ def test_two_empty_disks_do_not_elect_each_other():
 def test_new_controller_joins_by_itself_only_if_it_may(auto_join, node_roles, joins):
     world = cluster(brokers=1)
     world.settings |= {"controller.quorum.auto.join.enable": auto_join, "process.roles": node_roles}
-    world.voters = [Voter(n, bytes(16), [VoterEndpoint("CONTROLLER", "host", n)]) for n in (1, 2, 3)]
+    world.voters = [Voter(n, bytes(16), [VoterEndpoint("CONTROLLER", host_of(n), NODE_PORT)]) for n in (1, 2, 3)]
     for node_id in (2, 3):
-        world.processes[node_id] = BrokerProcess(world, node_id)
+        world.processes[node_id] = LateProcess(world, node_id)
         world.processes[node_id].start()
     world.run(5000)
     assert all(process.ready for process in world.processes.values())

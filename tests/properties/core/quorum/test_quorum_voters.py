@@ -11,6 +11,8 @@ from tautolog.protocol.messages import api_keys
 from tautolog.protocol.messages.add_raft_voter import AddRaftVoterRequest
 from tautolog.protocol.messages.add_raft_voter import Listener as Endpoint
 from tautolog.protocol.messages.remove_raft_voter import RemoveRaftVoterRequest
+from tautolog.sim.cluster import NODE_PORT
+from tautolog.sim.stepped.cluster import host_of
 
 
 def disturb(world, member):
@@ -153,21 +155,21 @@ def test_voter_can_be_removed_and_added_again():
     other = next(process for process in world.processes.values() if process is not leader)
     directory_id = bytes(15) + bytes([other.node_id])
 
-    def error(key, version, body):
-        return world.ask(leader.node_id, key, version, body).error_code
+    def error(version, body):
+        return world.ask(leader.node_id, body, version).error_code
 
-    assert error(81, 0, RemoveRaftVoterRequest("another", other.node_id, directory_id)) == 104
+    assert error(0, RemoveRaftVoterRequest("another", other.node_id, directory_id)) == 104
     remove = RemoveRaftVoterRequest("cluster", other.node_id, directory_id)
-    assert error(81, 0, remove) == 0
+    assert error(0, remove) == 0
     world.run(1000)
     assert all(other.node_id not in process.broker.quorum.voters for process in world.processes.values())
-    assert error(81, 0, remove) == 127
-    places = [Endpoint("PLAINTEXT", "host", 1), Endpoint("CONTROLLER", "host", other.node_id)]
+    assert error(0, remove) == 127
+    places = [Endpoint("PLAINTEXT", "host", 1), Endpoint("CONTROLLER", host_of(other.node_id), NODE_PORT)]
     add = AddRaftVoterRequest("cluster", 1000, other.node_id, directory_id, places)
-    assert error(80, 1, AddRaftVoterRequest("another", 1000, other.node_id, directory_id, places)) == 104
-    assert error(80, 1, AddRaftVoterRequest("cluster", 1000, other.node_id, directory_id, places[:1])) == 42
-    assert error(80, 1, add) == 0
-    assert error(80, 1, add) == 126
+    assert error(1, AddRaftVoterRequest("another", 1000, other.node_id, directory_id, places)) == 104
+    assert error(1, AddRaftVoterRequest("cluster", 1000, other.node_id, directory_id, places[:1])) == 42
+    assert error(1, add) == 0
+    assert error(1, add) == 126
     world.run(1000)
     assert all(len(process.broker.quorum.voters) == 3 for process in world.processes.values())
 
@@ -177,7 +179,7 @@ def test_leader_that_removes_itself_resigns():
     leader = world.controller()
     directory_id = bytes(15) + bytes([leader.node_id])
     body = RemoveRaftVoterRequest("cluster", leader.node_id, directory_id)
-    assert world.ask(leader.node_id, 81, 0, body).error_code == 0
+    assert world.ask(leader.node_id, body, 0).error_code == 0
     assert world.run(5000, lambda: world.controller() not in {None, leader})
 
 
@@ -203,7 +205,7 @@ def test_new_voter_gives_up_a_leader_that_is_lost_before_its_next_answer():
     assert world.run(30_000, lambda: world.leader() is not None)
 
 
-def test_node_with_a_new_disk_does_not_count_as_the_voter_that_it_was(monkeypatch):
+def test_node_with_a_new_disk_does_not_count_as_the_voter_that_it_was():
     """After a start, it does not know that the record with the disks is committed. The configured voters before it have no disks."""
     world = QuorumWorld(0)
     world.voters = [voter._replace(voter_directory_id=bytes(16)) for voter in world.voters]
@@ -216,6 +218,6 @@ def test_node_with_a_new_disk_does_not_count_as_the_voter_that_it_was(monkeypatc
     for member in world.members.values():
         member.kill()
     other.start()
-    monkeypatch.setattr("support.quorum_world.directory_id", lambda _: b"a replaced disk.")
+    replaced.directory_id = b"a replaced disk."
     replaced.start()  # with the log that it would have fetched
     assert not world.run(20_000, lambda: replaced.quorum.leader_id == replaced.node_id)

@@ -97,8 +97,8 @@ def test_a_request_changes_each_partition_once_and_writes_one_batch(monkeypatch)
     monkeypatch.setattr(broker.quorum, "append", lambda values: (batches.append(len(values)), append(values))[1])
     states = broker.image.topics["t"].partitions
     moves = [moving.ReassignablePartition(index, state.replicas[::-1]) for index, state in enumerate(states)]
-    world.ask(1, 45, 1, moving.AlterPartitionReassignmentsRequest(topics=[moving.ReassignableTopic("t", moves * 3)]))
-    world.ask(1, 43, 2, electing.ElectLeadersRequest(0, [electing.TopicPartitions("t", [0, 1, 2, 3] * 3)]))
+    world.ask(1, moving.AlterPartitionReassignmentsRequest(topics=[moving.ReassignableTopic("t", moves * 3)]), 1)
+    world.ask(1, electing.ElectLeadersRequest(0, [electing.TopicPartitions("t", [0, 1, 2, 3] * 3)]), 2)
     assert batches == [4, 4]
     assert [state.leader for state in states] == [move.replicas[0] for move in moves]
 

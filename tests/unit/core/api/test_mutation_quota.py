@@ -98,10 +98,10 @@ def test_client_id_cannot_have_the_quota():
 
 def test_all_brokers_share_the_quota_and_still_create_internal_topics():
     world = ClusterWorld(1).start()
-    assert world.ask(1, 49, 1, limit(rate=0.01)).entries[0].error_code == 0
+    assert world.ask(1, limit(rate=0.01), 1).entries[0].error_code == 0
     requests = {node_id: CreateTopicsRequest([CreatableTopic(f"t{node_id}", 2, 1)]) for node_id in (1, 2, 3)}
-    errors = [world.ask(node_id, 19, 7, body).topics[0].error_code for node_id, body in requests.items()]
+    errors = [world.ask(node_id, body, 7).topics[0].error_code for node_id, body in requests.items()]
     assert errors == [0, THROTTLED, THROTTLED]
     follower = next(one for one in world.processes.values() if one is not world.controller())
-    world.ask(follower.node_id, 10, 4, FindCoordinatorRequest(key_type=0, coordinator_keys=["readers"]))
+    world.ask(follower.node_id, FindCoordinatorRequest(key_type=0, coordinator_keys=["readers"]), 4)
     assert OFFSETS_TOPIC in follower.broker.image.topics

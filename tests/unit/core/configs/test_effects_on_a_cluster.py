@@ -44,7 +44,7 @@ class Watched(ClusterWorld):
         body = altering.IncrementalAlterConfigsRequest(
             [altering.AlterConfigsResource(Resource.TOPIC, "orders", changes)]
         )
-        assert self.ask(1, 44, 1, body).responses[0].error_code == 0
+        assert self.ask(1, body, 1).responses[0].error_code == 0
         self.run(100)
         return self
 
@@ -223,7 +223,7 @@ def test_write_without_one_follower(settings, own):
     assert world.run(20_000, lambda: len(world.state().isr) == 2)
     world.run(100)
     data = TopicProduceData("orders", partition_data=[PartitionProduceData(0, bytearray(build([(None, b"v")])))])
-    answer = world.ask(world.leader("orders", 0), 0, 9, ProduceRequest(None, -1, 1000, [data]))
+    answer = world.ask(world.leader("orders", 0), ProduceRequest(None, -1, 1000, [data]), 9)
     return answer.responses[0].partition_responses[0].error_code
 
 
@@ -236,7 +236,7 @@ def test_seconds_until_a_commit_without_its_followers_fails(settings):
         process.paused = process.node_id != coordinator
     topic = OffsetCommitRequestTopic("orders", partitions=[OffsetCommitRequestPartition(0, 1)])
     began_ms = world.now_ms
-    assert world.ask(coordinator, 8, 9, OffsetCommitRequest("g", topics=[topic])).topics[0].partitions[0].error_code
+    assert world.ask(coordinator, OffsetCommitRequest("g", topics=[topic]), 9).topics[0].partitions[0].error_code
     return (world.now_ms - began_ms) // 1000
 
 
@@ -274,7 +274,7 @@ def test_seconds_until_a_leader_gives_up_a_request_to_the_share_coordinator(sett
     body = share_fetch.ShareFetchRequest("g", "a", 0, 20_000, 1, MIB, 10, 10, topics=[topic])
     began_ms = world.now_ms
     with patch.object(ShareLeader, "_loaded") as loaded:
-        world.send(leader.node_id, 78, 2, body, lambda _: None)
+        world.send(leader.node_id, body, 2, lambda _: None)
         assert world.run(10_000, lambda: loaded.called)
     assert loaded.call_args.args[-1] is ErrorCode.COORDINATOR_NOT_AVAILABLE
     return round((world.now_ms - began_ms) / 1000)

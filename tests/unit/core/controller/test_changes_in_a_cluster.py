@@ -10,7 +10,7 @@ from tautolog.core.metadata.image import Partition
 from tautolog.core.metadata.records import FeatureLevelRecord, ProducerIdsRecord
 from tautolog.core.quorum import snapshots
 from tautolog.core.quorum.member import TOPIC as METADATA
-from tautolog.core.runtime.node import CONTROLLERS, Left, Peer, Request
+from tautolog.core.runtime.node import CONTROLLERS, Left, Peer
 from tautolog.core.runtime.ports import StorageError, StorageFull
 from tautolog.protocol.errors import ErrorCode
 from tautolog.protocol.messages.alter_partition_reassignments import (
@@ -37,7 +37,7 @@ def state(world):
 
 def reassign(world, node_id, replicas):
     topic = ReassignableTopic("orders", [ReassignablePartition(0, replicas)])
-    return world.ask(node_id, 45, 1, AlterPartitionReassignmentsRequest(topics=[topic])).responses[0].partitions[0]
+    return world.ask(node_id, AlterPartitionReassignmentsRequest(topics=[topic]), 1).responses[0].partitions[0]
 
 
 def test_smaller_min_isr_removes_eligible_replicas():
@@ -55,7 +55,7 @@ def test_smaller_min_isr_removes_eligible_replicas():
     partition = world.processes[leader].broker.replicas.get("orders", 0)
     assert partition.high_watermark == 0
     config = AlterConfigsResource(TOPIC, "orders", [AlterableConfig("min.insync.replicas", 0, "1")])
-    assert world.ask(other, 44, 1, IncrementalAlterConfigsRequest([config])).responses[0].error_code == 0
+    assert world.ask(other, IncrementalAlterConfigsRequest([config]), 1).responses[0].error_code == 0
     world.run(100)
     assert partition.high_watermark == 1
     world.produce(leader, "orders", 0, b"on the leader alone")
@@ -196,7 +196,7 @@ def test_waiting_heartbeat_fails_when_the_controller_loses_its_role():
     broker.controller.write([FeatureLevelRecord("kraft.version", 1)])  # not committed yet
     body = BrokerHeartbeatRequest(sender, broker.image.brokers[sender].epoch, broker.metadata.end_offset - 1)
     answers = []
-    controller.step(broker.receive, Peer(99, "/host", CONTROLLERS), Request(63, 1, None, body, answers.append))
+    controller.request(body, 1, answers.append, peer=Peer(99, "/host", CONTROLLERS))
     assert not answers
     data = VoteRequestPartitionData(0, broker.quorum.epoch + 1, sender, bytes(16), bytes(16), 0, 0, pre_vote=False)
     vote = VoteRequest(broker.cluster_id, controller.node_id, [VoteRequestTopicData(METADATA, [data])])

@@ -24,10 +24,10 @@ def cordon(node_id, value):
 def test_cordoned_broker_gets_no_new_replica_and_keeps_the_old_ones():
     world = ClusterWorld(1).start()
     world.create("old")
-    assert not world.ask(1, 44, 1, cordon(3, "*")).responses[0].error_code
+    assert not world.ask(1, cordon(3, "*"), 1).responses[0].error_code
     world.create("new", 6, 2)
     assert (
-        not world.ask(1, 37, 3, CreatePartitionsRequest([CreatePartitionsTopic("new", 9, None)], 1000))
+        not world.ask(1, CreatePartitionsRequest([CreatePartitionsTopic("new", 9, None)], 1000), 3)
         .results[0]
         .error_code
     )
@@ -35,7 +35,7 @@ def test_cordoned_broker_gets_no_new_replica_and_keeps_the_old_ones():
     assert [sorted(replicas) for replicas in placed] == [[1, 2]] * 9
 
     topics = [CreatableTopic("wide", 1, 3), CreatableTopic("manual", -1, -1, [CreatableReplicaAssignment(0, [3])])]
-    refused = world.ask(1, 19, 7, CreateTopicsRequest(topics, 1000)).topics
+    refused = world.ask(1, CreateTopicsRequest(topics, 1000), 7).topics
     assert [one.error_code for one in refused] == [
         ErrorCode.INVALID_REPLICATION_FACTOR,
         ErrorCode.INVALID_REPLICA_ASSIGNMENT,
@@ -44,12 +44,12 @@ def test_cordoned_broker_gets_no_new_replica_and_keeps_the_old_ones():
 
     def move(name, replicas):
         topic = moving.ReassignableTopic(name, [moving.ReassignablePartition(0, replicas)])
-        answer = world.ask(1, 45, 0, moving.AlterPartitionReassignmentsRequest(topics=[topic]))
+        answer = world.ask(1, moving.AlterPartitionReassignmentsRequest(topics=[topic]), 0)
         return answer.responses[0].partitions[0].error_code
 
     assert move("new", [1, 3]) == ErrorCode.INVALID_REPLICA_ASSIGNMENT
     assert move("old", [2, 3, 1]) == ErrorCode.NONE
-    assert not world.ask(1, 44, 1, cordon(3, None)).responses[0].error_code
+    assert not world.ask(1, cordon(3, None), 1).responses[0].error_code
     assert move("new", [1, 3]) == ErrorCode.NONE
 
 

@@ -2,7 +2,7 @@
 
 import pytest
 
-from support.cluster_world import BrokerProcess, ClusterWorld
+from support.cluster_world import ClusterWorld
 from tautolog.core.controller.by_logs import ByLogs
 from tautolog.core.controller.partitions import UNCLEAN
 from tautolog.core.log import aside
@@ -12,10 +12,11 @@ from tautolog.core.metadata.doubts import NO_DOUBTS
 from tautolog.core.partition.commit_notes import FILE, PAUSE_MS
 from tautolog.core.runtime.protections import Protection
 from tautolog.protocol.errors import ErrorCode
-from tautolog.protocol.messages.create_topics import CreatableReplicaAssignment, CreatableTopic, CreateTopicsRequest
 from tautolog.protocol.messages.elect_leaders import ElectLeadersRequest
 from tautolog.protocol.messages.unregister_broker import UnregisterBrokerRequest
 from tautolog.protocol.records.record import records
+from tautolog.sim import requests
+from tautolog.sim.stepped.cluster import SteppedProcess
 
 SESSION_MS = 3000
 OTHER = 4
@@ -25,15 +26,11 @@ OTHER = 4
 class World(ClusterWorld):
     def __init__(self, replicas=(1, 2, 3), *, partitions=1, voters=(OTHER,), **options):
         super().__init__(1, max(OTHER, *voters), **options)
-        self.voters = self._voters(voters)
+        self.voters = [self.voter(node_id) for node_id in voters]
         self.start()
         self.count = 0
-        placed = [CreatableReplicaAssignment(index, list(replicas)) for index in range(partitions)]
-        assert (
-            not self.ask(OTHER, 19, 7, CreateTopicsRequest([CreatableTopic("t", -1, -1, placed)], 5000))
-            .topics[0]
-            .error_code
-        )
+        body = requests.place_topic("t", [replicas] * partitions, timeout_ms=5000)
+        assert not self.ask(OTHER, body, 7).topics[0].error_code
         self.run(100)
 
     @property
@@ -86,7 +83,7 @@ class World(ClusterWorld):
         self.run(600)
 
     def give_up(self):
-        self.ask(OTHER, 43, 2, ElectLeadersRequest(UNCLEAN, None))
+        self.ask(OTHER, ElectLeadersRequest(UNCLEAN, None), 2)
         self.run(100)
 
 
@@ -271,19 +268,19 @@ def with_late_leader(end, meanwhile=lambda _: None, **options):
 
 
 @pytest.mark.parametrize(
-    ("end", "synced"), [(BrokerProcess.kill, True), (BrokerProcess.kill, False), (BrokerProcess.power_off, True)]
+    ("end", "synced"), [(SteppedProcess.kill, True), (SteppedProcess.kill, False), (SteppedProcess.power_off, True)]
 )
 def test_uncommitted_tail_of_a_leader_that_misses_the_election_needs_no_operator(end, synced):
     assert with_late_leader(end, synced=synced).problems(1) == ["unacknowledged-set-aside"]
 
 
 def test_tail_may_be_acknowledged_if_the_power_cut_has_taken_unsynced_records():
-    assert with_late_leader(BrokerProcess.power_off, synced=False).problems(1) == ["records-set-aside"]
+    assert with_late_leader(SteppedProcess.power_off, synced=False).problems(1) == ["records-set-aside"]
 
 
 @pytest.mark.parametrize("spoil", [lambda disk: disk.remove(FILE), lambda disk: disk.rot(FILE, 20, 1)])
 def test_tail_may_be_acknowledged_if_the_notes_of_the_commits_are_lost(spoil):
-    assert with_late_leader(BrokerProcess.kill, spoil).problems(1) == ["records-set-aside"]
+    assert with_late_leader(SteppedProcess.kill, spoil).problems(1) == ["records-set-aside"]
 
 
 def test_notes_of_the_commits_stay_small_and_complete(monkeypatch):
@@ -464,7 +461,7 @@ def test_unregistered_broker_with_the_only_replica_needs_its_old_disk():
     world.write(1)
     disk = world.processes[1].replace_disk()
     world.run(100)
-    assert not world.ask(OTHER, 64, 0, UnregisterBrokerRequest(1)).error_code
+    assert not world.ask(OTHER, UnregisterBrokerRequest(1), 0).error_code
     world.restart(1)
     assert world.state.leader == -1
     world.processes[1].replace_disk(disk)
@@ -476,20 +473,20 @@ def test_broker_that_registers_again_gets_in_sync_on_an_idle_partition():
     world = World((1, 3))
     world.write(2)
     world.run(1000)
-    assert not world.ask(OTHER, 64, 0, UnregisterBrokerRequest(3)).error_code
+    assert not world.ask(OTHER, UnregisterBrokerRequest(3), 0).error_code
     assert world.state.isr == [1]
     world.in_sync(1, 3)
 
 
 def test_logs_are_compared_when_the_last_broker_is_upgraded(monkeypatch):
-    old, make_node = {1, 2, 3}, BrokerProcess.make_node
+    old, make_node = {1, 2, 3}, World.make_node
 
-    def of_its_release(process):
+    def of_its_release(world, process):
         with monkeypatch.context() as patched:
             patched.setattr(data_version, "CURRENT", 3 if process.node_id in old else data_version.CURRENT)
-            return make_node(process)
+            return make_node(world, process)
 
-    monkeypatch.setattr(BrokerProcess, "make_node", of_its_release)
+    monkeypatch.setattr(World, "make_node", of_its_release)
     world = World()
     for upgraded in (1, 2, 3):
         world.write(1)

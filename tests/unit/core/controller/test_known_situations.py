@@ -2,13 +2,12 @@
 
 import pytest
 
-from support.nodes import directory_id
 from support.operated_cluster import TOPIC, OperatedCluster
 from tautolog.core.api.describe_log_dirs import data_directory
 from tautolog.core.configs.definitions import Resource
 from tautolog.core.metadata import features
 from tautolog.core.metadata.records import ConfigRecord
-from tautolog.core.runtime.node import CONTROLLERS, Peer, Request
+from tautolog.core.runtime.node import CONTROLLERS, Peer
 from tautolog.protocol.errors import ErrorCode
 from tautolog.protocol.messages import incremental_alter_configs as configs
 from tautolog.protocol.messages.alter_replica_log_dirs import (
@@ -17,6 +16,7 @@ from tautolog.protocol.messages.alter_replica_log_dirs import (
     AlterReplicaLogDirTopic,
 )
 from tautolog.protocol.messages.broker_registration import BrokerRegistrationRequest, Feature, Listener
+from tautolog.sim.stepped.cluster import directory_id
 
 
 def cluster(replicas=(2, 3, 4), brokers=4, **settings):
@@ -34,8 +34,7 @@ def register(world, node_id, levels):
     body = BrokerRegistrationRequest(
         node_id, "cluster", b"the next process", listeners, supported, log_dirs=[directory_id(node_id)]
     )
-    request = Request(62, 4, None, body, answers.append)
-    controller.step(controller.broker.receive, Peer(99, "/host", CONTROLLERS), request)
+    controller.request(body, 4, answers.append, peer=Peer(99, "/host", CONTROLLERS))
     assert world.run(100, lambda: answers)
     return answers[0].error_code
 
@@ -61,7 +60,7 @@ def test_log_directory_of_a_replica_on_another_broker_is_not_available():
     directory = AlterReplicaLogDir(
         data_directory(world.processes[1].broker.config), [AlterReplicaLogDirTopic(TOPIC, [0, 1])]
     )
-    results = world.ask(1, 34, 2, AlterReplicaLogDirsRequest([directory])).results[0].partitions
+    results = world.ask(1, AlterReplicaLogDirsRequest([directory]), 2).results[0].partitions
     assert [one.error_code for one in results] == [
         ErrorCode.REPLICA_NOT_AVAILABLE,
         ErrorCode.UNKNOWN_TOPIC_OR_PARTITION,
@@ -87,7 +86,7 @@ def test_several_items_are_added_to_a_list_and_one_is_removed(added, removed):
     world = cluster()
     for operation, value in (2, added), (3, removed):
         resource = configs.AlterConfigsResource(2, TOPIC, [configs.AlterableConfig("cleanup.policy", operation, value)])
-        assert world.ask(1, 44, 1, configs.IncrementalAlterConfigsRequest([resource])).responses[0].error_code == 0
+        assert world.ask(1, configs.IncrementalAlterConfigsRequest([resource]), 1).responses[0].error_code == 0
     assert world.image.topics[TOPIC].configs == {"cleanup.policy": "compact"}
 
 

@@ -4,8 +4,7 @@ from __future__ import annotations
 
 import random
 
-from support.cluster_world import ClusterWorld
-from support.nodes import Chance
+from support.cluster_world import ClusterWorld, RandomStream
 from tautolog.core.quorum import snapshots
 from tautolog.core.quorum.log import MetadataLog
 from tautolog.core.quorum.snapshots import SnapshotId
@@ -15,7 +14,7 @@ from tautolog.sim.disk import SimDisk
 
 
 def test_crash_during_snapshot_installation_keeps_the_snapshot():
-    chance = Chance(random.Random(1))
+    chance = RandomStream(random.Random(1))
     disk = SimDisk(chance)
     log = MetadataLog(Runtime(disk, chance), Voters([]))
     log.open()

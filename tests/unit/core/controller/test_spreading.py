@@ -39,19 +39,19 @@ def image(world):
 def create(world, name, partitions, factor, assigned=()):
     assignments = [CreatableReplicaAssignment(*one) for one in enumerate(assigned)]
     body = CreateTopicsRequest([CreatableTopic(name, partitions, factor, assignments)], 5000)
-    assert not world.ask(1, 19, 7, body).topics[0].error_code
+    assert not world.ask(1, body, 7).topics[0].error_code
     world.run(100)
 
 
 def configure(world, resource, name, value):
     entry = altering.AlterableConfig(name, int(value is None), value)
     body = altering.IncrementalAlterConfigsRequest([altering.AlterConfigsResource(Resource.BROKER, resource, [entry])])
-    assert not world.ask(1, 44, 1, body).responses[0].error_code
+    assert not world.ask(1, body, 1).responses[0].error_code
 
 
 def assign(world, topic, index, replicas):
     wanted = moving.ReassignableTopic(topic, [moving.ReassignablePartition(index, replicas)])
-    answer = world.ask(1, 45, 0, moving.AlterPartitionReassignmentsRequest(topics=[wanted]))
+    answer = world.ask(1, moving.AlterPartitionReassignmentsRequest(topics=[wanted]), 0)
     assert not answer.responses[0].partitions[0].error_code
 
 
@@ -93,7 +93,7 @@ def moving_slowly(**settings):
 def test_replicas_and_leaders_spread_out(factor):
     world = without_a_broker()
     create(world, "t", 2, factor)
-    world.ask(1, 37, 3, CreatePartitionsRequest([CreatePartitionsTopic("t", 6, None)], 5000))
+    world.ask(1, CreatePartitionsRequest([CreatePartitionsTopic("t", 6, None)], 5000), 3)
     assert AWAY not in leaders(world)
     assert come_back(world)
     world.run(1500)

@@ -12,5 +12,5 @@ def test_unregistered_broker_is_not_an_eligible_leader():
     state = controller.broker.image.partition("orders", 0)
     world.processes[gone].kill()
     assert world.run(1000, lambda: state.elr == [gone])
-    assert not world.ask(controller.node_id, 64, 0, UnregisterBrokerRequest(gone)).error_code
+    assert not world.ask(controller.node_id, UnregisterBrokerRequest(gone), 0).error_code
     assert state.elr == []

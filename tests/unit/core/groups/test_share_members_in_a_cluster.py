@@ -23,7 +23,7 @@ def cluster():
 def beat(world, coordinator, epoch, *topics):
     """Send a heartbeat."""
     body = ShareGroupHeartbeatRequest("workers", "a", epoch, None, list(topics) or None)
-    answer = world.ask(coordinator, 76, 1, body)
+    answer = world.ask(coordinator, body, 1)
     assert answer.error_code == 0
     return answer
 
@@ -33,7 +33,7 @@ def describe(world, coordinator):
     body = describing.DescribeShareGroupOffsetsRequest(
         [describing.DescribeShareGroupOffsetsRequestGroup("workers", None)]
     )
-    (group,) = world.ask(coordinator, 90, 1, body).groups
+    (group,) = world.ask(coordinator, body, 1).groups
     assert group.error_code == 0
     return {part.partition_index: (part.start_offset, part.lag) for topic in group.topics for part in topic.partitions}
 
@@ -63,10 +63,10 @@ def test_start_offsets_are_on_several_brokers():
     assert world.run(2000, lambda: len(world.acknowledged) == 6)
     parts = [altering.AlterShareGroupOffsetsRequestPartition(index, 0) for index in range(6)]
     topic = altering.AlterShareGroupOffsetsRequestTopic("orders", parts)
-    answer = world.ask(coordinator, 91, 0, altering.AlterShareGroupOffsetsRequest("workers", [topic]))
+    answer = world.ask(coordinator, altering.AlterShareGroupOffsetsRequest("workers", [topic]), 0)
     assert [part.error_code for part in answer.responses[0].partitions] == [0] * 6
     assert describe(world, coordinator) == dict.fromkeys(range(6), (0, 1))
-    deleted = world.ask(coordinator, 42, 2, DeleteGroupsRequest(["workers"]))
+    deleted = world.ask(coordinator, DeleteGroupsRequest(["workers"]), 2)
     assert [result.error_code for result in deleted.results] == [0]
     assert describe(world, coordinator) == {}
 
@@ -81,10 +81,10 @@ def test_deleted_records_do_not_count_for_the_lag():
     topic = altering.AlterShareGroupOffsetsRequestTopic(
         "orders", [altering.AlterShareGroupOffsetsRequestPartition(0, 1)]
     )
-    world.ask(coordinator, 91, 0, altering.AlterShareGroupOffsetsRequest("workers", [topic]))
+    world.ask(coordinator, altering.AlterShareGroupOffsetsRequest("workers", [topic]), 0)
     for log_start, lag in (0, 4), (3, 2), (5, 0):
         deleted = deleting.DeleteRecordsTopic("orders", [deleting.DeleteRecordsPartition(0, log_start)])
-        world.ask(leader, 21, 2, deleting.DeleteRecordsRequest([deleted], 5000))
+        world.ask(leader, deleting.DeleteRecordsRequest([deleted], 5000), 2)
         assert describe(world, coordinator)[0] == (1, lag)
 
 
@@ -93,10 +93,10 @@ def test_states_stay_if_the_deletion_of_their_group_is_not_committed():
     old = world.leader(OFFSETS_TOPIC, 0)
     parts = [altering.AlterShareGroupOffsetsRequestPartition(index, 0) for index in range(6)]
     topic = altering.AlterShareGroupOffsetsRequestTopic("orders", parts)
-    world.ask(old, 91, 0, altering.AlterShareGroupOffsetsRequest("workers", [topic]))
+    world.ask(old, altering.AlterShareGroupOffsetsRequest("workers", [topic]), 0)
     world.cut |= {(other, old) for other in world.processes}  # it can still send requests, but nobody can fetch from it
     world.run(1000)
-    world.send(old, 42, 2, DeleteGroupsRequest(["workers"]), lambda _: None)
+    world.send(old, DeleteGroupsRequest(["workers"]), 2, lambda _: None)
     world.run(500)
     world.processes[old].kill()
     assert world.run(30_000, lambda: world.leader(OFFSETS_TOPIC, 0) not in {old, -1, None})

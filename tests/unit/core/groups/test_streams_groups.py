@@ -99,12 +99,12 @@ def test_group_continues_after_its_coordinator_has_crashed():
     world.create("t", 3)
     world.create_groups()
 
-    def ask(key, version, body):
-        return world.ask(world.leader(OFFSETS_TOPIC, 0), key, version, body)
+    def ask(version, body):
+        return world.ask(world.leader(OFFSETS_TOPIC, 0), body, version)
 
     endpoint = StreamsGroupHeartbeatRequestEndpoint("host", 1)
     first, second = (
-        StreamsMember(partial(ask, 88, 1), "g", name, word_count("t"), user_endpoint=endpoint) for name in "ab"
+        StreamsMember(partial(ask, 1), "g", name, word_count("t"), user_endpoint=endpoint) for name in "ab"
     )
     settle(first)
     assert not first.active, "the group waits for more members"

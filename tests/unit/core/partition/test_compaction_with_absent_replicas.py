@@ -24,7 +24,7 @@ def test_tombstone_stays_until_all_replicas_have_it():
         for record in records:
             data = PartitionProduceData(0, bytearray(build([record], timestamp=WALL_MS + world.now_ms)))
             answer = world.ask(
-                leader, 0, 9, ProduceRequest(None, -1, 9000, [TopicProduceData("names", bytes(16), [data])])
+                leader, ProduceRequest(None, -1, 9000, [TopicProduceData("names", bytes(16), [data])]), 9
             )
             assert answer.responses[0].partition_responses[0].error_code == 0
             world.run(400)

@@ -26,6 +26,7 @@ from tautolog.protocol.messages.fetch import FetchPartition, FetchRequest, Fetch
 from tautolog.protocol.messages.metadata import MetadataRequest, MetadataRequestTopic
 from tautolog.protocol.messages.produce import PartitionProduceData, ProduceRequest, TopicProduceData
 from tautolog.protocol.records.record import build
+from tautolog.sim.stepped.cluster import ReplyTo
 
 
 def test_followers_of_an_idle_partition_stay_in_sync():
@@ -92,13 +93,13 @@ def move_log_that_starts_inside_a_batch():
     leader = world.leader("orders", 0)
     data = bytearray(build([(None, b"%d" % number) for number in range(10)], timestamp=WALL_MS))
     topic = TopicProduceData("orders", partition_data=[PartitionProduceData(0, data)])
-    world.ask(leader, 0, 9, ProduceRequest(None, -1, 3000, [topic]))
+    world.ask(leader, ProduceRequest(None, -1, 3000, [topic]), 9)
     deleted = DeleteRecordsTopic("orders", [DeleteRecordsPartition(0, 5)])
-    world.ask(leader, 21, 2, DeleteRecordsRequest([deleted], 3000))
+    world.ask(leader, DeleteRecordsRequest([deleted], 3000), 2)
     old = world.processes[leader].broker.image.partition("orders", 0).replicas
     new = next(node for node in world.processes if node not in old)
     target = ReassignableTopic("orders", [ReassignablePartition(0, [leader, new])])
-    world.send(leader, 45, 1, AlterPartitionReassignmentsRequest(topics=[target]), lambda _: None)
+    world.send(leader, AlterPartitionReassignmentsRequest(topics=[target]), 1, lambda _: None)
     return world, leader, new
 
 
@@ -138,9 +139,9 @@ def test_deleted_topics_cause_no_more_fetches():
     world.carry = count
     world.create("orders")
     for number in range(6):
-        world.send(1, 19, 7, CreateTopicsRequest([CreatableTopic(f"t{number}", 4, -1)], 5000), lambda _: None)
+        world.send(1, CreateTopicsRequest([CreatableTopic(f"t{number}", 4, -1)], 5000), 7, lambda _: None)
         world.run(world.rng.randrange(2, 15))
-        world.send(1, 20, 5, DeleteTopicsRequest(topic_names=[f"t{number}"], timeout_ms=3000), lambda _: None)
+        world.send(1, DeleteTopicsRequest(topic_names=[f"t{number}"], timeout_ms=3000), 5, lambda _: None)
         world.run(100)
     world.run(2000)
     fetches.clear()
@@ -211,8 +212,7 @@ def test_late_fetch_of_a_broker_before_its_restart_is_refused():
         topics=[FetchTopic("", partition.topic_id, [wanted])],
     )
     answers = []
-    request = Request(1, 17, None, late, answers.append)
-    world.processes[leader].step(world.processes[leader].broker.receive, Peer(10**6, "/host", "CONTROLLER"), request)
+    world.processes[leader].request(late, 17, answers.append, peer=Peer(10**6, "/host", "CONTROLLER"))
     world.run(100)
     assert not world.acknowledged
     assert [answer.error_code for answer in answers] == [ErrorCode.STALE_BROKER_EPOCH]
@@ -225,8 +225,7 @@ def test_follower_with_a_stale_epoch_does_not_ask_all_the_time():
     leader = world.leader("orders", 0)
     follower = leader % 3 + 1
     newer = FetchRequest(replica_state=ReplicaState(follower, 1 << 40), session_epoch=0)
-    request = Request(1, 17, None, newer, lambda _: None)
-    world.processes[leader].step(world.processes[leader].broker.receive, Peer(10**6, "/host", "CONTROLLER"), request)
+    world.processes[leader].request(newer, 17, lambda _: None, peer=Peer(10**6, "/host", "CONTROLLER"))
     sent, carry = [], world.carry
 
     def count(sender, call):
@@ -250,7 +249,7 @@ def test_metadata_answer_waits_for_the_next_leader():
     others = [node_id for node_id in world.processes if node_id != leader]
     world.processes[leader].kill()
     world.run(6)  # the other brokers notice it
-    answer = world.ask(others[0], 3, 9, ORDERS)
+    answer = world.ask(others[0], ORDERS, 9)
     assert answer.topics[0].partitions[0].leader_id in others
 
 
@@ -262,7 +261,7 @@ def test_metadata_answer_does_not_wait_long_if_there_is_no_next_leader():
     world.processes[last].kill()
     world.processes[leader].kill()  # now there is no majority of the controllers
     world.run(6)
-    answer = world.ask(other, 3, 9, ORDERS, milliseconds=1100)
+    answer = world.ask(other, ORDERS, 9, milliseconds=1100)
     assert answer.topics[0].partitions[0].leader_id == -1
 
 
@@ -282,10 +281,12 @@ def test_metadata_request_that_is_read_before_the_end_of_the_leaders_connection(
     world.carry = note
     assert world.run(1000, lambda: fetches)
     world.run(10)  # the fetch waits at the leader
-    world.processes[leader].ended.clear()  # this test reports the end itself
+    del world.network.at_end[world.processes[leader]]  # this test reports the end itself
     world.processes[leader].kill()
     answers = []
-    other.broker.receive(world.instant(), Peer(10**6, "/client"), Request(3, 9, "test", ORDERS, answers.append))
+    other.broker.receive(
+        world.instant(), Peer(10**6, "/client"), Request(3, 9, "test", ORDERS, ReplyTo(answers.append))
+    )
     other.broker.answered(world.instant(), fetches[-1], Failure(FailureKind.RESET))
     other.take_effects()
     assert world.run(1100, lambda: answers)

@@ -21,7 +21,7 @@ def test_waiting_fetch_hears_that_its_partition_has_moved(asked, target):
     world, answers = cluster((2, 3)), []
     world.run(1000)
     topic = FetchTopic("", world.image.topics[TOPIC].topic_id, [FetchPartition(0, -1, 1, -1, -1, 1000)])
-    world.send(asked, 1, 16, FetchRequest(topics=[topic], max_wait_ms=30_000, min_bytes=1), answers.append)
+    world.send(asked, FetchRequest(topics=[topic], max_wait_ms=30_000, min_bytes=1), 16, answers.append)
     assert world.reassign(target) == 0
     assert world.run(1000, lambda: answers)
     data = answers[0].responses[0].partitions[0]

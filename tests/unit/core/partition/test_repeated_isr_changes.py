@@ -5,9 +5,9 @@ from __future__ import annotations
 import pytest
 
 from support.cluster_world import ClusterWorld
-from support.nodes import CLIENTS
 from tautolog.core.runtime.node import Failure, FailureKind
 from tautolog.protocol.errors import ErrorCode
+from tautolog.sim.stepped.cluster import callee_of
 
 FETCH = 1
 
@@ -98,8 +98,8 @@ def test_former_leader_that_shuts_down_does_not_block_proposals():
     state = controller.broker.image.partition("orders", index)
     carry = world.carry
     world.carry = lambda sender, call: (
-        world.after(20, lambda: world.carry(sender, call), sender)
-        if call.key == FETCH and call.to[1] % CLIENTS == leader.node_id
+        sender.later(20, lambda: world.carry(sender, call))
+        if call.key == FETCH and callee_of(call) == leader.node_id
         else carry(sender, call)
     )
     world.produce(leader.node_id, "orders", index, b"the followers lag")

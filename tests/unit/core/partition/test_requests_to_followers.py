@@ -6,7 +6,6 @@ import pytest
 
 from support.cluster_world import ClusterWorld
 from tautolog.core.partition.fetches import BY_RACK
-from tautolog.core.runtime.node import Peer, Request
 from tautolog.protocol.errors import ErrorCode
 from tautolog.protocol.messages.delete_records import DeleteRecordsPartition, DeleteRecordsRequest, DeleteRecordsTopic
 from tautolog.protocol.messages.fetch import FetchPartition, FetchRequest, FetchTopic
@@ -34,23 +33,23 @@ def fetch(world, node_id, *, version=12, rack="", offset=0):
     topic_id = world.processes[node_id].broker.image.topics["orders"].topic_id
     wanted = FetchTopic("orders", topic_id, partitions=[FetchPartition(0, -1, offset, -1, -1, 1 << 20)])
     body = FetchRequest(replica_id=-1, max_wait_ms=3000, min_bytes=1, topics=[wanted], rack_id=rack, session_epoch=-1)
-    return world.ask(node_id, 1, version, body).responses[0].partitions[0]
+    return world.ask(node_id, body, version).responses[0].partitions[0]
 
 
 def delete(world, node_id, offset, timeout_ms=3000):
     body = DeleteRecordsRequest([DeleteRecordsTopic("orders", [DeleteRecordsPartition(0, offset)])], timeout_ms)
-    return world.ask(node_id, 21, 2, body).topics[0].partitions[0]
+    return world.ask(node_id, body, 2).topics[0].partitions[0]
 
 
 def list_end(world, node_id, replica_id=-1):
     wanted = ListOffsetsTopic("orders", [ListOffsetsPartition(0, -1, -1)])
-    return world.ask(node_id, 2, 7, ListOffsetsRequest(replica_id, 0, [wanted])).topics[0].partitions[0]
+    return world.ask(node_id, ListOffsetsRequest(replica_id, 0, [wanted]), 7).topics[0].partitions[0]
 
 
 def test_follower_refuses_clients_with_not_leader():
     world, leader, follower = cluster()
     epoch = OffsetForLeaderEpochRequest(-1, [OffsetForLeaderTopic("orders", [OffsetForLeaderPartition(0, -1, 0)])])
-    assert world.ask(follower, 23, 4, epoch).topics[0].partitions[0].error_code == NOT_LEADER
+    assert world.ask(follower, epoch, 4).topics[0].partitions[0].error_code == NOT_LEADER
     assert list_end(world, follower).error_code == NOT_LEADER
     assert delete(world, follower, 1).error_code == NOT_LEADER
     assert fetch(world, follower, version=10).error_code == NOT_LEADER
@@ -90,8 +89,7 @@ def test_new_leader_lists_no_end_offset_before_its_high_watermark_is_known(versi
     partition = world.processes[new].broker.replicas.get("orders", 0)
     assert world.run(1000, lambda: partition.leads)
     assert partition.high_watermark == 0
-    request = Request(2, version, "test", ListOffsetsRequest(-1, 0, [wanted]), answers.append)
-    world.processes[new].step(world.processes[new].broker.receive, Peer(10**6, "/client"), request)
+    world.processes[new].request(ListOffsetsRequest(-1, 0, [wanted]), version, answers.append)
     world.run(1000, lambda: answers)
     assert answers[0].topics[0].partitions[0].error_code == error
     assert world.run(1000, lambda: partition.high_watermark == 1)
@@ -117,9 +115,9 @@ class TestConsumersInARack:
         world, leader, follower = cluster(replica_selector_class=BY_RACK)
         world.run(1000)
         wanted = FetchTopic("orders", partitions=[FetchPartition(0, partition_max_bytes=1 << 20)])
-        first = world.ask(leader, 1, 12, FetchRequest(topics=[wanted], rack_id=f"rack-{follower}", session_epoch=0))
+        first = world.ask(leader, FetchRequest(topics=[wanted], rack_id=f"rack-{follower}", session_epoch=0), 12)
         again = FetchRequest(session_id=first.session_id, session_epoch=1, rack_id=f"rack-{follower}")
-        answer = world.ask(leader, 1, 12, again)
+        answer = world.ask(leader, again, 12)
         assert [data.preferred_read_replica for topic in answer.responses for data in topic.partitions] == [follower]
 
     def test_leader_returns_the_replica_in_the_rack(self):

@@ -13,7 +13,6 @@ from tautolog.core.metadata.records import RemoveTopicRecord, TopicRecord
 from tautolog.core.partition.cuts import cut_aside
 from tautolog.net.monitor.metrics import Metrics
 from tautolog.protocol.errors import ErrorCode
-from tautolog.protocol.messages import api_keys
 from tautolog.protocol.messages.alter_partition_reassignments import (
     AlterPartitionReassignmentsRequest,
     ReassignablePartition,
@@ -375,7 +374,7 @@ def move(world, *replicas):
     body = AlterPartitionReassignmentsRequest(
         5000, topics=[ReassignableTopic("t", [ReassignablePartition(0, [*replicas])])]
     )
-    assert world.ask(replicas[0], 45, 0, body).responses[0].partitions[0].error_code == 0
+    assert world.ask(replicas[0], body, 0).responses[0].partitions[0].error_code == 0
 
 
 class TestMove:
@@ -414,7 +413,7 @@ class TestMove:
         (entry,) = third.broker.replicas.aside.entries.values()
         assert aside_offsets(third.disk, [entry]) == list(range(8, 24, 2))
         body = DiscardSetAsideRequest("t", entry.folder, 8, 24)
-        assert world.ask(world.third, api_keys.DISCARD_SET_ASIDE, 0, body).error_code == 0
+        assert world.ask(world.third, body, 0).error_code == 0
         world.run(100)
         assert (folders(world, world.third), world.problems(world.third)) == ([], [])
 

@@ -28,7 +28,7 @@ def cluster(topics, **settings):
     settings.setdefault("replica_fetch_response_max_bytes", 2000)  # a follower takes a whole answer before it waits
     world = ClusterWorld(1, min_insync_replicas=1, **settings).start()
     wanted = [CreatableTopic(name, -1, -1, [CreatableReplicaAssignment(0, nodes)]) for name, nodes in topics.items()]
-    world.ask(1, 19, 7, CreateTopicsRequest(wanted, 5000))
+    world.ask(1, CreateTopicsRequest(wanted, 5000), 7)
     world.run(200)
     for name in topics:
         write(world, name, 40)
@@ -44,7 +44,7 @@ def write(world, topic, batches):
 
 def configure(world, kind, name, config, value):
     entry = AlterableConfig(config, int(value is None), value)
-    answer = world.ask(1, 44, 1, IncrementalAlterConfigsRequest([AlterConfigsResource(kind, name, [entry])]))
+    answer = world.ask(1, IncrementalAlterConfigsRequest([AlterConfigsResource(kind, name, [entry])]), 1)
     world.run(50)
     return answer.responses[0].error_code
 
@@ -57,7 +57,7 @@ def throttle(world, side, rate, *topics):
 
 def move(world, topic, replicas):
     body = AlterPartitionReassignmentsRequest(topics=[ReassignableTopic(topic, [ReassignablePartition(0, replicas)])])
-    assert not world.ask(1, 45, 0, body).responses[0].partitions[0].error_code
+    assert not world.ask(1, body, 0).responses[0].partitions[0].error_code
 
 
 def copied(world, topic, node_id=2):
@@ -143,7 +143,7 @@ def test_rate_is_checked_and_shown_while_it_is_set():
     world, name = cluster({}), "leader.replication.throttled.rate"
 
     def shown():
-        answer = world.ask(1, 32, 4, DescribeConfigsRequest([DescribeConfigsResource(Resource.BROKER, "1", [name])]))
+        answer = world.ask(1, DescribeConfigsRequest([DescribeConfigsResource(Resource.BROKER, "1", [name])]), 4)
         return [(one.value, one.is_sensitive) for one in answer.results[0].configs]
 
     assert all(configure(world, Resource.BROKER, "1", name, value) for value in ("fast", "-1"))

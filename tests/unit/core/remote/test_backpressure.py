@@ -3,7 +3,7 @@
 import pytest
 
 from support.stepper import WALL_MS
-from support.tiered_world import TOPIC, TieredWorld, value_of
+from support.tiered_cluster import TOPIC, TieredCluster, value_of
 from tautolog.core.remote.backpressure import LATE_MS
 from tautolog.core.runtime.node import Mute
 from tautolog.protocol.errors import ErrorCode
@@ -18,7 +18,7 @@ SLOW = {"remote_log_manager_copy_max_bytes_per_second": RATE, "remote_log_manage
 def send(world, topic=TOPIC):
     """Return the error and the throttle time."""
     body = ProduceRequest(None, -1, 3000, [TopicProduceData(topic, bytes(16), [PartitionProduceData(0, BATCH)])])
-    answer = world.ask(1, 0, 9, body)
+    answer = world.ask(1, body, 9)
     return answer.responses[0].partition_responses[0].error_code, answer.throttle_time_ms
 
 
@@ -51,7 +51,7 @@ def with_disk(world, size):
 
 
 def test_producers_are_throttled_to_the_rate_of_the_uploads():
-    world = TieredWorld(remote_upload_backlog_bytes=5000, **SLOW).create_tiered()
+    world = TieredCluster(remote_upload_backlog_bytes=5000, **SLOW).create_tiered()
     world.create("plain")
     world.write(40, pause_ms=5)
     assert backlogs(world) == [("remote-backlog", [(TOPIC, 0)])]
@@ -66,7 +66,7 @@ def test_producers_are_throttled_to_the_rate_of_the_uploads():
 
 
 def test_producer_that_ignores_the_throttle_is_not_served(monkeypatch):
-    world, mutes = TieredWorld(remote_upload_backlog_bytes=1000, **SLOW).create_tiered(), []
+    world, mutes = TieredCluster(remote_upload_backlog_bytes=1000, **SLOW).create_tiered(), []
     conclude = world.broker.receive
 
     def receive(*arguments):
@@ -79,14 +79,14 @@ def test_producer_that_ignores_the_throttle_is_not_served(monkeypatch):
 
 
 def test_segments_that_a_config_delays_are_no_backlog():
-    world = TieredWorld(remote_upload_backlog_bytes=1000)
+    world = TieredCluster(remote_upload_backlog_bytes=1000)
     world.create_tiered({"local.retention.bytes": "-2", "remote.copy.lag.ms": "600000"})
     assert {send(world) for _ in range(40)} == {(0, 0)}
     assert backlogs(world) == []
 
 
 def test_outage_fills_most_of_the_disk_and_then_only_tiered_topics_are_refused():
-    world = TieredWorld().create_tiered({"local.retention.bytes": "-2"})
+    world = TieredCluster().create_tiered({"local.retention.bytes": "-2"})
     world.create("plain")
     free = with_disk(world, 80_000)
     world.write(31)
@@ -103,7 +103,7 @@ def test_outage_fills_most_of_the_disk_and_then_only_tiered_topics_are_refused()
 
 
 def test_outage_does_not_fill_the_smaller_disk_of_a_follower():
-    world = TieredWorld(3, replica_lag_time_max_ms=2000).create_tiered()
+    world = TieredCluster(3, replica_lag_time_max_ms=2000).create_tiered()
     world.create("plain")
     small = next(replica for replica in world.replicas if not replica.leads)
     broker = world.processes[small.node_id].broker
@@ -126,7 +126,7 @@ def test_outage_does_not_fill_the_smaller_disk_of_a_follower():
 
 
 def test_outage_does_not_throttle_while_the_disk_has_room():
-    world = TieredWorld(remote_upload_backlog_bytes=1000).create_tiered()
+    world = TieredCluster(remote_upload_backlog_bytes=1000).create_tiered()
     world.store.fails = lambda _request: True
     world.write(4)
     world.run(7000)
@@ -136,7 +136,7 @@ def test_outage_does_not_throttle_while_the_disk_has_room():
 
 @pytest.mark.parametrize("tiered_later", [False, True])
 def test_short_disk_only_throttles_while_the_uploads_move(tiered_later):
-    world = TieredWorld(**SLOW).create_tiered({"remote.storage.enable": str(not tiered_later)})
+    world = TieredCluster(**SLOW).create_tiered({"remote.storage.enable": str(not tiered_later)})
     free = with_disk(world, 200_000)
     if tiered_later:
         world.write(560, pause_ms=5)
@@ -149,7 +149,7 @@ def test_short_disk_only_throttles_while_the_uploads_move(tiered_later):
 
 
 def test_small_backlog_that_an_open_transaction_holds_is_reported_late():
-    world = TieredWorld(remote_log_manager_task_interval_ms=30_000, remote_upload_backlog_bytes=1000).create_tiered()
+    world = TieredCluster(remote_log_manager_task_interval_ms=30_000, remote_upload_backlog_bytes=1000).create_tiered()
     world.processes[1].step(lambda now: world.partition.append_internal([(None, b"open")], now, (7, 0)))
     assert {send(world) for _ in range(20)} == {(0, 0)}
     assert not world.run(LATE_MS - 5000, lambda: backlogs(world))

@@ -1,6 +1,6 @@
 """A cluster with remote objects gets its claim when its last broker is upgraded."""
 
-from support.tiered_world import TieredWorld
+from support.tiered_cluster import TieredCluster
 from tautolog.core.metadata import data_version
 from tautolog.core.remote import claims
 
@@ -8,7 +8,7 @@ from tautolog.core.remote import claims
 def test_mixed_cluster_uploads_and_removes_nothing_until_it_has_a_claim(monkeypatch):
     with monkeypatch.context() as old:
         old.setattr(data_version, "CURRENT", claims.DATA_VERSION - 1)
-        world = TieredWorld(3)
+        world = TieredCluster(3)
     world.create_tiered().write(7)
     world.uploaded(6)
     assert world.delete_records(3) == (0, 3)

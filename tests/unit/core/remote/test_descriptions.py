@@ -1,6 +1,6 @@
 """The store says where a partition ends, and objects of others neither replace its description nor go with it."""
 
-from support.tiered_world import TieredWorld
+from support.tiered_cluster import TieredCluster
 from tautolog.core.remote import keys
 from tautolog.core.remote.objects import decode_state
 from tautolog.core.runtime.store_calls import Put, Swap
@@ -11,7 +11,7 @@ def states(world):
 
 
 def test_state_names_each_new_end_without_waiting_for_the_interval():
-    world = TieredWorld(remote_log_manager_task_interval_ms=600_000).create_tiered()
+    world = TieredCluster(remote_log_manager_task_interval_ms=600_000).create_tiered()
     world.write(4)
     world.run(2000)
     assert [state.end_offset for state in states(world).values()] == [3]
@@ -22,7 +22,7 @@ def test_state_names_each_new_end_without_waiting_for_the_interval():
 
 
 def test_state_with_a_higher_number_does_not_displace_those_of_the_leader():
-    world = TieredWorld().create_tiered()
+    world = TieredCluster().create_tiered()
     world.write(4)
     world.uploaded(3)
     ((key, _),) = states(world).items()
@@ -33,7 +33,7 @@ def test_state_with_a_higher_number_does_not_displace_those_of_the_leader():
 
 
 def test_deletion_of_a_topic_leaves_the_objects_of_others():
-    world = TieredWorld().create_tiered()
+    world = TieredCluster().create_tiered()
     world.write(4)
     world.uploaded(3)
     saved = keys.index_key(f"{world.folder}.saved", world.partition.remote.segments[0])
@@ -46,7 +46,7 @@ def test_deletion_of_a_topic_leaves_the_objects_of_others():
 
 
 def test_objects_that_a_later_leader_may_have_written_count_as_foreign_only_after_new_claims():
-    world = TieredWorld().create_tiered()
+    world = TieredCluster().create_tiered()
     world.write(4)
     world.uploaded(3)
     world.store.claims.fails = lambda request: isinstance(request, Swap)

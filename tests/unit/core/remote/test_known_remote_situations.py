@@ -3,8 +3,7 @@
 import pytest
 
 from support.stepper import WALL_MS
-from support.tiered_clients import TieredClients
-from support.tiered_world import TIERED, TOPIC, value_of
+from support.tiered_cluster import TIERED, TOPIC, TieredCluster, value_of
 from tautolog.protocol.errors import ErrorCode
 from tautolog.protocol.messages.list_offsets import ListOffsetsPartition, ListOffsetsRequest, ListOffsetsTopic
 
@@ -12,12 +11,12 @@ from tautolog.protocol.messages.list_offsets import ListOffsetsPartition, ListOf
 @pytest.mark.parametrize("deleted", [False, True])
 def test_search_in_a_slow_store_ends_when_its_broker_no_longer_leads(deleted):
     """KAFKA-15859. The later answers of its connection wait for it."""
-    world = TieredClients(3).create_tiered()
+    world = TieredCluster(3).create_tiered()
     world.write(7)
     world.only_remote(6).store_delay_ms = 20_000
     leader, answers = world.processes[world.leader(TOPIC, 0)], []
     topics = [ListOffsetsTopic(TOPIC, [ListOffsetsPartition(0, -1, WALL_MS)])]
-    world.send(leader.node_id, 2, 10, ListOffsetsRequest(-1, topics=topics, timeout_ms=30_000), answers.append)
+    world.send(leader.node_id, ListOffsetsRequest(-1, topics=topics, timeout_ms=30_000), 10, answers.append)
     assert not world.run(500, lambda: answers)
     if deleted:
         world.delete_topic()
@@ -29,7 +28,7 @@ def test_search_in_a_slow_store_ends_when_its_broker_no_longer_leads(deleted):
 
 def test_new_leader_counts_its_local_copies_once_for_the_retention():
     """KAFKA-20732."""
-    world = TieredClients(3, log_retention_check_interval_ms=500)
+    world = TieredCluster(3, log_retention_check_interval_ms=500)
     world.create_tiered({"retention.bytes": "5000", "local.retention.bytes": "5000"}).write(13)
     world.uploaded(12)
     world.stop(world.leader(TOPIC, 0))
@@ -39,7 +38,7 @@ def test_new_leader_counts_its_local_copies_once_for_the_retention():
 
 def test_consumer_passes_the_gaps_of_a_topic_that_was_compacted():
     """KAFKA-15388. The last offsets of some remote segments have no record."""
-    world = TieredClients(log_cleaner_backoff_ms=200)
+    world = TieredCluster(log_cleaner_backoff_ms=200)
     world.try_create({"cleanup.policy": "compact", "internal.segment.bytes": "1024", "min.cleanable.dirty.ratio": "0"})
     for offset, key in enumerate(b"abzczzdzzzzze"):
         world.append([(bytes([key]), value_of(offset))])

@@ -1,11 +1,11 @@
 """A replica that continues after the remote segments may have the last copy of one."""
 
-from support.tiered_clients import TieredClients
+from support.tiered_cluster import TieredCluster
 from tautolog.core.remote import keys
 
 
 def test_follower_sets_records_aside_that_the_store_has_lost():
-    world = TieredClients(3).create_tiered()
+    world = TieredCluster(3).create_tiered()
     late = next(replica.node_id for replica in world.replicas if not replica.leads)
     world.write(2)
     world.run(100)

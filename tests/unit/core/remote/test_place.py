@@ -2,7 +2,7 @@
 
 import pytest
 
-from support.tiered_world import TieredWorld
+from support.tiered_cluster import TieredCluster
 from tautolog.core.remote.place import Origin, Place
 
 FIRST = Place(2, "alpha:/data", volume=77, device=8)
@@ -20,6 +20,6 @@ FIRST = Place(2, "alpha:/data", volume=77, device=8)
     ],
 )
 def test_directory_knows_whether_it_is_a_copy(changes, is_copy):
-    runtime = TieredWorld().processes[1].broker.tiering.copies.runtime
+    runtime = TieredCluster().processes[1].broker.tiering.copies.runtime
     Origin(runtime, FIRST).settle()
     assert Origin(runtime, FIRST._replace(**changes)).is_copy == is_copy

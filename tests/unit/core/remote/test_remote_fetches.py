@@ -2,8 +2,7 @@
 
 import pytest
 
-from support.tiered_clients import MIB, TieredClients, fetch_request, offsets_of
-from support.tiered_world import TIERED, TOPIC, value_of
+from support.tiered_cluster import MIB, TIERED, TOPIC, TieredCluster, fetch_request, offsets_of, value_of
 from tautolog.core.configs.definitions import Resource
 from tautolog.core.partition import reads
 from tautolog.core.remote import cache, keys
@@ -13,14 +12,14 @@ from tautolog.protocol.records.record import records
 
 
 def with_history(count=13, brokers=1, **settings):
-    world = TieredClients(brokers, **settings).create_tiered()
+    world = TieredCluster(brokers, **settings).create_tiered()
     world.write(count)
     return world.only_remote(count - 1)
 
 
 def with_large_segments(**settings):
     """Two remote segments with 120 batches each, and 20 batches in a chunk."""
-    world = TieredClients(**settings).create_tiered({"internal.segment.bytes": str(120 * 400)})
+    world = TieredCluster(**settings).create_tiered({"internal.segment.bytes": str(120 * 400)})
     for _ in range(241):
         world.append([(None, bytes(160))] * 2)
     return world.only_remote(480)
@@ -62,7 +61,7 @@ def test_only_the_first_batch_of_a_fetch_may_exceed_its_limit():
     world.try_create({}, "plain")
     world.append([(None, b"x")], "plain")
     world.fetch(0)
-    answer = world.ask(1, 1, 12, fetch_request({"plain": 0, TOPIC: 0}, limit=100))
+    answer = world.ask(1, fetch_request({"plain": 0, TOPIC: 0}, limit=100), 12)
     assert [offsets_of(topic.partitions[0]) for topic in answer.responses] == [[0], []]
 
 
@@ -78,10 +77,10 @@ def test_slow_store_delays_no_local_records_and_still_serves():
     world.try_create({}, "plain")
     world.append([(None, b"x")], "plain")
     world.store_delay_ms, began_ms = 3000, world.now_ms
-    answer = world.ask(1, 1, 12, fetch_request({TOPIC: 0, "plain": 0}))
+    answer = world.ask(1, fetch_request({TOPIC: 0, "plain": 0}), 12)
     assert [offsets_of(topic.partitions[0]) for topic in answer.responses] == [[], [0]]
     world.after(20, lambda: world.produce(1, "plain", 0, b"y"))
-    answer = world.ask(1, 1, 12, fetch_request({TOPIC: 0, "plain": 1}))
+    answer = world.ask(1, fetch_request({TOPIC: 0, "plain": 1}), 12)
     assert offsets_of(answer.responses[1].partitions[0]) == [1]
     assert world.now_ms - began_ms < 100
     assert world.consume() == list(range(13))
@@ -97,7 +96,7 @@ def test_fetch_waits_for_the_store_as_configured(max_wait_ms, expected_ms):
 
 
 def test_session_reads_all_partitions_in_turn():
-    world = TieredClients()
+    world = TieredCluster()
     positions = dict.fromkeys(["a", "b", "c"], 0)
     for topic in positions:
         world.try_create(TIERED, topic)
@@ -107,7 +106,7 @@ def test_session_reads_all_partitions_in_turn():
     assert all(world.processes[1].broker.replicas.get(topic, 0).log.start_offset == 9 for topic in positions)
     changed, session_id, order = positions, 0, []
     for epoch in range(30):
-        answer = world.ask(1, 1, 12, fetch_request(changed, max_bytes=1, session_id=session_id, session_epoch=epoch))
+        answer = world.ask(1, fetch_request(changed, max_bytes=1, session_id=session_id, session_epoch=epoch), 12)
         session_id, read = answer.session_id, {one.topic: offsets_of(one.partitions[0]) for one in answer.responses}
         changed = {topic: offsets[-1] + 1 for topic, offsets in read.items() if offsets}
         order += changed
@@ -117,7 +116,7 @@ def test_session_reads_all_partitions_in_turn():
 
 
 def test_aborted_transactions_span_segments_and_the_local_log():
-    world = TieredClients().create_tiered()
+    world = TieredCluster().create_tiered()
     kept = []
     for sequence in range(5):
         world.send_as(1, sequence, transactional=True)
@@ -188,7 +187,7 @@ def test_segment_that_is_removed_during_a_read_is_no_damage():
     world = with_history()
     del world.store.data[keys.index_key(world.folder, world.partition.remote.segments[0])]
     world.store_delay_ms, answers = 300, []
-    world.send(1, 1, 12, fetch_request({TOPIC: 0}), answers.append)
+    world.send(1, fetch_request({TOPIC: 0}), 12, answers.append)
     world.run(10)
     assert world.delete_records(6) == (0, 6)
     world.run(10_000)
@@ -234,7 +233,7 @@ def test_reads_at_once_are_limited(threads):
     world = with_history(19, remote_log_reader_threads=threads)
     world.store_delay_ms = 400
     for offset in range(0, 18, 3):
-        world.send(1, 1, 12, fetch_request({TOPIC: offset}), lambda _: None)
+        world.send(1, fetch_request({TOPIC: offset}), 12, lambda _: None)
     world.run(300)
     assert len(world.gets) == threads
 
@@ -263,7 +262,7 @@ def test_higher_rate_helps_at_once():
 
 def test_wide_fetch_asks_the_store_for_some_partitions_at_a_time(monkeypatch):
     monkeypatch.setattr(reads, "MOST_LOADING", 2)
-    world = TieredClients()
+    world = TieredCluster()
     positions = dict.fromkeys("abcde", 0)
     for topic in positions:
         world.try_create(TIERED, topic)
@@ -272,10 +271,10 @@ def test_wide_fetch_asks_the_store_for_some_partitions_at_a_time(monkeypatch):
     world.run(2000)
     world.gets.clear()
     world.store_delay_ms = 400
-    world.send(1, 1, 12, fetch_request(positions), lambda _: None)
+    world.send(1, fetch_request(positions), 12, lambda _: None)
     world.run(300)
     assert len(world.gets) == 2
     for _ in range(20):
-        answer = world.ask(1, 1, 12, fetch_request(positions))
+        answer = world.ask(1, fetch_request(positions), 12)
         positions |= {one.topic: read[-1] + 1 for one in answer.responses if (read := offsets_of(one.partitions[0]))}
     assert positions == dict.fromkeys("abcde", 4)

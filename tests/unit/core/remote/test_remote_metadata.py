@@ -4,8 +4,7 @@ import copy
 
 import pytest
 
-from support.nodes import Chance
-from support.tiered_world import TIERED, TOPIC, TieredWorld, value_of
+from support.tiered_cluster import TIERED, TOPIC, TieredCluster, value_of
 from tautolog.core.configs import effective
 from tautolog.core.configs.broker import BrokerConfig
 from tautolog.core.controller import remote_logs
@@ -25,7 +24,7 @@ from tautolog.protocol.records.errors import RecordsError
 @pytest.fixture(scope="module")
 def world():
     """Tests do not change its topic."""
-    world = TieredWorld().create_tiered()
+    world = TieredCluster().create_tiered()
     world.write(4)
     world.uploaded(3)
     return world
@@ -61,7 +60,7 @@ def test_internal_topic_is_refused(world):
 
 
 def test_broker_of_an_earlier_release_prevents_tiered_topics():
-    world = TieredWorld()
+    world = TieredCluster()
     old = RegisterBrokerRecord(2, bytes(16), 50, [], [SupportedFeature(data_version.FEATURE, 1, 2)], None)
     world.processes[1].step(lambda _now: world.processes[1].broker.controller.write([old]))
     refusal = (
@@ -117,7 +116,7 @@ def test_only_the_leader_continues_the_remote_end(world, of_request, of_segment,
 
 
 def test_end_of_an_earlier_removal_does_not_end_a_later_one():
-    world = TieredWorld().create_tiered()
+    world = TieredCluster().create_tiered()
     image, topic_id = world.broker.image, world.partition.topic_id
     world.alter({"remote.storage.enable": "false", "remote.log.delete.on.disable": "true"})
     request = AlterRemoteLogRequest(1, topic_id, finished_removal=image.remote_removals[topic_id].offset)
@@ -153,7 +152,7 @@ def test_each_cluster_id_has_its_own_folder():
 @pytest.mark.parametrize(("marked", "knows_first"), [(True, True), (False, True), (True, False)])
 def test_recovered_cluster_keeps_the_segments_that_it_has_forgotten(marked, knows_first):
     """The remaining node has older metadata than the broker with which it has deleted its local segments."""
-    world = TieredWorld(3).create_tiered({"local.retention.bytes": "1"})
+    world = TieredCluster(3).create_tiered({"local.retention.bytes": "1"})
     survivor = world.processes[1]
     world.write(4)
     world.uploaded(3)
@@ -167,7 +166,7 @@ def test_recovered_cluster_keeps_the_segments_that_it_has_forgotten(marked, know
     survivor.kill()
     for node_id in (2, 3):
         world.processes[node_id].replace_disk()
-    recovery = Recovery(Runtime(survivor.disk, Chance(world.rng)), 1, survivor.directory_id, [2, 3])
+    recovery = Recovery(Runtime(survivor.disk, world.stream), 1, survivor.directory_id, [2, 3])
     assert recovery.tiered == [(TOPIC, 0)]
     recovery._image.partition(TOPIC, 0).remote = older
     recovery.write()
@@ -186,7 +185,7 @@ def test_recovered_cluster_keeps_the_segments_that_it_has_forgotten(marked, know
 
 
 def test_recovery_that_forgets_the_tiering_of_a_topic_keeps_its_segments():
-    world = TieredWorld(3).create_tiered({"local.retention.bytes": "1"})
+    world = TieredCluster(3).create_tiered({"local.retention.bytes": "1"})
     survivor = world.processes[1]
     world.write(10)
     world.uploaded(9)
@@ -194,7 +193,7 @@ def test_recovery_that_forgets_the_tiering_of_a_topic_keeps_its_segments():
     survivor.kill()
     for node_id in (2, 3):
         world.processes[node_id].replace_disk()
-    recovery = Recovery(Runtime(survivor.disk, Chance(world.rng)), 1, survivor.directory_id, [2, 3])
+    recovery = Recovery(Runtime(survivor.disk, world.stream), 1, survivor.directory_id, [2, 3])
     recovery._image.partition(TOPIC, 0).remote = RemoteLog()
     del recovery._image.topics[TOPIC].configs["remote.storage.enable"]
     recovery.write()

@@ -5,8 +5,7 @@ import random
 import pytest
 
 from support.stepper import WALL_MS
-from support.tiered_clients import TieredClients
-from support.tiered_world import TOPIC
+from support.tiered_cluster import TOPIC, TieredCluster
 from tautolog.core.api import list_offsets
 from tautolog.core.runtime.store_calls import Get
 from tautolog.protocol.errors import ErrorCode
@@ -16,7 +15,7 @@ from tautolog.protocol.records.record import Record
 
 def with_times(times, **settings):
     """Two records are a batch, and three batches a segment."""
-    world = TieredClients(**settings).create_tiered()
+    world = TieredCluster(**settings).create_tiered()
     for at in range(0, len(times), 2):
         assert (
             world.append([Record(0, WALL_MS + time, None, bytes(120)) for time in times[at : at + 2]]).error_code == 0
@@ -54,7 +53,7 @@ def test_borders_of_both_parts():
         assert all(one.leader_epoch == min(one.offset, 0) for one in found)
         return [one.offset for one in found]
 
-    world = TieredClients().create_tiered()
+    world = TieredCluster().create_tiered()
     world.write(1)
     assert borders() == [0, 0, -1, 0, 1]
     world.write(7)
@@ -83,9 +82,9 @@ def test_epochs_of_remote_records_are_known():
     def ends():
         wanted = [epochs.OffsetForLeaderPartition(0, -1, epoch) for epoch in range(world.partition.leader_epoch + 2)]
         body = epochs.OffsetForLeaderEpochRequest(-1, [epochs.OffsetForLeaderTopic(TOPIC, wanted)])
-        return [(one.leader_epoch, one.end_offset) for one in world.ask(1, 23, 4, body).topics[0].partitions]
+        return [(one.leader_epoch, one.end_offset) for one in world.ask(1, body, 4).topics[0].partitions]
 
-    world = TieredClients().create_tiered({"local.retention.bytes": "-2"})
+    world = TieredCluster().create_tiered({"local.retention.bytes": "-2"})
     for count in (4, 1, 4, 3):
         world.write(count)
         world.processes[1].kill()
@@ -102,7 +101,7 @@ def test_epochs_of_remote_records_are_known():
 
 
 def test_last_stable_offset_is_not_below_a_start_that_the_log_has_not_applied():
-    world = TieredClients().create_tiered()
+    world = TieredCluster().create_tiered()
     for sequence in range(3):
         world.send_as(1, sequence, transactional=True)
     partition = world.partition

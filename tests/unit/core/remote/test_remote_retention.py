@@ -2,7 +2,7 @@
 
 import pytest
 
-from support.tiered_world import TOPIC, TieredWorld, value_of
+from support.tiered_cluster import TOPIC, TieredCluster, value_of
 from tautolog.core.metadata.image import Partition
 from tautolog.core.remote import keys, removals
 from tautolog.core.remote.keys import UploadName
@@ -15,7 +15,7 @@ SWITCH_OFF = {"remote.storage.enable": "false", "remote.log.delete.on.disable": 
 
 
 def filled(brokers=1, configs=None):
-    world = TieredWorld(brokers).create_tiered(configs)
+    world = TieredCluster(brokers).create_tiered(configs)
     world.write(13)
     world.uploaded(12)
     return world
@@ -66,7 +66,7 @@ def test_store_has_the_new_start_before_it_loses_segments():
 
 
 def test_first_upload_does_not_bring_deleted_records_back():
-    world = TieredWorld().create_tiered()
+    world = TieredCluster().create_tiered()
     world.store.fails = lambda _request: True
     world.write(7)
     assert world.delete_records(2) == (0, 2)
@@ -116,7 +116,7 @@ def test_switching_on_again_keeps_only_the_new_uploads():
 
 
 def test_next_leader_removes_late_objects_and_adds_missing_marks():
-    world = TieredWorld(3).create_tiered()
+    world = TieredCluster(3).create_tiered()
     world.store.fails = lambda request: isinstance(request, Put) and request.key.endswith(keys.PUBLISHED)
     world.write(7)
     world.uploaded(6)

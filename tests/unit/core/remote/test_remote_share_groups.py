@@ -1,36 +1,26 @@
 """Share groups whose records are only in the object store."""
 
+from functools import partial
 from types import SimpleNamespace
 
 from support.share_members import GROUP, ShareMember, ShareWorld
 from support.stepper import WALL_MS
-from support.tiered_clients import TieredClients
-from support.tiered_world import value_of
+from support.tiered_cluster import TieredCluster, value_of
 from tautolog.core.configs.definitions import Resource
 from tautolog.core.share.in_flight import Answer
-from tautolog.protocol.messages import api_keys
 from tautolog.protocol.messages.find_coordinator import FindCoordinatorRequest
-from tautolog.protocol.messages.initialize_share_group_state import InitializeShareGroupStateRequest
-from tautolog.protocol.messages.share_acknowledge import ShareAcknowledgeRequest
-from tautolog.protocol.messages.share_fetch import ShareFetchRequest
-
-KEYS = {
-    InitializeShareGroupStateRequest: api_keys.INITIALIZE_SHARE_GROUP_STATE,
-    ShareFetchRequest: api_keys.SHARE_FETCH,
-    ShareAcknowledgeRequest: api_keys.SHARE_ACKNOWLEDGE,
-}
 
 
 def new_world():
-    return TieredClients(share_coordinator_state_topic_num_partitions=1).create_tiered()
+    return TieredCluster(share_coordinator_state_topic_num_partitions=1).create_tiered()
 
 
 def member_of(world, configs):
     world.configure(Resource.GROUP, GROUP, configs)
     shares = object.__new__(ShareWorld)
     shares.topic_id = world.partition.topic_id
-    shares.world = SimpleNamespace(ask=lambda body, version: world.ask(1, KEYS[type(body)], version, body))
-    world.ask(1, 10, 6, FindCoordinatorRequest(key_type=2, coordinator_keys=[f"{GROUP}:{'A' * 22}:0"]))
+    shares.world = SimpleNamespace(ask=partial(world.ask, 1))
+    world.ask(1, FindCoordinatorRequest(key_type=2, coordinator_keys=[f"{GROUP}:{'A' * 22}:0"]), 6)
     world.run(1000)
     shares.initialize(-1)
     return ShareMember(shares, "m1")
@@ -77,7 +67,7 @@ def test_aborted_records_are_not_delivered():
 
 
 def test_dead_letters_have_copies_of_remote_records():
-    world = TieredClients(share_coordinator_state_topic_num_partitions=1, remote_read_cache_bytes=1).create_tiered()
+    world = TieredCluster(share_coordinator_state_topic_num_partitions=1, remote_read_cache_bytes=1).create_tiered()
     world.write(10)
     assert world.try_create({"errors.deadletterqueue.group.enable": "true"}, "dlq.events")[0] == 0
     configs = {"errors.deadletterqueue.topic.name": "dlq.events", "errors.deadletterqueue.copy.record.enable": "true"}
@@ -91,7 +81,7 @@ def test_dead_letters_have_copies_of_remote_records():
 
 
 def test_dead_letters_go_on_behind_a_marker_although_the_cache_holds_one_range():
-    world = TieredClients(share_coordinator_state_topic_num_partitions=1, remote_read_cache_bytes=1).create_tiered()
+    world = TieredCluster(share_coordinator_state_topic_num_partitions=1, remote_read_cache_bytes=1).create_tiered()
     world.send_as(1, 0, transactional=True)
     world.end_transaction(1, commit=True)
     world.write(8)

@@ -3,8 +3,7 @@
 import pytest
 
 from support.stepper import WALL_MS
-from support.tiered_clients import TieredClients, offsets_of
-from support.tiered_world import TIERED, TOPIC
+from support.tiered_cluster import TIERED, TOPIC, TieredCluster, offsets_of
 from tautolog.core.remote import uploads
 from tautolog.core.remote.tiering import COPIES_AT_ONCE
 from tautolog.core.runtime.node import StoreCall
@@ -19,16 +18,16 @@ CHUNK = 2 * len(BATCH)
 
 
 def with_partitions(count, configs, **settings):
-    world = TieredClients(**settings)
+    world = TieredCluster(**settings)
     topic = CreatableTopic(TOPIC, count, 1, [], [CreatableTopicConfig(*pair) for pair in (TIERED | configs).items()])
-    assert world.admin(19, 7, CreateTopicsRequest([topic], 5000)).topics[0].error_code == 0
+    assert world.admin(CreateTopicsRequest([topic], 5000), 7).topics[0].error_code == 0
     world.run(100)
     return world, [world.broker.replicas.get(TOPIC, index) for index in range(count)]
 
 
 def append_to_each(world, partitions):
     data = [PartitionProduceData(one.index, BATCH) for one in partitions]
-    world.ask(1, 0, 9, ProduceRequest(None, -1, 9000, [TopicProduceData(TOPIC, bytes(16), data)]))
+    world.ask(1, ProduceRequest(None, -1, 9000, [TopicProduceData(TOPIC, bytes(16), data)]), 9)
 
 
 def with_history(**more):
@@ -47,7 +46,7 @@ def fetch(world, positions, max_bytes):
     """Fetch once, and move the partitions that had records to the end, as clients do. Return their numbers."""
     wanted = [FetchPartition(index, -1, offset, -1, -1, CHUNK) for index, offset in positions.items()]
     body = FetchRequest(topics=[FetchTopic(TOPIC, bytes(16), wanted)], max_bytes=max_bytes, min_bytes=1, max_wait_ms=50)
-    served = [data for data in world.ask(1, 1, 12, body).responses[0].partitions if data.records]
+    served = [data for data in world.ask(1, body, 12).responses[0].partitions if data.records]
     for data in served:
         del positions[data.partition_index]
         if (offset := offsets_of(data)[-1] + 1) < 12:

@@ -3,8 +3,7 @@
 import pytest
 
 from support.sizes import seeds, size
-from support.tiered_clients import TieredClients
-from support.tiered_world import TOPIC
+from support.tiered_cluster import TOPIC, TieredCluster
 from tautolog.core.remote import keys
 from tautolog.core.runtime.store_calls import Get
 from tautolog.net.disk.fsck import Inspection
@@ -27,7 +26,7 @@ def new_world(configs=None, seed=1):
     return world, *world.partition.replicas
 
 
-class Cluster(TieredClients):
+class Cluster(TieredCluster):
     @property
     def replicas(self):
         return [one for one in super().replicas if one is not None]
@@ -72,7 +71,7 @@ def test_reassignment_moves_only_the_tail():
     kept = write_history(world)
     other = min(set(world.processes) - {leader, follower})
     topics = [ReassignableTopic(TOPIC, [ReassignablePartition(0, [other])])]
-    assert world.admin(45, 0, AlterPartitionReassignmentsRequest(5000, topics=topics)).error_code == 0
+    assert world.admin(AlterPartitionReassignmentsRequest(5000, topics=topics), 0).error_code == 0
     leads_correctly(world, other, kept)
 
 
@@ -180,7 +179,7 @@ def test_leader_that_has_missed_the_epoch_of_another_one_continues_at_the_remote
     former.resume()
     assert world.run(30_000, lambda: world.leader(TOPIC, 0) == -1 and former.broker.image.brokers[leader].active)
     other = next(node_id for node_id in world.processes if node_id not in {leader, follower})
-    world.ask(other, 43, 2, ElectLeadersRequest(1, None))  # it reports no log, so only an operator can elect it
+    world.ask(other, ElectLeadersRequest(1, None), 2)  # it reports no log, so only an operator can elect it
     assert world.run(1000, lambda: world.leader(TOPIC, 0) == leader)
     world.run(500)
     assert old.leads
@@ -264,7 +263,7 @@ def test_fsck_finds_nothing_in_logs_that_begin_at_the_remote_end(tmp_path):
 
 
 def test_snapshots_go_with_their_local_segments():
-    world = TieredClients().create_tiered()
+    world = TieredCluster().create_tiered()
     for sequence in range(40):
         world.send_as(IDEMPOTENT, sequence)
         world.run(50)
@@ -274,7 +273,7 @@ def test_snapshots_go_with_their_local_segments():
 
 
 def test_local_damage_without_a_copy_is_left_to_the_store():
-    world = TieredClients(log_scrub_bytes_per_second=0).create_tiered({"local.retention.bytes": "-2"})
+    world = TieredCluster(log_scrub_bytes_per_second=0).create_tiered({"local.retention.bytes": "-2"})
     world.write(10)
     world.uploaded(9)
     log = world.partition.log

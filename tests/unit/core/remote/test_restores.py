@@ -3,7 +3,7 @@
 import pytest
 
 from support.permissions import GuardedBroker, creating, peer_of
-from support.tiered_world import TIERED, TOPIC, TieredWorld
+from support.tiered_cluster import TIERED, TOPIC, TieredCluster
 from tautolog.client.errors import Failed
 from tautolog.client.remote_restore.description import chain
 from tautolog.core.controller.recovery import SKIPPED_EPOCHS
@@ -33,7 +33,7 @@ def restore(world, content, *, name=TOPIC, topic_id=HEX, validate_only=False):
         world.store.data[KEY] = content
     configs = [CreatableTopicConfig(*pair) for pair in (TIERED | {restores.CONFIG: topic_id}).items()]
     request = CreateTopicsRequest([CreatableTopic(name, 1, -1, [], configs)], 5000, validate_only)
-    return world.admin(19, 7, request).topics[0]
+    return world.admin(request, 7).topics[0]
 
 
 def images(world):
@@ -41,7 +41,7 @@ def images(world):
 
 
 def test_topic_appears_with_all_its_segments_and_a_later_epoch_and_the_request_can_be_repeated():
-    world, segments = TieredWorld(3), [segment(10 * number, 10 * number + 10) for number in range(3000)]
+    world, segments = TieredCluster(3), [segment(10 * number, 10 * number + 10) for number in range(3000)]
     seen = set()
     assert restore(world, listed(*segments, start=5), validate_only=True).topic_id == bytes(16)
     assert not any(image.topics for image in images(world))
@@ -74,14 +74,14 @@ def test_topic_appears_with_all_its_segments_and_a_later_epoch_and_the_request_c
     ids=lambda value: value if isinstance(value, str) else "",
 )
 def test_list_that_would_break_the_metadata_is_refused(content, text):
-    world = TieredWorld()
+    world = TieredCluster()
     result = restore(world, content)
     assert (result.error_code, text in result.error_message) == (ErrorCode.KAFKA_STORAGE_ERROR, True), result
     assert not images(world)[0].topics
 
 
 def test_request_cannot_take_the_objects_of_another_topic_or_of_a_deleted_one():
-    world = TieredWorld()
+    world = TieredCluster()
     assert restore(world, listed(segment(0, 10)), name="other").error_code == ErrorCode.KAFKA_STORAGE_ERROR
     assert restore(world, None).error_code == 0
     assert restore(world, None, name="other").error_code == ErrorCode.INCONSISTENT_TOPIC_ID

@@ -3,7 +3,7 @@
 import pytest
 
 from support.stepper import WALL_MS
-from support.tiered_world import TOPIC, TieredWorld, value_of
+from support.tiered_cluster import TOPIC, TieredCluster, value_of
 from tautolog.core.remote import ages
 from tautolog.protocol.messages.produce import PartitionProduceData, ProduceRequest, TopicProduceData
 from tautolog.protocol.records.record import build
@@ -14,7 +14,7 @@ LARGE = {"internal.segment.bytes": str(1 << 20)}
 
 def write_at(world, timestamp):
     data = PartitionProduceData(0, bytes(build([(None, value_of(0))], timestamp=timestamp)))
-    answer = world.ask(1, 0, 9, ProduceRequest(None, -1, 3000, [TopicProduceData(TOPIC, bytes(16), [data])]))
+    answer = world.ask(1, ProduceRequest(None, -1, 3000, [TopicProduceData(TOPIC, bytes(16), [data])]), 9)
     assert answer.responses[0].partition_responses[0].error_code == 0
 
 
@@ -29,7 +29,7 @@ def restart_often(world):
 
 
 def test_short_local_retention_ends_one_segment_in_an_interval():
-    world = TieredWorld(remote_log_manager_task_interval_ms=2000, log_retention_check_interval_ms=100)
+    world = TieredCluster(remote_log_manager_task_interval_ms=2000, log_retention_check_interval_ms=100)
     world.create_tiered(LARGE | {"local.retention.ms": "1"}).write(200, pause_ms=30)
     assert 3 <= len(world.partition.remote.segments) <= 4
     world.uploaded(200, 2500)
@@ -38,7 +38,7 @@ def test_short_local_retention_ends_one_segment_in_an_interval():
 @pytest.mark.parametrize("timestamp", [FUTURE, -1])
 @pytest.mark.parametrize("config", ["local.retention.ms", "segment.ms"])
 def test_age_of_the_active_segment_survives_restarts(config, timestamp):
-    world = TieredWorld().create_tiered(LARGE | {config: "10000"})
+    world = TieredCluster().create_tiered(LARGE | {config: "10000"})
     write_at(world, timestamp)
     restart_often(world)
     assert world.partition.remote.end_offset == 1
@@ -46,7 +46,7 @@ def test_age_of_the_active_segment_survives_restarts(config, timestamp):
 
 @pytest.mark.parametrize("timestamp", [FUTURE, -1])
 def test_no_timestamp_pins_uploaded_segments(timestamp):
-    world = TieredWorld().create_tiered({"local.retention.bytes": "-2", "local.retention.ms": "10000"})
+    world = TieredCluster().create_tiered({"local.retention.bytes": "-2", "local.retention.ms": "10000"})
     write_at(world, timestamp)
     world.write(9)
     world.uploaded(9)
@@ -57,7 +57,7 @@ def test_no_timestamp_pins_uploaded_segments(timestamp):
 
 
 def test_timestamp_in_the_future_does_not_delay_the_upload():
-    world = TieredWorld().create_tiered({"local.retention.bytes": "-2", "remote.copy.lag.ms": "3000"})
+    world = TieredCluster().create_tiered({"local.retention.bytes": "-2", "remote.copy.lag.ms": "3000"})
     write_at(world, FUTURE)
     world.write(3)
     assert not world.run(2500, world.uploads)
@@ -65,7 +65,7 @@ def test_timestamp_in_the_future_does_not_delay_the_upload():
 
 
 def test_damaged_file_of_times_is_written_again():
-    world = TieredWorld().create_tiered(LARGE | {"segment.ms": "10000"})
+    world = TieredCluster().create_tiered(LARGE | {"segment.ms": "10000"})
     world.write(1)
     world.run(1000)
     world.processes[1].disk.replace(f"{world.partition.log.folder}/{ages.NAME}", bytes(19) + b"x")

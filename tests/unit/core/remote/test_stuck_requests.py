@@ -2,7 +2,7 @@
 
 import pytest
 
-from support.tiered_world import TIERED, TOPIC, TieredWorld, value_of
+from support.tiered_cluster import TIERED, TOPIC, TieredCluster, value_of
 from tautolog.core.remote import deletions, keys, removals, sweeps, upkeep
 from tautolog.core.remote.objects import decode_state
 from tautolog.core.remote.slots import STUCK_MS
@@ -34,7 +34,7 @@ def swallow(world, applies):
 
 def add_topic(world, name, partitions):
     topic = CreatableTopic(name, partitions, 1, [], [CreatableTopicConfig(*pair) for pair in TIERED.items()])
-    assert world.admin(19, 7, CreateTopicsRequest([topic], 5000)).topics[0].error_code == 0
+    assert world.admin(CreateTopicsRequest([topic], 5000), 7).topics[0].error_code == 0
     world.run(100)
 
 
@@ -55,7 +55,7 @@ def outages(world):
 
 @pytest.mark.parametrize("trouble", [refuse, swallow])
 def test_one_prefix_does_not_hold_back_other_topics(trouble):
-    world = TieredWorld()
+    world = TieredCluster()
     trouble(world, lambda path: "/locked/" in path)
     add_topic(world, "locked", 40)
     fill(world, "locked", range(40))
@@ -67,7 +67,7 @@ def test_one_prefix_does_not_hold_back_other_topics(trouble):
 
 @pytest.mark.parametrize(("trouble", "milliseconds"), [(refuse, 1000), (swallow, STUCK_MS + 2000)])
 def test_stuck_partitions_do_not_hold_back_the_others_of_their_topic(trouble, milliseconds):
-    world = TieredWorld()
+    world = TieredCluster()
     trouble(world, lambda path: "/0/" in path or "/1/" in path)
     add_topic(world, TOPIC, 8)
     fill(world, TOPIC, range(2))
@@ -76,7 +76,7 @@ def test_stuck_partitions_do_not_hold_back_the_others_of_their_topic(trouble, mi
 
 
 def test_health_names_the_topic_and_the_operation_while_others_work():
-    world = TieredWorld().create_tiered()
+    world = TieredCluster().create_tiered()
     add_topic(world, "locked", 2)
     world.store.fails = lambda request: isinstance(request, Put) and "/locked/" in request.key
     fill(world, "locked", range(2))
@@ -89,7 +89,7 @@ def test_health_names_the_topic_and_the_operation_while_others_work():
 
 
 def test_failed_part_is_sent_again_with_the_same_bytes():
-    world, sent = TieredWorld().create_tiered(), {}
+    world, sent = TieredCluster().create_tiered(), {}
 
     def fails_twice(request):
         if not isinstance(request, Put):
@@ -106,7 +106,7 @@ def test_failed_part_is_sent_again_with_the_same_bytes():
 
 
 def test_many_refused_uploads_try_again_seldom():
-    world, puts = TieredWorld(), []
+    world, puts = TieredCluster(), []
     add_topic(world, TOPIC, 100)
     world.store.fails = lambda request: isinstance(request, Put) and ".data" in request.key and not puts.append(request)
     fill(world, TOPIC, range(100))
@@ -118,7 +118,7 @@ def test_many_refused_uploads_try_again_seldom():
 
 @pytest.mark.parametrize("kind", [Delete, ListObjects])
 def test_marks_do_not_wait_for_other_requests(kind):
-    world = TieredWorld()
+    world = TieredCluster()
     world.store.fails = lambda request: isinstance(request, kind) and f"/{TOPIC}/" in paths(request)[0]
     world.create_tiered().write(4)
     assert world.alter({"max.message.bytes": "100000"})[0] == 0
@@ -128,7 +128,7 @@ def test_marks_do_not_wait_for_other_requests(kind):
 
 
 def test_marks_do_not_wait_for_a_refused_state_for_ever():
-    world = TieredWorld()
+    world = TieredCluster()
     refuse(world, lambda path: keys.STATES in path)
     world.create_tiered().write(7)
     assert not world.run(upkeep.PATIENCE_MS - 1000, lambda: objects(world, ".published"))
@@ -136,7 +136,7 @@ def test_marks_do_not_wait_for_a_refused_state_for_ever():
 
 
 def test_full_store_gets_room_from_retention():
-    world = TieredWorld().create_tiered()
+    world = TieredCluster().create_tiered()
     world.write(10)
     world.uploaded(9)
     world.store.fails = lambda request: isinstance(request, Put)
@@ -149,7 +149,7 @@ def test_full_store_gets_room_from_retention():
 def test_object_under_a_hold_stays_alone(whole_topic, monkeypatch):
     for module in (deletions, removals, sweeps, upkeep):
         monkeypatch.setattr(module, "MOST_WAITING", 12)
-    world = TieredWorld().create_tiered()
+    world = TieredCluster().create_tiered()
     world.write(31)
     world.uploaded(30)
     held = sorted(objects(world, ".data"))[1]
@@ -167,20 +167,20 @@ def test_object_under_a_hold_stays_alone(whole_topic, monkeypatch):
 
 @pytest.mark.parametrize("trouble", [refuse, swallow])
 def test_removal_of_one_topic_does_not_hold_back_that_of_another(trouble):
-    world = TieredWorld().create_tiered()
+    world = TieredCluster().create_tiered()
     add_topic(world, "locked", 1)
     fill(world, "locked", [0])
     world.write(4)
     world.uploaded(3)
     trouble(world, lambda path: "/locked/" in path)
-    world.admin(20, 6, DeleteTopicsRequest([DeleteTopicState("locked")], timeout_ms=5000))
+    world.admin(DeleteTopicsRequest([DeleteTopicState("locked")], timeout_ms=5000), 6)
     world.run(100)
     world.delete_topic()
     assert world.run(5000, lambda: not objects(world, f"/{TOPIC}/"))
 
 
 def test_lost_state_is_written_again():
-    world = TieredWorld().create_tiered()
+    world = TieredCluster().create_tiered()
     world.write(4)
     world.uploaded(3)
     for key in objects(world, keys.STATES):
@@ -189,7 +189,7 @@ def test_lost_state_is_written_again():
 
 
 def test_state_names_no_end_whose_mark_is_not_written():
-    world = TieredWorld().create_tiered()
+    world = TieredCluster().create_tiered()
     world.write(4)
     world.uploaded(3)
     refuse(world, lambda path: path.endswith(".published"))
@@ -202,7 +202,7 @@ def test_state_names_no_end_whose_mark_is_not_written():
 
 def test_silent_link_gets_few_more_uploads():
     """It may only be slow."""
-    world, begun = TieredWorld(), set()
+    world, begun = TieredCluster(), set()
     add_topic(world, TOPIC, 8)
     swallow(world, lambda path: ".data" in path and not begun.add(path.rpartition("/")[0]))
     fill(world, TOPIC, range(8))

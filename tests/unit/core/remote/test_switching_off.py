@@ -1,7 +1,6 @@
 """After tiered storage is switched off, each in-sync replica has all that clients can still read."""
 
-from support.tiered_clients import TieredClients
-from support.tiered_world import TOPIC
+from support.tiered_cluster import TOPIC, TieredCluster
 
 SWITCH_OFF = {"remote.storage.enable": "false", "remote.log.delete.on.disable": "true"}
 
@@ -15,7 +14,7 @@ def follower_of(world):
 
 
 def test_new_replica_copies_the_whole_local_log_and_keeps_it_as_leader():
-    world = TieredClients(3).create_tiered({"local.retention.bytes": "3000"})
+    world = TieredCluster(3).create_tiered({"local.retention.bytes": "3000"})
     leader, late = world.partition.node_id, follower_of(world).node_id
     world.stop(late)
     world.write(25)
@@ -33,7 +32,7 @@ def test_new_replica_copies_the_whole_local_log_and_keeps_it_as_leader():
 
 
 def test_leader_begins_where_a_follower_with_fewer_segments_begins():
-    world = TieredClients(3).create_tiered({"local.retention.bytes": "3000"})
+    world = TieredCluster(3).create_tiered({"local.retention.bytes": "3000"})
     world.write(25)
     world.uploaded(24)
     process = world.processes[follower_of(world).node_id]
@@ -46,7 +45,7 @@ def test_leader_begins_where_a_follower_with_fewer_segments_begins():
 
 
 def test_follower_cannot_make_its_leader_give_up_records_from_after_the_switch():
-    world = TieredClients(3).create_tiered({"local.retention.bytes": "-2"})
+    world = TieredCluster(3).create_tiered({"local.retention.bytes": "-2"})
     world.write(4)
     assert world.alter(SWITCH_OFF)[0] == 0
     world.run(300)

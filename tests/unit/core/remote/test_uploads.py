@@ -3,7 +3,7 @@
 import pytest
 
 from support.stepper import WALL_MS
-from support.tiered_world import TOPIC, TieredWorld, value_of
+from support.tiered_cluster import TOPIC, TieredCluster, value_of
 from tautolog.common.steps import finish
 from tautolog.core.disk_state import DiskProblem, Kind
 from tautolog.core.log.aborted import Aborted
@@ -18,7 +18,7 @@ from tautolog.protocol.records.control import ControlType, EndMarker
 
 
 def test_all_replicas_keep_only_the_tail():
-    world = TieredWorld(3).create_tiered({"remote.storage.enable": "true", "local.retention.bytes": "1"})
+    world = TieredCluster(3).create_tiered({"remote.storage.enable": "true", "local.retention.bytes": "1"})
     world.write(20)
     world.uploaded(18)
     assert world.remote_values() == [value_of(number) for number in range(18)]
@@ -30,7 +30,7 @@ def test_all_replicas_keep_only_the_tail():
 
 
 def test_bucket_describes_the_partition():
-    world = TieredWorld().create_tiered()
+    world = TieredCluster().create_tiered()
     world.write(7)
     world.uploaded(6)
     assert world.alter({"retention.ms": "-1"})[0] == 0
@@ -42,7 +42,7 @@ def test_bucket_describes_the_partition():
 
 
 def test_nothing_is_deleted_while_the_store_is_down():
-    world = TieredWorld(3).create_tiered()
+    world = TieredCluster(3).create_tiered()
     world.store.fails = lambda _request: True
     world.write(10)
     world.run(3000)
@@ -56,7 +56,7 @@ def test_nothing_is_deleted_while_the_store_is_down():
 
 
 def test_new_leader_uploads_the_rest_of_its_own_segment():
-    world = TieredWorld(3).create_tiered({"local.retention.bytes": "-2"})
+    world = TieredCluster(3).create_tiered({"local.retention.bytes": "-2"})
     world.write(1)
     old = world.processes[world.leader(TOPIC, 0)]
     for one in world.replicas:
@@ -87,7 +87,7 @@ def end(world, producer_id, kind):
 
 
 def test_upload_waits_for_the_end_of_a_transaction():
-    world = TieredWorld().create_tiered()
+    world = TieredCluster().create_tiered()
     in_transaction(world, 7)
     world.write(9)
     world.run(2000)
@@ -103,7 +103,7 @@ def test_upload_waits_for_the_end_of_a_transaction():
 
 def test_segment_ends_early_after_many_aborted_transactions(monkeypatch):
     monkeypatch.setattr(uploads, "MOST_ABORTED", 2)
-    world = TieredWorld().create_tiered({"internal.segment.bytes": "2400"})
+    world = TieredCluster().create_tiered({"internal.segment.bytes": "2400"})
     for producer_id in range(7):
         in_transaction(world, producer_id)
         end(world, producer_id, ControlType.ABORT)
@@ -113,7 +113,7 @@ def test_segment_ends_early_after_many_aborted_transactions(monkeypatch):
 
 @pytest.mark.parametrize("config", ["local.retention.ms", "segment.ms"])
 def test_idle_segment_is_uploaded(config):
-    world = TieredWorld(remote_log_manager_task_interval_ms=100).create_tiered({config: "2000"})
+    world = TieredCluster(remote_log_manager_task_interval_ms=100).create_tiered({config: "2000"})
     world.write(1)
     world.run(1900)
     assert not world.uploads()
@@ -122,7 +122,7 @@ def test_idle_segment_is_uploaded(config):
 
 
 def test_local_retention_keeps_copies():
-    world = TieredWorld().create_tiered({"local.retention.bytes": "1500", "local.retention.ms": "60000"})
+    world = TieredCluster().create_tiered({"local.retention.bytes": "1500", "local.retention.ms": "60000"})
     world.write(13)
     world.uploaded(12)
     assert world.partition.log.start_offset == 6
@@ -131,7 +131,7 @@ def test_local_retention_keeps_copies():
 
 
 def test_copies_keep_to_their_rate():
-    world = TieredWorld(
+    world = TieredCluster(
         remote_log_manager_copy_max_bytes_per_second=1000,
         remote_log_manager_copy_quota_window_num=2,
         remote_log_manager_copy_quota_window_size_seconds=3,
@@ -146,7 +146,7 @@ def test_copies_keep_to_their_rate():
 
 
 def test_copy_lag_delays_the_upload():
-    world = TieredWorld().create_tiered(
+    world = TieredCluster().create_tiered(
         {"local.retention.bytes": "-2", "remote.copy.lag.ms": "5000", "remote.copy.lag.bytes": "1500"}
     )
     world.write(10)
@@ -156,7 +156,7 @@ def test_copy_lag_delays_the_upload():
 
 
 def test_disabled_copy_keeps_both_parts():
-    world = TieredWorld().create_tiered()
+    world = TieredCluster().create_tiered()
     world.write(4)
     world.uploaded(3)
     assert world.alter({"remote.log.copy.disable": "true", "local.retention.bytes": "-2"})[0] == 0
@@ -168,7 +168,7 @@ def test_disabled_copy_keeps_both_parts():
 
 
 def test_existing_topic_is_uploaded_from_its_start():
-    world = TieredWorld().create_tiered({"remote.storage.enable": "false"})
+    world = TieredCluster().create_tiered({"remote.storage.enable": "false"})
     world.write(10)
     assert world.delete_records(4) == (0, 4)
     assert world.alter({"remote.storage.enable": "true"})[0] == 0
@@ -178,7 +178,7 @@ def test_existing_topic_is_uploaded_from_its_start():
 
 
 def test_damaged_batch_is_not_uploaded():
-    world = TieredWorld().create_tiered()
+    world = TieredCluster().create_tiered()
     world.write(3)
     world.processes[1].disk.overwrite(world.partition.log.segments[0].log_path, 900, b"x")
     world.write(4)
@@ -192,7 +192,7 @@ def is_upload(request):
 
 
 def test_failed_put_is_repeated_with_the_same_bytes():
-    world = TieredWorld().create_tiered()
+    world = TieredCluster().create_tiered()
     puts = []
     world.store.fails = lambda request: is_upload(request) and (puts.append(request) or len(puts) < 5)
     world.write(4)
@@ -202,7 +202,7 @@ def test_failed_put_is_repeated_with_the_same_bytes():
 
 
 def test_snapshot_has_the_remote_segments():
-    world = TieredWorld().create_tiered({"internal.segment.bytes": "400"})
+    world = TieredCluster().create_tiered({"internal.segment.bytes": "400"})
     world.write(53, pause_ms=1)
     world.uploaded(52)
     world.delete_records(1)
@@ -213,7 +213,7 @@ def test_snapshot_has_the_remote_segments():
 
 
 def test_full_disk_gives_up_only_its_copies():
-    world = TieredWorld().create_tiered({"local.retention.bytes": "-2"})
+    world = TieredCluster().create_tiered({"local.retention.bytes": "-2"})
     world.write(7)
     world.uploaded(6)
     world.store.fails = lambda request: isinstance(request, Put)
@@ -225,7 +225,7 @@ def test_full_disk_gives_up_only_its_copies():
 
 @pytest.mark.parametrize(("segment_bytes", "uploaded"), [("4096", 2), ("1048576", 0)])
 def test_full_disk_uploads_the_active_segment_unless_it_is_tiny(segment_bytes, uploaded):
-    world = TieredWorld().create_tiered({"internal.segment.bytes": segment_bytes})
+    world = TieredCluster().create_tiered({"internal.segment.bytes": segment_bytes})
     world.write(2)
     world.processes[1].step(lambda _now: world.broker.disk.change(DiskProblem(Kind.FULL, "it is full")))
     world.run(1000)
@@ -233,13 +233,13 @@ def test_full_disk_uploads_the_active_segment_unless_it_is_tiny(segment_bytes, u
 
 
 def test_default_segment_holds_the_largest_batch():
-    world = TieredWorld()
+    world = TieredCluster()
     world.try_create({"remote.storage.enable": "true", "local.retention.bytes": "0", "max.message.bytes": "40000000"})
     assert world.partition.log.config.segment_bytes == 40_000_000
 
 
 def test_deletion_does_not_read_the_segments_for_their_producers(monkeypatch):
-    world = TieredWorld(3).create_tiered({"local.retention.bytes": "1"})
+    world = TieredCluster(3).create_tiered({"local.retention.bytes": "1"})
     in_transaction(world, 7)
     end(world, 7, ControlType.COMMIT)
     monkeypatch.delattr("tautolog.core.log.log.replay_producers")
@@ -249,7 +249,7 @@ def test_deletion_does_not_read_the_segments_for_their_producers(monkeypatch):
 
 
 def test_follower_with_another_history_deletes_nothing():
-    world = TieredWorld(3).create_tiered({"local.retention.bytes": "-2"})
+    world = TieredCluster(3).create_tiered({"local.retention.bytes": "-2"})
     world.write(7)
     world.uploaded(6)
     follower = next(one for one in world.replicas if not one.leads)
@@ -259,7 +259,7 @@ def test_follower_with_another_history_deletes_nothing():
 
 
 def test_refused_segment_is_reported_once_and_stays_on_the_disk(monkeypatch):
-    world = TieredWorld().create_tiered()
+    world = TieredCluster().create_tiered()
     with monkeypatch.context() as refusing:
         refusing.setattr("tautolog.core.controller.remote_logs.altered", lambda *_: ErrorCode.UNSUPPORTED_VERSION)
         world.write(4)
@@ -271,7 +271,7 @@ def test_refused_segment_is_reported_once_and_stays_on_the_disk(monkeypatch):
 
 def test_store_that_never_answers_holds_only_a_few_parts():
     """Retention ends each upload after a moment, but its puts keep their memory."""
-    world = TieredWorld().create_tiered({"retention.bytes": "1500"})
+    world = TieredCluster().create_tiered({"retention.bytes": "1500"})
     process, puts = world.processes[1], []
     carry_out = process.carry_out
     process.carry_out = lambda effect: (puts.append if isinstance(effect, StoreCall) else carry_out)(effect)

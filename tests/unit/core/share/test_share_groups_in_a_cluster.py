@@ -32,13 +32,13 @@ class Member:
         self.seen = []
         self.confirmed = []
 
-    def ask(self, key, body):
+    def ask(self, body):
         leader = self.world.leader("orders", 0)
         process = self.world.processes.get(leader)
         if process is None or not process.up or not process.ready:
             self.epoch = 0
             return None
-        answer = self.world.ask(leader, key, 2, body, 8000)
+        answer = self.world.ask(leader, body, 2, 8000)
         self.epoch = 0 if answer is None or answer.error_code else self.epoch + 1
         return answer if self.epoch else None
 
@@ -46,14 +46,14 @@ class Member:
         """Fetch once, and accept what was acquired. Return whether there were records."""
         topic = fetching.FetchTopic(self.topic_id, [fetching.FetchPartition(0)])
         limits = {"max_wait_ms": 500, "min_bytes": 1, "max_records": 3, "batch_size": 3}
-        answer = self.ask(78, fetching.ShareFetchRequest(GROUP, self.name, self.epoch, topics=[topic], **limits))
+        answer = self.ask(fetching.ShareFetchRequest(GROUP, self.name, self.epoch, topics=[topic], **limits))
         found = [] if answer is None else acquired(answer)
         self.seen += [offset for offset, _, _ in found]
         if not found:
             return False
         batches = [acknowledging.AcknowledgementBatch(offset, offset, [ACCEPT]) for offset, _, _ in found]
         topic = acknowledging.AcknowledgeTopic(self.topic_id, [acknowledging.AcknowledgePartition(0, batches)])
-        answer = self.ask(79, acknowledging.ShareAcknowledgeRequest(GROUP, self.name, self.epoch, False, [topic]))
+        answer = self.ask(acknowledging.ShareAcknowledgeRequest(GROUP, self.name, self.epoch, False, [topic]))
         if answer is not None and not answer.responses[0].partitions[0].error_code:
             self.confirmed += [offset for offset, _, _ in found]
         return True
@@ -64,12 +64,12 @@ def group_of(world, start_offset=0):
     world.create("orders")
     topic_id = world.processes[1].broker.image.topics["orders"].topic_id
     name = name_of(GROUP, topic_id, 0)
-    world.ask(1, 10, 6, FindCoordinatorRequest(key_type=2, coordinator_keys=[name]))
+    world.ask(1, FindCoordinatorRequest(key_type=2, coordinator_keys=[name]), 6)
     assert world.run(3000, lambda: world.leader(SHARE_STATE_TOPIC, 0) > 0)
     world.run(200)
     state = initializing.InitializeStateData(topic_id, [initializing.PartitionData(0, 0, start_offset)])
     answer = world.ask(
-        world.leader(SHARE_STATE_TOPIC, 0), 83, 0, initializing.InitializeShareGroupStateRequest(GROUP, [state])
+        world.leader(SHARE_STATE_TOPIC, 0), initializing.InitializeShareGroupStateRequest(GROUP, [state]), 0
     )
     assert answer.results[0].partitions[0].error_code == 0
     for number in range(20):
@@ -105,14 +105,14 @@ def test_removed_replica_does_not_choose_the_start_offset():
     group_of(world, start_offset=-1)
     config = configuring.AlterableConfig("share.auto.offset.reset", 0, "by_duration:PT1H")
     resource = configuring.AlterConfigsResource(Resource.GROUP, GROUP, [config])
-    world.ask(1, 44, 1, configuring.IncrementalAlterConfigsRequest([resource]))
+    world.ask(1, configuring.IncrementalAlterConfigsRequest([resource]), 1)
     old, late = world.processes[world.leader("orders", 0)], []
     with pytest.MonkeyPatch.context() as patch:
         patch.setattr(ShareLeader, "_loaded", lambda *arguments: late.append(arguments))
         assert not Member(world, "a").round()
     others = [node for node in world.processes if node != old.node_id]
     target = moving.ReassignableTopic("orders", [moving.ReassignablePartition(0, others)])
-    world.ask(1, 45, 1, moving.AlterPartitionReassignmentsRequest(topics=[target]))
+    world.ask(1, moving.AlterPartitionReassignmentsRequest(topics=[target]), 1)
     assert world.run(1000, lambda: old.broker.replicas.get("orders", 0) is None)
     old.step(lambda _: ShareLeader._loaded(*late[0]))
     world.run(100)

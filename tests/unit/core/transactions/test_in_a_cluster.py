@@ -7,10 +7,9 @@ from support.stepper import WALL_MS
 from support.transactional import NAME
 from tautolog.core.api import write_txn_markers
 from tautolog.core.metadata.names import TRANSACTIONS_TOPIC
-from tautolog.core.runtime.node import Peer, Request
+from tautolog.core.runtime.node import Peer
 from tautolog.protocol.errors import ErrorCode
 from tautolog.protocol.messages import alter_partition_reassignments as moving
-from tautolog.protocol.messages import api_keys
 from tautolog.protocol.messages.add_offsets_to_txn import AddOffsetsToTxnRequest
 from tautolog.protocol.messages.add_partitions_to_txn import AddPartitionsToTxnRequest, AddPartitionsToTxnTopic
 from tautolog.protocol.messages.elect_leaders import ElectLeadersRequest, TopicPartitions
@@ -27,9 +26,9 @@ class Producer:
     def __init__(self):
         self.world = world = ClusterWorld(1, transaction_state_log_num_partitions=1).start()
         world.create("orders", 3)
-        world.ask(1, api_keys.FIND_COORDINATOR, 4, FindCoordinatorRequest(key_type=1, coordinator_keys=[NAME]))
+        world.ask(1, FindCoordinatorRequest(key_type=1, coordinator_keys=[NAME]), 4)
         world.run(500)
-        answer = world.ask(self.coordinator, api_keys.INIT_PRODUCER_ID, 5, InitProducerIdRequest(NAME, 60_000))
+        answer = world.ask(self.coordinator, InitProducerIdRequest(NAME, 60_000), 5)
         self.id, self.epoch = answer.producer_id, answer.producer_epoch
         self.index = next(index for index in range(3) if world.leader("orders", index) != self.coordinator)
         self.leader = world.leader("orders", self.index)
@@ -46,10 +45,10 @@ class Producer:
         fields = {"producer_id": self.id, "producer_epoch": self.epoch, "base_sequence": 0}
         data = PartitionProduceData(self.index, build([(None, b"v")], timestamp=WALL_MS, transactional=True, **fields))
         body = ProduceRequest(NAME, -1, 5000, [TopicProduceData("orders", partition_data=[data])])
-        return self.world.ask(self.leader, api_keys.PRODUCE, 12, body).responses[0].partition_responses[0].error_code
+        return self.world.ask(self.leader, body, 12).responses[0].partition_responses[0].error_code
 
     def end(self, *, commit=True):
-        answer = self.world.ask(self.coordinator, api_keys.END_TXN, 5, EndTxnRequest(NAME, self.id, self.epoch, commit))
+        answer = self.world.ask(self.coordinator, EndTxnRequest(NAME, self.id, self.epoch, commit), 5)
         if not answer.error_code:
             self.epoch = answer.producer_epoch
         return answer.error_code
@@ -59,8 +58,8 @@ class Producer:
         body = moving.AlterPartitionReassignmentsRequest(
             topics=[moving.ReassignableTopic(TRANSACTIONS_TOPIC, [partition])]
         )
-        self.world.ask(1, api_keys.ALTER_PARTITION_REASSIGNMENTS, 0, body)
-        self.world.ask(1, api_keys.ELECT_LEADERS, 2, ElectLeadersRequest(0, [TopicPartitions(TRANSACTIONS_TOPIC, [0])]))
+        self.world.ask(1, body, 0)
+        self.world.ask(1, ElectLeadersRequest(0, [TopicPartitions(TRANSACTIONS_TOPIC, [0])]), 2)
         self.world.run(100)
         assert self.coordinator == node_id
 
@@ -85,26 +84,24 @@ def test_old_producer_aborts_a_transaction_that_markers_have_kept_from_beginning
     """librdkafka does this. Only the order on one connection shows that it does not mean the committed transaction."""
     world, identity = producer.world, (NAME, producer.id, producer.epoch)
     process = world.processes[producer.coordinator]
-    world.ask(1, api_keys.FIND_COORDINATOR, 4, FindCoordinatorRequest(coordinator_keys=["g"]))
+    world.ask(1, FindCoordinatorRequest(coordinator_keys=["g"]), 4)
     world.run(500)
 
-    def ask(key, body, connection=1):
+    def ask(body, connection=1):
         answers = []
-        process.step(
-            process.broker.receive, Peer(-10 - connection, "/client"), Request(key, 3, "", body, answers.append)
-        )
+        process.request(body, 3, answers.append, peer=Peer(-10 - connection, "/client"), client_id="")
         assert world.run(1000, lambda: answers)
         return answers[0]
 
     def add(connection=1, *, offsets=False):
         if offsets:
-            return ask(api_keys.ADD_OFFSETS_TO_TXN, AddOffsetsToTxnRequest(*identity, "g"), connection).error_code
+            return ask(AddOffsetsToTxnRequest(*identity, "g"), connection).error_code
         body = AddPartitionsToTxnRequest([], *identity, [AddPartitionsToTxnTopic("orders", [producer.index])])
-        (topic,) = ask(api_keys.ADD_PARTITIONS_TO_TXN, body, connection).results_by_topic_v3_and_below
+        (topic,) = ask(body, connection).results_by_topic_v3_and_below
         return topic.results_by_partition[0].partition_error_code
 
     def end(*, commit):
-        return ask(api_keys.END_TXN, EndTxnRequest(*identity, commit)).error_code
+        return ask(EndTxnRequest(*identity, commit)).error_code
 
     assert add() == 0
     with pytest.MonkeyPatch.context() as patch:
