@@ -15,8 +15,7 @@ from tools.markdown import prose, table
 
 PUBLIC = {
     "tautolog.worker": "Handlers in a consumer group. Guide: [write a worker](../how-to/write-a-worker.md).",
-    "tautolog.testing": "Tests of your application, with [real brokers](../how-to/test-my-application.md) or "
-    "[in the simulator](../how-to/simulate-my-application.md).",
+    "tautolog.testing": "Tests with real brokers or in the simulator. Guide: [test my application](../how-to/test-my-application.md).",
     "tautolog_checkers": "Checks a [history](histories.md), as [`tautolog check`](checkers.md) does.",
     "tautolog.campaign": "Runs of the simulator, as [`tautolog simulate`](../how-to/simulate.md) makes them.",
     "tautolog_spec": "The [formal models](models.md) and the catalogue of bugs, as data.",
@@ -42,6 +41,7 @@ HANDED_OUT = {
     "tautolog.testing": [
         "tautolog.testing.run.Settings",
         "tautolog.testing.brokers.Brokers",
+        "tautolog.testing.application.program.Program",
         "tautolog.testing.last_read.Record",
         "tautolog.testing.world.SimulatedWorld",
         "tautolog.testing.world.Kafka",
@@ -55,7 +55,8 @@ HANDED_OUT = {
 """Classes whose objects a program gets but does not create."""
 
 INTERNAL = {
-    "Kafka": {"begin_test", "end_test", "begin_shared_test", "end_shared_test", "report", "carry_out"},
+    "Kafka": {"begin_test", "end_test", "begin_shared_test", "end_shared_test", "report", "carry_out", "real_name"},
+    "Program": {"report", "report_to", "require_working"},
     "Message": {"restore", "original_offset", "origin", "first_timestamp", "last_span"},
     "Outbox": {"seal"},
     "Host": {"process"},

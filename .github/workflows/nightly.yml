@@ -28,6 +28,7 @@ jobs:
           distribution: temurin
           java-version: "17"
       - run: sudo apt-get update -qq && sudo apt-get install -y -qq redis-server kcat postgresql pgbouncer
+      - run: npm ci --prefix examples/node_kafkajs --ignore-scripts
       - uses: mamba-org/setup-micromamba@v2
       - name: Install Valkey and SeaweedFS, because their tests are skipped without them
         run: |

@@ -15,6 +15,10 @@ from tautolog.client.errors import Failed, InvalidInput
 SECTIONS = {
     "Test an application or a Kafka": {
         "demo": ("testing.demo", "Kill a broker while clients use it, then check that nothing is lost."),
+        "test": (
+            "testing.application",
+            "Kill, stop, pause and cut off your program, and check that it loses no record.",
+        ),
         "record": ("testing.record", "Use any Kafka cluster while it fails, then check that nothing is lost."),
         "check": ("testing.check", "Check the history of a run: yours, Jepsen's or Tautolog's."),
         "convert": ("testing.convert", "Convert a history to another format."),

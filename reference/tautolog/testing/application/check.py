@@ -170,6 +170,10 @@ class Check:
         groups = self._committed.get(record.partition)
         return groups is not None and min(groups.values()) > record.offset
 
+    def _receivers(self, record: Record) -> list[str]:
+        deliveries = (one for one in self._events if one.kind == "delivered" and one.partition == record.partition)
+        return [one.actor for one in deliveries if one.first <= record.offset < one.end]
+
     def _is_lost(self, found: Comparison, name: str, *, timed_out: bool) -> bool:
         record = found.records[name][-1]
         committed = self._is_committed(record)
@@ -177,13 +181,7 @@ class Check:
             return committed or timed_out
         if not timed_out or not committed:
             return False
-        return found.later_of_partition(record) or all(
-            event.actor in self._ended
-            for event in self._events
-            if event.kind == "delivered"
-            and event.partition == record.partition
-            and event.first <= record.offset < event.end
-        )
+        return found.later_of_partition(record) or self._ended.issuperset(self._receivers(record))
 
     def _is_done(self, found: Comparison, quiet_s: float) -> bool:
         """A record that is not committed can come again, so its result is not yet the only one."""
@@ -207,9 +205,7 @@ class Check:
             )
         records = found.records[name]
         if kind is Lost:
-            what, advice = "is lost", "Kafka does not deliver a record again once a later offset is committed."
-            if not self._is_committed(records[-1]):
-                advice = "A later record of its key was processed."
+            what, advice = "is lost", self._why_lost(records[-1])
         elif kind is Duplicated:
             what = f"was processed {_times(found.counts[name])}"
             advice = "Kafka delivers a record again until a later offset is committed. If that does no harm, allow duplicates."
@@ -226,6 +222,16 @@ class Check:
             advice += f"\nThe same happened to {len(others)} more: {named}{', …' * (len(others) > NAMED)}"
         story = tell(f"{name!r:.80} {what}", records, self._events)
         return kind(f"{story}\n{advice}", story)
+
+    def _why_lost(self, record: Record) -> str:
+        deliveries = len(self._receivers(record))
+        if not deliveries:
+            return "No consumer got it. A group without a committed offset begins at the end, unless auto.offset.reset is earliest."
+        if deliveries > 1:
+            return "It came again, and still has no result. Does the application mark a record as done before it is?"
+        if self._is_committed(record):
+            return "Its offset was committed without its result, so Kafka does not deliver it again."
+        return "The application has gone on to later records of its key."
 
     def _unfinished(self, found: Comparison) -> Unfinished:
         if not found.records:
