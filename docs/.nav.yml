@@ -4,6 +4,7 @@ nav:
   - Test an application:
       - how-to/test-my-application.md
       - how-to/simulate-my-application.md
+      - reference/testing.md
       - explanation/experiments.md
       - how-to/check-your-kafka.md
       - reference/checkers.md
