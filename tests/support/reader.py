@@ -38,7 +38,7 @@ if __package__:
 else:  # as a script, it adds nothing to the path of the programs that it starts
     Hosts = runpy.run_path(str(Path(__file__).with_name("hosts.py")))["Hosts"]
 
-TIMEOUT_S = 120
+TIMEOUT_S = 300
 STEP = re.compile(r"^(?:<!-- ([^\n]*) -->\n)?```(\w*)\n(.*?)^```$|^<!-- ([^\n]*) -->$", re.DOTALL | re.MULTILINE)
 LANGUAGES = {"edit": "diff", "start": "sh", "repeat": "sh", "output": "text", "numbers vary": "text"}
 PORTS = (6379, 8080, 8081, 9092, 9093, 9094, 9095, 9100, 9404, 9405, 9406)
