@@ -41,7 +41,7 @@ while not stopping:
     else:
         with open("charged", "ab") as charged:  # noqa: PTH123  # it starts often, and pathlib needs time
             charged.write(order.value() + b"\n")
-    if mode != "commit-first":
+    if mode not in {"commit-first", "timer"}:
         consumer.commit(order, asynchronous=False)
     time.sleep(0.005)
 consumer.close()

@@ -52,6 +52,8 @@ class Exchange:
     answer: Any = None
     places: list[Place] = attrs.field(factory=list)
     """The partitions that a fetch asks for, or for which a commit has a new offset. With the answer of a fetch: those with records."""
+    offsets: dict[Place, int] = attrs.field(factory=dict)
+    """Where a fetch begins."""
 
 
 class Traffic:
@@ -158,9 +160,9 @@ class Conversation:
     def _asked(self, exchange: Exchange) -> None:
         request = exchange.request
         if exchange.key == api_keys.FETCH:
-            asked = {place: part.fetch_offset for place, part in self._partitions(request.topics)}
-            self._positions |= asked
-            exchange.places = list(asked)
+            exchange.offsets = {place: part.fetch_offset for place, part in self._partitions(request.topics)}
+            exchange.places = list(exchange.offsets)
+            self._positions |= exchange.offsets
         elif exchange.key == api_keys.SHARE_FETCH:
             exchange.places = [place for place, _ in self._partitions(request.topics)]
         elif exchange.key == api_keys.OFFSET_COMMIT:

@@ -42,7 +42,9 @@ def test_commit_before_the_work_loses_a_record_and_the_story_says_how(billing, t
             "orders", tmp_path / "charged", moments="after_commit", seeds=[7]
         )
     text = str(failure.value)
-    name, offset = re.match(r"'(\d+)' is lost \(key 'key-\d+', offset (\d+) of partition \d of orders\)", text).groups()
+    name, offset = re.match(
+        r"record '(\d+)' is lost \(key 'key-\d+', offset (\d+) of partition \d of orders\)", text
+    ).groups()
     assert name not in (tmp_path / "charged").read_text().split()
     story = ("run \\d +gets it, ", f"commits offset {int(offset) + 1}, which is past it", "just after a commit")
     assert re.search(".*".join(story), text, re.DOTALL)
@@ -60,6 +62,14 @@ def test_produce_without_a_flush_loses_a_record(billing, kafka):
     with pytest.raises(Lost, match=r"(?s)which is past it.*is killed before its produced records reach Kafka"):
         billing("no-flush").assert_survives(
             "orders", lambda: kafka.records("invoices"), faults="kill", moments="before_produce", allow="duplicates"
+        )
+
+
+def test_group_that_begins_at_the_end_loses_what_comes_before_its_first_commit(billing, tmp_path):
+    program = billing("timer", "auto.offset.reset=latest", "enable.auto.commit=true", "auto.commit.interval.ms=1500")
+    with pytest.raises(Lost, match=r"never got it.*auto\.offset\.reset"):
+        program.assert_survives(
+            "orders", tmp_path / "charged", faults="kill", moments="before_commit", allow="duplicates"
         )
 
 

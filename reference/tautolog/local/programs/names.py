@@ -6,7 +6,7 @@ FAULTS: Final = {"kill": "is killed", "stop": "gets SIGTERM", "pause": "is pause
 """Each fault, and its words in a story."""
 
 MOMENTS: Final = {
-    "after_fetch": "just after a fetch",
+    "after_fetch": "in its work after a fetch",
     "before_commit": "before its commit reaches Kafka",
     "after_commit": "just after a commit, before the answer reaches it",
     "before_produce": "before its produced records reach Kafka",

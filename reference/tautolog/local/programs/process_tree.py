@@ -97,7 +97,7 @@ class ProcessTree:
     async def kill(self) -> None:
         """Kill all processes, and wait until they have closed their files."""
         self.send(signal.SIGKILL)
-        while self.members():
+        while self._known:
             await asyncio.sleep(POLL_S)
             self.send(signal.SIGKILL)
         self._first.wait()

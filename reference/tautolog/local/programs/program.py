@@ -50,6 +50,8 @@ class Program:
         """How often each instance has ended by itself since it committed, or since a fault."""
         self._seen: set[str] = set()
         self._readers: dict[Place, Run] = {}
+        self._starts: dict[Place, int] = {}
+        """Where the present reader of each partition has begun."""
         self._fetched_at: dict[Run, float] = {}
         self._work_s = 0.02
 
@@ -75,7 +77,7 @@ class Program:
             "struck": self._struck,
             "failures": min(self._failures.values()),
             "seen": sorted(self._seen),
-            "reads": list(self._readers),
+            "reads": [(*place, offset) for place, offset in self._starts.items()],
         }
 
     def forget_failures(self) -> None:
@@ -141,7 +143,9 @@ class Program:
         if run.has_ended:
             return
         if exchange.key in FETCHES and exchange.answer is None:
-            self._readers |= dict.fromkeys(exchange.places, run)
+            for place in exchange.places:
+                if self._readers.get(place) is not run:
+                    self._readers[place], self._starts[place] = run, exchange.offsets.get(place, 0)
         if moment is None:
             return
         self._measure(run, moment)

@@ -220,16 +220,18 @@ class Check:
         if others:
             named = ", ".join(f"{one!r:.40}" for one in others[:NAMED])
             advice += f"\nThe same happened to {len(others)} more: {named}{', …' * (len(others) > NAMED)}"
-        story = tell(f"{name!r:.80} {what}", records, self._events)
+        story = tell(f"record {name!r:.80} {what}", records, self._events)
         return kind(f"{story}\n{advice}", story)
 
     def _why_lost(self, record: Record) -> str:
-        deliveries = len(self._receivers(record))
-        if not deliveries:
-            return "No consumer got it. A group without a committed offset begins at the end, unless auto.offset.reset is earliest."
-        if deliveries > 1:
+        receivers = self._receivers(record)
+        commits = (one for one in self._events if one.kind == "committed" and one.partition == record.partition)
+        committer = next((one.actor for one in commits if one.end > record.offset), None)
+        if committer is not None and committer not in receivers:
+            return "The consumer that committed past it never got it. Without auto.offset.reset=earliest, a new group begins at the end."
+        if len(receivers) > 1:
             return "It came again, and still has no result. Does the application mark a record as done before it is?"
-        if self._is_committed(record):
+        if committer is not None:
             return "Its offset was committed without its result, so Kafka does not deliver it again."
         return "The application has gone on to later records of its key."
 
@@ -237,7 +239,7 @@ class Check:
         if not found.records:
             return Unfinished(f"{self.topic} has no records to process, so the check proves nothing")
         name = found.missing[0]
-        story = tell(f"{name!r:.80} has no result yet", found.records[name], self._events)
+        story = tell(f"record {name!r:.80} has no result yet", found.records[name], self._events)
         return Unfinished(
             f"{story}\nThe application has processed {found.processed} of {len(found.records)} records, and then nothing for "
             f"{self._timeout_s:g} s. It is stuck, or has skipped this record, or needs a longer timeout.",

@@ -13,7 +13,7 @@ MOST_FAULTS: Final = 3
 """How many faults and ends of an actor follow each delivery."""
 OUTAGE_S: Final = 10.0
 """How long before a delivery the fault of a server may have begun."""
-COLUMN, ROW, MARGIN = 190, 46, 90
+COLUMN, ROW, MARGIN = 290, 46, 90
 STYLE: Final = """svg { margin: 12px 20px; } text { fill: var(--ink); font-size: 13px; paint-order: stroke; stroke: var(--paper); stroke-width: 4px; }
 .name { font-weight: 600; text-anchor: middle; } .time { fill: var(--soft); } .lane { stroke: var(--line); stroke-width: 3; }
 .message { stroke: var(--ink); stroke-width: 1.5; fill: var(--ink); } circle { fill: var(--bad); } text.fault { fill: var(--bad); }"""

@@ -82,9 +82,10 @@ class Survival:
         """Wait until the program reads the topic, since a new group may begin at its end. Note which ids are from earlier."""
         __tracebackhide__ = True
         check, deadline = self._check, time.monotonic() + self._timeout_s
-        while len(reads := {number for topic, number in self._refresh()["reads"] if topic == check.topic}) < partitions:
+        self._refresh()
+        while len(reads := self._starts()) < partitions:
             if time.monotonic() > deadline:
-                others = ", ".join(sorted({topic for topic, _ in self._state["reads"]} - {check.topic}))
+                others = ", ".join(sorted({topic for topic, *_ in self._state["reads"]} - {check.topic}))
                 advice = (
                     f"It reads {others}."
                     if others
@@ -93,8 +94,13 @@ class Survival:
                 what = f"only {len(reads)} of the {partitions} partitions of" if reads else "nothing from"
                 raise Unfinished(f"the program has fetched {what} {check.topic} in {self._timeout_s:g} s. {advice}")
             time.sleep(POLL_S)
+            self._refresh()
         check.ignored |= {name for record in earlier() if (name := id_of(record, check.how)) is not None}
         check.ignored |= set(ids_of(self._first_results(), check.how))
+
+    def _starts(self) -> dict[int, int]:
+        """Where the present reader of each partition has begun."""
+        return {number: offset for topic, number, offset in self._state["reads"] if topic == self._check.topic}
 
     def _first_results(self) -> Any:
         """A program may create its table with the first result, so an error that lasts means that there are none."""
@@ -160,8 +166,9 @@ class Survival:
     def _until_progress(self) -> None:
         """Wait for the result of a new record. It is sent in any case, because all records that wait may be lost."""
         __tracebackhide__ = True
-        fresh = {id_of(record, self._check.how) for record in self._send(self._load.round)}
-        while fresh.isdisjoint(self._check.comparison.counts):
+        first = len(self._sent)
+        self._send(self._load.round)
+        while all(id_of(one, self._check.how) not in self._check.comparison.counts for one in self._sent[first:]):
             self._work()
         self._refresh()
 
@@ -169,8 +176,9 @@ class Survival:
         __tracebackhide__ = True
         before = self._check.comparison.processed
         self._look()
-        found = self._check.comparison
-        waiting = sum(not found.later_of_partition(found.records[name][-1]) for name in found.missing)
+        found, starts = self._check.comparison, self._starts()
+        missing = (found.records[name][-1] for name in found.missing)
+        waiting = sum(one.offset >= starts[one.partition] and not found.later_of_partition(one) for one in missing)
         wanted = max(self._load.round, min(3 * (found.processed - before), MOST_AT_ONCE))
         if waiting < wanted and len(self._sent) == self._compared:
             self._send(wanted - waiting)
