@@ -8,7 +8,7 @@ FAULTS: Final = {"kill": "is killed", "stop": "gets SIGTERM", "pause": "is pause
 MOMENTS: Final = {
     "after_fetch": "in its work after a fetch",
     "before_commit": "before its commit reaches Kafka",
-    "after_commit": "just after a commit, before the answer reaches it",
+    "after_commit": "just after a commit",
     "before_produce": "before its produced records reach Kafka",
     "after_produce": "between a produce and its answer",
     "in_transaction": "inside a transaction",

@@ -67,7 +67,7 @@ class Story(NamedTuple):
                 shapes.append(f'<circle cx="{x}" cy="{y}" r="6"/>')
                 shapes.append(f'<text class="fault" x="{x + 14}" y="{y + 4}">{plain(words)}</text>')
         header = f'<header><h1>{plain(self.headline)}</h1><p class="soft">{plain(self.place)}</p></header>'
-        drawing = f'<svg role="img" width="{max(lanes.values()) + 560}" height="{height}">{"".join(shapes)}</svg>'
+        drawing = f'<svg role="img" width="{max(lanes.values()) + 620}" height="{height}">{"".join(shapes)}</svg>'
         return document(self.headline, header + drawing, STYLE, Outcome.VIOLATED)
 
 
