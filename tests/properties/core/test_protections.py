@@ -42,12 +42,12 @@ class Scenario(ClusterWorld):
         self.check()
         return len(self.committed["orders", 0]) > before
 
-    def down(self, node_id, *, power=False):
+    def crash(self, node_id, *, power=False):
         process = self.processes[node_id]
         process.power_off() if power else process.kill()
         self.run(2000)
 
-    def up(self, node_id):
+    def restart(self, node_id):
         self.processes[node_id].start()
         self.run(3000)
 
@@ -64,11 +64,11 @@ def too_small_isr_commits_nothing(seed, without):
     world = Scenario(seed, without)
     assert world.write(b"one")
     for node_id in world.others:
-        world.down(node_id)
+        world.crash(node_id)
     world.write(b"two", acks=1)
-    world.down(world.first)
-    world.up(world.others[0])
-    world.up(world.others[1])
+    world.crash(world.first)
+    world.restart(world.others[0])
+    world.restart(world.others[1])
     world.nothing_is_lost()
 
 
@@ -76,9 +76,9 @@ def last_replica_loses_its_disk(seed, without):
     world = Scenario(seed, without, synced=False)
     assert world.write(b"one")
     for node_id in world.others:
-        world.down(node_id)
-    world.down(world.first, power=True)
-    world.up(world.first)
+        world.crash(node_id)
+    world.crash(world.first, power=True)
+    world.restart(world.first)
     world.nothing_is_lost()
 
 
@@ -86,21 +86,21 @@ def eligible_replica_loses_its_disk(seed, without):
     world = Scenario(seed, without, synced=False)
     assert world.write(b"one")
     for node_id in world.others:
-        world.down(node_id)
-    world.down(world.state.elr[0], power=True)
+        world.crash(node_id)
+    world.crash(world.state.elr[0], power=True)
     eligible = world.state.elr[0]
-    world.down(world.first)
-    world.up(eligible)
+    world.crash(world.first)
+    world.restart(eligible)
     world.nothing_is_lost()
 
 
 def unclean_election_is_disabled(seed, without):
     world = Scenario(seed, without, min_insync_replicas=1)
     for node_id in world.others:
-        world.down(node_id)
+        world.crash(node_id)
     assert world.write(b"one")
-    world.down(world.first)
-    world.up(world.others[0])
+    world.crash(world.first)
+    world.restart(world.others[0])
     world.nothing_is_lost()
 
 

@@ -21,6 +21,7 @@ from tautolog.protocol.messages.offset_commit import (
 )
 from tautolog.protocol.messages.produce import PartitionProduceData, ProduceRequest, TopicProduceData
 from tautolog.protocol.records.record import build
+from tautolog.sim.stepped.cluster import callee_of
 
 FETCH, VOTE, HEARTBEAT = 1, 52, 63
 
@@ -143,7 +144,7 @@ def pauses_between_votes(settings, count, outcome):
     class Lonely(Watched):
         def carry(self, sender, call):
             if call.key == VOTE:
-                self.calls.append((self.now_ms, call.to[1], call))
+                self.calls.append((self.now_ms, callee_of(call), call))
                 if outcome is not None:
                     self.after(0, lambda: sender.step(sender.broker.answered, call.number, outcome))
 

@@ -25,6 +25,7 @@ from tautolog.protocol.messages.incremental_alter_configs import (
     IncrementalAlterConfigsRequest,
 )
 from tautolog.protocol.messages.vote import VoteRequest, VoteRequestPartitionData, VoteRequestTopicData
+from tautolog.sim.stepped.cluster import ReplyTo
 
 TOPIC = 2
 
@@ -182,7 +183,7 @@ def test_vote_request_from_another_cluster_is_refused():
     data = VoteRequestPartitionData(0, epoch + 5, 2, bytes(16), bytes(16), epoch + 5, 1000, pre_vote=False)
     vote = VoteRequest("another", 1, [VoteRequestTopicData(METADATA, [data])])
     answers = []
-    controller.step(lambda _: broker.quorum.vote(vote, answers.append))
+    controller.step(lambda _: broker.quorum.vote(vote, ReplyTo(answers.append)))
     assert world.run(10, lambda: answers)
     assert answers[0].error_code == ErrorCode.INCONSISTENT_CLUSTER_ID
     assert (broker.quorum.epoch, broker.quorum.leader is None) == (epoch, False)
@@ -200,7 +201,7 @@ def test_waiting_heartbeat_fails_when_the_controller_loses_its_role():
     assert not answers
     data = VoteRequestPartitionData(0, broker.quorum.epoch + 1, sender, bytes(16), bytes(16), 0, 0, pre_vote=False)
     vote = VoteRequest(broker.cluster_id, controller.node_id, [VoteRequestTopicData(METADATA, [data])])
-    controller.step(lambda _: broker.quorum.vote(vote, lambda _: None))
+    controller.step(lambda _: broker.quorum.vote(vote, ReplyTo(lambda _: None)))
     world.run(10)
     assert [type(answer) for answer in answers] == [BrokerHeartbeatResponse]
     assert answers[0].error_code == ErrorCode.NOT_CONTROLLER

@@ -4,7 +4,6 @@ from collections import Counter
 
 import pytest
 
-from support import cluster_world
 from support.cluster_world import ClusterWorld
 from tautolog.core.configs.definitions import Resource
 from tautolog.core.metadata import displaced
@@ -103,12 +102,13 @@ def test_replicas_and_leaders_spread_out(factor):
 
 @pytest.mark.parametrize(("racks", "expected"), [("aabaa", 5), ("baaaa", 2)])
 def test_racks_come_before_the_counts(monkeypatch, racks, expected):
-    make = cluster_world.Broker
+    make_node = ClusterWorld.make_node
 
-    def in_rack(*arguments, settings, **options):
-        return make(*arguments, settings=settings | {"broker.rack": racks[options["node_id"] - 1]}, **options)
+    def in_rack(world, process):
+        process.settings = {"broker.rack": racks[process.node_id - 1]}
+        return make_node(world, process)
 
-    monkeypatch.setattr(cluster_world, "Broker", in_rack)
+    monkeypatch.setattr(ClusterWorld, "make_node", in_rack)
     world = without_a_broker(4)
     create(world, "t", 6, 2)
     assert come_back(world)

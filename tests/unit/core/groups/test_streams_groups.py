@@ -113,12 +113,12 @@ def test_group_continues_after_its_coordinator_has_crashed():
     assert first.active == TASKS
     world.run(1000)
     second.beat(), first.beat()
-    before, old = ask(89, 1, StreamsGroupDescribeRequest(["g"])), world.leader(OFFSETS_TOPIC, 0)
+    before, old = ask(1, StreamsGroupDescribeRequest(["g"])), world.leader(OFFSETS_TOPIC, 0)
     world.processes[old].kill()
     assert world.run(20_000, lambda: world.leader(OFFSETS_TOPIC, 0) not in {old, -1, None})
     world.run(1000)
-    assert ask(89, 1, StreamsGroupDescribeRequest(["g"])) == before
-    errors = [ask(8, 9, commit(one, 2)).topics[0].partitions[0].error_code for one in (first, second)]
+    assert ask(1, StreamsGroupDescribeRequest(["g"])) == before
+    errors = [ask(9, commit(one, 2)).topics[0].partitions[0].error_code for one in (first, second)]
     assert errors == [0, ErrorCode.UNKNOWN_MEMBER_ID]
     assert len(second.beat().partitions_by_user_endpoint) == 2
     assert not second.active, "the first member has not confirmed the revocation"
