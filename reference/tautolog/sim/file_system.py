@@ -59,6 +59,8 @@ class FileSystem:
         """The sum of the lengths of all files."""
         self.reserved = 0
         """The space of the reserve. It is no file, and what it gives up adds to `capacity`."""
+        self.probe_error = 0
+        """If it is set, `try_write` fails with this `errno`."""
         self.most_descriptors = 1024
         self.short_every = 0
         """One of this many reads and writes moves only half of its bytes. 0 means none."""
@@ -247,6 +249,8 @@ class FileSystem:
 
     def try_write(self, _folder: str, /) -> None:
         """A write that changes nothing. The faults that wait for a call are left to the files of the broker."""
+        if self.probe_error:
+            raise _error(self.probe_error)
         if self.capacity is not None and self.capacity <= self.used:
             raise _error(errno.ENOSPC)
 

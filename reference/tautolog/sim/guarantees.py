@@ -37,6 +37,7 @@ class Guarantee(StrEnum):
     IDEMPOTENCE = "the batches of an idempotent producer are stored once, and in order"
     FENCED_PRODUCER = "a producer that was replaced must not write"
     ATOMIC_TRANSACTIONS = "either all records of a transaction are visible or none"
+    RUNS = "pipelined requests have the effects and the answers that they would have one by one"
     # groups
     ONE_OWNER = "in a group, a partition has one owner"
     FENCED_MEMBER = "a member that was replaced must not commit"
@@ -48,7 +49,13 @@ class Guarantee(StrEnum):
     ADMIN_CHANGES = "an acknowledged change takes effect and stays, and a refused one changes nothing"
     DESCRIPTIONS = "a description agrees with the state of the cluster"
     PERMISSIONS = "a client can do what its login and its ACLs allow, and nothing else"
+    PLACEMENT = "replicas are placed and moved by the documented rules"
+    # workers
+    DELAYS = "a delayed message is neither early nor lost, and holds back no other one"
+    ROUTES = "a route copies each record once, to exactly its targets"
+    OUTBOX = "a record is sent if and only if its transaction commits, in the order of its key"
     # all parts
+    LIMITS = "a limit holds back only those who exceed it, and only as much as it says"
     RESTORED = "a restart or a change of the leader must not change the stored state"
     NO_EARLY_EXPIRY = "nothing expires before its timeout"
     PROGRESS = "work that is due must be done"

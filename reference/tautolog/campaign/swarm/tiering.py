@@ -11,7 +11,7 @@ from tautolog.core.remote import claims, keys
 from tautolog.invariants.log.tiering import objects_of, published
 from tautolog.sim.choices import Stream
 from tautolog.sim.faults import FAULTS, Fault
-from tautolog.sim.object_store import SimStore
+from tautolog.sim.object_store import Objects, SimStore
 
 _TROUBLES: Final = tuple(name for name, kind in FAULTS.items() if kind.layer == "store")
 _EVENTS: Final = ("uploading", "uploading", "uploaded", "uploaded", "remote-read", "remote-deletion")
@@ -71,8 +71,11 @@ def _left_behind(stream: Stream, mix: Mix, brokers: Sequence[str], at_ms: int) -
 
 def unfinished(store: SimStore, brokers: Sequence[Broker]) -> list[str]:
     """The complete segments that are not in the store, and the objects that nobody refers to. The cluster must be at rest."""
-    if store.writes_on_their_way:
-        return ["a write is on its way to the store"]
+    return ["a write is on its way to the store"] if store.writes_on_their_way else differences(store, brokers)
+
+
+def differences(store: Objects, brokers: Sequence[Broker]) -> list[str]:
+    """The same, for a store to which no write is on its way."""
     waiting = [
         f"{partition.topic}-{partition.index}: the records from offset {offset} on are not uploaded"
         for broker in brokers

@@ -1,0 +1,156 @@
+"""The drills of the routes. A regular expression decides where each record belongs.
+
+After each transaction, the targets have exactly the records whose offsets are committed: each once, unchanged and in the order of its key.
+"""
+
+from __future__ import annotations
+
+import re
+from typing import Any, Final
+
+from tautolog.campaign.swarm.drills.expecting import expect, fail
+from tautolog.campaign.swarm.drills.workers.delays import DEAD, DELIVER_AT
+from tautolog.campaign.swarm.drills.workers.hosts import GROUP, PARTITIONS, SOURCE, WorkerDrill
+from tautolog.sim.choices import Stream
+from tautolog.sim.guarantees import Guarantee
+from tautolog.worker import Message, Worker
+from tautolog.worker.routes.copying import worker_for
+from tautolog.worker.routes.file import parse
+from tautolog.worker.routes.rules import Router
+
+_TARGETS: Final = ("left", "right", "both")
+_Headers = list[tuple[str, bytes | None]]
+
+
+def _text(stream: Stream, words: str) -> str:
+    return ".".join(stream.pick([*words, *words, ""]) for _ in range(stream.pick([0, 1, 2, 2, 3, 4])))
+
+
+def _route(stream: Stream) -> dict[str, Any]:
+    route: dict[str, Any] = {"from": SOURCE, "to": stream.some(_TARGETS, 500_000)}
+    conditions = {
+        "key": _text(stream, "ab"),
+        "key_pattern": _text(stream, "ab*##"),
+        "headers": {stream.pick("xy"): _text(stream, "a")},
+        "header_patterns": {name: _text(stream, "a*##") for name in stream.pick(["x", "y", "xy"])},
+    }
+    if names := stream.some(list(conditions), 400_000):
+        return (
+            route | {name: conditions[name] for name in names} | stream.pick([{}, {"match": "all"}, {"match": "any"}])
+        )
+    return route | {stream.pick(["otherwise", "otherwise", "everything"]): True}
+
+
+def _record(stream: Stream) -> tuple[bytes | None, _Headers]:
+    values = [None if stream.below(6) == 0 else _text(stream, words).encode() for words in ("ab", "a", "ab", "a")]
+    return values[0], stream.some(list(zip("xyx", values[1:], strict=True)), 600_000)
+
+
+def _fits(pattern: str, value: bytes | None) -> bool:
+    """Each word gets a dot before it, so that the empty text has no word."""
+    parts = {"#": r"(\.[^.]*)*", "*": r"\.[^.]*"}
+    expression = "".join(parts.get(word, rf"\.{word}") for word in (pattern.split(".") if pattern else ()))
+    return value is not None and re.fullmatch(expression, f".{value.decode()}" if value else "") is not None
+
+
+def _targets(routes: list[dict[str, Any]], key: bytes | None, headers: _Headers) -> list[str] | None:
+    """The sorted targets, or None if no route takes the record."""
+    taking, last = [], dict(headers)
+    for route in (one for one in routes if "otherwise" not in one):
+        holds = [route["key"].encode() == (key or b"")] if "key" in route else []
+        holds += [_fits(route["key_pattern"], key or b"")] if "key_pattern" in route else []
+        holds += [last.get(name) == value.encode() for name, value in route.get("headers", {}).items()]
+        holds += [_fits(pattern, last.get(name)) for name, pattern in route.get("header_patterns", {}).items()]
+        taking += [route] * (any(holds) if route.get("match") == "any" else all(holds))
+    taking = taking or [one for one in routes if "otherwise" in one]
+    return sorted({target for route in taking for target in route["to"]}) if taking else None
+
+
+def drill_route_rules(stream: Stream) -> None:
+    """Only the rules, for many more records."""
+    for _ in range(6):
+        routes = [_route(stream) for _ in range(stream.between(1, 3))]
+        router = Router(parse({"group": GROUP, "route": routes}).routes)
+        for _ in range(30):
+            key, headers = _record(stream)
+            pairs: Any = tuple(headers)
+            found = router.targets(Message(SOURCE, 0, 0, key, b"", pairs, 0))
+            what = f"the list of the targets for the key {key!r} and the headers {headers}, by the routes {routes},"
+            expect(what, None if found is None else sorted(found), _targets(routes, key, headers), Guarantee.ROUTES)
+
+
+class RouteDrill(WorkerDrill):
+    """One drill."""
+
+    def __init__(self, stream: Stream) -> None:
+        self.has_faults = stream.pick([True, False, True])
+        super().__init__(stream)
+        self._routes = [_route(stream) for _ in range(3)]
+        self._routes.append({"from": SOURCE, "to": list(_TARGETS[1:]), "key_pattern": "#.a.#"})
+        self._due_ms: dict[int, int] = {}
+        self._wanted: dict[int, list[str]] = {}
+
+    def worker(self) -> Worker:
+        """See `WorkerDrill.worker`."""
+        return worker_for(parse({"group": GROUP, "route": self._routes}), store="memory:", **self.settings)
+
+    def script(self) -> None:
+        """See `WorkerDrill.script`."""
+        stream = self.stream
+        for target in _TARGETS:
+            self.create(target)
+        for _ in range(1 + self.has_faults * stream.below(2)):
+            self.start()
+        for _ in range(3):
+            for _ in range(stream.between(4, 8)):
+                (key, headers), number = _record(stream), len(self.sent)
+                targets = _targets(self._routes, key, headers)
+                self._wanted[number] = [DEAD] if targets is None else targets
+                if stream.below(5) == 0:
+                    self._due_ms[number] = self.wall_ms + stream.below(1500)
+                    headers.append((DELIVER_AT, b"%d" % self._due_ms[number]))
+                self.send(len(key or b"") % PARTITIONS, key, headers)
+            if self.has_faults and stream.below(3):
+                self.strike([*_TARGETS, DEAD])
+            self.pass_time(stream.below(400))
+        self.wait(self._missing, 3000, Guarantee.ROUTES)
+        self.pass_time(700)
+
+    def _copies(self) -> dict[int, list[str]]:
+        found: dict[int, list[str]] = {number: [] for number in self._wanted}
+        for topic in sorted([*_TARGETS, DEAD]):
+            for record in self.records(topic):
+                found[int(record.value or b"")].append(topic)
+        return found
+
+    def _missing(self) -> list[str]:
+        return [
+            f"record {one} is in {its}, and not in {self._wanted[one]}"
+            for one, its in self._copies().items()
+            if its != self._wanted[one]
+        ]
+
+    def look(self) -> None:
+        """See `WorkerDrill.look`."""
+        finished = self.finished()
+        for number, topics in self._copies().items():
+            if topics or (number in finished and number not in self._due_ms):
+                expect(f"the list of the topics with record {number}", topics, self._wanted[number], Guarantee.ROUTES)
+            if topics and number in self.sent and number not in finished:
+                fail(f"record {number} is copied, but its offset is not committed with it", Guarantee.ROUTES)
+        for topic in _TARGETS:
+            last: dict[bytes | None, int] = {}
+            for copy in self.records(topic):
+                number = int(copy.value or b"")
+                record = self.sent[number][1]
+                expect(f"the copy of record {number}", copy[2:], record[2:], Guarantee.ROUTES)
+                if number in self._due_ms:
+                    if copy.timestamp < self._due_ms[number]:
+                        fail(f"record {number} is copied before its time, or keeps its old timestamp", Guarantee.DELAYS)
+                    continue
+                expect(
+                    f"the timestamp of the copy of record {number}", copy.timestamp, record.timestamp, Guarantee.ROUTES
+                )
+                if copy.key is not None and last.get(copy.key, -1) > number:
+                    fail(f"record {number} is copied after record {last[copy.key]} of its key", Guarantee.ROUTES)
+                last[copy.key] = number
