@@ -7,5 +7,21 @@ class NodeRefused(ProtocolError):  # noqa: N818  # it says what happened
     """The peer may not act as a node. Its connection is closed, even if its request was forwarded for a client."""
 
 
-class InvariantBroken(Exception):  # noqa: N818  # it is a bug, not an error of the caller
-    """A bug has broken replicated state. The node stops with this message. Any other exception ends only its step."""
+class FailedInvariant(Exception):  # noqa: N818  # it is no error of the caller
+    """A check has found a bug of the broker. `text` says what has happened, and `invariant` what must hold, as one sentence.
+
+    A check stands where its invariant holds, and comes before the change. Input is never its subject: what a client, a peer or a disk can
+    get wrong is refused with an error code. See `docs/decisions/0020-invariants-and-probes.md`.
+    """
+
+    def __init__(self, text: str, invariant: str = "") -> None:
+        super().__init__(text)
+        self.invariant = invariant
+
+
+class InvariantBroken(FailedInvariant):
+    """State is wrong that no log of this node can restore. The node stops with this message. Any other exception ends only its step."""
+
+
+class IllegalChange(FailedInvariant):
+    """A change that is never allowed was about to happen. The log is still right, so the part loads it again (`runtime.reloading`)."""

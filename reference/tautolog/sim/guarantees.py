@@ -7,7 +7,7 @@ from __future__ import annotations
 
 from enum import StrEnum
 
-from tautolog.core.errors import InvariantBroken
+from tautolog.core.errors import FailedInvariant, InvariantBroken
 
 
 class Guarantee(StrEnum):
@@ -72,17 +72,17 @@ OF_MODELS = {
 
 
 class CheckFailed(InvariantBroken):
-    """A check of the simulator has found a broken invariant. `node_id` is the broker that shows it. A broker never contains this exception.
+    """A check of the simulator has found a bug. `node_id` is the broker that shows it. A broker never contains this exception.
 
     `text` says what is wrong, and `guarantee` what a user loses by it.
     """
 
-    def __init__(self, node_id: int, text: str, guarantee: Guarantee) -> None:
-        super().__init__(text)
+    def __init__(self, node_id: int, text: str, guarantee: str) -> None:
+        super().__init__(text, guarantee)
         self.node_id = node_id
         self.guarantee = guarantee
 
 
-def guarantee_of(error: BaseException | None) -> Guarantee | None:
-    """The guarantee that is broken if a broker stops with this error. None for an ordinary exception."""
-    return error.guarantee if isinstance(error, CheckFailed) else None
+def guarantee_of(error: BaseException | None) -> str | None:
+    """The guarantee or the invariant of the core that is broken if a broker stops with this error. None for an ordinary exception."""
+    return error.invariant if isinstance(error, FailedInvariant) and error.invariant else None

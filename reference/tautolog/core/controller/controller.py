@@ -21,6 +21,7 @@ from tautolog.core.configs.broker import BrokerConfig
 from tautolog.core.configs.definitions import Resource
 from tautolog.core.controller import config_changes, creation, remote_logs, user_changes
 from tautolog.core.controller.creation import Refusal
+from tautolog.core.controller.invariants import check_records
 from tautolog.core.metadata import displaced, features, founding
 from tautolog.core.metadata.cordons import is_cordoned
 from tautolog.core.metadata.data_version import too_old
@@ -136,6 +137,7 @@ class Controller:
             return None
         if len(records) > creation.MAX_RECORDS:
             return creation.TOO_MANY_RECORDS
+        check_records(self.image, records)
         values = values or [encode(record) for record in records]
         for node_id in too_old(self.image, values):
             if node_id != self.quorum.node_id:  # the registration of this node may be from before its upgrade

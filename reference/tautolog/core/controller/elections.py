@@ -16,6 +16,7 @@ from __future__ import annotations
 from collections.abc import Callable, Collection, Sequence
 from typing import NamedTuple
 
+from tautolog.core.errors import IllegalChange
 from tautolog.core.metadata.image import Partition
 from tautolog.core.metadata.records import NO_LEADER, SAME_LEADER, PartitionChangeRecord
 from tautolog.core.runtime.protections import Protection
@@ -153,6 +154,9 @@ def change_record(
     The removal of a replica starts a new leader epoch, even if the leader stays. The broker of this replica deletes its log. If it
     is added again, a late fetch from before the deletion must not bring it into the in-sync replicas.
     """
+    if outcome.leader != NO_LEADER and outcome.leader not in outcome.isr:
+        text = f"partition {index} gets the leader {outcome.leader}, but the in-sync replicas {outcome.isr}"
+        raise IllegalChange(text, "the leader of a partition is in sync")
     new_epoch = replicas is not None and not set(partition.replicas) <= set(replicas)
     if outcome.leader != NO_LEADER:
         last_known = []

@@ -21,6 +21,7 @@ from tautolog.core.configs.broker import BrokerConfig
 from tautolog.core.configs.definitions import Resource, Value
 from tautolog.core.coordinator.backlog import RETRY_MS
 from tautolog.core.coordinator.journal import Journal
+from tautolog.core.errors import IllegalChange
 from tautolog.core.groups.assignors import Readers, Target
 from tautolog.core.groups.epoch_group import EpochGroup
 from tautolog.core.groups.epoch_member import Subscription
@@ -198,6 +199,9 @@ class HeartbeatSteps(ABC, Generic[G]):
     def _write(self, group: G) -> None:
         """Write all changes. If this fails, undo them and raise `Refused`."""
         if group.unwritten:
+            if group.assignment_epoch > group.epoch:
+                text = f"group {group.group_id!r} has a target of epoch {group.assignment_epoch} in epoch {group.epoch}"
+                raise IllegalChange(text, "a target assignment belongs to an epoch that its group has had")
             # A part of a converted group would lack members that still have their partitions.
             converts = self._groups.get(group.group_id, group) is not group and len(group.members) > 1
             write = self._journal.write if converts else self._journal.write_split

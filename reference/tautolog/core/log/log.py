@@ -341,15 +341,16 @@ class Log:
         size = len(data)
         first_offset, last_offset = batches[0].base_offset, batches[-1].last_offset
         if first_offset < self.end_offset:
-            raise InvariantBroken(
-                f"{self.folder} ends at offset {self.end_offset}; a batch cannot start at {first_offset}"
-            )
+            text = f"{self.folder} ends at offset {self.end_offset}; a batch cannot start at {first_offset}"
+            raise InvariantBroken(text, "the offsets in a log are in order")
         segment = self._active
         if segment is None or (segment.size and must_roll(segment, self.config, size, batches, now.wall_ms)):
             segment = self._next_segment(first_offset, last_offset, now)
         position = segment.size
         if self._storage.append(segment.log_path, data) != position:
-            raise InvariantBroken(f"{segment.log_path} is not {position} bytes long")
+            raise InvariantBroken(
+                f"{segment.log_path} is not {position} bytes long", "only its log writes to a segment"
+            )
         if segment is not self._active:
             self._roll(segment)
         at, epoch = position, self.epochs.latest
@@ -362,7 +363,9 @@ class Log:
             if batch.producer_id >= 0:
                 self.producers.observe(batch, data)
         if at != position + size:
-            raise InvariantBroken(f"{size} bytes are not made of batches of {at - position} bytes")
+            raise InvariantBroken(
+                f"{size} bytes are not made of batches of {at - position} bytes", "a segment consists of whole batches"
+            )
         segment.modified_ms = now.wall_ms
         if self._period != self._watch.period:
             self._begin_period(first_offset)

@@ -17,6 +17,7 @@ from typing import Final, cast
 from tautolog.common.steps import RECORD
 from tautolog.core.channel import ControllerChannel
 from tautolog.core.configs.broker import BrokerConfig
+from tautolog.core.errors import IllegalChange
 from tautolog.core.metadata import disks, image
 from tautolog.core.metadata.publisher import Metadata
 from tautolog.core.partition.partition import Partition
@@ -112,6 +113,10 @@ class IsrChanges:
     def _propose(self, partition: Partition, members: list[int]) -> None:
         state = partition.in_sync
         assert state is not None
+        if state.proposal is not None:
+            what = f"{partition.topic}-{partition.index}: the leader proposes {members}"
+            text = f"{what}, but {list(state.proposal)} may still be accepted"
+            raise IllegalChange(text, "a leader has one proposal of in-sync replicas at a time")
         state.proposal = {node: state.progress[node].broker_epoch if node in state.progress else -1 for node in members}
         self._send_soon(partition)
 

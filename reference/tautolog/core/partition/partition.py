@@ -17,6 +17,7 @@ from itertools import islice
 from typing import Final, Protocol, TypeAlias
 
 from tautolog.common.steps import finish
+from tautolog.core.errors import IllegalChange
 from tautolog.core.log.epochs import NO_EPOCH
 from tautolog.core.log.log import Log
 from tautolog.core.metadata import image
@@ -244,7 +245,12 @@ class Partition:
 
     @high_watermark.setter
     def high_watermark(self, offset: int) -> None:
-        self.log.high_watermark = offset
+        log = self.log
+        if not log.high_watermark <= offset <= log.end_offset:
+            how = "back" if offset < log.high_watermark else "beyond the end of the log"
+            text = f"{self.topic}-{self.index}: the high watermark goes {how} from {log.high_watermark} to {offset}"
+            raise IllegalChange(text, "the high watermark stays inside the log, and falls only with a truncation")
+        log.high_watermark = offset
 
     @property
     def log_start_offset(self) -> int:
@@ -461,7 +467,7 @@ class Partition:
 
         self.log.truncate(end_offset, done)
         self.cutting = True
-        self.high_watermark = min(self.high_watermark, end_offset)
+        self.log.high_watermark = min(self.high_watermark, end_offset)
 
     def discard(self, then: Action) -> None:
         """On a follower: remove all records, because the leader's log begins at the end of this one.

@@ -6,6 +6,7 @@ from abc import ABC, abstractmethod
 from collections.abc import Iterable, Sequence
 from typing import Final, NamedTuple, Protocol
 
+from tautolog.core.errors import InvariantBroken
 from tautolog.core.quorum import state
 from tautolog.core.quorum.committed import Committed
 from tautolog.core.quorum.log import MetadataLog
@@ -200,6 +201,13 @@ class Member(ABC):
         Answers that depend on them are sent after the next sync. The leader of a known epoch is not written, because the next request
         would wait for that sync. A voter that restarts finds the leader again, and its vote prevents a second one in the same epoch.
         """
+        known = self.election
+        if election.epoch < known.epoch:
+            text = f"controller {self.node_id} goes back from epoch {known.epoch} to {election.epoch}"
+            raise InvariantBroken(text, "the epoch of the quorum only rises")
+        if election.epoch == known.epoch and known.voted_id not in {NOBODY, election.voted_id}:
+            text = f"controller {self.node_id} takes back its vote for {known.voted_id} in epoch {known.epoch}"
+            raise InvariantBroken(text, "a voter has one vote in each epoch")
         if self._must_persist(election):
             state.save(self.runtime.storage, election)
         self.election = election

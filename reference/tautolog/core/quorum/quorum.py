@@ -19,6 +19,7 @@ from __future__ import annotations
 from collections.abc import Iterable, Sequence
 
 from tautolog.common.steps import ENTRY, finish
+from tautolog.core.errors import IllegalChange, InvariantBroken
 from tautolog.core.quorum import given_up, state
 from tautolog.core.quorum.answers import fetched
 from tautolog.core.quorum.description import describe
@@ -258,6 +259,7 @@ class Quorum(Member):
 
     def become_candidate(self) -> None:
         """Enter the next epoch and vote for itself."""
+        self._check_election()
         # Its own vote is stored like any other, or it could give a second one to a rival. Grants of an earlier round do not count,
         # because these voters are still free in the new epoch.
         vote = ElectionState(self.epoch + 1, NOBODY, self.node_id, self.directory_id)
@@ -281,6 +283,7 @@ class Quorum(Member):
 
     def become_leader(self, granted: list[int]) -> None:
         """Become the leader."""
+        self._check_election()
         self._attempts = 0
         self.save(self.election._replace(leader_id=self.node_id))
         role = Leader(self, granted)
@@ -292,6 +295,11 @@ class Quorum(Member):
                 raise
             self.runtime.report("error", f"this node cannot become the controller: {error}")
             self.end_epoch()
+
+    def _check_election(self) -> None:
+        if not isinstance(self.role, Election) and not self.without:  # two known bugs skip a round
+            text = f"controller {self.node_id} wins an election that is over"
+            raise InvariantBroken(text, "only a round of votes makes a voter a candidate or the leader")
 
     def resign(self) -> None:
         """Stop being the leader or a candidate, and wait for a leader in a later epoch."""
@@ -306,6 +314,9 @@ class Quorum(Member):
         """Everything below this offset is committed: apply it."""
         self.conflict = ""
         if high_watermark > self.high_watermark:
+            if high_watermark > self.log.end_offset:
+                text = f"the metadata below offset {high_watermark} is committed, but the log ends at {self.log.end_offset}"
+                raise IllegalChange(text, "a node commits only metadata that is in its log")
             self.high_watermark = high_watermark
             self.committed.advance(high_watermark)
             self._apply()

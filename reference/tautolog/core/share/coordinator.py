@@ -13,6 +13,7 @@ from tautolog.core.configs.broker import BrokerConfig
 from tautolog.core.coordinator.backlog import Attempt, Backlog
 from tautolog.core.coordinator.journal import Journal, Replay, partition_of
 from tautolog.core.coordinator.partitioned import Partitioned, unlink
+from tautolog.core.errors import IllegalChange
 from tautolog.core.metadata import data_version
 from tautolog.core.metadata.names import SHARE_STATE_TOPIC
 from tautolog.core.metadata.publisher import Changes, Metadata
@@ -180,6 +181,10 @@ class ShareCoordinator:
 
     def _write(self, key: Key, state: Stored | None) -> ErrorCode:
         """Write a state to the log, and then use it."""
+        before = self._states.get(key)
+        if before and state and (state.state_epoch < before.state_epoch or state.leader_epoch < before.leader_epoch):
+            text = f"the state {before[:3]} of share group {key.group_id!r} becomes {state[:3]}"
+            raise IllegalChange(text, "the state epoch and the leader epoch of a share-partition only rise")
         value = None if state is None else encode_state(state, self._runtime.now.wall_ms)
         error = self.journal.write(name_of(*key), [(encode_key(key), value)])
         if not error:

@@ -26,6 +26,7 @@ from itertools import takewhile
 from operator import attrgetter
 from typing import Any, Final, NamedTuple, TypeAlias
 
+from tautolog.core.errors import IllegalChange
 from tautolog.core.runtime.protections import Protection
 from tautolog.core.runtime.reloading import Part
 from tautolog.core.share.batches import FINISHED, Batch, RecordState, Stored
@@ -149,6 +150,11 @@ class Run:
     def continues(self, before: Run) -> bool:
         """Whether nothing but the offsets differs from the run before it."""
         return bool(_SAME(self) == _SAME(before))
+
+    def expect(self, state: RecordState, invariant: str) -> None:
+        """Raise `IllegalChange` unless the records have this state."""
+        if self.state is not state:
+            raise IllegalChange(f"the offsets {self.first} to {self.last} are {self.state.name}", invariant)
 
     def free(self, limits: Limits) -> None:
         """No member has the records any more. After the last delivery, they are archived."""
@@ -336,6 +342,7 @@ class InFlight:
             run = table.at(table.free[0][1])
             if run.first > last or (size >= request.records and (request.strict or run.unit != taken[-1].unit)):
                 break
+            run.expect(RecordState.AVAILABLE, "a member acquires only records that are available")
             careful = self._careful(run)
             most = min(careful or run.size, last - run.first + 1)
             if request.strict:
@@ -433,6 +440,7 @@ class InFlight:
 
     def _take(self, run: Run, answer: Answer) -> None:
         """Change the state at once, and remember the lock."""
+        run.expect(RecordState.ACQUIRED, "a member answers only for records that are acquired")
         run.before, run.write = run.lock, self._writes
         run.free(self.limits)
         run.rejected = answer is Answer.REJECT

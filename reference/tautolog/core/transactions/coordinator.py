@@ -39,7 +39,7 @@ from tautolog.core.runtime.timers import Timer, TimerName
 from tautolog.core.transactions.early_begins import EarlyBegins
 from tautolog.core.transactions.markers import Markers
 from tautolog.core.transactions.records import read_key, read_transaction, transaction_key, transaction_value
-from tautolog.core.transactions.transaction import COMMITTED, DECIDED, NO_EPOCH, NO_ID, State, Transaction
+from tautolog.core.transactions.transaction import COMMITTED, DECIDED, NO_EPOCH, NO_ID, State, Transaction, check_change
 from tautolog.protocol.errors import ErrorCode
 from tautolog.protocol.records.errors import RecordsError
 from tautolog.protocol.topic_partition import TopicPartition
@@ -148,6 +148,7 @@ class TransactionCoordinator:
     def _write(self, transaction: Transaction) -> ErrorCode:
         """Write a new state to the log, and then use it."""
         name = transaction.transactional_id
+        check_change(self.transactions.get(name), transaction)
         error = self.journal.write(name, [(transaction_key(name), transaction_value(transaction))])
         if not error:
             self._remember(name, transaction)

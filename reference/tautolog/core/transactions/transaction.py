@@ -16,6 +16,7 @@ from typing import Final
 
 import attrs
 
+from tautolog.core.errors import IllegalChange
 from tautolog.core.runtime.reloading import Part
 from tautolog.protocol.topic_partition import TopicPartition
 
@@ -44,6 +45,18 @@ class State(IntEnum):
 
 DECIDED: Final = (State.PREPARE_COMMIT, State.PREPARE_ABORT)
 COMMITTED: Final = (State.PREPARE_COMMIT, State.COMPLETE_COMMIT)
+
+_AFTER_AN_END: Final = (State.EMPTY, State.ONGOING, State.PREPARE_ABORT)
+_NEXT: Final = {
+    None: (State.EMPTY,),
+    State.EMPTY: _AFTER_AN_END,
+    State.ONGOING: (State.ONGOING, *DECIDED),
+    State.PREPARE_COMMIT: (State.COMPLETE_COMMIT,),
+    State.PREPARE_ABORT: (State.COMPLETE_ABORT,),
+    State.COMPLETE_COMMIT: _AFTER_AN_END,
+    State.COMPLETE_ABORT: _AFTER_AN_END,
+}
+"""The states that may follow each state. A producer may abort a transaction that the coordinator does not know."""
 
 
 @attrs.frozen
@@ -108,3 +121,19 @@ class Transaction:
         if producer_id == self.producer_id:
             return epoch == self.epoch - 1
         return producer_id == self.previous_producer_id and epoch >= highest_epoch and self.epoch == 0
+
+
+def check_change(old: Transaction | None, new: Transaction) -> None:
+    """Raise `IllegalChange` unless `new` may follow `old`, which can have any values that a stored record can have."""
+    name = new.transactional_id
+    if new.state not in _NEXT[None if old is None else old.state]:
+        text = f"transaction {name} goes from {old and old.state.title} to {new.state.title}"
+        raise IllegalChange(text, "a transaction has one decision, and is complete only after it")
+    if old is None:
+        return
+    if 0 < new.epoch < old.epoch:
+        text = f"transaction {name} goes to {new.state.title} with epoch {new.epoch}, after epoch {old.epoch}"
+        raise IllegalChange(text, "the epoch of a producer only rises, until a new producer id begins with 0")
+    if old.state is State.ONGOING and new.partitions[: len(old.partitions)] != old.partitions:
+        text = f"transaction {name} loses some of its partitions {old.partitions}"
+        raise IllegalChange(text, "a transaction keeps its partitions until they have their markers")

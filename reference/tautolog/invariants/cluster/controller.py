@@ -4,7 +4,7 @@
 * If that replica is not in sync, it has reported the most complete log, and the controller has waited for the others (`reported_logs`).
 * A replica joins the ISR only by a proposal (see `proposals`). A partition without a leader gets one as soon as it may.
 * A broker that is fenced or has restarted leaves each ISR. After an unclean shutdown, it is not eligible either.
-* Leader epochs, partition epochs, broker epochs and producer ids grow, and a topic id is used once.
+* Leader epochs and partition epochs grow, and a topic id is used once.
 * A broker is fenced for its silence only after `broker.session.timeout.ms`. It may stop only when others lead its partitions,
   and the other brokers know it.
 * A repeated registration changes nothing, and a second process with the id of a live broker is refused.
@@ -33,7 +33,6 @@ from tautolog.core.metadata.records import (
     MetadataRecord,
     PartitionChangeRecord,
     PartitionRecord,
-    ProducerIdsRecord,
     RegisterBrokerRecord,
     TopicRecord,
     UnregisterBrokerRecord,
@@ -256,7 +255,7 @@ class Decisions(Rule):
         before = [(topic, index, copy(topic.partitions[index])) for topic, index in changed]
         others = [record for record in records if not _only_marks(image, record)]
         for record in others:
-            self._is_new(node, image, record)
+            self._is_new(node, record)
         refusal = write(records, *values)
         if refusal is not None:
             if self._proposal is not None:
@@ -284,16 +283,9 @@ class Decisions(Rule):
                 self._has_left(node, image, record.broker_id)
         return None
 
-    def _is_new(self, node: Node, image: Image, record: MetadataRecord) -> None:
+    def _is_new(self, node: Node, record: MetadataRecord) -> None:
         if isinstance(record, TopicRecord) and record.topic_id in self._topic_ids:
             node.fail(f"topic {record.name} gets the id of an earlier topic", Guarantee.UNIQUE_IDS)
-        if isinstance(record, ProducerIdsRecord) and record.next_producer_id <= image.next_producer_id:
-            node.fail(f"the producer ids from {record.next_producer_id} on are given out again", Guarantee.UNIQUE_IDS)
-        if isinstance(record, RegisterBrokerRecord):
-            known = image.brokers.get(record.broker_id)
-            if known is not None and record.broker_epoch <= known.epoch:
-                text = f"broker {record.broker_id} gets epoch {record.broker_epoch}, after {known.epoch}"
-                node.fail(text, Guarantee.UNIQUE_IDS)
 
     def _has_left(self, node: Node, image: Image, node_id: int) -> None:
         for topic in image.topics.values():

@@ -177,7 +177,6 @@ class _Member:
     term: tuple[object, ...] = ()
     """The role and the voters."""
     since_ms: int = 0
-    epoch: int = 0
     fetches: set[int] = attrs.field(factory=set)
     installs: int = 0
     """The fetched snapshots that wait for their sync."""
@@ -239,9 +238,6 @@ class Roles(Rule):
         """Check the role that the node has now."""
         quorum, own, now_ms = node.broker.quorum, self._members[node], node.now_ms
         role, timing, what = quorum.role, quorum.timing, f"controller {node.node_id}"
-        if quorum.epoch < own.epoch:
-            node.fail(f"{what} goes back from epoch {own.epoch} to {quorum.epoch}", Guarantee.ONE_CONTROLLER)
-        own.epoch = quorum.epoch
         if own.term != (role, quorum.voters):
             own.term, own.since_ms = (role, quorum.voters), now_ms
         if own.stopped:

@@ -18,7 +18,6 @@ from functools import partial
 from typing import Any, Final, TypeAlias
 
 from tautolog.core.quorum import state
-from tautolog.core.quorum.election import Election
 from tautolog.core.quorum.follower import Follower
 from tautolog.core.quorum.leader import Leader
 from tautolog.core.quorum.records import ControlType, control_type, read_voters
@@ -67,11 +66,6 @@ def _is_majority(voters: Voters, members: list[_Voter]) -> bool:
     return 2 * len({node_id for node_id, directory in members if voters.has(node_id, directory)}) > len(voters)
 
 
-def _is_elected(node: Node) -> None:
-    if not isinstance(node.broker.quorum.role, Election):
-        node.fail(f"controller {node.node_id} wins an election that is over", Guarantee.LEGAL_ELECTIONS)
-
-
 class Elections(Rule):
     """Counts the votes itself."""
 
@@ -94,7 +88,6 @@ class Elections(Rule):
 
     def _become_candidate(self, node: Node, become: Callable[[], None]) -> None:
         quorum = node.broker.quorum
-        _is_elected(node)
         if not _is_majority(quorum.voters, [_voter(node), *self._pre_votes.get(node.node_id, ())]):
             text = f"controller {node.node_id} begins epoch {quorum.epoch + 1} without the pre-votes of a majority"
             node.fail(text, Guarantee.LEGAL_ELECTIONS)
@@ -164,7 +157,6 @@ class Elections(Rule):
     def _become_leader(self, node: Node, become: Callable[[list[int]], None], granted: list[int]) -> None:
         quorum = node.broker.quorum
         what = f"controller {node.node_id} leads in epoch {quorum.epoch}"
-        _is_elected(node)
         # A single voter needs no durable vote, so after a power cut it may have an epoch again that nobody has seen.
         if self._leaders.setdefault(quorum.epoch, node) is not node and len(quorum.voters) > 1:
             node.fail(f"{what}, which had another process as its leader", Guarantee.ONE_CONTROLLER)

@@ -1,7 +1,7 @@
 """A transaction has one decision, and each of its partitions gets it. These are the steps of the model `transactions`.
 
 * A producer id is given out once, and each new producer of a transactional id gets a higher epoch.
-* The state of a transactional id changes only in the allowed order, and only for its current producer.
+* The state of a transactional id changes only for its current producer. The core itself checks the order of the states.
 * A partition takes the records of a transaction only while the committed state has this partition in an open transaction.
 * A marker is written only for a decision that is committed and durable. A transaction is complete only when all markers are committed.
 * A transaction times out, and a transactional id expires, no earlier than allowed.
@@ -32,16 +32,6 @@ from tautolog.sim.guarantees import Guarantee
 _NEW_EPOCH_SINCE: Final = 5
 _OWN_EPOCHS: Final = 2
 """The transaction version in which each transaction has its own epoch."""
-_IDLE: Final = (State.EMPTY, State.ONGOING, State.PREPARE_ABORT)
-_NEXT: Final = {
-    None: (State.EMPTY,),
-    State.EMPTY: _IDLE,
-    State.ONGOING: (State.ONGOING, *DECIDED),
-    State.PREPARE_COMMIT: (State.COMPLETE_COMMIT,),
-    State.PREPARE_ABORT: (State.COMPLETE_ABORT,),
-    State.COMPLETE_COMMIT: _IDLE,
-    State.COMPLETE_ABORT: _IDLE,
-}
 _OPEN: Final = (State.ONGOING, *DECIDED)
 
 
@@ -133,9 +123,6 @@ class Transactions(Rule):
         for producer_id in {new.producer_id, new.next_producer_id} - {-1}:
             if old is None or producer_id not in {old.producer_id, old.next_producer_id}:
                 self._give_out(node, producer_id, name)
-        if new.state not in _NEXT[old.state if old else None]:
-            text = f"transaction {name} goes from {old and old.state.title} to {new.state.title}"
-            node.fail(text, Guarantee.ATOMIC_TRANSACTIONS)
         if old is None:
             return
         if old.producer_id != new.producer_id:
@@ -151,10 +138,6 @@ class Transactions(Rule):
         if new.epoch < max(old.epoch, held + fences):
             text = f"transaction {name} goes to {new.state.title} with epoch {new.epoch}, after epoch {old.epoch}"
             node.fail(text, Guarantee.FENCED_PRODUCER)
-        if old.state is State.ONGOING and not set(old.partitions) <= set(new.partitions):
-            node.fail(
-                f"transaction {name} loses some of its partitions {old.partitions}", Guarantee.ATOMIC_TRANSACTIONS
-            )
         if new.state is State.ONGOING is old.state and new.started_ms != old.started_ms:
             node.fail(f"the timeout of transaction {name} begins again", Guarantee.PROGRESS)
         if isinstance(body, EndTxnRequest) and ends and new.state in DECIDED:

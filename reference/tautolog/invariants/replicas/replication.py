@@ -108,8 +108,6 @@ class Replication(Rule):
         committed, offset = replica.committed, replica.high_watermark
         if offset > replica.end:
             replica.fail(f"the high watermark {offset} is above the end of the log", Guarantee.CONFIRMED_IS_COMMITTED)
-        if replica.leads and offset < before:
-            replica.fail(f"the high watermark goes back from {before} to {offset}", Guarantee.OFFSETS_GROW)
         if replica.leader_epoch < committed.since_epoch or offset <= before:
             return
         recovered = replica.recovered

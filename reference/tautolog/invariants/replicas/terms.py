@@ -167,8 +167,6 @@ class Proposals(Rule):
     def _propose(self, node: Node, propose: Callable[..., None], partition: Partition, members: list[int]) -> None:
         what, state = f"{partition.topic}-{partition.index}: the leader proposes", partition.in_sync
         assert state is not None
-        if state.proposal is not None:
-            node.fail(f"{what} {members}, but {list(state.proposal)} may still be accepted", Guarantee.RECORDS_SURVIVE)
         fetched = {one: self._fetched[partition, one] for one in state.progress}
         self._added[partition] = {one: fetched[one].broker_epoch for one in members if one not in partition.isr}
         for node_id in partition.isr:

@@ -85,7 +85,7 @@ def test_earliest_offset_follows_deleted_records(broker):
 
 
 def test_list_offsets_stops_at_the_high_watermark(broker):
-    broker.replicas.get("orders", 0).high_watermark = 4
+    broker.replicas.get("orders", 0).log.high_watermark = 4
     assert look_up(broker, -1) == (0, -1, 4, 2)
     assert look_up(broker, T + 21) == (0, -1, -1, -1)
 

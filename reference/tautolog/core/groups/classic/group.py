@@ -19,6 +19,7 @@ from __future__ import annotations
 from enum import Enum
 from typing import ClassVar, Final
 
+from tautolog.core.errors import IllegalChange
 from tautolog.core.groups.classic.members import Member
 from tautolog.core.groups.classic.subscription import owned_by, read_assignment, topics_of
 from tautolog.core.groups.group import CONSUMER, LAST_EPOCH, Group, Protocols
@@ -120,7 +121,8 @@ class ClassicGroup(Group):
     def become(self, state: GroupState, wall_ms: int) -> None:
         """Change the state. A change that is not in `TRANSITIONS` is a bug."""
         if state not in TRANSITIONS[self.state]:
-            raise RuntimeError(f"group {self.group_id!r} cannot go from {self.state.value} to {state.value}")
+            text = f"group {self.group_id!r} cannot go from {self.state.value} to {state.value}"
+            raise IllegalChange(text, "a classic group passes its states in their order")
         self.initial = state is GroupState.PREPARING_REBALANCE and self.state is GroupState.EMPTY
         self.state = state
         self.state_since_ms = wall_ms
