@@ -85,18 +85,21 @@ class Survival:
         self._refresh()
         while len(reads := self._starts()) < partitions:
             if time.monotonic() > deadline:
-                others = ", ".join(sorted({topic for topic, *_ in self._state["reads"]} - {check.topic}))
-                advice = (
-                    f"It reads {others}."
-                    if others
-                    else "Does it use the address in KAFKA_BOOTSTRAP_SERVERS, without TLS?"
-                )
                 what = f"only {len(reads)} of the {partitions} partitions of" if reads else "nothing from"
-                raise Unfinished(f"the program has fetched {what} {check.topic} in {self._timeout_s:g} s. {advice}")
+                raise Unfinished(
+                    f"the program has fetched {what} {check.topic} in {self._timeout_s:g} s. {self._advice()}"
+                )
             time.sleep(POLL_S)
             self._refresh()
         check.ignored |= {name for record in earlier() if (name := id_of(record, check.how)) is not None}
         check.ignored |= set(ids_of(self._first_results(), check.how))
+
+    def _advice(self) -> str:
+        if others := sorted({topic for topic, *_ in self._state["reads"]} - {self._check.topic}):
+            return f"It reads {', '.join(others)}."
+        if "in_rebalance" in self._state["seen"]:
+            return "It has joined a group. Does it subscribe to a topic with exactly this name?"
+        return "Does it use the address in KAFKA_BOOTSTRAP_SERVERS, without TLS?"
 
     def _starts(self) -> dict[int, int]:
         """Where the present reader of each partition has begun."""
