@@ -8,6 +8,7 @@ from __future__ import annotations
 
 import json
 import time
+import warnings
 from collections.abc import Callable, Iterable, Iterator
 from itertools import count
 from pathlib import Path
@@ -79,7 +80,7 @@ class History:
     """The events of one test. Iterating over it ends the recording, reads all partitions once more, and gives the events.
 
     `addresses` are the brokers whose clients are recorded. `read_all` reads partitions from the beginning to the end; it gets the highest
-    known offset of each.
+    known offset of each. `unrecorded` describes the clients that cannot be recorded.
     """
 
     def __init__(
@@ -88,12 +89,15 @@ class History:
         addresses: Iterable[str],
         read_all: Callable[[dict[tuple[str, int], int]], list[Received]],
         now_ns: Callable[[], int] = time.monotonic_ns,
+        unrecorded: Callable[[], Iterable[str]] = tuple,
     ) -> None:
         self.path = path
         self.addresses = frozenset(addresses)
         self.recording = True
         self._read_all = read_all
         self._now_ns = now_ns
+        self._unrecorded = unrecorded
+        self._missed: dict[str, None] = {}
         self._events: list[Event] = []
         self._sent: dict[int, Sent] = {}
         self._numbers = count(1)
@@ -141,6 +145,10 @@ class History:
         for part in _split_at_gaps(records) if isolation == "read_committed" else [records]:
             self._add_poll(process, part)
 
+    def misses(self, what: str) -> None:
+        """Note something that is not recorded. The end of the recording warns of it."""
+        self._missed[what] = None
+
     def fault(self, name: str, brokers: list[int]) -> None:
         """Add the begin or the end of a fault."""
         self.add("nemesis", "info", name, lambda: [f"broker-{number}" for number in brokers])
@@ -152,6 +160,8 @@ class History:
     def __iter__(self) -> Iterator[dict[str, Any]]:
         if self.recording:
             self.recording = False
+            for what in self._missed | dict.fromkeys(self._unrecorded()):
+                warnings.warn(f"the history does not record {what}: a loss there is not found", stacklevel=2)
             if self._last:
                 self._add_poll(LAST_READ, self._read_all(self._last))
                 self.add("cluster", "info", "final-read", lambda: {"process": LAST_READ})

@@ -3,34 +3,35 @@
 from __future__ import annotations
 
 import asyncio
+import re
 import shutil
 import signal
 from base64 import b64decode, b64encode
 from collections.abc import Awaitable, Callable, Iterable
 from contextlib import ExitStack
+from functools import partial
 from itertools import count
 from pathlib import Path
 from typing import Any, Final
 
 from tautolog.client import batches
-from tautolog.core.configs.broker import REPLICATION_FACTORS, BrokerConfig
 from tautolog.core.runtime.node import Call, Failure, Outcome
+from tautolog.local import leftovers
 from tautolog.local.broker_process import BrokerError, BrokerProcess
 from tautolog.local.ports import reserve
 from tautolog.local.programs.taps import Programs
 from tautolog.local.proxy import Proxy
+from tautolog.local.settings import OWN_LISTENER, needs_login, of_brokers, replaced, unused_of_topic
 from tautolog.net.disk.directory import fresh_id
-from tautolog.net.run import Options
+from tautolog.net.run import ClientListener, Options
 from tautolog.net.server.calls import Calls
 from tautolog.net.server.node import Fsync
 from tautolog.protocol.errors import ErrorCode
 from tautolog.protocol.messages import api_keys
 from tautolog.protocol.messages._base import Message
 from tautolog.protocol.messages.create_topics import CreatableTopic, CreatableTopicConfig, CreateTopicsRequest
-from tautolog.protocol.messages.delete_groups import DeleteGroupsRequest
 from tautolog.protocol.messages.delete_topics import DeleteTopicsRequest
 from tautolog.protocol.messages.fetch import FetchPartition, FetchRequest, FetchTopic
-from tautolog.protocol.messages.list_groups import ListGroupsRequest
 from tautolog.protocol.messages.list_offsets import ListOffsetsPartition, ListOffsetsRequest, ListOffsetsTopic
 from tautolog.protocol.messages.metadata import MetadataRequest, MetadataRequestTopic, MetadataResponseTopic
 from tautolog.protocol.messages.produce import PartitionProduceData, ProduceRequest, TopicProduceData
@@ -43,8 +44,6 @@ LIST_OFFSETS: Final = (api_keys.LIST_OFFSETS, (5, 7))
 METADATA: Final = (api_keys.METADATA, (4, 8))
 CREATE_TOPICS: Final = (api_keys.CREATE_TOPICS, (5, 7))
 DELETE_TOPICS: Final = (api_keys.DELETE_TOPICS, (1, 5))
-LIST_GROUPS: Final = (api_keys.LIST_GROUPS, (0, 4))
-DELETE_GROUPS: Final = (api_keys.DELETE_GROUPS, (0, 2))
 """API keys, and the versions that the requests here can have."""
 CONSUMER, ANY_REPLICA = -1, -2
 """The replica ids in a request for offsets. The second one gets the end of the log."""
@@ -53,29 +52,33 @@ TIMEOUT_MS: Final = 30_000
 LEADER_S: Final = 60.0
 """How long a partition may have no leader."""
 POLL_S: Final = 0.005
+NO_EFFECT: Final = re.compile(r" WARNING (these configs have no effect.*|\S+ has no effect.*)")
+"""The lines in which a broker names the configs of its start that change nothing."""
 
 
 class Cluster:
-    """Brokers, numbered from 1. `settings` are their configs. `folder` gets their data, and the log `broker.log`."""
+    """Brokers, numbered from 1. `settings` are their configs. `folder` gets their data, and the log `broker.log`.
 
-    def __init__(self, folder: Path, brokers: int, settings: dict[str, str]) -> None:
-        complaint = BrokerConfig.check(settings)
-        if complaint is not None:
-            raise BrokerError(complaint)
+    Clients reach them at free ports, or at those from `port` on.
+    """
+
+    def __init__(self, folder: Path, brokers: int, settings: dict[str, str], port: int | None = None) -> None:
+        self._notices = replaced(settings)
+        settings = of_brokers(brokers, settings)
         self.folder = folder
         self.programs = Programs(self._tell_all)
-        self.proxy = Proxy(brokers, lambda number: ("127.0.0.1", ports[number - 1]), self.programs.tap)
+        try:
+            self.proxy = Proxy(
+                brokers, lambda number: ("127.0.0.1", ports[number - 1]), self.programs.tap, first_port=port
+            )
+        except OSError as error:
+            which = f"port {port}" if brokers == 1 else f"one of the {brokers} ports from {port} on"
+            raise BrokerError(f"{which} cannot be used: {error.strerror}") from None
         self._log = (folder / "broker.log").open("a", encoding="utf-8")
         self._stack = ExitStack()
         ports = reserve(2 * brokers, self._stack)
+        own_ports = reserve(brokers, self._stack) if needs_login(settings) else []
         voters = tuple((number, "127.0.0.1", ports[-number]) for number in range(1, brokers + 1))
-        defaults = {
-            "broker.session.timeout.ms": "3000",
-            "group.initial.rebalance.delay.ms": "0",
-            "min.insync.replicas": str(min(2, brokers)),
-            "offsets.topic.num.partitions": "1",
-            **dict.fromkeys(REPLICATION_FACTORS, str(min(3, brokers))),
-        }
         cluster_id = fresh_id()
         self.brokers: dict[int, BrokerProcess] = {}
         for number, address in enumerate(self.proxy.addresses, 1):
@@ -85,13 +88,16 @@ class Cluster:
                 advertise=("127.0.0.1", int(address.rpartition(":")[2])),
                 fsync=Fsync.NEVER,
                 node_id=number,
-                settings=defaults | settings,
+                settings=settings,
+                more_listeners=tuple(
+                    ClientListener(OWN_LISTENER, ("127.0.0.1", own)) for own in own_ports[number - 1 : number]
+                ),
                 cluster_id=cluster_id,
                 node_listen=("127.0.0.1", ports[-number]) if brokers > 1 else None,
                 voters=voters if brokers > 1 else (),
             )
             self.brokers[number] = BrokerProcess(number, options, self._write, self.proxy.refuse)
-        self._ports = ports
+        self._ports = own_ports or ports
         self._numbers = count(1)
         self._outcomes: dict[int, asyncio.Future[Outcome]] = {}
         self._calls = Calls(lambda number, outcome: self._outcomes.pop(number).set_result(outcome))
@@ -120,6 +126,13 @@ class Cluster:
     def _write(self, line: str) -> None:
         self._log.write(f"{line}\n")
         self._log.flush()
+        if notice := NO_EFFECT.search(line):
+            self._notices.append(notice[1])
+
+    async def take_notices(self) -> list[str]:
+        """Return a sentence about the configs without an effect, each once."""
+        notices, self._notices = list(dict.fromkeys(self._notices)), []
+        return notices
 
     async def _each(self, numbers: Iterable[int], action: Callable[[BrokerProcess], Awaitable[None]]) -> None:
         await asyncio.gather(*(action(self.brokers[number]) for number in numbers))
@@ -177,6 +190,7 @@ class Cluster:
         code, text = answer.topics[0].error_code, answer.topics[0].error_message
         if code:
             raise BrokerError(f"topic {name} cannot be created: {text or ErrorCode(code).name}")
+        self._notices += unused_of_topic(name, configs)
         for number in self._answering():
             await self._until_led(name, 0, number)
 
@@ -259,17 +273,17 @@ class Cluster:
         leader = next((one.leader_id for one in found.partitions if one.partition_index == partition), None)
         return await self._ask(api, body, leader) if leader in self._answering() else None
 
-    async def clean(self) -> None:
-        """Delete all topics of clients, and all groups without members."""
+    async def clean(self) -> bool:
+        """Delete all topics of clients and all groups, and abort open transactions. Return False if something is left."""
         self.programs.traffic.forget()
         topics = await self._topics(None)
         names = [str(topic.name) for topic in topics if not topic.is_internal]
         if names:
             await self._ask(DELETE_TOPICS, DeleteTopicsRequest(topic_names=names, timeout_ms=TIMEOUT_MS))
-        for number in self._answering():
-            groups = [group.group_id for group in (await self._ask(LIST_GROUPS, ListGroupsRequest(), number)).groups]
-            if groups:
-                await self._ask(DELETE_GROUPS, DeleteGroupsRequest(groups_names=groups), number)
+        return all([await leftovers.remove(partial(self._ask_one, number)) for number in self._answering()])
+
+    async def _ask_one(self, number: int, key: int, version: int, body: Message) -> Any:
+        return await self._ask((key, (version, version)), body, number)
 
     async def _until_led(self, topic: str, partition: int, asked: int | None = None) -> int:
         deadline = asyncio.get_running_loop().time() + LEADER_S

@@ -7,15 +7,15 @@ import sys
 from contextlib import ExitStack
 
 
-def reserve(number: int, stack: ExitStack) -> list[int]:
-    """Return free ports. On Linux, no other program can take them until the stack ends.
+def reserve(number: int, stack: ExitStack, first: int | None = None) -> list[int]:
+    """Return free ports, or those from `first` on; raises `OSError` if one is in use. On Linux, no other program can take them until the stack ends.
 
     Linux lets a server have the port of a socket that does not listen. Other systems do not, so there the ports are only free now.
     """
     sockets = [stack.enter_context(socket.socket()) for _ in range(number)]
-    for one in sockets:
+    for index, one in enumerate(sockets):
         one.setsockopt(socket.SOL_SOCKET, socket.SO_REUSEADDR, 1)
-        one.bind(("127.0.0.1", 0))
+        one.bind(("127.0.0.1", 0 if first is None else first + index))
     ports = [one.getsockname()[1] for one in sockets]
     if sys.platform != "linux":
         for one in sockets:

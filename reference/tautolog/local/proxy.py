@@ -57,7 +57,7 @@ class Tap:
 
 
 class Proxy:
-    """Listens on one free port for each broker; they are numbered from 1.
+    """Listens on one port for each broker, free ones or those from `first_port` on; they are numbered from 1.
 
     `with` runs it in a thread of its own. A program with an event loop runs `serve` there.
 
@@ -70,12 +70,15 @@ class Proxy:
         brokers: int,
         address_of: Callable[[int], Address],
         tap: Callable[[str, asyncio.WriteTransport], Tap] = lambda *_: Tap(),
+        *,
+        first_port: int | None = None,
     ) -> None:
         self._address_of = address_of
         self._tap = tap
-        self._stack = ExitStack()
-        self._ports = reserve(brokers, self._stack)
-        self._sockets = [listen(port) for port in self._ports]
+        with ExitStack() as stack:
+            self._ports = reserve(brokers, stack, first_port)
+            self._sockets = [stack.enter_context(listen(port)) for port in self._ports]
+            self._stack = stack.pop_all()
         self.addresses = [f"127.0.0.1:{port}" for port in self._ports]
         self._servers: dict[int, asyncio.Server] = {}
         self._links: dict[tuple[str | None, int], Link] = {}

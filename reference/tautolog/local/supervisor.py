@@ -41,10 +41,10 @@ class Supervisor:
         except BrokerError as error:
             return {"number": number, "error": str(error)}
 
-    async def _start(self, brokers: int, settings: dict[str, str]) -> str:
+    async def _start(self, brokers: int, settings: dict[str, str], port: int | None = None) -> str:
         """Return the addresses for clients."""
         await self.stop()
-        self._cluster = Cluster(self._folder, brokers, settings)
+        self._cluster = Cluster(self._folder, brokers, settings, port)
         await self._cluster.start()
         return ",".join(self._cluster.proxy.addresses)
 

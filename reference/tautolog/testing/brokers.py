@@ -7,6 +7,7 @@ from __future__ import annotations
 
 import os
 import tempfile
+import warnings
 from collections.abc import Iterable, Mapping, Sequence
 from itertools import count
 from pathlib import Path
@@ -77,7 +78,8 @@ class Kafka(Brokers):
     Args:
         brokers: how many brokers the cluster has.
         partitions: how many partitions a new topic has.
-        config: broker configs, by their names in Kafka.
+        config: broker configs, by their names in Kafka. One without an effect causes a warning.
+        port: the port of the first broker; the others get the next ones. By default, the ports are free ones.
         folder: where the log is written. By default, it is deleted in the end.
 
     """
@@ -89,13 +91,17 @@ class Kafka(Brokers):
         partitions: int = 1,
         config: Mapping[str, object] | None = None,
         folder: Path | None = None,
+        port: int | None = None,
     ) -> None:
         super().__init__(self, range(1, brokers + 1))
         self.brokers = [Brokers(self, [number]) for number in self.numbers]
         self.bootstrap = ""
+        self.port = _checked_port(port, brokers)
         self._settings = settings(partitions, config or {})
+        self._older_clients: set[int] = set()
+        """The clients that cannot be recorded, but are older than these brokers, and so cannot know their addresses."""
         self._faulty = False
-        """Whether a fault has struck these brokers."""
+        """Whether the next test needs new brokers: a fault has struck these, or a client of the last test still uses them."""
         self._struck: list[tuple[str, list[int]]] = []
         """The faults since the test began, for brokers that several tests use one after the other."""
         self._earlier_history: History | None = None
@@ -106,6 +112,7 @@ class Kafka(Brokers):
         self._log = self._supervisor.log
         self._log_begin = 0
         self._topics: dict[str, str] = {}
+        self._created_with: dict[str, dict[str, str]] = {}
         self._numbers = count(1)
         self._history: History | None = None
         self.programs: list[Program] = []
@@ -138,8 +145,14 @@ class Kafka(Brokers):
         """Start brokers without data. They replace those that run."""
         __tracebackhide__ = True
         self._faulty = True
-        self.bootstrap = self._ask("start", len(self.numbers), self._settings)
+        self._older_clients = set() if self.port else set(recording.unrecorded())
+        self.bootstrap = self._ask("start", len(self.numbers), self._settings, self.port)
+        self._warn_of_configs()
         self._faulty = False
+
+    def _warn_of_configs(self) -> None:
+        for notice in self._ask("take_notices"):
+            warnings.warn(notice, stacklevel=3)
 
     def topic(
         self,
@@ -157,8 +170,13 @@ class Kafka(Brokers):
         __tracebackhide__ = True
         if name not in self._topics:
             real = name if exact else f"{name}-{next(self._numbers)}"
-            self._ask("create_topic", real, partitions or -1, as_text(config or {}))
-            self._topics[name] = real
+            self._ask("create_topic", real, -1 if partitions is None else partitions, as_text(config or {}))
+            self._topics[name], self._created_with[name] = real, as_text(config or {})
+            self._warn_of_configs()
+        elif not as_text(config or {}).items() <= self._created_with[name].items() or (
+            partitions is not None and partitions != self._ask("partitions", self._topics[name])
+        ):
+            raise ValueError(f"topic {name} exists with other settings: give partitions and config in the first call")
         if exact and self._topics[name] != name:
             raise ValueError(f"topic {name} was created as {self._topics[name]}: give exact=True in the first call")
         return self._topics[name]
@@ -243,9 +261,13 @@ class Kafka(Brokers):
         if self._history is None:
             recording.install()
             path = self._folder / f"history-{next(self._numbers)}.jsonl"
-            self._history = History(path, self.bootstrap.split(","), self._read_all)
+            self._history = History(path, self.bootstrap.split(","), self._read_all, unrecorded=self._unrecorded)
             recording.histories.add(self._history)
         return self._history
+
+    def _unrecorded(self) -> list[str]:
+        clients = [text for number, text in recording.unrecorded().items() if number not in self._older_clients]
+        return clients + [f"the clients of the program {program.name}" for program in self.programs]
 
     def _read_all(self, last: dict[TopicPartition, int]) -> list[Any]:
         """End all faults, and read everything."""
@@ -263,14 +285,14 @@ class Kafka(Brokers):
         while len(self.programs) > first:
             self.programs.pop().close()
 
-    def begin_test(self, partitions: int, config: Mapping[str, object], *, own: bool) -> None:
+    def begin_test(self, partitions: int, config: Mapping[str, object], port: int | None, *, own: bool) -> None:
         """Start new brokers if these cannot be used again, or if the test wants its `own`."""
         __tracebackhide__ = True
         self._log.touch()  # the report needs it, even if no broker starts
         self._log_begin = self._log.stat().st_size
-        wanted = settings(partitions, config)
-        if not self._supervisor.running or own or self._faulty or wanted != self._settings:
-            self._settings = wanted
+        wanted = settings(partitions, config), _checked_port(port, len(self.numbers))
+        if not self._supervisor.running or own or self._faulty or wanted != (self._settings, self.port):
+            self._settings, self.port = wanted
             if not self._supervisor.running:
                 self.__enter__()
             else:
@@ -284,7 +306,8 @@ class Kafka(Brokers):
             self._history.recording = False  # it would get the events of the next test, which has the same addresses
         self._history = None
         if not self._faulty:
-            self._ask("clean")
+            self._faulty = True  # also if the cleaning fails
+            self._faulty = not self._ask("clean")
 
     def begin_shared_test(self) -> None:
         """Note what the fixtures have done, because it lasts longer than the test."""
@@ -329,7 +352,15 @@ class Kafka(Brokers):
 
 def settings(partitions: int, config: Mapping[str, object]) -> dict[str, str]:
     """Return the configs of the brokers."""
+    if partitions != 1 and str(config.get("num.partitions", partitions)) != str(partitions):
+        raise ValueError(f"partitions={partitions} and num.partitions={config['num.partitions']}: give one of them")
     return {"num.partitions": str(partitions)} | as_text(config)
+
+
+def _checked_port(port: object, brokers: int) -> int | None:
+    if port is not None and not (type(port) is int and 0 < port <= 65536 - brokers):
+        raise ValueError(f"port={port!r}: expected a number such as 9092")
+    return port
 
 
 def as_text(config: Mapping[str, object]) -> dict[str, str]:

@@ -5,7 +5,8 @@ pytest loads this module in every project that has Tautolog installed. So it imp
 
 from __future__ import annotations
 
-from collections.abc import Generator, Iterator
+import warnings
+from collections.abc import Generator, Iterator, Mapping
 from typing import TYPE_CHECKING, Any
 
 import pytest
@@ -15,19 +16,19 @@ if TYPE_CHECKING:
 
 pytest_plugins = ["tautolog.testing.sim_options", "tautolog.testing.application.options"]
 """The options for simulated tests, and for programs under faults."""
-USED = pytest.StashKey["list[Kafka]"]()
-"""The Kafkas that a test uses."""
-BEGUN = pytest.StashKey["list[Kafka]"]()
+USED = "_tautolog_used"
+"""The attribute of a test with the Kafkas that it uses. pytest's `stash` is the better place, but pytest 6 does not have it."""
+BEGUN = "_tautolog_begun"
 """Those of them that last longer than the test."""
-SHARED = pytest.StashKey["dict[str, Kafka]"]()
-"""The running Kafkas that last longer than a test, by the name of their fixture."""
-SETTINGS = "kafka(*, partitions=1, config={}, scope='session')"
+SHARED = "_tautolog_shared"
+"""The attribute of the configuration with the running Kafkas that last longer than a test, by the name of their fixture."""
+SETTINGS = "kafka(*, partitions=1, config={}, port=None, scope='session')"
 
 
 def pytest_configure(config: pytest.Config) -> None:
     """Register the marker."""
     config.addinivalue_line("markers", f"{SETTINGS}: settings of the fixtures kafka and kafka_cluster")
-    config.stash[SHARED] = {}
+    vars(config)[SHARED] = {}
 
 
 @pytest.fixture
@@ -75,16 +76,36 @@ def _kafkas() -> Iterator[dict[int, Kafka]]:
         kafka.stop()
 
 
-def _settings(node: Any) -> tuple[int, dict[str, object], str]:
+def _settings(node: Any) -> tuple[int, dict[str, object], int | None, str]:
     """Read the marker of a test or a module."""
     __tracebackhide__ = True
     marker = node.get_closest_marker("kafka")
     given = dict(marker.kwargs) if marker else {}
     partitions, config, scope = (given.pop("partitions", 1), given.pop("config", {}), given.pop("scope", "session"))
+    port = given.pop("port", None)
     if given or scope not in {"session", "function"} or (marker and marker.args):
         advice = "scope='function' starts new brokers, and kafka_module or kafka_cluster_module lasts for a module"
         pytest.fail(f"the marker has other arguments: {SETTINGS}; {advice}", pytrace=False)
-    return partitions, config, scope
+    return partitions, config, port, scope
+
+
+def _warn_of_hidden_markers(node: Any) -> None:
+    """Only the closest marker counts, so name what the others have set in vain."""
+
+    def names(marker: Any) -> set[str]:
+        config = marker.kwargs.get("config", {})
+        return {*marker.kwargs, *(config if isinstance(config, Mapping) else ())} - {"config"}
+
+    markers = [names(marker) for marker in node.iter_markers("kafka")]
+    if hidden := markers and set().union(*markers) - markers[0]:
+        warnings.warn(f"only the closest marker kafka counts: repeat {', '.join(sorted(hidden))} in it", stacklevel=1)
+
+
+def _release_port(port: int | None, kafkas: dict[int, Kafka], request: pytest.FixtureRequest, kept: object) -> None:
+    """Stop the Kafkas that earlier tests have left at a chosen port."""
+    for brokers, kafka in list(kafkas.items()):
+        if port and kafka.port and kafka is not kept and kafka not in vars(request.node).get(USED, []):
+            kafkas.pop(brokers).stop()
 
 
 def _share(brokers: int, request: pytest.FixtureRequest) -> Iterator[Kafka]:
@@ -92,10 +113,11 @@ def _share(brokers: int, request: pytest.FixtureRequest) -> Iterator[Kafka]:
     __tracebackhide__ = True
     from tautolog.testing.brokers import Kafka  # noqa: PLC0415  # see the docstring of the module
 
-    partitions, config, _ = _settings(request.node)
-    name, shared = str(request.fixturename), request.config.stash[SHARED]
+    partitions, config, port, _ = _settings(request.node)
+    _release_port(port, request.getfixturevalue("_kafkas"), request, None)
+    name, shared = str(request.fixturename), vars(request.config)[SHARED]
     folder = request.getfixturevalue("tmp_path_factory").mktemp(f"{name}-")
-    with Kafka(brokers, partitions=partitions, config=config, folder=folder) as shared[name]:
+    with Kafka(brokers, partitions=partitions, config=config, folder=folder, port=port) as shared[name]:
         yield shared[name]
         del shared[name]
 
@@ -103,15 +125,17 @@ def _share(brokers: int, request: pytest.FixtureRequest) -> Iterator[Kafka]:
 def _lend(brokers: int, request: pytest.FixtureRequest, kafkas: dict[int, Kafka]) -> Iterator[Kafka]:
     """Prepare a Kafka for one test, and clean it up after the test."""
     __tracebackhide__ = True
-    partitions, config, scope = _settings(request.node)
+    partitions, config, port, scope = _settings(request.node)
+    _warn_of_hidden_markers(request.node)
+    _release_port(port, kafkas, request, kafkas.get(brokers))
     if brokers not in kafkas:
         from tautolog.testing.brokers import Kafka  # noqa: PLC0415  # see the docstring of the module
 
         folder = request.getfixturevalue("tmp_path_factory").mktemp(f"kafka-{brokers}-")
         kafkas[brokers] = Kafka(brokers, folder=folder)
     kafka = kafkas[brokers]
-    request.node.stash.setdefault(USED, []).append(kafka)
-    kafka.begin_test(partitions, config, own=scope == "function")
+    vars(request.node).setdefault(USED, []).append(kafka)
+    kafka.begin_test(partitions, config, port, own=scope == "function")
     yield kafka
     kafka.end_test()
 
@@ -120,17 +144,17 @@ def _lend(brokers: int, request: pytest.FixtureRequest, kafkas: dict[int, Kafka]
 def pytest_runtest_call(item: pytest.Item) -> None:
     """Let the test begin for the shared Kafkas that it uses. Refuse a marker that cannot have an effect on them."""
     __tracebackhide__ = True
-    names = [name for name in getattr(item, "fixturenames", ()) if name in item.config.stash[SHARED]]
-    if names and item.get_closest_marker("kafka") and not item.stash.get(USED, []):
+    names = [name for name in getattr(item, "fixturenames", ()) if name in vars(item.config)[SHARED]]
+    if names and item.get_closest_marker("kafka") and not vars(item).get(USED, []):
         of_module = any(name.endswith("_module") for name in names)
         module = item.getparent(pytest.Module)
-        if not (of_module and module and _settings(item) == (*_settings(module)[:2], "session")):
+        if not (of_module and module and _settings(item) == (*_settings(module)[:3], "session")):
             advice = "for a module, put the marker into its pytestmark; for a session, use tautolog.testing.Kafka in a fixture"
             pytest.fail(f"{names[0]} serves other tests too, so this marker cannot change it: {advice}", pytrace=False)
-    shared = item.stash[BEGUN] = [item.config.stash[SHARED][name] for name in names]
+    shared = vars(item)[BEGUN] = [vars(item.config)[SHARED][name] for name in names]
     for kafka in shared:
         kafka.begin_shared_test()
-    item.stash.setdefault(USED, []).extend(shared)
+    vars(item).setdefault(USED, []).extend(shared)
 
 
 @pytest.hookimpl(hookwrapper=True)
@@ -138,12 +162,14 @@ def pytest_runtest_teardown(item: pytest.Item) -> Generator[None, Any, None]:
     """End the faults of the test in the shared Kafkas. If this fails, pytest still tears the fixtures down."""
     failure = None
     try:
-        for kafka in item.stash.get(BEGUN, []):
+        for kafka in vars(item).get(BEGUN, []):
             kafka.end_shared_test()
     except RuntimeError as error:
         failure = error
     outcome = yield
     if failure is not None:
+        if not hasattr(outcome, "force_exception"):  # an old pluggy
+            raise failure
         outcome.force_exception(failure)
 
 
@@ -153,6 +179,6 @@ def pytest_runtest_makereport(item: pytest.Item) -> Generator[None, Any, None]:
     outcome = yield
     report = outcome.get_result()
     if report.failed:
-        for kafka in item.stash.get(USED, []):
+        for kafka in vars(item).get(USED, []):
             report.sections.append(("Kafka", kafka.report()))
             report.sections += [(f"Output of {program.name}", program.report()) for program in kafka.programs]

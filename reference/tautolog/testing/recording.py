@@ -1,12 +1,13 @@
 """Lets the clients of aiokafka, kafka-python and confluent-kafka write into a `History`.
 
 `install` wraps their methods once, for the rest of the process. A client is recorded while a history has one of its bootstrap addresses. All
-other clients work as before.
+other clients work as before. What cannot be recorded is noted in the history, which warns of it when it is checked.
 """
 
 from __future__ import annotations
 
 import functools
+import gc
 import sys
 from collections.abc import Callable, Iterable
 from contextlib import suppress
@@ -16,25 +17,52 @@ from typing import Any, Final
 from weakref import WeakKeyDictionary, WeakSet
 
 from tautolog.history.clients import History, Received, Sent
+from tautolog.sim.programs.substitution import substitute
 
 histories: WeakSet[History] = WeakSet()
 """The histories that are being recorded."""
 _clients: WeakKeyDictionary[Any, tuple[str | Iterable[str], str]] = WeakKeyDictionary()
 """The bootstrap addresses and the isolation level of each client of aiokafka."""
+_CONFIG: Final = "_tautolog_config"
+"""The attribute with the config of a client of confluent-kafka. A subclass can compare its objects in any way, so they are no keys."""
+_compiled: dict[str, type] = {}
+"""The classes of confluent-kafka before they were wrapped, by their names."""
+_recorded: set[type] = set()
 UNCOMMITTED: Final = "read_uncommitted"
 
 
 def history_of(addresses: str | Iterable[str]) -> History | None:
     """Return the history of the clients with these bootstrap addresses."""
     given = addresses.split(",") if isinstance(addresses, str) else addresses
-    wanted = [one.strip() if ":" in one else f"{one.strip()}:9092" for one in given]
+    parts = [one.strip().rpartition("://")[2].partition(":") for one in given]
+    wanted = [f"{'127.0.0.1' if host == 'localhost' else host}:{port or 9092}" for host, _, port in parts]
     return next((found for found in histories if found.recording and not found.addresses.isdisjoint(wanted)), None)
 
 
 def prepare() -> None:
-    """Keep the arguments of each new client of aiokafka, so that a history can record a client that is older than itself."""
+    """Keep the arguments of each new client, so that a history can record a client that is older than itself."""
     with suppress(ImportError):
         _keep_arguments(import_module("aiokafka"))
+    with suppress(ImportError):
+        wrap_confluent(import_module("confluent_kafka.cimpl"))
+
+
+def unrecorded() -> dict[int, str]:
+    """Describe the clients in this process whose addresses are unknown, so that no history can record them. The keys are their ids."""
+    names = {kind: f"confluent_kafka.{name}" for name, kind in _compiled.items()}
+    if library := sys.modules.get("aiokafka"):
+        names |= {getattr(library, name): f"aiokafka.{name}" for name in ("AIOKafkaProducer", "AIOKafkaConsumer")}
+    kinds = tuple(names)
+    clients = [one for one in gc.get_objects() if issubclass(type(one), kinds)]
+    known = {id(one) for one in _clients}
+    return {
+        id(
+            one
+        ): f"a {name} that was created before Kafka started, or from a reference to its class that was stored before"
+        for one in clients
+        for kind, name in names.items()
+        if isinstance(one, kind) and id(one) not in known and not hasattr(one, _CONFIG)
+    }
 
 
 @functools.cache
@@ -55,7 +83,11 @@ def _keep_arguments(library: ModuleType) -> None:
 
 def install() -> None:
     """Wrap the clients of all libraries that are installed."""
-    for name, wrap in (("aiokafka", wrap_aiokafka), ("kafka", wrap_kafka_python), ("confluent_kafka", wrap_confluent)):
+    for name, wrap in (
+        ("aiokafka", wrap_aiokafka),
+        ("kafka", wrap_kafka_python),
+        ("confluent_kafka.cimpl", wrap_confluent),
+    ):
         with suppress(ImportError):
             wrap(import_module(name))
 
@@ -65,7 +97,7 @@ def wrap_aiokafka(library: ModuleType) -> None:
     """Wrap the methods that send and return records."""
     _keep_arguments(library)
     producer, consumer = library.AIOKafkaProducer, library.AIOKafkaConsumer
-    send, getone, getmany = producer.send, consumer.getone, consumer.getmany
+    send, send_batch, getone, getmany = producer.send, producer.send_batch, consumer.getone, consumer.getmany
 
     def addresses(client: Any) -> str | Iterable[str]:
         return _clients[client][0] if client in _clients else ()
@@ -92,6 +124,12 @@ def wrap_aiokafka(library: ModuleType) -> None:
         future.add_done_callback(functools.partial(finish, sent))
         return future
 
+    @functools.wraps(send_batch)
+    async def noted_send_batch(self: Any, *arguments: Any, **options: Any) -> Any:
+        if history := history_of(addresses(self)):
+            history.misses("the records of send_batch")
+        return await send_batch(self, *arguments, **options)
+
     @functools.wraps(getone)
     async def recorded_getone(self: Any, *partitions: Any) -> Any:
         record = await getone(self, *partitions)
@@ -109,6 +147,7 @@ def wrap_aiokafka(library: ModuleType) -> None:
         return polled
 
     producer.send, consumer.getone, consumer.getmany = recorded_send, recorded_getone, recorded_getmany
+    producer.send_batch = noted_send_batch
 
 
 @functools.cache
@@ -146,78 +185,71 @@ def wrap_kafka_python(library: ModuleType) -> None:
     producer.send, consumer.poll = recorded_send, recorded_poll
 
 
-@functools.cache
 def wrap_confluent(library: ModuleType) -> None:
-    """Put subclasses in the place of `Producer` and `Consumer`, in every module that has imported them.
+    """Put subclasses in the place of `Producer` and `Consumer`, because their methods are written in C and cannot be replaced."""
+    producer, consumer = library.Producer, library.Consumer
+    if producer in _recorded or not isinstance(producer, type):  # a test may have put a mock in its place
+        return
 
-    Methods of these classes cannot be replaced, because they are written in C. So only new clients are recorded.
-    """
+    def keeping_config(kind: Any) -> Callable[..., None]:
+        def create(self: Any, *arguments: Any, **options: Any) -> None:
+            kind.__init__(self, *arguments, **options)
+            setattr(self, _CONFIG, {**(arguments[0] if arguments else {}), **options})
 
-    def config_of(arguments: tuple[Any, ...], options: dict[str, Any]) -> dict[str, Any]:
-        return {**(arguments[0] if arguments else options.get("config", {})), **options}
+        return create
 
-    def addresses(config: dict[str, Any]) -> str:
-        return str(config.get("bootstrap.servers") or config.get("metadata.broker.list"))
+    def history_for(client: Any) -> History | None:
+        config = getattr(client, _CONFIG, {})
+        return history_of(str(config.get("bootstrap.servers") or config.get("metadata.broker.list")))
 
-    class Producer(library.Producer):  # type: ignore[misc, name-defined]  # the library has no types
-        """A producer that can be recorded."""
+    def produce(self: Any, *arguments: Any, **options: Any) -> None:
+        history = history_for(self)
+        if history is None:
+            producer.produce(self, *arguments, **options)
+            return
+        names = "topic", "value", "key", "partition", "callback", "on_delivery", "timestamp", "headers"
+        options |= zip(names, arguments, strict=False)
+        callbacks = options.pop("callback", None), options.pop("on_delivery", None)
+        then = callbacks[0] or callbacks[1] or getattr(self, _CONFIG).get("on_delivery")
+        headers = options.pop("headers", None) or ()
+        sent, header = history.send(self, options["topic"], options.get("value"))
 
-        def __init__(self, *arguments: Any, **options: Any) -> None:
-            super().__init__(*arguments, **options)
-            self.__config = config_of(arguments, options)
+        def delivered(error: Any, message: Any) -> None:
+            if error is None:
+                sent.acknowledged(message.partition(), message.offset())
+            if then is not None:
+                then(error, message)
 
-        def produce(self, topic: str, value: Any = None, *arguments: Any, **options: Any) -> None:
-            history = history_of(addresses(self.__config))
-            if history is None:
-                super().produce(topic, value, *arguments, **options)
-                return
-            options |= zip(("key", "partition", "on_delivery", "timestamp", "headers"), arguments, strict=False)
-            then = options.pop("callback", None) or options.pop("on_delivery", None) or self.__config.get("on_delivery")
-            headers = options.pop("headers", None) or ()
-            sent, header = history.send(self, topic, value)
+        if getattr(self, _CONFIG).get("delivery.report.only.error") in {True, "true"}:
+            history.misses("the acknowledgements of a producer with delivery.report.only.error")
+        pairs = headers.items() if isinstance(headers, dict) else headers
+        producer.produce(self, on_delivery=delivered, headers=[*pairs, header], **options)
 
-            def delivered(error: Any, message: Any) -> None:
-                if error is None:
-                    sent.acknowledged(message.partition(), message.offset())
-                if then is not None:
-                    then(error, message)
+    def produce_batch(self: Any, *arguments: Any, **options: Any) -> Any:
+        if history := history_for(self):
+            history.misses("the records of produce_batch")
+        return producer.produce_batch(self, *arguments, **options)
 
-            pairs = headers.items() if isinstance(headers, dict) else headers
-            super().produce(topic, value, on_delivery=delivered, headers=[*pairs, header], **options)
+    def poll(self: Any, *arguments: Any, **options: Any) -> Any:
+        message = consumer.poll(self, *arguments, **options)
+        record(self, [] if message is None else [message])
+        return message
 
-    class Consumer(library.Consumer):  # type: ignore[misc, name-defined]  # the library has no types
-        """A consumer that can be recorded."""
+    def consume(self: Any, *arguments: Any, **options: Any) -> Any:
+        messages = consumer.consume(self, *arguments, **options)
+        record(self, messages)
+        return messages
 
-        def __init__(self, *arguments: Any, **options: Any) -> None:
-            super().__init__(*arguments, **options)
-            self.__config = config_of(arguments, options)
+    def record(client: Any, messages: list[Any]) -> None:
+        if messages and (history := history_for(client)):
+            records = [one for one in messages if one.error() is None]
+            found = [Received(m.topic(), m.partition(), m.offset(), m.headers(), m.value()) for m in records]
+            history.receive(client, found, getattr(client, _CONFIG).get("isolation.level", "read_committed"))
 
-        def poll(self, *arguments: Any, **options: Any) -> Any:
-            message = super().poll(*arguments, **options)
-            self._record([] if message is None else [message])
-            return message
-
-        def consume(self, *arguments: Any, **options: Any) -> Any:
-            messages = super().consume(*arguments, **options)
-            self._record(messages)
-            return messages
-
-        def _record(self, messages: list[Any]) -> None:
-            history = history_of(addresses(self.__config))
-            if history is not None:
-                records = [one for one in messages if one.error() is None]
-                found = [Received(m.topic(), m.partition(), m.offset(), m.headers(), m.value()) for m in records]
-                history.receive(self, found, self.__config.get("isolation.level", "read_committed"))
-
-    replace({library.Producer: Producer, library.Consumer: Consumer})
-    for subclass, base in (library.SerializingProducer, Producer), (library.DeserializingConsumer, Consumer):
-        replace({subclass: type(subclass.__name__, (subclass, base), {})})
-        setattr(sys.modules[subclass.__module__], subclass.__name__, subclass)  # its calls of `super` use this name
-
-
-def replace(classes: dict[Any, Any]) -> None:
-    """Replace classes in every module that has them as a global name."""
-    for module in list(sys.modules.values()):
-        for name, value in list(getattr(module, "__dict__", {}).items()):
-            if isinstance(value, type) and value in classes:
-                setattr(module, name, classes[value])
+    batches = {"produce_batch": produce_batch} if hasattr(producer, "produce_batch") else {}
+    substitute({
+        producer: {"__init__": keeping_config(producer), "produce": produce, **batches},
+        consumer: {"__init__": keeping_config(consumer), "poll": poll, "consume": consume},
+    })  # fmt: skip
+    _compiled.update(Producer=producer, Consumer=consumer)
+    _recorded.add(library.Producer)

@@ -161,7 +161,7 @@ def test_good_one(kafka):
     result.assert_outcomes(passed=1, errors=3)
     result.stdout.fnmatch_lines(
         [
-            "*the marker has other arguments: kafka([*], partitions=1, config={}, scope='session')*",
+            "*the marker has other arguments: kafka([*], partitions=1, config={}, port=None, scope='session')*",
             "*log.retention.hours*",
         ]
     )
@@ -221,6 +221,6 @@ import sys
 def test_modules():
     used = {name for name in sys.modules if name.startswith("tautolog")}
     own = {"tautolog", "tautolog.testing", "tautolog.testing.plugin", "tautolog.testing.sim_options"}
-    assert used == own
+    assert used == own | {"tautolog.testing.application", "tautolog.testing.application.options"}
 """)
     result.assert_outcomes(passed=1)

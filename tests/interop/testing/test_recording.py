@@ -137,6 +137,57 @@ def test_consumers_may_skip_aborted_records(kafka):
     assert [next(consumer).offset for _ in range(2)] == [0, 4]
     consumer.close()
     assert_holds(history)
+
+
+class OrderProducer(Producer):
+    def order(self, topic, value):
+        self.produce(topic, value, b"key", 0, None, lambda error, _: KEPT.append(error), 1234)
+        assert self.flush() == 0
+
+
+class OrderConsumer(Consumer):
+    __slots__ = ()
+
+
+def test_subclasses_that_are_older_than_the_history_and_say_localhost(kafka):
+    config = {"bootstrap.servers": kafka.bootstrap.replace("127.0.0.1", "PLAINTEXT://localhost")}
+    producer = OrderProducer(config)
+    consumer = OrderConsumer(config | {"group.id": "g", "auto.offset.reset": "earliest"})
+    history, topic = kafka.history(), kafka.topic("orders")
+    producer.order(topic, b"apples")
+    consumer.subscribe([topic])
+    assert consumer.poll(60).timestamp()[1] == 1234
+    consumer.close()
+    assert KEPT[-1] is None
+    assert isinstance(producer, Producer)
+    assert {event["process"] for event in history.events()} == {"producer-1", "consumer-1"}
+
+
+def test_test_is_told_of_a_client_that_is_not_recorded(kafka, create=Producer):
+    history = kafka.history()
+    producer = create({"bootstrap.servers": kafka.bootstrap})
+    with pytest.warns(UserWarning, match="the history does not record a confluent_kafka.Producer"):
+        list(history)
+
+
+def test_test_is_told_of_batches(kafka):
+    from aiokafka import AIOKafkaProducer
+
+    async def send_batch():
+        async with AIOKafkaProducer(bootstrap_servers=kafka.bootstrap) as producer:
+            batch = producer.create_batch()
+            batch.append(key=None, value=b"pears", timestamp=None)
+            await (await producer.send_batch(batch, topic, partition=0))
+
+    history, topic = kafka.history(), kafka.topic("orders")
+    producer = Producer({"bootstrap.servers": kafka.bootstrap})
+    producer.produce_batch(topic, [{"value": b"apples"}])
+    producer.flush()
+    asyncio.run(send_batch())
+    with pytest.warns(UserWarning) as caught:
+        list(history)
+    assert all(name in str([one.message for one in caught]) for name in ("produce_batch", "send_batch"))
+    assert len(kafka.records("orders")) == 2
 """
 
 
@@ -144,4 +195,4 @@ def test_consumers_may_skip_aborted_records(kafka):
 def test_what_three_libraries_send_and_get_is_recorded(pytester):
     pytester.makepyfile(TESTS)
     result = pytester.runpytest_subprocess("-p", "no:cacheprovider", "-W", "ignore", timeout=TIMEOUT_S)
-    result.assert_outcomes(passed=7)
+    result.assert_outcomes(passed=10)
