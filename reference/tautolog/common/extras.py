@@ -6,6 +6,7 @@ EXTRAS = {
     "distributed": "dask",
     "fakeredis": "testing",
     "fastavro": "schemas",
+    "greenlet": "testing",
     "grpc_tools": "schemas",
     "jsonschema": "schemas",
     "jwt": "oauth",

@@ -423,13 +423,14 @@ class SimLoop(SocketLoop):
 
     async def getaddrinfo(self, host: Any, port: Any, **_: Any) -> list[Any]:
         """The names of machines are their addresses."""
-        return [(socket.AF_INET, socket.SOCK_STREAM, socket.IPPROTO_TCP, "", (self._find(host), int(port or 0)))]
+        return [(socket.AF_INET, socket.SOCK_STREAM, socket.IPPROTO_TCP, "", (self.find(host), int(port or 0)))]
 
     async def getnameinfo(self, sockaddr: Any, flags: int = 0) -> tuple[str, str]:  # noqa: ARG002  # same
         """The names of machines are their addresses."""
         return sockaddr[0], str(sockaddr[1])
 
-    def _find(self, host: str | bytes | None) -> str:
+    def find(self, host: str | bytes | None) -> str:
+        """The address of a host. Raises `socket.gaierror` if there is none."""
         name = host.decode() if isinstance(host, bytes) else host or ""
         if name in {"", "localhost", "127.0.0.1", "::1", "0.0.0.0", "::"}:  # noqa: S104  # compared, not bound
             return self.machine.host
@@ -451,7 +452,7 @@ class SimLoop(SocketLoop):
         if ssl:
             await self.start_tls()
         for name in host if isinstance(host, (list, tuple)) else [host]:
-            self._find(name)
+            self.find(name)
         server = SimServer(self, self.machine.free_port(port or 0), protocol_factory)
         if start_serving:
             await server.start_serving()
@@ -495,7 +496,7 @@ class SimLoop(SocketLoop):
 
     def connect(self, host: Any, port: int, opened: asyncio.Future[None]) -> SimTransport:
         """Begin a connection. `opened` is done when it is usable or refused. Then call `SimTransport.begin` with the protocol."""
-        name = self._find(host)
+        name = self.find(host)
         transport = SimTransport(self, (self.machine.host, self.machine.free_port(0)), (name, port))
         transport.opening = opened
         site = self.machine.site

@@ -94,7 +94,7 @@ class Process:
             self.state = State.RUNNING
             self.runs += 1
             self.exited = None
-            self.loop = SimLoop(self.machine, self)  # type: ignore[abstract]  # asyncio's own methods refuse what it does not support
+            self.loop = self._new_loop()
             self.loop.call_now(self._begin)
             self.loop.turn()
 
@@ -123,13 +123,8 @@ class Process:
 
     def signal(self, number: int) -> None:
         """Send a signal. A process that does not handle it is killed."""
-        if self.state is State.DOWN:
-            return
-        if number in self.loop.signals:
-            callback, arguments = self.loop.signals[number]
-            self.loop.call_soon(callback, *arguments)
-        else:
-            self.kill()
+        if self.state is not State.DOWN:
+            self._deliver(number)
 
     def pause(self) -> None:
         """Stop the process without ending it, as SIGSTOP does. Arriving data waits in the kernel."""
@@ -144,6 +139,17 @@ class Process:
             self.loop.resume()
 
     # for subclasses
+
+    def _new_loop(self) -> SimLoop:
+        return SimLoop(self.machine, self)  # type: ignore[abstract]  # asyncio's own methods refuse what it does not support
+
+    def _deliver(self, number: int) -> None:
+        """A signal has arrived."""
+        if number in self.loop.signals:
+            callback, arguments = self.loop.signals[number]
+            self.loop.call_soon(callback, *arguments)
+        else:
+            self.kill()
 
     def _begin(self, _: None) -> None:
         """The first step of a run, on its loop."""

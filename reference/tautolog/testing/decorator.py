@@ -1,4 +1,4 @@
-"""`@simulated`: runs an asyncio test in the simulator, once for each seed.
+"""`@simulated`: runs a test in the simulator, once for each seed.
 
 pytest runs such a test in a new Python process with a fixed `PYTHONHASHSEED`, so that a seed gives the same run every time. That
 process forks for each seed.
@@ -11,7 +11,7 @@ import inspect
 import json
 import os
 import warnings
-from collections.abc import Callable, Coroutine
+from collections.abc import Callable
 from pathlib import Path
 from typing import Any, Final, TypeVar
 
@@ -21,7 +21,7 @@ from tautolog.testing import fresh, sim_options
 from tautolog.testing.exploring import Explorer, Report, read_plan
 from tautolog.testing.run import Settings, Test
 
-Function = TypeVar("Function", bound=Callable[..., Coroutine[Any, Any, object]])
+Function = TypeVar("Function", bound=Callable[..., object])
 
 ENOUGH_SEEDS: Final = 10
 """With fewer seeds, a correct test can end before its first fault by chance."""
@@ -32,7 +32,7 @@ NO_FAULTS: Final = (
 
 
 def simulated(seeds: int | range = 100, **settings: Any) -> Callable[[Function], Callable[..., None]]:
-    """Run an `async def` test in the simulator. Its argument `world` starts Kafka, Redis and programs.
+    """Run a test in the simulator, as a plain function or as an `async def`. Its argument `world` starts Kafka, Redis and programs.
 
     Each of the `seeds`, a number or a range, draws other faults, delays and orders of events. `tautolog.testing.run.Settings` has
     all settings. Fixtures and `parametrize` work as usual.
@@ -41,14 +41,17 @@ def simulated(seeds: int | range = 100, **settings: Any) -> Callable[[Function],
 
     def decorate(function: Function) -> Callable[..., None]:
         signature = inspect.signature(function)
-        if not inspect.iscoroutinefunction(function) or "world" not in signature.parameters:
-            raise TypeError(f"{function.__qualname__}: a simulated test is an `async def` with the argument `world`")
+        is_generator = inspect.isgeneratorfunction(function) or inspect.isasyncgenfunction(function)
+        if is_generator or "world" not in signature.parameters:
+            raise TypeError(
+                f"{function.__qualname__}: a simulated test is a `def` or an `async def` with the argument `world`"
+            )
 
         @functools.wraps(function)
         def test(*args: Any, **fixtures: Any) -> None:
             import pytest  # noqa: PLC0415  # a module with simulated tests can be imported without it
 
-            report = _check(lambda world: function(*args, world=world, **fixtures), chosen)
+            report = _check(functools.wraps(function)(lambda world: function(*args, world=world, **fixtures)), chosen)
             if report.failure:
                 pytest.fail(report.failure, pytrace=False)
             if report.skipped is not None:

@@ -4,7 +4,10 @@ from __future__ import annotations
 
 import os
 import re
+import shutil
+import tempfile
 from collections.abc import Callable, Generator, Iterable, Sequence
+from contextlib import closing
 from functools import partial
 from pathlib import Path
 from typing import Any, Final
@@ -20,9 +23,9 @@ from tautolog.sim.plan import Plan
 from tautolog.sim.programs.unsupported import CannotSimulate, MissingExtra, load_compiled
 from tautolog.sim.shrinking import shrink
 from tautolog.sim.world import World
-from tautolog.testing import recording
+from tautolog.testing import recording, sharing
 from tautolog.testing.forks import RunDied, run_all
-from tautolog.testing.run import Result, Settings, Test, run
+from tautolog.testing.run import Result, Settings, Test, files_of, run
 
 FOLDER: Final = ".tautolog"
 
@@ -66,6 +69,8 @@ class Explorer:
         load_compiled()
         recording.prepare()
         _load_broker()
+        for file in files_of(test):
+            sharing.uses(*file)  # once for all seeds
 
     def explore(self) -> Report:
         """Run all seeds up to the first that fails."""
@@ -100,30 +105,28 @@ class Explorer:
         self, wanted: Iterable[tuple[int, Sequence[Fault] | None]], *, drawn: bool = False
     ) -> Generator[tuple[Result, str], None, None]:
         """Run seeds with their faults, or with drawn ones. Yield each result and output, in the same order."""
-        seeds: list[int] = []
+        started: list[tuple[int, Path]] = []
 
-        def job(seed: int, faults: Sequence[Fault] | None) -> Any:
-            return attrs.asdict(run(self._test, self._settings, seed, faults, drawn=drawn))
+        def job(seed: int, faults: Sequence[Fault] | None, place: Path) -> Any:
+            return attrs.asdict(run(self._test, self._settings, seed, faults, place, drawn=drawn))
 
         def jobs() -> Iterable[Callable[[], Any]]:
             for seed, faults in wanted:
-                seeds.append(seed)
-                yield partial(job, seed, faults)
+                started.append((seed, Path(tempfile.mkdtemp(prefix="tautolog-seed-"))))
+                yield partial(job, seed, faults, started[-1][1])
 
-        results = run_all(jobs(), cores())
-        number = 0
-        while True:
-            try:
-                answer, output = next(results)
-            except StopIteration:
-                return
-            except RunDied as death:
-                yield Result(seeds[number], "", 0, [], "died", f"The process of the run ended early:\n{death}"), ""
-                return
-            result = Result(**answer)
-            compile_all(result.codecs)
-            yield result, output
-            number += 1
+        try:
+            with closing(run_all(jobs(), cores())) as results:  # type: ignore[type-var]  # it is a generator
+                for answer, output in results:
+                    shutil.rmtree(started.pop(0)[1], ignore_errors=True)
+                    result = Result(**answer)
+                    compile_all(result.codecs)
+                    yield result, output
+        except RunDied as death:
+            yield Result(started[0][0], "", 0, [], "died", f"The process of the run ended early:\n{death}"), ""
+        finally:
+            for _, place in started:
+                shutil.rmtree(place, ignore_errors=True)
 
     # failures
 

@@ -4,14 +4,19 @@ from __future__ import annotations
 
 import asyncio
 import signal
-from collections.abc import Callable
+from collections.abc import Callable, Mapping
+from functools import partial
 from typing import Any, Final, Self
 
+from tautolog.sim.loop import SimLoop
 from tautolog.sim.process import Process, State
-from tautolog.sim.programs.program import Main, Program
+from tautolog.sim.programs.application import Application, Launch
+from tautolog.sim.programs.program import Program
 from tautolog.sim.scheduler import SECOND
 from tautolog.sim.server_process import ServerProcess
 from tautolog.sim.world import World
+from tautolog.testing.blocking import blocks_plain_callers, pause
+from tautolog.testing.programs import Launcher
 
 POLL_SECONDS: Final = 0.02
 
@@ -19,10 +24,13 @@ POLL_SECONDS: Final = 0.02
 class Host:
     """One machine and the program on it."""
 
-    def __init__(self, world: World, name: str, began: Callable[[], None] = lambda: None) -> None:
+    def __init__(
+        self, world: World, name: str, began: Callable[[], None] = lambda: None, launcher: Launcher | None = None
+    ) -> None:
         self.name = name
         self._world = world
         self._began = began
+        self._launcher = launcher
         self._delay_ns = 0
 
     def __repr__(self) -> str:
@@ -35,30 +43,43 @@ class Host:
             raise RuntimeError(f"host {self.name} runs no program: call run() first")
         return self._world.processes[self.name]
 
-    def run(self, main: Main) -> Self:
-        """Start a program: `main()` returns its coroutine. Each start of the host calls `main` anew.
+    def run(self, main: Callable[..., Any] | str, *arguments: Any, env: Mapping[str, object] | None = None) -> Self:
+        """Start a program. Each start of the host imports the application's modules afresh, and calls `main(*arguments)`.
 
-        The program ends when its coroutine returns. After an exception or `sys.exit(1)`, it starts again one second later.
+        `main` is a plain function, an `async def`, or a name: `"shop.billing:main"` is a function, and `"shop.billing"` and `"manage.py"`
+        run as they would on the command line. `env` has more environment variables.
+
+        The program ends when it returns. After an exception or `sys.exit(1)`, it starts again one second later.
         """
-        if not callable(main):
+        if not callable(main) and not isinstance(main, str):
             raise TypeError(f"host {self.name}: run() needs a function, as in run(lambda: my_service(...))")
         if self.name in self._world.processes:
             raise RuntimeError(f"host {self.name} already runs a program: use another host for this one")
-        process = Program(self._world.machine(self.name), self.name, main)
+        if self._launcher is not None:
+            launch = self._launcher.launch(self.name, main, arguments, env or {})
+        elif callable(main) and not env:
+            launch = Launch(partial(main, *arguments))
+        else:
+            raise TypeError(f"host {self.name}: only a host of world.host() takes a name or `env`")
+        process = Application(self._world.machine(self.name), self.name, launch)
         self._world.add(process)
         process.start_soon()
         self._began()
         return self
 
+    @blocks_plain_callers
     async def result(self) -> Any:
         """Wait until the program has returned, and return its result."""
         process = self.process
         if not isinstance(process, Program):
             raise RuntimeError(f"host {self.name} runs a server, which has no result")  # noqa: TRY004  # the type is not the user's
         while not process.has_finished:
-            waiter = asyncio.get_running_loop().create_future()
-            process.waiters.append(waiter)
-            await waiter
+            loop = asyncio._get_running_loop()  # noqa: SLF001  # unlike the public function it does not raise
+            if isinstance(loop, SimLoop):
+                process.waiters.append(loop.create_future())
+                await process.waiters[-1]
+            else:
+                await pause(POLL_SECONDS)
         assert process.main is not None
         return None if process.exited else process.main.result()
 

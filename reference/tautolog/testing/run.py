@@ -4,12 +4,16 @@ from __future__ import annotations
 
 import asyncio
 import gc
+import inspect
 import logging
+import os
+import sys
 import traceback
 from collections import deque
-from collections.abc import Callable, Coroutine, Sequence
-from contextlib import AbstractContextManager
+from collections.abc import Callable, Sequence
+from contextlib import AbstractContextManager, ExitStack
 from hashlib import blake2b
+from pathlib import Path
 from typing import Any, Final
 
 import attrs
@@ -19,25 +23,32 @@ from tautolog.drawing.watching import Watch
 from tautolog.protocol.codec import compiled
 from tautolog.sim.choices import Seeded
 from tautolog.sim.faults import FAULTS, Fault
-from tautolog.sim.process import NodeFailed, Process
+from tautolog.sim.process import NodeFailed
+from tautolog.sim.programs.application import Application, Launch
+from tautolog.sim.programs.folder import Folder
 from tautolog.sim.programs.injector import DEFAULT, Injector
-from tautolog.sim.programs.pinning import pinned, running_loop
-from tautolog.sim.programs.unsupported import CannotSimulate, missing_extra, refuse
+from tautolog.sim.programs.modules import Modules
+from tautolog.sim.programs.pinning import pinned, replace_everywhere, running_loop
+from tautolog.sim.programs.stdlib import files, locks, selecting, signals, sockets, sqlite, threads
+from tautolog.sim.programs.threads import leave_process
+from tautolog.sim.programs.unsupported import CannotSimulate, missing_extra, place_of, refuse, refuse_library
 from tautolog.sim.scheduler import SECOND
 from tautolog.sim.server_process import ServerProcess
 from tautolog.sim.world import World
+from tautolog.testing.programs import Launcher
 from tautolog.testing.world import TEST, SimulatedWorld
 
 _pins: list[AbstractContextManager[None]] = []
 """Keeps clocks and random numbers pinned until this process ends."""
 
-Test = Callable[[SimulatedWorld], Coroutine[Any, Any, object]]
+Test = Callable[[SimulatedWorld], object]
+"""A plain function, or an `async def`."""
 
 LOG_LINES: Final = 40
 
 
 class TimeLimit(AssertionError):  # noqa: N818  # named after what happened
-    """The coroutine of a test did not end within the simulated time."""
+    """A test did not end within the simulated time."""
 
 
 @attrs.frozen
@@ -53,6 +64,8 @@ class Settings:
     most_faults: int = 8
     limit_seconds: float = 1800.0
     """The simulated time after which a test fails."""
+    shared: Sequence[str] = ()
+    """Modules of the application that the test and all hosts have in common. They keep their variables when a host is killed."""
 
     def __attrs_post_init__(self) -> None:
         for name in ("seeds", "most_faults"):
@@ -60,6 +73,8 @@ class Settings:
             count = len(value) if name == "seeds" and isinstance(value, range) else value
             if not isinstance(count, int) or count < 1:
                 raise ValueError(f"{name} must be a number from 1 on, as in @simulated({name}=10), not {value!r}")
+        if isinstance(self.shared, str) or not all(isinstance(name, str) for name in self.shared):
+            raise ValueError(f"shared={self.shared!r}: expected a list with names of modules")
         if not set(self.faults) <= FAULTS.keys():
             raise ValueError(f"faults={self.faults!r}: expected a list with some of {', '.join(FAULTS)}")
 
@@ -108,10 +123,35 @@ class _Log(logging.Handler):
         self.lines.append(f"{self._world.now_ns / SECOND:9.3f} s  {process} {level}: {text}")
 
 
+def files_of(test: Test) -> list[tuple[str, str]]:
+    """The file of a test and each `conftest.py`, with their packages."""
+    conftests = [vars(module) for name, module in sys.modules.items() if name.rpartition(".")[2] == "conftest"]
+    found = [getattr(inspect.unwrap(test), "__globals__", {}), *conftests]
+    return [(names["__file__"], names.get("__package__") or "") for names in found if names.get("__file__")]
+
+
+def _simulate_python(world: World, modules: Modules, folder: Folder) -> None:
+    """Connect Python and its libraries to this world, for the rest of this process."""
+    sys.path[:] = map(os.path.abspath, sys.path)
+    folder.enter()
+    _pins.append(pinned(world))
+    _pins[0].__enter__()
+    gc.disable()
+    locks.install()
+    signals.install()
+    files.install(folder)
+    sqlite.install(folder)
+    replace_everywhere(
+        ExitStack(), threads.install() | sockets.install() | selecting.install() | refuse(folder.project)
+    )
+    modules.on_library = refuse_library
+    modules.install()
+
+
 def run(
-    test: Test, settings: Settings, seed: int, plan: Sequence[Fault] | None = None, *, drawn: bool = False
+    test: Test, settings: Settings, seed: int, plan: Sequence[Fault] | None, place: Path, *, drawn: bool = False
 ) -> Result:
-    """Run a test once. This process cannot be used for anything else afterwards: killed programs are left as they are."""
+    """Run a test once, in the empty folder `place`. This process cannot be used for anything else afterwards."""
     world = World(Seeded(seed))
     world.observers.add(TEST)
     log = _Log(world)
@@ -121,26 +161,30 @@ def run(
     watch = Watch()
     if drawn:
         watch.attach(world)
-    simulated = SimulatedWorld(world, injector, watch.make_broker if drawn else Broker)
-    main = world.add_application(TEST, lambda _: test(simulated))
+    folder, modules = Folder(place, Path.cwd()), Modules(Path.cwd())
+    modules.share(settings.shared)
+    launcher = Launcher(modules, folder, files_of(test), injector.at_effect)
+    simulated = SimulatedWorld(world, injector, watch.make_broker if drawn else Broker, launcher)
+    main = Application(world.machine(TEST), TEST, Launch(lambda: test(simulated)))
+    world.add(main)
     error: BaseException | None = None
-    _pins.append(pinned(world))
-    _pins[0].__enter__()
-    refuse(world)
-    gc.disable()
+    _simulate_python(world, modules, folder)
     main.start()
     assert main.main is not None
     try:
         if not world.run_for(int(settings.limit_seconds * 1000), main.main.done):
             error = TimeLimit(
-                f"the test did not end within {settings.limit_seconds:g} simulated seconds; {_waits(main)}"
+                f"the test did not end within {settings.limit_seconds:g} simulated seconds; {_waits(main)}{_threads(world)}"
             )
         else:
             world.run_for(0)  # raises `CannotSimulate`, even if a library has caught it
             error = main.exited or main.main.exception()
     except (NodeFailed, CannotSimulate, asyncio.CancelledError) as failure:
         error = failure
+    leave_process()
+    os.chdir(folder.project)
     error = missing_extra(error) or error
+    restarted = any(isinstance(one, Application) and one.runs > 1 for one in world.processes.values())
     if error is not None and _is_skip(error):
         return Result(seed, _digest(world), world.now_ns / SECOND, [], skipped=str(error))
     picture = ""
@@ -154,7 +198,7 @@ def run(
         seconds=world.now_ns / SECOND,
         faults=[fault.as_json() for fault in injector.struck],
         error="" if error is None else _name(error),
-        text="" if error is None else _describe(error),
+        text="" if error is None else _describe(error, launcher.notes(restarted=restarted)),
         log=list(log.lines) if error is not None else [],
         codecs=compiled(),
         picture=picture,
@@ -174,12 +218,27 @@ def _digest(world: World) -> str:
     return blake2b(repr(seen).encode(), digest_size=16).hexdigest()
 
 
-def _waits(process: Process) -> str:
+def _waits(process: Application) -> str:
     """The line of the test that waits."""
+    if process.loop.threads.main.job is not None:
+        return f"it waits in {place_of(process.loop.threads.main.frame)[0]}"
     frames = [] if process.main is None else process.main.get_stack()
     if not frames:
         return "it waits"
     return f"it waits in line {frames[-1].f_lineno} of {frames[-1].f_code.co_name}"
+
+
+def _threads(world: World) -> str:
+    """The lines at which the threads of the hosts wait, because they may show a deadlock."""
+    hosts = [one for one in world.processes.values() if isinstance(one, Application) and one.is_alive]
+    return "".join(
+        f"\n  {host.name}, {thread.handle.name if thread.handle else 'MainThread'}: {line}"
+        for host in hosts
+        for thread in host.loop.threads.alive
+        if thread.job is not None
+        and (host.name != TEST or thread is not host.loop.threads.main)
+        and (line := place_of(thread.frame)[0])
+    )
 
 
 def _name(error: BaseException) -> str:
@@ -188,10 +247,14 @@ def _name(error: BaseException) -> str:
     return f"{type(error).__name__}:{frames[0].lineno if frames else 0}"
 
 
-def _describe(error: BaseException) -> str:
+def _describe(error: BaseException, notes: list[str]) -> str:
     """The traceback as pytest shows it with `--tb=short`."""
     if isinstance(error, (CannotSimulate, TimeLimit)):
         return str(error)
     import pytest  # noqa: PLC0415  # a test can also be called without pytest's session
 
-    return str(pytest.ExceptionInfo.from_exception(error).getrepr(style="short", abspath=False))
+    trace = error.__traceback__
+    while trace and trace.tb_next and trace.tb_frame.f_globals.get("__name__", "").startswith("tautolog."):
+        trace = error.__traceback__ = trace.tb_next  # these frames only start the test
+    text = str(pytest.ExceptionInfo.from_exception(error).getrepr(style="short", abspath=False))
+    return "\n".join([text, *(f"Note: {note}" for note in notes)])

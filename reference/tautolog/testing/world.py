@@ -2,10 +2,10 @@
 
 from __future__ import annotations
 
-import asyncio
 import math
 from collections.abc import Callable, Iterable, Mapping, Sequence
 from importlib import import_module
+from pathlib import Path
 from typing import TYPE_CHECKING, Any, Final
 
 from tautolog.common.extras import how_to_install
@@ -26,14 +26,16 @@ from tautolog.sim.world import World
 from tautolog.testing import recording
 from tautolog.testing.application.comparison import Id
 from tautolog.testing.application.simulated import Observer
+from tautolog.testing.blocking import blocks_plain_callers, pause
 from tautolog.testing.brokers import as_text
 from tautolog.testing.hosts import POLL_SECONDS, Host
+from tautolog.testing.programs import Launcher
 
 if TYPE_CHECKING:
     from tautolog.testing.redis import Redis
 
 TEST: Final = "test"
-"""The host of the test's own coroutine. No fault strikes it."""
+"""The host of the test's own code. No fault strikes it."""
 START_SECONDS: Final = 60
 
 
@@ -56,6 +58,7 @@ class Kafka:
         """Whether all brokers serve clients, and each partition has a leader."""
         return self._cluster.is_ready()
 
+    @blocks_plain_callers
     async def assert_processed(
         self,
         topic: str,
@@ -92,6 +95,7 @@ class Kafka:
                         found.append(Received(*partition, record.offset, record.headers, value))
         return found
 
+    @blocks_plain_callers
     async def create_topic(self, name: str, partitions: int = 1, configs: Mapping[str, object] | None = None) -> None:
         """Create a topic, and wait until it can be used."""
         process = self._cluster.add_client(f"create-{name}", Admin, host=TEST, client_id="test")
@@ -102,9 +106,9 @@ class Kafka:
             process.act(lambda now: process.node.create_topic(now, name, partitions, as_text(configs or {})))
 
         self._world.scheduler.after(0, create)
-        await asyncio.sleep(POLL_SECONDS)
+        await pause(POLL_SECONDS)
         while not results:
-            await asyncio.sleep(POLL_SECONDS)
+            await pause(POLL_SECONDS)
             results += process.node.take()
         process.kill()
         del self._world.processes[process.name]
@@ -113,9 +117,12 @@ class Kafka:
 
 
 class SimulatedWorld:
-    """The first argument of a simulated test."""
+    """The first argument of a simulated test. A plain test calls the `async` methods without `await`."""
 
-    def __init__(self, world: World, injector: Injector, make_broker: Callable[..., Broker]) -> None:
+    def __init__(
+        self, world: World, injector: Injector, make_broker: Callable[..., Broker], launcher: Launcher
+    ) -> None:
+        self._launcher = launcher
         self._world = world
         self._make_broker = make_broker
         self._injector = injector
@@ -127,15 +134,21 @@ class SimulatedWorld:
         """Simulated seconds since the beginning."""
         return self._world.now_ns / SECOND
 
+    @property
+    def folder(self) -> Path:
+        """The working directory of the test and all hosts. It belongs to this seed, and begins with the files of the project."""
+        return self._launcher.folder.path
+
     def host(self, name: str) -> Host:
         """The host of this name. The first call creates it. Other hosts find it by its name: `http://NAME:8080/`."""
         if name == TEST:
             raise ValueError("the host 'test' runs the test itself: choose another name")
         if name not in self._hosts:
             self._world.machine(name)
-            self._hosts[name] = Host(self._world, name, self._injector.begin)
+            self._hosts[name] = Host(self._world, name, self._injector.begin, self._launcher)
         return self._hosts[name]
 
+    @blocks_plain_callers
     async def kafka(
         self,
         brokers: int = 1,
@@ -168,6 +181,7 @@ class SimulatedWorld:
             await kafka.create_topic(topic, partitions)
         return kafka
 
+    @blocks_plain_callers
     async def redis(self, *, keeps_data: bool = True) -> Redis:
         """Start a Redis server. With `keeps_data=False` it starts empty after each crash."""
         try:
@@ -179,18 +193,20 @@ class SimulatedWorld:
         server = Redis(self._world, "redis", keeps_data=keeps_data)
         server.restart()
         self._hosts[server.name] = server
-        await asyncio.sleep(POLL_SECONDS)
+        await pause(POLL_SECONDS)
         return server
 
+    @blocks_plain_callers
     async def until(self, condition: Callable[[], object], seconds: float = 300) -> bool:
         """Wait until `condition()` holds, at most for `seconds`. Return whether it holds."""
         deadline = self.now + seconds
         while not condition():
             if self.now >= deadline:
                 return False
-            await asyncio.sleep(POLL_SECONDS)
+            await pause(POLL_SECONDS)
         return True
 
+    @blocks_plain_callers
     async def healed(self) -> None:
         """Wait until the last fault has ended. Then wait until every program runs and Kafka is ready, at most for five minutes."""
         await self.until(lambda: self.now * 1000 > self._injector.ends_ms, math.inf)

@@ -4,11 +4,11 @@ from __future__ import annotations
 
 import asyncio
 import importlib
+import os
 import re
-import socket
+import signal
+import subprocess
 import sys
-import threading
-import time
 
 import aiohttp
 import aiohttp.web
@@ -20,7 +20,6 @@ import uvloop
 from aiokafka import AIOKafkaConsumer, AIOKafkaProducer
 from faststream import FastStream
 from faststream.kafka import KafkaBroker
-from kafka import KafkaProducer
 
 from tautolog.testing import assert_holds
 from tautolog.testing.exploring import Explorer
@@ -214,19 +213,16 @@ def test_web_client_runs_and_sees_a_killed_server(failure, library):
     assert not failure(test, faults=())
 
 
-def start_thread():
-    threading.Thread(target=print, name="reader").start()
-
-
 INSTEAD = "cannot run in the simulator: test it with the fixture `kafka` or `kafka_cluster`"
 UNSUPPORTED = {
-    "thread 'reader'": start_thread,
-    "time.sleep": lambda: vars(time)["sleep"](1),  # a test may not call it directly
+    "a subprocess": lambda: subprocess.run(["true"], check=False),
+    "a pipe": lambda: os.pipe(),  # noqa: PLW0108  # as for uvloop
+    "a socket of the family AF_UNIX": lambda: redis.Redis(unix_socket_path="redis.sock").ping(),
+    "signal.alarm": lambda: signal.alarm(1),
+    "psycopg.connect": lambda: importlib.import_module("psycopg").connect("host=test"),
     "confluent_kafka.Producer": lambda: confluent_kafka.Producer({"bootstrap.servers": "kafka-1:9092"}),
     "confluent_kafka.Consumer": lambda: confluent_kafka.Consumer({"group.id": "g"}),
-    "a client without asyncio, which connects to test": lambda: redis.Redis("test").ping(),
-    "a client without asyncio, which connects to ('127": lambda: socket.create_connection(("127.0.0.1", 1)),
-    "a subprocess": lambda: asyncio.create_task(asyncio.create_subprocess_exec("true")),
+    "a subprocess cannot": lambda: asyncio.create_task(asyncio.create_subprocess_exec("true")),
     "uvloop.install": lambda: uvloop.install(),  # noqa: PLW0108  # the simulator replaces the name in the module
 }
 
@@ -246,16 +242,16 @@ def test_what_cannot_be_simulated_names_the_fixture_over_tcp(failure, what):
     assert f"\n{what}" in found
     assert INSTEAD in found
     line = re.search(r"(It is used in|The library \w+ does this for) \S*test_applications.py:\d+: \S", found)
-    assert bool(line) == (what != "a subprocess")  # its task has no code of the test
+    assert bool(line) == (what != "a subprocess cannot")  # its task has no code of the test
 
 
 @pytest.mark.slow
 def test_refusal_names_the_library_and_the_line_of_the_test(failure):
     async def test(world):
-        KafkaProducer(bootstrap_servers=(await world.kafka()).bootstrap)
+        redis.Redis(unix_socket_path="redis.sock").ping()
 
     line = test.__code__.co_firstlineno + 1
-    assert re.search(rf"The library kafka does this for \S+\.py:{line}: KafkaProducer\(bootstrap", failure(test))
+    assert re.search(rf"The library redis does this for \S+\.py:{line}: redis.Redis\(unix", failure(test))
 
 
 async def import_worker():

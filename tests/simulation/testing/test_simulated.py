@@ -25,9 +25,9 @@ from tautolog.testing import simulated
 
 @simulated(faults=())
 async def test_other_run_each_time(world):
-    with Path("runs").open("a") as file:
+    with Path(__file__).with_name("runs").open("a") as file:
         file.write("x")
-    await asyncio.sleep(Path("runs").stat().st_size)
+    await asyncio.sleep(Path(__file__).with_name("runs").stat().st_size)
 """)
     output = run(pytester, "--sim-seeds", "2", "--sim-doublecheck")
     assert "The same seed gave two different runs. This happened with the seeds 0, 1." in output

@@ -6,7 +6,9 @@ from collections.abc import Sequence
 from typing import Final
 
 from tautolog.sim.faults import FAULTS, Fault, apply
-from tautolog.sim.scheduler import MILLISECOND
+from tautolog.sim.programs.threads import EFFECT_SECONDS, SimThread, current_thread
+from tautolog.sim.programs.unsupported import place_of
+from tautolog.sim.scheduler import MILLISECOND, SECOND
 from tautolog.sim.server_process import ServerProcess
 from tautolog.sim.triggers import Triggers
 from tautolog.sim.world import World
@@ -15,6 +17,7 @@ DEFAULT: Final = (
     "kill", "power-off", "stop", "pause", "isolate", "cut", "latency", "loss", "reset", "clock-drift", "disk-slow",
 )  # fmt: skip
 """The kinds of faults that a correct application survives. `tautolog.sim.faults` describes them."""
+MOST_AIMED_KILLS: Final = 3
 
 
 class Injector:
@@ -22,6 +25,8 @@ class Injector:
 
     Each seed first draws which kinds of faults it has (Groce et al., Swarm Testing, 2012). A fault draws its target when it begins,
     because a test can add hosts at any time.
+
+    A kill at a random time seldom falls between two commits. So most seeds also aim some kills at the effects of programs.
     """
 
     def __init__(
@@ -37,6 +42,10 @@ class Injector:
         self._plan = plan
         self._stream = world.choices.stream("faults")
         self._has_begun = False
+        self._aims = world.choices.stream("faults/effects")
+        self._aimed: list[tuple[int, int]] = []
+        """For each aimed kill, the time from which it waits, and the number of effects that it lets pass."""
+        self._last_effects: dict[str, tuple[int, str, SimThread]] = {}
 
     def begin(self) -> None:
         """Schedule the faults. Only the first call has an effect."""
@@ -56,6 +65,23 @@ class Injector:
             times = sorted(now_ms + 1 + self._stream.below(self._span_ms) for _ in range(count))
             for at_ms in times:
                 at(at_ms * MILLISECOND, self._draw, (at_ms, self._stream.pick(enabled)))
+            if "kill" in self._kinds and self._aims.happens(700_000):
+                for _ in range(min(self._aims.between(1, MOST_AIMED_KILLS), self._most - count)):
+                    from_ms = now_ms + self._aims.pick([0, self._aims.below(self._span_ms)])
+                    self._aimed.append((from_ms, self._aims.below(1 << self._aims.between(2, 7))))
+                self._aimed.sort()
+
+    def at_effect(self, host: str, text: str) -> None:
+        """A thread of this host waits before or after an effect."""
+        self._last_effects[host] = self._world.now_ns, text, current_thread()
+        at_ms = self._world.now_ms + 1
+        if self._aimed and self._aimed[0][0] <= at_ms < self.ends_ms:
+            from_ms, passing = self._aimed.pop(0)
+            if passing:
+                self._aimed.insert(0, (from_ms, passing - 1))
+            else:
+                lasts_ms = min(self._aims.between(*FAULTS["kill"].lasts_ms), self.ends_ms - at_ms)
+                self._world.scheduler.at(at_ms * MILLISECOND, self._strike, Fault(at_ms, "kill", (host,), lasts_ms))
 
     def _draw(self, when: tuple[int, str]) -> None:
         at_ms, name = when
@@ -84,4 +110,8 @@ class Injector:
 
     def _strike(self, fault: Fault) -> None:
         self.struck.append(fault)
+        if fault.kind == "kill" and fault.target[0] in self._last_effects:
+            at_ns, text, thread = self._last_effects.pop(fault.target[0])
+            if self._world.now_ns - at_ns < EFFECT_SECONDS * SECOND:
+                self._world.on_report(fault.target[0], "warning", f"is killed {text}, in {place_of(thread.frame)[0]}")
         apply(self._world, fault)

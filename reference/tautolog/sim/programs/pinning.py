@@ -1,4 +1,4 @@
-"""Makes users' programs deterministic: clocks, random numbers and threads come from the simulated world.
+"""Makes users' programs deterministic: clocks and random numbers come from the simulated world.
 
 `with pinned(world):` changes them for programs that run on a simulated loop (`World.add_application`). Other code still gets the
 real ones. The programs end with the block.
@@ -12,7 +12,7 @@ real ones. The programs end with the block.
 | the functions of `random` | a generator seeded by the world |
 | `socket.gethostname` | the name of the machine |
 | `os.getpid` | the number of the process's run |
-| `threading.Thread.start` | an error, because a seed cannot repeat the order of threads |
+| `threading.Thread.start` | an error, because a seed cannot repeat the order of real threads; `stdlib` has simulated ones |
 
 The garbage collector runs before and after the block, not in it. Otherwise a library's `__del__` could run at any time. Set
 `PYTHONHASHSEED` before Python starts. Import aiokafka before the block.
@@ -35,18 +35,23 @@ import time
 import warnings
 from collections.abc import Callable, Iterator
 from contextlib import ExitStack, contextmanager
+from functools import partial
 from typing import Any, Final
 
 from tautolog.sim.loop import SimLoop
+from tautolog.sim.programs.stdlib.patching import redirect
+from tautolog.sim.programs.threads import running, switch_point
 from tautolog.sim.world import World
 
 _SECOND_NS: Final = 1_000_000_000
 
 
 def running_loop() -> SimLoop | None:
-    """The simulated loop that is running, if one is."""
+    """A loop of the simulated process that is running, if one is."""
     loop = asyncio._get_running_loop()  # noqa: SLF001  # unlike the public function it does not raise
-    return loop if isinstance(loop, SimLoop) else None
+    if isinstance(loop, SimLoop):
+        return loop
+    return None if running.thread is None else running.thread.threads.background
 
 
 def _monotonic_ns(loop: SimLoop) -> int:
@@ -74,8 +79,8 @@ def pinned(world: World) -> Iterator[None]:
     """Pin clocks, chance, threads and the garbage collector while this world runs."""
     chance = world.choices.stream("programs")
 
-    def urandom(size: int) -> bytes:
-        return bytes(chance.below(256) for _ in range(size)) if running_loop() else real_urandom(size)
+    def urandom(real: Callable[[int], bytes], size: int) -> bytes:
+        return bytes(chance.below(256) for _ in range(size)) if running_loop() else real(size)
 
     def seed(self: random.Random, a: Any = None, version: int = 2) -> None:
         real_seed(self, chance.below(1 << 62) if a is None and running_loop() else a, version)
@@ -87,16 +92,16 @@ def pinned(world: World) -> Iterator[None]:
             )
         real_start(self)
 
-    real_urandom, real_seed, real_start = os.urandom, random.Random.seed, threading.Thread.start
+    real_seed, real_start = random.Random.seed, threading.Thread.start
     state = random.getstate()
     with ExitStack() as undo:
         undo.callback(random.setstate, state)
         random.seed(chance.below(1 << 62))
-        found = [(getattr(module, name), read) for module, name, read in _SUBSTITUTES]
-        replace_everywhere(undo, {id(real): _in_programs(real, read) for real, read in found})
+        for module, name, read in _SUBSTITUTES:
+            undo.callback(redirect(getattr(module, name), partial(_in_programs, read)))
         _pin_datetime(undo)
         _pin_aiokafka(undo)
-        _replace(undo, os, "urandom", urandom)
+        undo.callback(redirect(os.urandom, urandom))
         _replace(undo, random.Random, "seed", seed)
         _replace(undo, threading.Thread, "start", start)
         gc.collect()
@@ -115,14 +120,11 @@ def _end(world: World) -> None:
         gc.collect()
 
 
-def _in_programs(real: Callable[[], Any], read: Callable[[SimLoop], Any]) -> Callable[[], Any]:
-    """A function that calls `read` in simulated programs, and `real` elsewhere."""
-
-    def substitute() -> Any:
-        loop = running_loop()
-        return real() if loop is None else read(loop)
-
-    return substitute
+def _in_programs(read: Callable[[SimLoop], Any], real: Callable[[], Any]) -> Any:
+    """Call `read` in simulated programs, and `real` elsewhere."""
+    switch_point()  # a loop may do nothing but read the clock
+    loop = running_loop()
+    return real() if loop is None else read(loop)
 
 
 def _replace(undo: ExitStack, where: Any, name: str, value: Any) -> None:

@@ -2,20 +2,18 @@
 
 from __future__ import annotations
 
+import _multiprocessing
 import contextlib
 import importlib
 import inspect
 import linecache
 import os
-import selectors
-import socket
 import ssl
+import subprocess
 import sys
-import threading
-import time
 import traceback
 from collections.abc import Callable
-from contextlib import ExitStack
+from functools import reduce
 from importlib.util import find_spec
 from pathlib import Path
 from types import FrameType
@@ -23,7 +21,9 @@ from typing import Any, Final, NoReturn
 
 from tautolog.common.extras import how_to_install
 from tautolog.sim.loop import SimLoop
-from tautolog.sim.programs.pinning import replace_everywhere, running_loop
+from tautolog.sim.programs.pinning import running_loop
+from tautolog.sim.programs.stdlib.patching import put
+from tautolog.sim.programs.threads import running
 from tautolog.sim.world import World
 
 INSTEAD: Final = "test it with the fixture `kafka` or `kafka_cluster`, which runs real brokers over TCP"
@@ -35,13 +35,39 @@ _COMPILED: Final = {
     "uvloop": ("new_event_loop", "install", "run", "Loop", "EventLoopPolicy"),
 }
 """Modules that bring their own threads or their own event loop, and the names that begin to use them."""
-
+_REFUSED_WHEN_IMPORTED: Final = {
+    "psycopg": ("connect", "Connection.connect", "AsyncConnection.connect"),
+    "psycopg2": ("connect",),
+    "MySQLdb": ("connect", "Connect"),
+    "pyodbc": ("connect",),
+    "grpc": (
+        "insecure_channel",
+        "secure_channel",
+        "server",
+        "aio.insecure_channel",
+        "aio.secure_channel",
+        "aio.server",
+    ),
+    "zmq": ("Context.socket",),
+    "gevent.monkey": ("patch_all",),
+    "eventlet": ("monkey_patch",),
+}
+"""More of them. Their sockets are compiled code, or they replace the threads themselves."""
+_NEW_PROCESSES: Final = ("fork", "forkpty", "system", "posix_spawn", "posix_spawnp", "execv", "execve")
+_ASK_THE_SYSTEM: Final = frozenset({"platform", "uuid", "ctypes.util"})
+"""Modules that start a command to learn a fact about the machine."""
 
 _EXTRAS: Final = {
     "aiokafka": "worker",
     "redis": "redis",
 }
 """The extra that installs each library."""
+
+
+_project: Final = [Path()]
+"""The folder to which the names of files are relative."""
+_replaced: Final[list[object]] = []
+"""Keeps the ids of refused functions in use."""
 
 
 class CannotSimulate(RuntimeError):  # noqa: N818  # named after what happened
@@ -65,8 +91,11 @@ def missing_extra(error: BaseException | None) -> MissingExtra | None:
     return None
 
 
-def _origin(frame: FrameType | None) -> str:
-    """Describe the last line of the user's own code on the stack, and the library that it has called."""
+def place_of(frame: FrameType | None) -> tuple[str, str, bool]:
+    """Find the last line of the user's own code on a stack. Return it, the library that it has called, and whether there is one.
+
+    If there is none, the line is the first one of a library.
+    """
     library = last = ""
     for caller, number in traceback.walk_stack(frame):
         package, path = str(caller.f_globals.get("__name__")).partition(".")[0], caller.f_code.co_filename
@@ -74,11 +103,34 @@ def _origin(frame: FrameType | None) -> str:
             break
         if package == "tautolog" or package in sys.stdlib_module_names:
             continue
-        line = f"{os.path.relpath(path)}:{number}: {linecache.getline(path, number).strip()}"
+        line = f"{os.path.relpath(path, _project[0])}:{number}: {linecache.getline(path, number).strip()}"
         if {"site-packages", "dist-packages"}.isdisjoint(Path(path).parts):
-            return f"\nThe library {library} does this for {line}" if library else f"\nIt is used in {line}"
+            return line, library, True
         library, last = package, line
-    return f"\nThe library {library} does this in {last}" if library else ""
+    return last, library, False
+
+
+def _origin(frame: FrameType | None) -> str:
+    line, library, is_own = place_of(frame)
+    if not library:
+        return f"\nIt is used in {line}" if line else ""
+    return f"\nThe library {library} does this {'for' if is_own else 'in'} {line}"
+
+
+def stop(what: str) -> NoReturn:
+    """End the run, because the calling program uses `what`."""
+    error = CannotSimulate(f"{what} cannot run in the simulator: {INSTEAD}{_origin(inspect.currentframe())}")
+    if loop := running_loop():
+        loop.machine.site.fail(error)  # a library may catch the exception
+    raise error
+
+
+def may_use_real_system() -> bool:
+    """Whether the caller may start a command and wait for it: a library may while it is imported, and so may `platform`."""
+    if running.thread is None or running.thread.uninterrupted:
+        return True
+    callers = traceback.walk_stack(inspect.currentframe())
+    return any(frame.f_globals.get("__name__") in _ASK_THE_SYSTEM for frame, _ in callers)
 
 
 def load_compiled() -> None:
@@ -88,61 +140,68 @@ def load_compiled() -> None:
             importlib.import_module(name)
 
 
-def refuse(world: World) -> None:
-    """Let the run fail when a program uses threads, blocking calls, subprocesses, TLS or a compiled module. Call it after `pinned`."""
+def refuse(project: Path) -> dict[int, Any]:
+    """Let the run fail when a program uses subprocesses, TLS or a compiled module. Nothing undoes this.
 
-    def stop(what: str) -> NoReturn:
-        error = CannotSimulate(f"{what} cannot run in the simulator: {INSTEAD}{_origin(inspect.currentframe())}")
-        world.fail(error)  # a library may catch the exception
-        raise error
+    Return the substitutes for values that modules may have imported, by the ids of the originals.
+    """
+    _project[0] = project
 
-    start, sleep = threading.Thread.start, time.sleep
-    select: Any = selectors.DefaultSelector.select
-    connect, getaddrinfo = socket.socket.connect, socket.getaddrinfo
+    def guard(owner: Any, name: str, what: str) -> None:
+        real = getattr(owner, name)
+        put(owner, name, lambda *args, **options: real(*args, **options) if may_use_real_system() else stop(what))
 
-    def start_thread(self: threading.Thread) -> None:
-        if running_loop():
-            stop(f"thread {self.name!r}")
-        start(self)
+    guard(subprocess.Popen, "__init__", "a subprocess")
+    guard(os, "pipe", "a pipe or a subprocess")
+    for name in _NEW_PROCESSES:
+        guard(os, name, "a subprocess")
+    for name in ("subprocess_exec", "subprocess_shell"):
+        put(SimLoop, name, _refusal("a subprocess"))  # asyncio's error has no text
+    for name in (
+        "add_reader",
+        "add_writer",
+        "sock_recv",
+        "sock_recv_into",
+        "sock_sendall",
+        "sock_accept",
+        "create_datagram_endpoint",
+        "create_unix_connection",
+        "create_unix_server",
+    ):
+        put(SimLoop, name, _refusal(f"loop.{name} in an `async def` program"))
+    put(SimLoop, "start_tls", _refusal("TLS"))  # asyncio gives the encryption to the loop
+    for name in ("wrap_bio", "wrap_socket"):
+        put(ssl.SSLContext, name, _refusal("TLS"))
+    try_acquire = _multiprocessing.SemLock.acquire
 
-    def block(seconds: Any) -> None:
-        if running_loop() and seconds:
-            stop("time.sleep, which blocks the event loop,")
-        sleep(seconds)
+    def acquire(self: Any, block: bool = True, timeout: float | None = None) -> bool:  # noqa: ARG001, FBT001, FBT002  # Python's signature
+        return bool(try_acquire(self, False) or (block and stop("a wait of multiprocessing")))  # noqa: FBT003  # same
 
-    def connect_socket(self: socket.socket, address: Any) -> None:
-        if running_loop() and self.type == socket.SOCK_STREAM:
-            stop(f"a client without asyncio, which connects to {address},")
-        connect(self, address)
+    for name in ("acquire", "__enter__"):
+        put(_multiprocessing.SemLock, name, acquire)
+    substitutes = {id(value): _substitute(name, value, stop) for name, value in _found()}
+    for name in _REFUSED_WHEN_IMPORTED.keys() & sys.modules.keys():
+        substitutes |= refuse_library(name)
+    return substitutes
 
-    def look_up(host: Any, *arguments: Any, **options: Any) -> Any:
-        loop = running_loop()
-        if loop and host in world.machines and host != loop.machine.host:
-            stop(f"a client without asyncio, which connects to {host},")
-        return getaddrinfo(host, *arguments, **options)
 
-    def wait_for_sockets(self: selectors.BaseSelector, timeout: float | None = None) -> Any:
-        if (
-            running_loop()
-        ):  # kafka-python catches a refused connection, and would then wait for ever on a clock that stands still
-            stop("a client without asyncio, which waits for a socket,")
-        return select(self, timeout)
+def refuse_library(name: str) -> dict[int, Any]:
+    """Refuse the use of a module that is loaded, if it cannot be simulated. Return the substitutes for its functions."""
+    substitutes = {}
+    for dotted in _REFUSED_WHEN_IMPORTED.get(name, ()):
+        *path, last = dotted.split(".")
+        with contextlib.suppress(AttributeError):  # another version
+            owner = reduce(getattr, path, sys.modules[name])
+            refusal = _refusal(f"{name}.{dotted}")
+            if not path:
+                substitutes[id(getattr(owner, last))] = refusal
+                _replaced.append(getattr(owner, last))
+            put(owner, last, refusal)
+    return substitutes
 
-    def start_process(*_: Any, **__: Any) -> NoReturn:
-        stop("a subprocess")
 
-    def use_tls(*_: Any, **__: Any) -> NoReturn:
-        stop("TLS")
-
-    threading.Thread.start = start_thread  # type: ignore[method-assign]  # until this process ends
-    time.sleep = block
-    socket.socket.connect = connect_socket  # type: ignore[method-assign, assignment]  # it would reach the real network
-    socket.getaddrinfo = look_up
-    selectors.DefaultSelector.select = wait_for_sockets  # type: ignore[method-assign]  # the simulated loop has no selector
-    SimLoop.subprocess_exec = SimLoop.subprocess_shell = start_process  # type: ignore[method-assign]  # asyncio's error has no text
-    SimLoop.start_tls = use_tls  # type: ignore[method-assign]  # asyncio gives the encryption to the loop
-    ssl.SSLContext.wrap_bio = use_tls  # type: ignore[method-assign]  # httpx encrypts by itself
-    replace_everywhere(ExitStack(), {id(value): _substitute(name, value, stop) for name, value in _found()})
+def _refusal(what: str) -> Callable[..., NoReturn]:
+    return lambda *_, **__: stop(what)
 
 
 def _found() -> list[tuple[str, Any]]:

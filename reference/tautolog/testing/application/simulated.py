@@ -2,7 +2,6 @@
 
 from __future__ import annotations
 
-import asyncio
 import inspect
 from collections.abc import Callable, Iterable, Iterator, Sequence
 from functools import partial
@@ -18,6 +17,7 @@ from tautolog.sim.network import Connection, Pipe
 from tautolog.sim.scheduler import SECOND
 from tautolog.testing.application.check import Check, require_function
 from tautolog.testing.application.comparison import Id
+from tautolog.testing.blocking import pause
 from tautolog.testing.last_read import Record, as_record
 
 SETTLE_S: Final = 15.0
@@ -103,7 +103,7 @@ class Observer:
                         return
                 elif self._world.now_ns - led_at > timeout_s * SECOND:
                     raise RuntimeError(f"a partition of {topic} has had no leader for {timeout_s:g} s")
-            await asyncio.sleep(POLL_S)
+            await pause(POLL_S)
 
     def records(self, topic: str) -> list[Record] | None:
         """Return the records that a consumer with `read_committed` gets, or None while a partition has no leader."""

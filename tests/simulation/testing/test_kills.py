@@ -1,0 +1,229 @@
+"""A kill is the end of a process: its modules, locks, files and transactions. Each seed has its own folder."""
+
+from __future__ import annotations
+
+import fcntl
+import os
+import queue
+import sqlite3
+import threading
+from contextlib import closing
+from pathlib import Path
+
+import pytest
+
+from tautolog.sim import plan as plans
+from tautolog.testing.exploring import Explorer
+from tautolog.testing.run import Settings
+
+
+def wait(seconds=None):
+    threading.Event().wait(seconds)
+
+
+COUNTER = """
+    import results
+
+    class Counter:
+        calls = 0
+
+        def main(self):
+            self.calls += 1
+            results.seen.append(self.calls)
+
+    counter = Counter()
+
+    def main():
+        counter.main()
+
+    if __name__ == "__main__":
+        main()
+"""
+
+
+@pytest.mark.parametrize(
+    "program",
+    ["main", "lambda: main()", "lambda: shop.billing.main()", "counter.main", "helper", "'shop.billing:main'", "'shop.billing'", "'shop/billing.py'"],
+)  # fmt: skip
+def test_each_run_of_each_host_has_its_own_modules(project, program):
+    project.write(shop__billing=COUNTER, results="seen = []")
+    assert not project.failure(f"""
+        import results, shop.billing
+        from shop.billing import counter, main
+
+        def helper():
+            (lambda: main())()
+
+        def test(world):
+            one, other = world.host("one").run({program}), world.host("other").run({program})
+            one.result(), other.result()
+            one.restart()
+            one.result()
+            assert (results.seen, vars(counter)) == ([1, 1, 1], {{}})
+    """)
+
+
+@pytest.mark.parametrize("change", ["billing.price = 7", "mock.patch('billing.price', 7).start()"])
+def test_module_that_the_test_changes_is_shared(project, change):
+    project.write(billing="price = 1\ndef main(): return price")
+    assert not project.failure(f"""
+        import billing
+        from unittest import mock
+
+        def test(world):
+            {change}
+            assert world.host("billing").run(billing.main).result() == 7
+    """)
+
+
+def test_failure_names_the_setting_that_shares_a_module(project):
+    project.write(bank="_seen = []\ndef charge(): _seen.append(1)\ndef charges(): return _seen")
+    test = """
+        import bank
+
+        def test(world):
+            world.host("billing").run(bank.charge).result()
+            assert bank.charges()
+    """
+    assert "@simulated(shared=['bank'])" in project.failure(test)
+    assert not project.failure(test, shared=["bank"])
+
+
+def test_each_host_has_its_own_environment_arguments_and_metrics(project):
+    project.write(
+        service="""
+        import os, sys, time, prometheus_client
+        prometheus_client.Counter("orders", "The orders.")
+        os.environ["ROLE"] += "!"
+        time.sleep(1)  # the other host imports this module meanwhile
+        open(os.environ["ROLE"] + sys.argv[1], "w").close()
+        """
+    )
+
+    def test(world):
+        for host in [world.host(name).run("service", number, env={"ROLE": name}) for number, name in enumerate("ab")]:
+            host.result()
+        assert (sorted(one.name for one in world.folder.glob("?!?")), os.environ.get("ROLE")) == (["a!0", "b!1"], None)
+
+    assert not project.failure(test)
+
+
+def test_kill_releases_everything_and_runs_nothing(project):
+    steps, lock, reentrant, jobs = [], threading.Lock(), threading.RLock(), queue.Queue()
+
+    class Resource:
+        def __del__(self):
+            steps.append("del")
+
+    def program():
+        _resource, database = Resource(), sqlite3.connect("shop.db")
+        database.executescript("CREATE TABLE orders (id); INSERT INTO orders VALUES (1), (2);")
+        _unfinished = database.execute("SELECT * FROM orders")
+        database.execute("INSERT INTO orders VALUES (3)")
+        try:
+            with lock, reentrant, Path("log").open("w") as log:
+                fcntl.flock(log, fcntl.LOCK_EX)
+                print("flushed", file=log, flush=True)
+                print("buffered", file=log)
+                jobs.get()
+        finally:
+            steps.append("finally")
+
+    def test(world):
+        host = world.host("service").run(program)
+        wait(1)
+        assert not lock.acquire(timeout=1)
+        host.kill()
+        threading.Timer(1, jobs.put, ["job"]).start()
+        with lock, reentrant, Path("log").open() as log, sqlite3.connect("shop.db", timeout=0) as database:
+            fcntl.flock(log, fcntl.LOCK_EX)
+            database.execute("INSERT INTO orders VALUES (4)")
+            assert database.execute("SELECT id FROM orders").fetchall() == [(1,), (2,), (4,)]
+            assert (log.read(), jobs.get(), steps) == ("flushed\n", "job", [])
+
+    assert not project.failure(test)
+
+
+@pytest.mark.parametrize("journal", ["delete", "wal"])
+def test_locked_database_is_awaited_in_simulated_time(project, journal):
+    def hold():
+        database = sqlite3.connect("shop.db")
+        database.executescript(f"PRAGMA journal_mode = {journal}; CREATE TABLE orders (id);")
+        with database:
+            database.execute("INSERT INTO orders VALUES (1)")
+            wait(10)
+
+    def test(world):
+        world.host("holder").run(hold)
+        wait(1)
+        database = sqlite3.connect("shop.db", timeout=2, isolation_level=None)
+        for statement, seconds in ("SELECT 1", 3), ("BEGIN; SELECT * FROM orders", 3):
+            database.executescript(statement)
+            with pytest.raises(sqlite3.OperationalError, match="locked"):
+                database.execute("INSERT INTO orders VALUES (2)")
+            assert round(world.now) == seconds
+        database.executescript("PRAGMA busy_timeout = 20000")
+        database.executemany("INSERT INTO orders VALUES (?)", iter([(2,), (3,)]))
+        assert (database.execute("SELECT id FROM orders").fetchall(), round(world.now)) == ([(1,), (2,), (3,)], 10)
+
+    assert not project.failure(test)
+
+
+def test_connections_that_a_program_forgets_are_closed(project):
+    def test(world):
+        before = os.open(os.devnull, os.O_RDONLY)
+        for _ in range(50):
+            sqlite3.connect("shop.db").execute("SELECT * FROM sqlite_master")
+        assert os.open(os.devnull, os.O_RDONLY) < before + 25
+
+    assert not project.failure(test)
+
+
+def test_each_seed_has_its_own_files_and_databases(project):
+    (project.root / "data").mkdir()
+    (project.root / "data/orders").write_text("old", encoding="utf-8")
+    with closing(sqlite3.connect(project.root / "shop.db")) as database:
+        database.execute("CREATE TABLE old (id)")
+
+    def test(world):
+        with Path("data/orders").open("a") as file:
+            file.write(" new")
+        assert (world.folder / "data/orders").read_text() == "old new"
+        sqlite3.connect(project.root / "shop.db").execute("DROP TABLE old")
+        Path("new").mkdir()
+
+    assert not project.failure(test, seeds=3)
+    assert (project.root / "data/orders").read_text(encoding="utf-8") == "old"
+    assert not (project.root / "new").exists()
+
+
+def in_sqlite(table, number):
+    with closing(sqlite3.connect("shop.db")) as database, database:
+        database.execute(f"CREATE TABLE IF NOT EXISTS {table} (id)")
+        if number is not None:
+            database.execute(f"INSERT INTO {table} VALUES (?)", [number])
+        return {row[0] for row in database.execute(f"SELECT id FROM {table}")}
+
+
+def in_file(name, number):
+    with Path(name).open("a") as file:
+        file.write("" if number is None else f"{number}\n")
+    return set(map(int, Path(name).read_text().split()))
+
+
+@pytest.mark.slow
+@pytest.mark.parametrize("add", [in_sqlite, in_file])
+def test_kill_falls_between_two_effects_and_the_plan_repeats_it(project, add):
+    def program():
+        for number in sorted(set(range(10)) - add("seen", None)):
+            add("seen", number)
+            add("charged", number)
+
+    def test(world):
+        world.host("billing").run(program).result()
+        assert add("charged", None) == set(range(10))
+
+    assert "billing warning: is killed " in project.failure(test, seeds=20, faults=("kill",))
+    [path] = project.root.glob(".tautolog/*.json")
+    again = Explorer(test, Settings(), "test", project.root).replay(plans.read(path))
+    assert "in the same run as before" in again.failure
