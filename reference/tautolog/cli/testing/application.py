@@ -62,6 +62,7 @@ def _names(_context: click.Context, _option: click.Parameter, texts: tuple[str, 
 @click.option(
     "--create", metavar="TOPIC,…", multiple=True, callback=_names, help="Other topics that the program needs."
 )
+@click.option("--port", type=click.IntRange(1, 65_535), help="The broker's port.  [default: a free one]")
 @click.option("--set", "configs", metavar="NAME=VALUE", multiple=True, help="Set a broker config. Repeatable.")
 @click.option(
     "--timeout",
@@ -93,7 +94,7 @@ def test(**options: Any) -> int:
     try:
         for name, known in (("allow", ALLOWED), ("faults", FAULTS), ("moments", MOMENTS)):
             chosen(options[name], known, f"--{name}")
-        with Kafka(partitions=options["partitions"], config=configs, folder=folder) as kafka:
+        with Kafka(partitions=options["partitions"], config=configs, folder=folder, port=options["port"]) as kafka:
             for topic in filter(None, (options["topic"], options["results_topic"], *options["create"])):
                 kafka.topic(topic, exact=True)
             command = [word.replace("{bootstrap}", kafka.bootstrap) for word in options["command"]]
