@@ -10,7 +10,7 @@ import subprocess
 from contextlib import closing, contextmanager
 
 import pytest
-from kafka import KafkaProducer
+from kafka import KafkaAdminClient, KafkaProducer
 
 from conformance import runner
 from conformance.cluster import Kafka, Ours
@@ -108,7 +108,7 @@ class Operator:
     @contextmanager
     def topic(self, name, *replicas):
         """A topic with 20 records, and with these replicas for its partitions."""
-        with Cluster(self.bootstrap, {}).admin() as admin:
+        with closing(KafkaAdminClient(bootstrap_servers=self.bootstrap)) as admin:
             admin.create_topics({name: {"assignments": dict(enumerate(replicas))}})
         wait_for(lambda: self.replicas(name))
         records = [str(number) for number in range(20)]

@@ -9,11 +9,13 @@ from itertools import count
 from pathlib import Path
 
 import pytest
-from kafka import KafkaConsumer, KafkaProducer, TopicPartition
+from kafka import KafkaAdminClient, KafkaConsumer, KafkaProducer, TopicPartition
 
 from conformance import runner
 from support.served import TIMEOUT_S
-from tautolog.client.cluster import Cluster, with_retries
+from tautolog.client.admin.groups import committed_offsets
+from tautolog.client.cluster import Cluster
+from tautolog.client.link import connect
 from tautolog.experiments.systems.kafka import CACHE, POM, ApacheKafka, class_path
 from tautolog.local.served import Served
 
@@ -85,7 +87,7 @@ class Site:
 
     def __init__(self, stack, bootstrap):
         self.bootstrap = bootstrap
-        self.admin = stack.enter_context(Cluster(bootstrap, {}).admin())
+        self.admin = stack.enter_context(closing(KafkaAdminClient(bootstrap_servers=bootstrap)))
         self.producer = stack.enter_context(closing(KafkaProducer(bootstrap_servers=bootstrap, acks="all")))
         self.written = []
 
@@ -106,8 +108,9 @@ class Site:
         return closing(KafkaConsumer(topic, bootstrap_servers=self.bootstrap, **options))
 
     def has_progress(self, topic, group):
-        offsets = with_retries(lambda: self.admin.list_group_offsets({group: None}))[group]
-        return all(getattr(offsets.get(TopicPartition(topic, index)), "offset", 0) > 1 for index in PARTITIONS)
+        with connect(Cluster(self.bootstrap, {})) as link:
+            offsets = committed_offsets(link, group, [(topic, index) for index in PARTITIONS])
+        return all(offsets.get((topic, index), 0) > 1 for index in PARTITIONS)
 
 
 def read(consumer, into):

@@ -10,23 +10,23 @@ import time
 from collections.abc import Iterator
 from contextlib import contextmanager
 from pathlib import Path
-from typing import IO, TYPE_CHECKING, Final, NoReturn
+from typing import IO, Final, NoReturn
 
 from tautolog.client import backup_file, nulls, positions
-from tautolog.client.admin.topics import change_configs, create_topic, describe_topic
+from tautolog.client import library as client_library
+from tautolog.client.admin.configs import change_topic
+from tautolog.client.admin.topics import create_topic, describe_topic
 from tautolog.client.backup_file import Content, Header
 from tautolog.client.cluster import Cluster
 from tautolog.client.errors import ClientError, Failed, InvalidInput
-from tautolog.client.link import CHANGE_MS, connect
+from tautolog.client.link import CHANGE_MS, Link, connect
 from tautolog.client.positions import by_index
 from tautolog.client.reading.fetching import Fetcher
 from tautolog.client.records import Outgoing
 from tautolog.client.sending import FLUSH_SECONDS, Sender
 from tautolog.net.disk.directory import sync_folder
 from tautolog.net.disk.system import full_sync
-
-if TYPE_CHECKING:
-    from kafka import KafkaAdminClient, TopicPartition
+from tautolog.protocol.topic_partition import TopicPartition
 
 BATCH_BYTES: Final = 1 << 16
 OVERHEAD_BYTES: Final = 128
@@ -54,21 +54,16 @@ def new_file(file: str) -> Iterator[IO[bytes]]:
 
 def save(cluster: Cluster, topic: str, out: IO[bytes]) -> int:
     """Write the configs of a topic, and all records that are committed now. Return the number of records."""
-    with cluster.admin() as admin:
-        header, starts, ends = _describe(admin, cluster, topic)
     with connect(cluster, CHANGE_MS) as link:
+        header, starts, ends = _describe(link, topic)
         fetcher = Fetcher(link, topic, by_index(ends), committed=True, unreadable=_damaged, deleted=_deleted)
         return backup_file.write(out, header, fetcher.read(by_index(starts)))
 
 
-def _describe(
-    admin: KafkaAdminClient, cluster: Cluster, topic: str
-) -> tuple[Header, dict[TopicPartition, int], dict[TopicPartition, int]]:
+def _describe(link: Link, topic: str) -> tuple[Header, dict[TopicPartition, int], dict[TopicPartition, int]]:
     """Return the topic, and the start and the last stable offset of each partition."""
-    from kafka import TopicPartition
-
-    found = describe_topic(admin, cluster, topic)
-    if not found["configs"]:  # the client hides the error
+    cluster, found = link.cluster, describe_topic(link, topic)
+    if not found["configs"]:
         raise Failed(
             f"{cluster} does not show the configs of topic {topic}: the user needs the permission DescribeConfigs"
         )
@@ -80,13 +75,11 @@ def _describe(
         and entry["value"] is not None
         and not name.endswith(".throttled.replicas")
     }
-    partitions = {TopicPartition(topic, entry["partition"]): entry for entry in found["partitions"]}
-    starts, ends = positions.bounds(admin, list(partitions), committed=True)
+    partitions = {(topic, entry["partition"]): entry for entry in found["partitions"]}
+    starts, ends = positions.bounds(link, list(partitions), committed=True)
     for partition, entry in partitions.items():
         if ends[partition] < (entry["end"] or 0):
-            cluster.warn(
-                f"partition {partition.partition} is saved up to an open transaction at offset {ends[partition]}"
-            )
+            cluster.warn(f"partition {partition[1]} is saved up to an open transaction at offset {ends[partition]}")
     copies = min(len(entry["replicas"]) for entry in partitions.values())  # a moving partition has more
     return Header(topic, len(partitions), copies, configs), starts, ends
 
@@ -104,19 +97,20 @@ def restore(cluster: Cluster, file: IO[bytes], name: str, content: Content, want
 
     Return whether some records are so old that retention will delete them.
     """
+    client_library.require()  # before the topic exists
     cluster.ignore("acks", "batch.size", "enable.idempotence")
     topic, configs, shape = wanted.topic, wanted.configs, (wanted.partitions, wanted.replication_factor)
-    with cluster.admin() as admin:
-        planned = create_topic(admin, cluster, topic, *shape, configs, validate_only=True)
-        effective = {key: entry["value"] for key, entry in planned.get("configs", {}).items()} | configs
+    with connect(cluster, CHANGE_MS) as link:
+        planned = create_topic(link, topic, *shape, configs, validate_only=True)
+        effective = {one.name: one.value for one in planned.configs or () if one.value is not None} | configs
         if "compact" in effective.get("cleanup.policy", "") and not content.all_have_keys:
             advice = "add --config cleanup.policy=delete"
             raise InvalidInput(f"{name} has records without a key, and a compacted topic refuses them: {advice}")
         temporary = _temporary_configs(effective, content)
-        create_topic(admin, cluster, topic, *shape, configs | temporary)
+        create_topic(link, topic, *shape, configs | temporary)
         try:
             _produce(cluster, topic, content, backup_file.read(file, name))
-            change_configs(admin, cluster, topic, {key: configs.get(key) for key in temporary})
+            change_topic(link, topic, {key: configs.get(key) for key in temporary})
         except BaseException:
             cluster.warn(f"topic {topic} is incomplete: delete it before you restore it again")
             raise

@@ -1,19 +1,17 @@
 """Opens clients and connections for a Kafka cluster, and turns their errors into one sentence.
 
-The clients are those of kafka-python, which is imported only when one is opened, because the import is slow. For the requests that
-its public interface lacks, `link.py` has connections of its own.
+Admin requests and fetches use connections of our own (`link.py`). The producer and the member of a group are those of kafka-python,
+which is imported only when one is opened, because the import is slow.
 """
 
 from __future__ import annotations
 
-import re
 import select
 import socket
 import ssl
-import time
-from collections.abc import Callable, Iterator
+from collections.abc import Iterator
 from contextlib import ExitStack, contextmanager, suppress
-from typing import TYPE_CHECKING, Any, Final, TypeVar
+from typing import TYPE_CHECKING, Any, Final
 
 from tautolog.client import config_names, tunnel
 from tautolog.client import configs as client_config
@@ -28,7 +26,7 @@ from tautolog.protocol.errors import ErrorCode, ProtocolError
 from tautolog.protocol.scram import LoginError
 
 if TYPE_CHECKING:
-    from kafka import KafkaAdminClient, KafkaConsumer, KafkaProducer
+    from kafka import KafkaConsumer, KafkaProducer
 
 CONNECT_SECONDS: Final = 3.0
 """The timeout for a connection to one bootstrap address."""
@@ -45,7 +43,6 @@ BROKEN: Final = (OSError, ProtocolError, LoginError, SettingsError)
 """The errors of a `Connection`."""
 _OF_CONNECTIONS: Final = ("client.id", "request.timeout.ms", "proxy.url", "socks5.proxy")
 """The client configs, other than those for security, that a `Connection` uses."""
-Result = TypeVar("Result")
 
 
 class Cluster:
@@ -87,19 +84,6 @@ class Cluster:
         """Return the value of a config that the command applies itself. No client gets it."""
         value = self.properties.pop(name, None)
         return value if from_file or name in self._by_hand else None
-
-    @contextmanager
-    def admin(self, **config: Any) -> Iterator[KafkaAdminClient]:
-        """Open an admin client and close it at the end."""
-        client_library.require()
-        from kafka import KafkaAdminClient
-
-        client = self._connect(KafkaAdminClient, config)
-        try:
-            with self.failures():
-                yield client
-        finally:
-            client.close()
 
     @contextmanager
     def producer(self, **config: Any) -> Iterator[KafkaProducer]:
@@ -158,17 +142,21 @@ class Cluster:
         try:
             return address, self.connection(address, answer_ms)
         except BROKEN:
-            raise self._silent() from None
+            raise Failed(self.why_silent()) from None
 
     def connection(self, address: tuple[str, int], answer_ms: int) -> Connection:
         """Connect to a broker and log in. `answer_ms` is the default of `request.timeout.ms`. Raises one of `BROKEN`."""
-        timeout = self.config("request.timeout.ms") or str(answer_ms)
+        connected = self._socket(*address, self.timeout_ms(answer_ms) / 1000)
+        return Connection(connected, address[0], self.security, self.config("client.id") or "tautolog")
+
+    def timeout_ms(self, default: int) -> int:
+        """Return the client config `request.timeout.ms`."""
+        timeout = self.config("request.timeout.ms") or str(default)
         if not timeout.isdecimal() or not 0 < int(timeout) < 2**31:
             raise InvalidInput(
                 f"the client config request.timeout.ms: {timeout!r} is not a number from 1 to {2**31 - 1}"
             )
-        connected = self._socket(*address, int(timeout) / 1000)
-        return Connection(connected, address[0], self.security, self.config("client.id") or "tautolog")
+        return int(timeout)
 
     def config(self, name: str) -> str | None:
         """Return the value of a client config, by its name in Java."""
@@ -215,7 +203,7 @@ class Cluster:
         except (KafkaConfigurationError, AssertionError, ValueError) as error:
             raise InvalidInput(f"the client refuses its configuration: {error}") from None
         except (KafkaError, OSError):
-            raise self._silent() from None
+            raise Failed(self.why_silent()) from None
 
     def _check_names(self) -> None:
         """Refuse a name after `-X` that no client has, and name those of the file. Either may be a typing error."""
@@ -266,13 +254,14 @@ class Cluster:
             answered, _, _ = select.select(asked, [], [], ANSWER_SECONDS)
             if answered:
                 return asked[answered[0]]
-        raise self._silent()
+        raise Failed(self.why_silent())
 
-    def _silent(self) -> Failed:
+    def why_silent(self) -> str:
+        """Return the message for a cluster that has answered no request."""
         hint = "if it needs TLS or a login, use --command-config"
         if self.security is not None:
             hint = "check security.protocol"
-        return Failed(f"{self} accepts connections but does not answer as a Kafka broker; {hint}; {LIMIT_HINT}")
+        return f"{self} accepts connections but does not answer as a Kafka broker; {hint}; {LIMIT_HINT}"
 
 
 _PLAIN: Final[dict[int, str]] = {
@@ -300,20 +289,6 @@ _TEMPORARY: Final = frozenset(
         ErrorCode.UNSTABLE_OFFSET_COMMIT,
     }
 )
-_RESULT = re.compile(r"\[Error (-?\d+)\] \w+(?:: (.*))?", re.DOTALL)
-
-
-def error_in(result: str | None) -> tuple[int, str] | None:
-    """Return the code and the message of a result of the admin client, or None for success.
-
-    >>> error_in("OK")
-    >>> error_in("[Error 40] InvalidConfigurationError: Unknown topic config name: x")
-    (40, 'Unknown topic config name: x')
-    """
-    if result is None or result == "OK":
-        return None
-    found = _RESULT.fullmatch(result)
-    return (int(found[1]), found[2] or "") if found else (int(ErrorCode.UNKNOWN_SERVER_ERROR), result)
 
 
 def is_temporary(code: int) -> bool:
@@ -321,22 +296,8 @@ def is_temporary(code: int) -> bool:
     return code in _TEMPORARY
 
 
-def with_retries(call: Callable[[], Result]) -> Result:
-    """Repeat a call while the cluster gives a temporary error. The admin client does not retry these itself."""
-    from kafka.errors import KafkaError, KafkaTimeoutError
-
-    deadline = time.monotonic() + TIMEOUT_SECONDS
-    while True:
-        try:
-            return call()
-        except KafkaError as error:
-            if not error.retriable or isinstance(error, KafkaTimeoutError) or time.monotonic() > deadline:
-                raise
-        time.sleep(0.1)
-
-
 def _is_client_config(name: str) -> bool:
     client_library.require()
-    from kafka import KafkaAdminClient, KafkaConsumer, KafkaProducer
+    from kafka import KafkaConsumer, KafkaProducer
 
-    return any(name.replace(".", "_") in one.DEFAULT_CONFIG for one in (KafkaAdminClient, KafkaConsumer, KafkaProducer))
+    return any(name.replace(".", "_") in one.DEFAULT_CONFIG for one in (KafkaConsumer, KafkaProducer))

@@ -1,22 +1,29 @@
-"""Sends requests to single brokers, over connections of its own.
+"""Sends requests to single brokers of any Kafka. All admin requests and all fetches of the commands and the console go this way.
 
-The public methods of kafka-python are not enough: they cannot ask a follower, they know only classic groups, they lack some APIs and
-drop the error messages of others, and one broker that is down fails a whole call. So the messages are those of `tautolog.protocol`.
+The admin client of kafka-python is not enough: it cannot ask a follower, it knows only classic groups, it lacks some APIs and drops
+the error messages of others, and one broker that is down fails a whole call. So the messages are those of `tautolog.protocol`.
+
+| a request that | uses |
+|---|---|
+| is optional, or goes to many brokers | `maybe` |
+| must succeed, and may be repeated | `ask` inside `retrying`, or `ask_controller` |
+| fails if it is repeated, such as the creation of a topic | `change_once` |
 """
 
 from __future__ import annotations
 
 import time
-from collections.abc import Callable, Collection, Iterator
+from collections.abc import Callable, Collection, Iterable, Iterator
 from concurrent.futures import ThreadPoolExecutor
-from contextlib import closing, contextmanager
+from contextlib import closing, contextmanager, suppress
 from typing import Any, Final, TypeVar
 
-from tautolog.client.cluster import BROKEN, TIMEOUT_SECONDS, Cluster
+from tautolog.client.cluster import BROKEN, TIMEOUT_SECONDS, Cluster, is_temporary
 from tautolog.client.errors import Failed
-from tautolog.client.protocol import METADATA, Api
+from tautolog.client.protocol import FIND_COORDINATOR, METADATA, Api
 from tautolog.protocol.errors import ErrorCode
 from tautolog.protocol.messages._base import Message
+from tautolog.protocol.messages.find_coordinator import FindCoordinatorRequest
 from tautolog.protocol.messages.metadata import MetadataRequest, MetadataRequestTopic, MetadataResponse
 
 ANSWER_MS: Final = 5000
@@ -25,6 +32,7 @@ CHANGE_MS: Final = 30_000
 FIRST: Final = -2
 """In place of a node id: the broker that answered at a bootstrap address."""
 MOST_THREADS: Final = 32
+RETRY_SECONDS: Final = 0.1
 
 Result = TypeVar("Result")
 
@@ -35,6 +43,10 @@ class Unanswered(Failed):
 
 class Unsupported(Unanswered):
     """A broker does not know a request."""
+
+
+class NotYet(Failed):
+    """The cluster has refused a request for a reason that may pass, such as an election."""
 
 
 @contextmanager
@@ -76,7 +88,7 @@ class Link:
 
     def metadata(self, topics: list[str] | None = None) -> MetadataResponse:
         """Return the brokers, and these topics or all. Raises `Unanswered` if no broker answers."""
-        nodes = sorted(self._addresses, key=lambda node_id: node_id in self.silent)
+        nodes = self._nearest_first()
         self._were_silent |= self.silent
         self.silent = set()
         wanted = None if topics is None else [MetadataRequestTopic(name=name) for name in topics]
@@ -89,7 +101,24 @@ class Link:
                 if found.controller_id in self._brokers:
                     self._brokers.insert(0, found.controller_id)
                 return found
-        raise Unanswered(f"no broker of {self.cluster} answers")
+        raise Unanswered(f"no broker of {self.cluster} answers" if self._brokers else self.cluster.why_silent())
+
+    def any_broker(self) -> int:
+        """Return a broker for a request that each of them answers."""
+        return self._nearest_first()[0]
+
+    def coordinator(self, group: str) -> int:
+        """Return the coordinator of a group. Raises `Failed`."""
+        if not self._brokers:
+            self.metadata([])
+        found = self.ask(self.any_broker(), FIND_COORDINATOR, FindCoordinatorRequest(group))
+        self.expect(f"group {group}", found.error_code)
+        self._learn({found.node_id: (found.host, found.port)})
+        return int(found.node_id)
+
+    def _nearest_first(self) -> list[int]:
+        """A broker with a connection has answered before, so it is less likely to hang than another one."""
+        return sorted(dict.fromkeys([*self._connections, *self._addresses]), key=self.silent.__contains__)
 
     def _learn(self, addresses: dict[int, tuple[str, int]]) -> None:
         for node_id, address in addresses.items():
@@ -119,11 +148,11 @@ class Link:
             self.silent.add(node_id)
             return None
 
-    def ask(self, node_id: int, api: Api, body: Message) -> Any:
+    def ask(self, node_id: int, api: Api, body: Message, *, once: bool = False) -> Any:
         """Return the answer of a broker. Raises `Unanswered`. `FIRST` can be asked only before `metadata`.
 
         A broker closes a connection that is idle, or whose login has expired. Then the request is sent again on a new one. This is
-        never done for `FIRST`, which gets the requests that change a cluster.
+        never done with `once`, nor for `FIRST`, which gets requests that change a cluster.
         """
         broker = str(self.cluster) if node_id == FIRST else f"broker {node_id} of {self.cluster}"
         if node_id not in self._addresses:
@@ -138,7 +167,7 @@ class Link:
             answer = self._connections[node_id].ask(api.key, version, body)
         except BROKEN as error:
             self._drop(node_id)
-            if reused and node_id != FIRST and not isinstance(error, TimeoutError):
+            if reused and not once and node_id != FIRST and not isinstance(error, TimeoutError):
                 return self.ask(node_id, api, body)
             raise Unanswered(f"{broker} does not answer: {error}") from None
         self._were_silent.discard(node_id)
@@ -172,6 +201,53 @@ class Link:
                 raise failure
             time.sleep(0.2)
             self.metadata([])
+
+    @property
+    def change_ms(self) -> int:
+        """The `timeout_ms` of a request. It ends before that of the connection, so that the broker can say why."""
+        return max(1, self.cluster.timeout_ms(self._answer_ms) * 9 // 10)
+
+    def change_once(self, api: Api, body: Message, results: Callable[[Any], Iterable[Any]]) -> list[Any]:
+        """Return the `results` of the controller's answer. The request is sent again only if it has certainly had no effect."""
+
+        def attempt() -> list[Any] | Unanswered:
+            node_id = self.to_controller()
+            if self.maybe(node_id, METADATA, MetadataRequest([], allow_auto_topic_creation=False)) is None:
+                raise Unanswered(f"broker {node_id} of {self.cluster} does not answer")
+            try:
+                found = list(results(self.ask(node_id, api, body, once=True)))
+            except Unanswered as error:  # the change may have happened
+                return error
+            if found and all(one.error_code == ErrorCode.NOT_CONTROLLER for one in found):
+                raise NotYet(f"{self.cluster} has no active controller")
+            return found
+
+        outcome = self.retrying(attempt)
+        if isinstance(outcome, Unanswered):
+            raise outcome
+        return outcome
+
+    def retrying(self, call: Callable[[], Result]) -> Result:
+        """Repeat a call for `TIMEOUT_SECONDS` while it raises `NotYet` or `Unanswered`. The brokers are looked up again each time."""
+        deadline = time.monotonic() + TIMEOUT_SECONDS
+        while True:
+            try:
+                return call()
+            except Unsupported:
+                raise
+            except (NotYet, Unanswered):
+                if (
+                    time.monotonic() > deadline or not self._brokers
+                ):  # then the cause is a config, such as a missing login
+                    raise
+            time.sleep(RETRY_SECONDS)
+            with suppress(Unanswered):
+                self.metadata([])
+
+    def expect(self, what: str, code: int) -> None:
+        """Raise `NotYet` or `Failed` for an error code. `what` is the subject, such as "topic orders"."""
+        if code:
+            raise (NotYet if is_temporary(code) else Failed)(self.cluster.refusal(what, code, None))
 
     def _drop(self, node_id: int) -> None:
         if node_id in self._connections:

@@ -11,14 +11,14 @@ import re
 import time
 from contextlib import suppress
 from datetime import UTC, datetime
-from typing import TYPE_CHECKING, Any, Final, NamedTuple
+from typing import Final, NamedTuple
 
-from tautolog.client.cluster import Cluster, with_retries
 from tautolog.client.errors import Failed, InvalidInput
+from tautolog.client.link import Link
+from tautolog.client.protocol import EARLIEST, LATEST
+from tautolog.client.reading.partitions import all_offsets, of_topic
 from tautolog.common import values
-
-if TYPE_CHECKING:
-    from kafka import KafkaAdminClient, TopicPartition
+from tautolog.protocol.topic_partition import TopicPartition
 
 TIME_DIGITS: Final = 12
 """A number with more digits is a time: 10^12 ms is in the year 2001, and offsets are smaller."""
@@ -94,43 +94,32 @@ def as_other_time(digits: str) -> str | None:
     return None if moment is None else f"for the time, write {moment:%Y-%m-%dT%H:%M:%SZ}"
 
 
-def partitions_of(
-    admin: KafkaAdminClient, cluster: Cluster, topic: str, wanted: tuple[int, ...] = ()
-) -> list[TopicPartition]:
+def partitions_of(link: Link, topic: str, wanted: tuple[int, ...] = ()) -> list[TopicPartition]:
     """Return the partitions of a topic, or only the wanted ones. Fail if one does not exist."""
-    from kafka import TopicPartition
-
-    (found,) = with_retries(lambda: admin.describe_topics([topic]))
-    if found["error_code"]:
-        raise Failed(cluster.refusal(f"topic {topic}", found["error_code"], None))
-    there = sorted(partition["partition_index"] for partition in found["partitions"])
+    there = sorted(partition.partition_index for partition in of_topic(link, topic).partitions)
     for partition in wanted:
         if partition not in there:
             raise Failed(
-                f"topic {topic} on {cluster} has no partition {partition}: its partitions are {there[0]} to {there[-1]}"
+                f"topic {topic} on {link.cluster} has no partition {partition}: its partitions are {there[0]} to {there[-1]}"
             )
-    return [TopicPartition(topic, index) for index in sorted(wanted) or there]
+    return [(topic, index) for index in sorted(wanted) or there]
 
 
 def bounds(
-    admin: KafkaAdminClient, partitions: list[TopicPartition], *, committed: bool = False
+    link: Link, partitions: list[TopicPartition], *, committed: bool = False
 ) -> tuple[dict[TopicPartition, int], dict[TopicPartition, int]]:
     """Return the start and end offsets. With `committed`, the end is the last stable offset."""
-    from kafka import IsolationLevel, OffsetSpec
-
-    level = IsolationLevel.READ_COMMITTED if committed else IsolationLevel.READ_UNCOMMITTED
-    starts = _offsets(admin, dict.fromkeys(partitions, OffsetSpec.EARLIEST), level)
-    ends = _offsets(admin, dict.fromkeys(partitions, OffsetSpec.LATEST), level)
-    return starts, ends
+    starts = all_offsets(link, partitions, EARLIEST, committed=committed)
+    return starts, all_offsets(link, partitions, LATEST, committed=committed)
 
 
 def by_index(offsets: dict[TopicPartition, int]) -> dict[int, int]:
     """Return the offsets of one topic by the numbers of their partitions."""
-    return {place.partition: offset for place, offset in offsets.items()}
+    return {index: offset for (_, index), offset in offsets.items()}
 
 
 def resolve(
-    admin: KafkaAdminClient, position: Position, starts: dict[TopicPartition, int], ends: dict[TopicPartition, int]
+    link: Link, position: Position, starts: dict[TopicPartition, int], ends: dict[TopicPartition, int]
 ) -> dict[TopicPartition, int]:
     """Return the offset of a position in each partition, at least its start and at most its end."""
     if position.kind == "earliest":
@@ -144,9 +133,7 @@ def resolve(
         if not any(starts[tp] <= position.value <= end for tp, end in ends.items()):
             _refuse_time(position.value, beyond=all(position.value > end for end in ends.values()))
     else:
-        from kafka import IsolationLevel
-
-        found = _offsets(admin, dict.fromkeys(ends, position.value), IsolationLevel.READ_UNCOMMITTED)
+        found = all_offsets(link, ends, max(0, position.value))
         wanted = {tp: ends[tp] if offset < 0 else offset for tp, offset in found.items()}  # no record is that new
     return {tp: min(max(offset, starts[tp]), ends[tp]) for tp, offset in wanted.items()}
 
@@ -159,8 +146,3 @@ def _refuse_time(offset: int, *, beyond: bool) -> None:
     if advice:
         side, other = ("beyond the end", "; for the end, write latest") if beyond else ("outside", "")
         raise InvalidInput(f"offset {offset} is {side} of each partition, and looks like a time: {advice}{other}")
-
-
-def _offsets(admin: KafkaAdminClient, specs: dict[TopicPartition, Any], level: Any) -> dict[TopicPartition, int]:
-    found = with_retries(lambda: admin.list_partition_offsets(dict(specs), isolation_level=level))
-    return {tp: found[tp].offset for tp in specs}

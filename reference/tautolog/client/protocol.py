@@ -39,6 +39,10 @@ FETCH_BY_NAME: Final = Api(api_keys.FETCH, 4, 12)
 LIST_OFFSETS: Final = Api(api_keys.LIST_OFFSETS, 2, 7)
 EARLIEST, LATEST = -2, -1
 """In place of a timestamp in ListOffsets."""
+FIND_COORDINATOR: Final = Api(api_keys.FIND_COORDINATOR, 1, 3)
+OFFSET_FETCH: Final = Api(api_keys.OFFSET_FETCH, 2, 7)
+"""Later versions of these two ask for several groups, with other fields."""
+CREATE_TOPICS: Final = Api(api_keys.CREATE_TOPICS, 2, 7)
 
 
 class Session:

@@ -12,6 +12,7 @@ from typing import Final
 
 from tautolog.client import nulls, positions, records, redriving
 from tautolog.client.admin import groups, topics
+from tautolog.client.admin.configs import change_topic
 from tautolog.client.cluster import Cluster
 from tautolog.client.dead_letter import DeadLetter
 from tautolog.client.errors import Failed, InvalidInput
@@ -74,9 +75,9 @@ def create_topic(cluster: Cluster, asked: Row) -> Row:
     partitions, copies = (fields.optional_number(asked, name, 1) for name in ("partitions", "replication_factor"))
     given = {name: value for name, value in configs.items() if value is not None}
     _log.info("console: %s creates the topic %r", asked["visitor"], topic)
-    with cluster.admin() as admin:
-        made = topics.create_topic(admin, cluster, topic, partitions, copies, given)
-        return topics.describe_new(admin, topic, made)[0]
+    with connect(cluster, CHANGE_MS) as link:
+        made = topics.create_topic(link, topic, partitions, copies, given)
+        return topics.describe_new(link, made)[0]
 
 
 def alter_topic(cluster: Cluster, asked: Row) -> Row:
@@ -85,9 +86,9 @@ def alter_topic(cluster: Cluster, asked: Row) -> Row:
     if not configs:
         raise InvalidInput("name at least one config")
     _log.info("console: %s changes the configs %r of the topic %r", asked["visitor"], list(configs), topic)
-    with cluster.admin() as admin:
-        positions.partitions_of(admin, cluster, topic)
-        topics.change_configs(admin, cluster, topic, configs)
+    with connect(cluster, CHANGE_MS) as link:
+        positions.partitions_of(link, topic)
+        change_topic(link, topic, configs)
     return {"changed": list(configs)}
 
 
@@ -103,12 +104,10 @@ def reset_group(cluster: Cluster, asked: Row) -> Row:
         raise InvalidInput("dry_run must be true or false")
     if not dry_run:
         _log.info("console: %s resets the group %r in %r to %r", asked["visitor"], group, topic, asked["to"])
-    with cluster.admin() as admin, connect(cluster, CHANGE_MS) as link:
-        wanted = positions.partitions_of(admin, cluster, topic, () if partition is None else (partition,))
-        before, after = groups.reset(admin, link, group, wanted, position, dry_run=dry_run)
-    rows = [
-        {"topic": topic, "partition": one.partition, "before": before.get(one), "after": after[one]} for one in wanted
-    ]
+    with connect(cluster, CHANGE_MS) as link:
+        wanted = positions.partitions_of(link, topic, () if partition is None else (partition,))
+        before, after = groups.reset(link, group, wanted, position, dry_run=dry_run)
+    rows = [{"topic": topic, "partition": one[1], "before": before.get(one), "after": after[one]} for one in wanted]
     return {"group": group, "dry_run": dry_run, "offsets": rows}
 
 

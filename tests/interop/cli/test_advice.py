@@ -2,9 +2,11 @@
 
 import json
 import re
+from contextlib import closing
 
 import pytest
 from confluent_kafka import Producer
+from kafka import KafkaAdminClient
 
 from support.command import command
 from support.served import TIMEOUT_S, wait_for
@@ -39,7 +41,7 @@ class Operator:
         return {problem["kind"]: problem for problem in found}
 
     def create(self, name, *replicas):
-        with Cluster(self.served.bootstrap, {}).admin() as admin:
+        with closing(KafkaAdminClient(bootstrap_servers=self.served.bootstrap)) as admin:
             admin.create_topics({name: {"assignments": dict(enumerate(replicas))}})
         self.run(f"cluster health --wait {TIMEOUT_S}")
 

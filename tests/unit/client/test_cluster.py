@@ -3,7 +3,7 @@
 import pytest
 from kafka.errors import KafkaTimeoutError
 
-from tautolog.client.cluster import Cluster, error_in
+from tautolog.client.cluster import Cluster
 from tautolog.client.errors import Failed, InvalidInput
 
 
@@ -35,10 +35,3 @@ class TestCluster:
         monkeypatch.setattr(cluster, "_connect", lambda _kind, _config: Producer())
         with pytest.raises(Failed, match="the disk is full"), cluster.producer():
             raise Failed("the disk is full")
-
-    def test_error_codes_are_read_from_text(self):
-        assert error_in("OK") is None
-        assert error_in(None) is None
-        assert error_in("[Error 69] GroupIdNotFoundError: Group g not found.") == (69, "Group g not found.")
-        assert error_in("[Error 40] InvalidConfigurationError") == (40, "")
-        assert error_in("anything else") == (-1, "anything else")

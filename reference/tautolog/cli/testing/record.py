@@ -23,9 +23,11 @@ from tautolog.cli.errors import Usage
 from tautolog.cli.remote import cluster_options, pairs
 from tautolog.cli.testing.check import VERBOSE, check_one, print_verdict
 from tautolog.client import library as client_library
-from tautolog.client.admin.topics import create_topic
+from tautolog.client.admin import groups
+from tautolog.client.admin.topics import create_topic, delete_topics
 from tautolog.client.cluster import Cluster
 from tautolog.client.errors import Failed
+from tautolog.client.link import CHANGE_MS, connect
 
 if TYPE_CHECKING:
     from tautolog.history.file import HistoryFile
@@ -99,8 +101,8 @@ def record(
         raise Usage(f"--out {out}: the name of a history must end in .jsonl")
     if not faults:
         cluster.ignore(*OWN_CONFIGS)
-        with cluster.admin():  # a wrong address must not replace an earlier history
-            pass
+        with connect(cluster) as link:  # a wrong address must not replace an earlier history
+            link.metadata([])
     try:
         recorder = HistoryFile(out)
     except OSError as error:
@@ -157,16 +159,15 @@ def _run(cluster: Cluster, workload: Workload, recorder: HistoryFile, chaos: Cha
     """Run the workload, and return the numbers of records."""
     from tautolog.local.load.member import CONSUMING
 
-    with cluster.admin() as admin:
-        made = create_topic(
-            admin, cluster, workload.topic, workload.partitions, workload.replication_factor, workload.configs
-        )
+    with connect(cluster, CHANGE_MS) as link:
+        made = create_topic(link, workload.topic, workload.partitions, workload.replication_factor, workload.configs)
     with ExitStack() as stack:
         load = _connect(cluster, workload, recorder, stack)
         reader = stack.enter_context(cluster.consumer(client_id="last-read", **CONSUMING))
         stack.enter_context(load)
         with _until_signal() as stopping:
-            topic = f"topic {workload.topic} (replication factor {made.get('replication_factor', 'unknown')})"
+            factor = made.replication_factor if made.replication_factor > 0 else "unknown"
+            topic = f"topic {workload.topic} (replication factor {factor})"
             printing.line(f"recording for {workload.seconds:g} s on {topic}", err=True)
             if chaos is None:
                 stopping.wait(workload.seconds)
@@ -211,8 +212,11 @@ def _until_signal() -> Iterator[threading.Event]:
 def _delete(cluster: Cluster, name: str) -> None:
     """Delete the topic and the group. A failure does not change the verdict."""
     try:
-        with cluster.admin() as admin:
-            admin.delete_topics([name])
-            admin.delete_groups([name])
+        with connect(cluster, CHANGE_MS) as link:
+            _, refusals = delete_topics(link, [name])
+            if not refusals:
+                groups.delete(link, [name])  # it may never have had a member
     except Failed as error:
-        printing.problem(f"delete the topic and the group {name} yourself: {error.message}")
+        refusals = [error.message]
+    if refusals:
+        printing.problem(f"delete the topic and the group {name} yourself: {refusals[0]}")

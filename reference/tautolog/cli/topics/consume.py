@@ -17,11 +17,12 @@ from tautolog.cli.errors import Usage
 from tautolog.cli.remote import cluster_options, option_or_config
 from tautolog.cli.schemas import decoder_for, registry_option
 from tautolog.client import positions, records
+from tautolog.client.admin.groups import committed_offsets
 from tautolog.client.cluster import Cluster
 from tautolog.client.errors import ClientError, Failed, InvalidInput, Warn
 from tautolog.client.link import CHANGE_MS, connect
 from tautolog.client.reading.fetching import Fetched, Fetcher, Gaps
-from tautolog.client.reading.member import Member, committed_offsets
+from tautolog.client.reading.member import Member
 from tautolog.client.schemas.decoder import Decoder
 from tautolog.client.schemas.registry import RegistryFailed, Undecodable
 from tautolog.common.text import count, json_text
@@ -98,14 +99,13 @@ def consume(
     committed = isolation == "read_committed"
     before = signal.signal(signal.SIGTERM, _end)
     try:
-        with cluster.admin() as admin:
-            partitions = positions.partitions_of(admin, cluster, topic, wanted)
-            starts, ends = positions.bounds(admin, partitions, committed=committed)
-            begins = positions.resolve(admin, position, starts, ends)
-            if group is not None and wanted:
-                begins.update(committed_offsets(admin, group, partitions))
         with ExitStack() as stack:
             link = stack.enter_context(connect(cluster, CHANGE_MS))
+            partitions = positions.partitions_of(link, topic, wanted)
+            starts, ends = positions.bounds(link, partitions, committed=committed)
+            begins = positions.resolve(link, position, starts, ends)
+            if group is not None and wanted:
+                begins.update(committed_offsets(link, group, partitions))
             last = None if follow else positions.by_index(ends)
             gaps = Gaps(cluster.warn)
             unreadable = gaps.report if group is None else _stop  # a commit would hide the batch from the group

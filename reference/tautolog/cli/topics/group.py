@@ -2,8 +2,6 @@
 
 from __future__ import annotations
 
-from typing import TYPE_CHECKING
-
 import click
 
 from tautolog.cli import printing
@@ -13,10 +11,8 @@ from tautolog.client import positions
 from tautolog.client.admin import groups
 from tautolog.client.cluster import Cluster
 from tautolog.client.errors import Failed
-from tautolog.client.link import CHANGE_MS, connect
-
-if TYPE_CHECKING:
-    from kafka import KafkaAdminClient, TopicPartition
+from tautolog.client.link import CHANGE_MS, Link, connect
+from tautolog.protocol.topic_partition import TopicPartition
 
 
 @click.group()
@@ -29,10 +25,9 @@ def group() -> None:
 @cluster_options
 def list_(*, cluster: Cluster, as_json: bool) -> None:
     """List groups: name, state, type, protocol."""
-    with cluster.admin() as admin:
-        listed = groups.by_name(admin)
+    with connect(cluster, CHANGE_MS) as link:
+        rows = groups.list_groups(link)
     keys = ("group", "state", "type", "protocol")
-    rows = [(name, e.get("group_state"), e.get("group_type"), e.get("protocol_type")) for name, e in listed.items()]
     printing.show(keys, rows, as_json=as_json)
     if not rows and not as_json:
         printing.say(f"no groups on {cluster}")
@@ -88,9 +83,9 @@ def describe(names: tuple[str, ...], *, cluster: Cluster, with_members: bool, as
 def reset(name: str, *, cluster: Cluster, topics: tuple[str, ...], target: str, dry_run: bool, as_json: bool) -> None:
     """Change the committed offsets of a group that has no members. For a share group, change its start offsets."""
     position = positions.parse(target, "--to")
-    with cluster.admin() as admin, connect(cluster, CHANGE_MS) as link:
-        partitions = [partition for text in topics for partition in _partitions(admin, cluster, text)]
-        before, after = groups.reset(admin, link, name, partitions, position, dry_run=dry_run)
+    with connect(cluster, CHANGE_MS) as link:
+        partitions = [partition for text in topics for partition in _partitions(link, text)]
+        before, after = groups.reset(link, name, partitions, position, dry_run=dry_run)
     rows = [(*partition, before.get(partition), after[partition]) for partition in partitions]
     keys = ("topic", "partition", "before", "after")
     if as_json:
@@ -107,17 +102,17 @@ def reset(name: str, *, cluster: Cluster, topics: tuple[str, ...], target: str, 
 @cluster_options
 def delete(names: tuple[str, ...], *, cluster: Cluster) -> None:
     """Delete groups without members, and their committed offsets."""
-    with cluster.admin() as admin:
-        deleted, failures = groups.delete(admin, cluster, names)
+    with connect(cluster, CHANGE_MS) as link:
+        deleted, failures = groups.delete(link, names)
     for name in deleted:
         printing.line(f"deleted group {name}")
     if failures:
         raise Failed("; ".join(failures))
 
 
-def _partitions(admin: KafkaAdminClient, cluster: Cluster, text: str) -> list[TopicPartition]:
+def _partitions(link: Link, text: str) -> list[TopicPartition]:
     topic, colon, partition = text.partition(":")
     if colon and not partition.isdecimal():
         raise Usage(f"--topic {text!r} is not TOPIC or TOPIC:PARTITION")
     wanted = (int(partition),) if colon else ()
-    return positions.partitions_of(admin, cluster, topic, wanted)
+    return positions.partitions_of(link, topic, wanted)

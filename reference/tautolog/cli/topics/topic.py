@@ -10,6 +10,7 @@ from tautolog.cli.operating.moves import Options, move_options, reach
 from tautolog.cli.remote import cluster_options, pairs
 from tautolog.client import positions
 from tautolog.client.admin import moves, topics
+from tautolog.client.admin.configs import change_topic
 from tautolog.client.cluster import Cluster
 from tautolog.client.errors import Failed
 from tautolog.client.link import CHANGE_MS, connect
@@ -42,9 +43,9 @@ def create(
 ) -> None:
     """Create the topic NAME."""
     wanted = pairs(configs, "--config")
-    with cluster.admin() as admin:
-        made = topics.create_topic(admin, cluster, name, partitions, replication_factor, wanted)
-        document, visible = topics.describe_new(admin, name, made)
+    with connect(cluster, CHANGE_MS) as link:
+        made = topics.create_topic(link, name, partitions, replication_factor, wanted)
+        document, visible = topics.describe_new(link, made)
     if as_json:
         printing.show_json(document)
     elif visible:
@@ -60,8 +61,8 @@ def create(
 @cluster_options
 def list_(*, cluster: Cluster, internal: bool, as_json: bool) -> None:
     """List topics: name, partitions, replication factor, internal."""
-    with cluster.admin() as admin:
-        rows = [row for row in topics.list_topics(admin) if internal or not row[-1]]
+    with connect(cluster, CHANGE_MS) as link:
+        rows = [row for row in topics.list_topics(link) if internal or not row[-1]]
     if as_json:
         keys = ("topic", "partitions", "replication_factor", "internal")
         printing.show_json([dict(zip(keys, row, strict=True)) for row in rows])
@@ -81,9 +82,9 @@ def describe(names: tuple[str, ...], *, cluster: Cluster, with_configs: bool, as
 
     A topic with remote storage also has the bytes on the disk of the leader, and those in the object store. With --configs, show the configs of the topic instead.
     """
-    with cluster.admin() as admin:
-        documents = [topics.describe_topic(admin, cluster, name) for name in names]
-    topics.add_sizes(cluster, documents)
+    with connect(cluster, CHANGE_MS) as link:
+        documents = [topics.describe_topic(link, name) for name in names]
+        topics.add_sizes(link, documents)
     if as_json:
         printing.show_json(documents)
         return
@@ -138,11 +139,11 @@ def alter(
         raise Usage("topic alter changes nothing: give --partitions, --config, --delete-config or --replication-factor")
     if options != Options():
         raise Usage("--dry-run, --throttle, --at-once and --json need --replication-factor")
-    with cluster.admin() as admin:
-        positions.partitions_of(admin, cluster, name)
-        topics.change_configs(admin, cluster, name, changes | dict.fromkeys(dropped))
+    with connect(cluster, CHANGE_MS) as link:
+        positions.partitions_of(link, name)
+        change_topic(link, name, changes | dict.fromkeys(dropped))
         if partitions is not None:
-            topics.add_partitions(admin, cluster, name, partitions)
+            topics.add_partitions(link, name, partitions)
     done = [*map("=".join, changes.items()), *(f"{config} removed" for config in dropped)]
     printing.line(f"altered topic {name}: {', '.join(done + [f'{partitions} partitions'] * bool(partitions))}")
 
@@ -152,8 +153,8 @@ def alter(
 @cluster_options
 def delete(names: tuple[str, ...], *, cluster: Cluster) -> None:
     """Delete topics and all their records."""
-    with cluster.admin() as admin:
-        deleted, failures = topics.delete_topics(admin, cluster, names)
+    with connect(cluster, CHANGE_MS) as link:
+        deleted, failures = topics.delete_topics(link, names)
     for name in deleted:
         printing.line(f"deleted topic {name}")
     if failures:

@@ -6,9 +6,10 @@ from collections.abc import Mapping, Sequence
 from typing import Final, NamedTuple, TypeAlias
 
 from tautolog.client.errors import Failed
-from tautolog.client.link import Link
+from tautolog.client.link import Link, Unsupported
 from tautolog.client.protocol import Api
 from tautolog.protocol.errors import ErrorCode
+from tautolog.protocol.messages import alter_configs as replace
 from tautolog.protocol.messages import api_keys
 from tautolog.protocol.messages import incremental_alter_configs as alter
 from tautolog.protocol.messages.describe_configs import (
@@ -19,6 +20,7 @@ from tautolog.protocol.messages.describe_configs import (
 
 DESCRIBE_CONFIGS: Final = Api(api_keys.DESCRIBE_CONFIGS, 1, 4)
 ALTER_CONFIGS: Final = Api(api_keys.INCREMENTAL_ALTER_CONFIGS, 0, 1)
+REPLACE_CONFIGS: Final = Api(api_keys.ALTER_CONFIGS, 0, 2)
 MIN_INSYNC: Final = "min.insync.replicas"
 TOPIC, BROKER = 2, 4
 SET, DELETE = 0, 1
@@ -79,6 +81,24 @@ def change_broker(link: Link, node_id: int | None, changes: Changes, *, validate
         link.ask_controller(ALTER_CONFIGS, request) if node_id is None else link.ask(node_id, ALTER_CONFIGS, request)
     )
     link.cluster.check(_subject(node_id), *answer.responses)
+
+
+def change_topic(link: Link, name: str, changes: Changes) -> None:
+    """Make all these changes or none. Unlike `change_topics`, fail if the topic does not exist."""
+    if not changes:
+        return
+    try:
+        request = alter.IncrementalAlterConfigsRequest([_resource(TOPIC, name, changes)])
+        answer = link.retrying(lambda: link.ask(link.any_broker(), ALTER_CONFIGS, request))
+    except Unsupported:  # before Kafka 2.3, a request replaces all configs of the topic
+        found = of_topics(link, [name]).get(name)
+        if found is None:
+            raise Failed(link.cluster.refusal(f"topic {name}", ErrorCode.UNKNOWN_TOPIC_OR_PARTITION, None)) from None
+        wanted = {**{key: one.value for key, one in found.items() if one.source == "topic"}, **changes}
+        configs = [replace.AlterableConfig(key, value) for key, value in wanted.items() if value is not None]
+        whole = replace.AlterConfigsRequest([replace.AlterConfigsResource(TOPIC, name, configs)])
+        answer = link.ask(link.any_broker(), REPLACE_CONFIGS, whole)
+    link.cluster.check(f"the configs of topic {name}", *answer.responses)
 
 
 def change_topics(link: Link, changes: Mapping[str, Changes]) -> None:

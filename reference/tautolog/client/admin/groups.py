@@ -4,30 +4,59 @@ from __future__ import annotations
 
 import time
 from collections.abc import Sequence
-from typing import TYPE_CHECKING, Any, Final
+from functools import partial
+from typing import Any, Final
 
 from tautolog.client import positions
-from tautolog.client.cluster import TIMEOUT_SECONDS, Cluster, is_temporary, with_retries
+from tautolog.client.cluster import TIMEOUT_SECONDS, is_temporary
 from tautolog.client.errors import Failed
 from tautolog.client.link import Link
 from tautolog.client.positions import Position
-from tautolog.client.protocol import LATEST, Api
+from tautolog.client.protocol import LATEST, OFFSET_FETCH, Api
 from tautolog.client.reading import groups, partitions
 from tautolog.common.text import count
 from tautolog.protocol.errors import ErrorCode
 from tautolog.protocol.messages import alter_share_group_offsets as share
 from tautolog.protocol.messages import api_keys
-
-if TYPE_CHECKING:
-    from kafka import KafkaAdminClient, TopicPartition
+from tautolog.protocol.messages import offset_commit as commit
+from tautolog.protocol.messages.delete_groups import DeleteGroupsRequest
+from tautolog.protocol.messages.list_groups import ListGroupsRequest
+from tautolog.protocol.messages.offset_fetch import OffsetFetchRequest, OffsetFetchRequestTopic
+from tautolog.protocol.topic_partition import TopicPartition, by_topic_name
 
 ALTER_SHARE_OFFSETS: Final = Api(api_keys.ALTER_SHARE_GROUP_OFFSETS, 0, 0)
+DELETE_GROUPS: Final = Api(api_keys.DELETE_GROUPS, 0, 2)
+OFFSET_COMMIT: Final = Api(api_keys.OFFSET_COMMIT, 2, 8)
 
 
-def by_name(admin: KafkaAdminClient) -> dict[str, dict[str, Any]]:
-    """Return the state, the type and the protocol of each group, ordered by name."""
-    found = with_retries(admin.list_groups)
-    return {entry["group_id"]: entry for entry in sorted(found, key=lambda entry: str(entry["group_id"]))}
+def list_groups(link: Link) -> list[tuple[str, str | None, str | None, str]]:
+    """Return the name, the state, the type and the protocol of each group. An old broker tells neither the state nor the type."""
+
+    def ask() -> dict[str, Any]:
+        found = {}
+        for broker in link.metadata([]).brokers:
+            answer = link.ask(broker.node_id, groups.LIST_GROUPS, ListGroupsRequest())
+            link.expect("the list of groups", answer.error_code)
+            found |= {one.group_id: one for one in answer.groups}
+        return found
+
+    return [
+        (name, one.group_state or None, one.group_type or None, one.protocol_type)
+        for name, one in sorted(link.retrying(ask).items())
+    ]
+
+
+def committed_offsets(link: Link, name: str, wanted: list[TopicPartition]) -> dict[TopicPartition, int]:
+    """Return the offsets that a group has committed in these partitions."""
+    request = OffsetFetchRequest(name, [OffsetFetchRequestTopic(*item) for item in by_topic_name(wanted).items()])
+
+    def ask() -> dict[TopicPartition, int]:
+        answer = link.ask(link.coordinator(name), OFFSET_FETCH, request)
+        link.expect(f"group {name}", answer.error_code)
+        found = _checked(link, answer.topics)
+        return {partition: one.committed_offset for partition, one in found.items() if one.committed_offset >= 0}
+
+    return link.retrying(ask)
 
 
 def describe(link: Link, name: str) -> dict[str, Any]:
@@ -40,32 +69,35 @@ def describe(link: Link, name: str) -> dict[str, Any]:
 
 
 def reset(
-    admin: KafkaAdminClient, link: Link, name: str, wanted: list[TopicPartition], position: Position, *, dry_run: bool
+    link: Link, name: str, wanted: list[TopicPartition], position: Position, *, dry_run: bool
 ) -> tuple[dict[TopicPartition, int], dict[TopicPartition, int]]:
     """Move a group without members to a position. Return its offsets before and after."""
     found = _read_empty(link, name)
-    starts, ends = positions.bounds(admin, wanted)
-    offsets = positions.resolve(admin, position, starts, ends)
+    starts, ends = positions.bounds(link, wanted)
+    offsets = positions.resolve(link, position, starts, ends)
     if not dry_run and found is not None and found.type == "share":
         _set_start_offsets(link, found, offsets)
     elif not dry_run:
-        _commit(admin, link.cluster, name, offsets)
+        _commit(link, name, offsets)
     return {} if found is None else found.offsets, offsets
 
 
-def delete(admin: KafkaAdminClient, cluster: Cluster, names: Sequence[str]) -> tuple[list[str], list[str]]:
+def delete(link: Link, names: Sequence[str]) -> tuple[list[str], list[str]]:
     """Delete groups without members. Return the deleted ones, and a message for each other one."""
-    from kafka import errors
 
-    results = with_retries(lambda: admin.delete_groups(list(names)))
+    def ask(name: str) -> None:
+        (result,) = link.ask(link.coordinator(name), DELETE_GROUPS, DeleteGroupsRequest([name])).results
+        link.expect(f"group {name}", result.error_code)
+
+    link.metadata([])  # a cluster that does not answer is one failure, and not one for each group
     deleted, refusals = [], []
-    for name in names:
-        result = results.get(name, "OK")
-        if result == "OK":
-            deleted.append(name)
+    for name in dict.fromkeys(names):
+        try:
+            link.retrying(partial(ask, name))
+        except Failed as error:
+            refusals.append(error.message)
         else:
-            code = getattr(getattr(errors, result, None), "errno", int(ErrorCode.UNKNOWN_SERVER_ERROR))
-            refusals.append(cluster.refusal(f"group {name}", code, None))
+            deleted.append(name)
     return deleted, refusals
 
 
@@ -92,13 +124,28 @@ def _read_empty(link: Link, name: str) -> groups.Group | None:
     return found
 
 
-def _commit(admin: KafkaAdminClient, cluster: Cluster, name: str, offsets: dict[TopicPartition, int]) -> None:
-    from kafka import OffsetAndMetadata
+def _commit(link: Link, name: str, offsets: dict[TopicPartition, int]) -> None:
+    """Commit as no member. The coordinator refuses this if the group has one."""
+    topics = [
+        commit.OffsetCommitRequestTopic(
+            name=topic,
+            partitions=[
+                commit.OffsetCommitRequestPartition(index, offsets[topic, index], committed_metadata="")
+                for index in indexes
+            ],
+        )
+        for topic, indexes in by_topic_name(offsets).items()
+    ]
+    request = commit.OffsetCommitRequest(name, generation_id_or_member_epoch=-1, member_id="", topics=topics)
+    link.retrying(lambda: _checked(link, link.ask(link.coordinator(name), OFFSET_COMMIT, request).topics))
 
-    entries = {partition: OffsetAndMetadata(offset, "", None) for partition, offset in offsets.items()}
-    for partition, error in with_retries(lambda: admin.alter_group_offsets(name, entries)).items():
-        if error.errno:
-            raise Failed(cluster.refusal(f"offset of {partition.topic}:{partition.partition}", error.errno, None))
+
+def _checked(link: Link, topics: list[Any]) -> dict[TopicPartition, Any]:
+    """Return the parts of an answer about offsets. Raises `Failed` if one has an error."""
+    found = {(topic.name, one.partition_index): one for topic in topics for one in topic.partitions}
+    for (name, index), one in found.items():
+        link.expect(f"offset of {name}:{index}", one.error_code)
+    return found
 
 
 def _set_start_offsets(link: Link, found: groups.Group, offsets: dict[TopicPartition, int]) -> None:

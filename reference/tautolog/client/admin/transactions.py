@@ -16,7 +16,7 @@ from tautolog.client.admin.visibility import DESCRIBE_TRANSACTIONS
 from tautolog.client.cluster import TIMEOUT_SECONDS, is_temporary
 from tautolog.client.errors import Failed
 from tautolog.client.link import Link
-from tautolog.client.protocol import LATEST, Api
+from tautolog.client.protocol import FIND_COORDINATOR, LATEST, Api
 from tautolog.client.reading import partitions
 from tautolog.client.reading.partitions import AT_ONCE, NOBODY
 from tautolog.core.metadata.acls import ResourceType
@@ -33,7 +33,6 @@ from tautolog.protocol.topic_partition import TopicPartition
 
 LIST_TRANSACTIONS: Final = Api(api_keys.LIST_TRANSACTIONS, 0, 0)
 DESCRIBE_PRODUCERS: Final = Api(api_keys.DESCRIBE_PRODUCERS, 0, 0)
-FIND_COORDINATOR: Final = Api(api_keys.FIND_COORDINATOR, 1, 3)
 INIT_PRODUCER_ID: Final = Api(api_keys.INIT_PRODUCER_ID, 0, 4)
 WRITE_MARKERS: Final = Api(api_keys.WRITE_TXN_MARKERS, 1, 1)
 OF_TRANSACTIONS: Final = 1

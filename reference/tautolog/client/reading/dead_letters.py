@@ -27,10 +27,10 @@ class Selection:
 
     def read(self, cluster: Cluster, topic: str) -> Iterator[DeadLetter]:
         """Return the selected dead letters up to the current end of the topic."""
-        with cluster.admin() as admin:
+        with connect(cluster, CHANGE_MS) as link:
             wanted = () if self.partition is None else (self.partition,)
-            partitions = positions.partitions_of(admin, cluster, topic, wanted)
-            starts, ends = positions.bounds(admin, partitions, committed=True)
+            partitions = positions.partitions_of(link, topic, wanted)
+            starts, ends = positions.bounds(link, partitions, committed=True)
         if self.offset is not None:
             partitions = [partition for partition in partitions if starts[partition] <= self.offset < ends[partition]]
             if not partitions:

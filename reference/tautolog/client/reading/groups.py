@@ -8,7 +8,7 @@ from typing import Any, Final
 import attrs
 
 from tautolog.client.link import Link
-from tautolog.client.protocol import Api
+from tautolog.client.protocol import OFFSET_FETCH, Api
 from tautolog.core.groups.classic.subscription import read_assignment
 from tautolog.protocol.errors import ErrorCode
 from tautolog.protocol.messages import api_keys
@@ -23,7 +23,6 @@ from tautolog.protocol.records.errors import RecordsError
 from tautolog.protocol.topic_partition import TopicPartition
 
 LIST_GROUPS: Final = Api(api_keys.LIST_GROUPS, 0, 5)
-OFFSET_FETCH: Final = Api(api_keys.OFFSET_FETCH, 2, 7)
 SHARE_OFFSETS: Final = Api(api_keys.DESCRIBE_SHARE_GROUP_OFFSETS, 0, 1)
 DESCRIBE: Final[dict[str, Any]] = {
     "classic": (Api(api_keys.DESCRIBE_GROUPS, 0, 5), DescribeGroupsRequest),

@@ -4,20 +4,11 @@ from __future__ import annotations
 
 from typing import TYPE_CHECKING, Any
 
-from tautolog.client.cluster import with_retries
 from tautolog.client.errors import Warn
 from tautolog.client.reading.fetching import POLL_MS
 
 if TYPE_CHECKING:
-    from kafka import KafkaAdminClient, KafkaConsumer, TopicPartition
-
-
-def committed_offsets(
-    admin: KafkaAdminClient, group: str, partitions: list[TopicPartition]
-) -> dict[TopicPartition, int]:
-    """Return the offsets that a group has committed in these partitions."""
-    found = with_retries(lambda: admin.list_group_offsets({group: partitions}))[group]
-    return {partition: entry.offset for partition, entry in found.items() if entry.offset >= 0}
+    from kafka import KafkaConsumer, TopicPartition
 
 
 class Member:

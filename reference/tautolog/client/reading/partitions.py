@@ -2,13 +2,14 @@
 
 from __future__ import annotations
 
-from collections.abc import Iterable
+from collections.abc import Collection, Iterable, Iterator
 from typing import Any, Final
 
 import attrs
 
 from tautolog.client.admin.configs import BROKER, DESCRIBE_CONFIGS
-from tautolog.client.link import Link, Unanswered, Unsupported
+from tautolog.client.errors import Failed
+from tautolog.client.link import Link, NotYet, Unanswered, Unsupported
 from tautolog.client.protocol import LATEST, LIST_OFFSETS, Api
 from tautolog.core.free_space import FreeSpace, sizes_of
 from tautolog.core.remote import sizes as remote
@@ -19,7 +20,7 @@ from tautolog.protocol.messages.describe_cluster import DescribeClusterRequest
 from tautolog.protocol.messages.describe_configs import DescribeConfigsRequest, DescribeConfigsResource
 from tautolog.protocol.messages.describe_log_dirs import DescribeLogDirsRequest
 from tautolog.protocol.messages.list_offsets import ListOffsetsPartition, ListOffsetsRequest, ListOffsetsTopic
-from tautolog.protocol.messages.metadata import MetadataResponse
+from tautolog.protocol.messages.metadata import MetadataResponse, MetadataResponseTopic
 from tautolog.protocol.topic_partition import TopicPartition
 
 DESCRIBE_LOG_DIRS: Final = Api(api_keys.DESCRIBE_LOG_DIRS, 1, 4)
@@ -138,6 +139,42 @@ def offsets(
     return found
 
 
+def all_offsets(
+    link: Link, wanted: Collection[TopicPartition], timestamp: int, *, committed: bool = False
+) -> dict[TopicPartition, int]:
+    """Like `offsets`, but wait for an election, and raise `Failed` unless each partition has answered."""
+    found: dict[TopicPartition, int] = {}
+
+    def ask() -> None:
+        led_by = leaders(link.metadata(sorted({topic for topic, _ in wanted})))
+        led: dict[int, list[TopicPartition]] = {}
+        for partition in wanted:
+            if partition not in found:
+                led.setdefault(led_by.get(partition, NOBODY), []).append(partition)
+        if NOBODY in led:
+            topic, index = led[NOBODY][0]
+            raise NotYet(f"partition {index} of {topic} on {link.cluster} has no leader")
+        for leader, its in led.items():
+            for request in _offset_requests(its, timestamp, CONSUMER, int(committed)):
+                for answered in link.ask(leader, LIST_OFFSETS, request).topics:
+                    for one in answered.partitions:
+                        link.expect(f"partition {one.partition_index} of {answered.name}", one.error_code)
+                        found[answered.name, one.partition_index] = one.offset
+        if any(partition not in found for partition in wanted):
+            raise NotYet(f"{link.cluster} has left out the offsets of some partitions")
+
+    link.retrying(ask)
+    return {partition: found[partition] for partition in wanted}
+
+
+def of_topic(link: Link, name: str) -> MetadataResponseTopic:
+    """Return the metadata of a topic. Raises `Failed` if it does not exist."""
+    (found,) = link.retrying(lambda: link.metadata([name])).topics
+    if found.error_code:
+        raise Failed(link.cluster.refusal(f"topic {name}", found.error_code, None))
+    return found
+
+
 def sizes(link: Link, nodes: Iterable[int]) -> dict[int, dict[TopicPartition, int]]:
     """The bytes of the replicas on each broker that answers."""
     return {node_id: sizes_of(answer) for node_id, answer in _log_dirs(link, nodes).items()}
@@ -180,15 +217,22 @@ def _offsets_of(
     link: Link, node_id: int, partitions: list[TopicPartition], timestamp: int, replica_id: int, isolation: int = 0
 ) -> dict[TopicPartition, int]:
     found: dict[TopicPartition, int] = {}
+    for request in _offset_requests(partitions, timestamp, replica_id, isolation):
+        answer = link.maybe(node_id, LIST_OFFSETS, request)
+        for topic in answer.topics if answer else ():
+            found |= {(topic.name, one.partition_index): one.offset for one in topic.partitions if not one.error_code}
+    return found
+
+
+def _offset_requests(
+    partitions: list[TopicPartition], timestamp: int, replica_id: int, isolation: int
+) -> Iterator[ListOffsetsRequest]:
     for wanted in in_requests(sorted(partitions)):
         topics = [
             ListOffsetsTopic(name, [ListOffsetsPartition(index, -1, timestamp) for index in indexes])
             for name, indexes in wanted.items()
         ]
-        answer = link.maybe(node_id, LIST_OFFSETS, ListOffsetsRequest(replica_id, isolation, topics))
-        for topic in answer.topics if answer else ():
-            found |= {(topic.name, one.partition_index): one.offset for one in topic.partitions if not one.error_code}
-    return found
+        yield ListOffsetsRequest(replica_id, isolation, topics)
 
 
 def _controller(link: Link, metadata: MetadataResponse) -> int:
