@@ -14,11 +14,12 @@ from typing import Final, NamedTuple
 from tautolog.client import batches
 from tautolog.client.cluster import TIMEOUT_SECONDS, is_temporary
 from tautolog.client.errors import ClientError, Failed, InvalidInput, Warn
+from tautolog.client.fetch import FetchPosition, FetchStep
 from tautolog.client.link import Link, Unanswered, Unsupported
-from tautolog.client.protocol import EARLIEST, FETCH_BY_NAME
+from tautolog.client.protocol import EARLIEST
 from tautolog.client.reading import partitions
 from tautolog.protocol.errors import ErrorCode
-from tautolog.protocol.messages.fetch import FetchPartition, FetchRequest, FetchTopic, PartitionData
+from tautolog.protocol.messages.fetch import PartitionData
 from tautolog.protocol.records.batch import MAGIC, check, parse
 from tautolog.protocol.records.errors import RecordsError
 from tautolog.protocol.records.record import Record, batch_records
@@ -156,21 +157,17 @@ class Fetcher:
         if leader == partitions.NOBODY:
             self._trouble = self._trouble or f"partition {indexes[0]} has no leader"
             return []
-        wanted = [
-            FetchPartition(i, fetch_offset=self.positions[i], partition_max_bytes=PARTITION_BYTES) for i in indexes
-        ]
-        body = FetchRequest(max_wait_ms=wait_ms, min_bytes=1, max_bytes=FETCH_BYTES, isolation_level=self._committed)
-        body.topics = [FetchTopic(self._topic, partitions=wanted)]
+        wanted = {index: FetchPosition(self._topic, index, self.positions[index], PARTITION_BYTES) for index in indexes}
+        step = FetchStep(wanted, committed=self._committed, most_bytes=FETCH_BYTES, wait_ms=wait_ms, least_bytes=1)
         try:
-            answer = self._link.ask(leader, FETCH_BY_NAME, body)
+            answer = self._link.ask(leader, step.api, step.request)
         except Unsupported:
             raise
         except Unanswered as error:
             self._link.silent.add(leader)
             self._trouble = error.message
             return []
-        self._check(answer.error_code)
-        return [data for one in answer.responses for data in one.partitions]
+        return [data for _, data in step.results(answer) if data is not None]
 
     def _records(self, data: PartitionData) -> Iterator[Fetched]:
         index = data.partition_index

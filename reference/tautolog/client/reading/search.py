@@ -18,14 +18,15 @@ import attrs
 
 from tautolog.client import batches
 from tautolog.client.errors import Failed
+from tautolog.client.fetch import FetchPosition, FetchStep
 from tautolog.client.link import Link
 from tautolog.client.positions import Position
-from tautolog.client.protocol import EARLIEST, FETCH_BY_NAME, LATEST
+from tautolog.client.protocol import EARLIEST, LATEST
 from tautolog.client.reading import partitions
 from tautolog.client.schemas.decoder import Decoded, Decoder
 from tautolog.client.schemas.registry import RegistryFailed, Undecodable
 from tautolog.protocol.errors import ErrorCode
-from tautolog.protocol.messages.fetch import FetchPartition, FetchRequest, FetchTopic, PartitionData
+from tautolog.protocol.messages.fetch import PartitionData
 from tautolog.protocol.records.batch import Batch
 from tautolog.protocol.records.errors import RecordsError
 from tautolog.protocol.records.record import Record, batch_records
@@ -195,8 +196,8 @@ class Search:
         scan.matches = deque(maxlen=PAGE + 1)
 
     def _fetch(self, asked: list[_Scan]) -> None:
-        wanted = [FetchPartition(s.index, fetch_offset=s.position, partition_max_bytes=PARTITION_BYTES) for s in asked]
-        for data in _fetch(self._link, asked[0].leader, self._query.topic, wanted):
+        wanted = [FetchPosition(self._query.topic, scan.index, scan.position, PARTITION_BYTES) for scan in asked]
+        for data in _fetch(self._link, asked[0].leader, wanted):
             scan = self._scans[data.partition_index]
             if data.error_code:  # retention has deleted the records; the next page asks for the new start
                 scan.finished = True
@@ -272,8 +273,8 @@ def whole(link: Link, topic: str, places: Iterable[tuple[int, int]]) -> Iterator
     """Yield the uncut records at these partitions and offsets, if they exist. Raises `Failed`."""
     leaders = partitions.leaders(link.metadata([topic]))
     for index, offset in sorted(place for place in places if (topic, place[0]) in leaders):
-        wanted = FetchPartition(index, fetch_offset=offset, partition_max_bytes=1)  # the first batch is always whole
-        (data,) = _fetch(link, leaders[topic, index], topic, [wanted])
+        wanted = FetchPosition(topic, index, offset, 1)  # the first batch is always whole
+        (data,) = _fetch(link, leaders[topic, index], [wanted])
         for batch, visible in _batches(data):
             with contextlib.suppress(RecordsError):
                 for record in batch_records(data.records or b"", batch) if visible else ():
@@ -281,12 +282,11 @@ def whole(link: Link, topic: str, places: Iterable[tuple[int, int]]) -> Iterator
                         yield Found(topic, index, *record, len(record.value or b""), cut=False)
 
 
-def _fetch(link: Link, leader: int, topic: str, wanted: list[FetchPartition]) -> list[PartitionData]:
-    body = FetchRequest(max_bytes=FETCH_BYTES, isolation_level=1, topics=[FetchTopic(topic, partitions=wanted)])
-    answer = link.ask(leader, FETCH_BY_NAME, body)
-    parts = [data for one in answer.responses for data in one.partitions]
-    for error in {answer.error_code, *(data.error_code for data in parts)} - {0, ErrorCode.OFFSET_OUT_OF_RANGE}:
-        raise Failed(link.cluster.refusal(f"topic {topic}", error, None))
+def _fetch(link: Link, leader: int, wanted: list[FetchPosition]) -> list[PartitionData]:
+    step = FetchStep(dict(enumerate(wanted)), committed=True, most_bytes=FETCH_BYTES)
+    parts = [data for _, data in step.results(link.ask(leader, step.api, step.request)) if data is not None]
+    for error in {data.error_code for data in parts} - {0, ErrorCode.OFFSET_OUT_OF_RANGE}:
+        raise Failed(link.cluster.refusal(f"topic {wanted[0].topic}", error, None))
     if not parts:  # Apache Kafka sends no records to a client above its quota
         raise Failed(f"the search has exceeded a quota of {link.cluster}: try again later")
     return parts

@@ -14,17 +14,17 @@ from __future__ import annotations
 
 import asyncio
 import logging
-from collections.abc import Awaitable, Callable, Sequence
-from typing import Any, Generic, NamedTuple, Protocol, TypeVar
+from collections.abc import Awaitable, Callable, Iterable, Sequence
+from typing import Generic, NamedTuple, Protocol, TypeVar
 
 from aiokafka import TopicPartition
 from aiokafka.errors import KafkaError
 
-from tautolog.client.protocol import EARLIEST, FETCH_BY_NAME, LATEST, Api
+from tautolog.client.fetch import FetchPosition, FetchStep
+from tautolog.client.protocol import EARLIEST, LATEST, Api
 from tautolog.protocol.errors import ErrorCode
 from tautolog.protocol.messages import api_keys
-from tautolog.protocol.messages._base import ZERO_UUID
-from tautolog.protocol.messages.fetch import FetchPartition, FetchRequest, FetchTopic
+from tautolog.protocol.messages.fetch import PartitionData
 from tautolog.protocol.messages.offset_for_leader_epoch import (
     OffsetForLeaderEpochRequest,
     OffsetForLeaderPartition,
@@ -40,7 +40,6 @@ from tautolog.worker.store import Known
 
 log = logging.getLogger("tautolog.worker")
 
-FETCH = FETCH_BY_NAME._replace(highest=15)
 END_OF_EPOCH = Api(api_keys.OFFSET_FOR_LEADER_EPOCH, 3, 4)
 DAMAGED_SECONDS = 2.0
 REPLICA_SECONDS = 300.0
@@ -134,62 +133,53 @@ class Fetcher(Generic[Place]):
                 if any(_needs_check(one, epoch) for one, epoch in unchecked.items()):
                     self._delay([one for one, epoch in unchecked.items() if _needs_check(one, epoch)])
                     return
-            api = FETCH_BY_NAME if any(source.uuid == ZERO_UUID for source in wanted) else FETCH
-            request = self._request(wanted, epochs, most_bytes, wait_ms)
-            version, answer = await self._cluster.ask(node, api, request, wait_ms / 1000)
-            if outside := self._receive(version, answer, epochs):
+            step = self._step(wanted, epochs, most_bytes, wait_ms)
+            version, answer = await self._cluster.ask(node, step.api, step.request, wait_ms / 1000)
+            if outside := self._receive(step.results(answer, version), epochs, answer.throttle_time_ms):
                 await self._find_positions(outside)
         except KafkaError as error:
             self._cluster.report(error)
             self._delay(list(wanted))
 
-    def _request(
+    def _step(
         self, wanted: dict[Source[Place], int], epochs: dict[Source[Place], int], most: int, wait_ms: int
-    ) -> FetchRequest:
-        topics: dict[str, FetchTopic] = {}
+    ) -> FetchStep[Source[Place]]:
+        positions = {}
         for source, size in wanted.items():
             name, number = source.topic_partition
-            topics.setdefault(name, FetchTopic(name, source.uuid)).partitions.append(
-                FetchPartition(number, epochs[source], source.backlog.position, partition_max_bytes=size)
-            )
-        return FetchRequest(
-            max_wait_ms=wait_ms,
-            min_bytes=min(self._settings["fetch_min_bytes"], most, sum(wanted.values())),
-            max_bytes=most,
-            isolation_level=int(self._committed),
-            topics=list(topics.values()),
-            rack_id=self._settings["client_rack"] or "",
+            positions[source] = FetchPosition(name, number, source.backlog.position, size, source.uuid, epochs[source])
+        return FetchStep(
+            positions,
+            committed=self._committed,
+            most_bytes=most,
+            wait_ms=wait_ms,
+            least_bytes=min(self._settings["fetch_min_bytes"], most, sum(wanted.values())),
+            rack=self._settings["client_rack"] or "",
         )
 
-    def _receive(self, version: int, answer: Any, epochs: dict[Source[Place], int]) -> list[Source[Place]]:
+    def _receive(
+        self,
+        results: Iterable[tuple[Source[Place], PartitionData | None]],
+        epochs: dict[Source[Place], int],
+        throttle_ms: int,
+    ) -> list[Source[Place]]:
         """Add the records to the backlogs. Return the partitions whose position is outside their log."""
-        by_id = version > FETCH_BY_NAME.highest
-        asked = {
-            (one.uuid if by_id else one.topic_partition.topic, one.topic_partition.partition): one for one in epochs
-        }
         outside, first = [], True
-        for topic in () if answer.error_code else answer.responses:
-            for data in topic.partitions:
-                source = asked.pop((topic.topic_id if by_id else topic.topic, data.partition_index), None)
-                if source is None:
-                    continue
-                if data.error_code == ErrorCode.OFFSET_OUT_OF_RANGE and source.replica[0] < 0:
-                    outside.append(source)
-                elif data.error_code:
-                    self._refused(source, data.error_code)
-                else:
-                    source.checked_epoch = epochs[source]
-                    self._accept(source, data, first=first)
-                    first = first and not data.records
-        for source in asked.values():  # without an error, the client is over its quota
-            if answer.error_code:
-                self._refused(source, answer.error_code)
-            else:
+        for source, data in results:
+            if data is None:  # the client is over its quota
                 source.answers += 1
-                source.not_before = _now() + max(answer.throttle_time_ms, self._settings["retry_backoff_ms"]) / 1000
+                source.not_before = _now() + max(throttle_ms, self._settings["retry_backoff_ms"]) / 1000
+            elif data.error_code == ErrorCode.OFFSET_OUT_OF_RANGE and source.replica[0] < 0:
+                outside.append(source)
+            elif data.error_code:
+                self._refused(source, data.error_code)
+            else:
+                source.checked_epoch = epochs[source]
+                self._accept(source, data, first=first)
+                first = first and not data.records
         return outside
 
-    def _accept(self, source: Source[Place], data: Any, *, first: bool) -> None:
+    def _accept(self, source: Source[Place], data: PartitionData, *, first: bool) -> None:
         source.answers += 1
         source.end = data.high_watermark
         if data.preferred_read_replica >= 0:
