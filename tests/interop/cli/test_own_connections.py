@@ -23,13 +23,24 @@ def test_command_that_needs_a_newer_kafka_python_says_so(broker, monkeypatch, tm
     monkeypatch.setitem(sys.modules, "kafka", library)
     monkeypatch.chdir(tmp_path)
     runner = CliRunner(env={"TAUTOLOG_BOOTSTRAP": broker.bootstrap})
-    needing = "topic list,produce a,consume a,backup a b,group delete a,dead-letters redrive a --all,record,demo"
+    topic = tmp_path.name
+    for line in (
+        "cluster",
+        "features",
+        "quota list",
+        "user list",
+        "group list",
+        "topic list",
+        *(f"{one} {topic}" for one in ("topic create", "consume", "dead-letters list")),
+        f"backup {topic} saved.gz",
+    ):
+        assert runner.invoke(tautolog, line).exit_code == 0, line
+    needing = f"produce a,consume {topic} --group a,restore saved.gz --topic {topic}-2,record,demo"
     for line in (*needing.split(","), "experiment burst --tcp"):
         result = runner.invoke(tautolog, line)
         assert (result.exit_code, result.output.count("\n")) == (64, 1), (line, result.exception)
         assert "needs kafka-python 3" in result.output
-    for line in ("cluster", "features", "quota list", "user list"):
-        assert runner.invoke(tautolog, line).exit_code == 0, line
+    assert f"{topic}-2" not in runner.invoke(tautolog, "topic list").output
 
 
 @pytest.mark.parametrize("scheme", ["http", "socks5", "socks5h"])

@@ -1,0 +1,98 @@
+"""Which admin requests are sent again, and to which broker."""
+
+from types import SimpleNamespace
+
+import pytest
+
+from tautolog.client import link as links
+from tautolog.client.admin import groups, topics
+from tautolog.client.cluster import Cluster
+from tautolog.client.errors import Failed
+from tautolog.client.link import Link
+from tautolog.client.protocol import LATEST
+from tautolog.client.reading.partitions import all_offsets
+from tautolog.protocol.errors import ErrorCode
+from tautolog.protocol.messages import api_keys, delete_groups, delete_topics, list_offsets, metadata
+from tautolog.protocol.messages.find_coordinator import FindCoordinatorResponse
+from tautolog.protocol.messages.offset_fetch import OffsetFetchResponse
+
+
+class TwoBrokers(Cluster):
+    """`chosen` is the controller, the coordinator and the leader. It changes with each of the `answers`, which may be an error."""
+
+    def __init__(self, *answers):
+        super().__init__("broker:1", {})
+        self.answers, self.asked, self.chosen = list(answers), [], 1
+
+    def first_connection(self, answer_ms):
+        return ("broker", 1), self.connection(("broker", 1), answer_ms)
+
+    def connection(self, address, _answer_ms):
+        return SimpleNamespace(
+            version=lambda api: api.highest, ask=lambda key, *_: self._answer(address[1], key), close=lambda: None
+        )
+
+    def _answer(self, node_id, key):
+        if key == api_keys.METADATA:
+            brokers = [metadata.MetadataResponseBroker(one, "broker", one) for one in (1, 2)]
+            partitions = [metadata.MetadataResponsePartition(leader_id=self.chosen)]
+            topic = metadata.MetadataResponseTopic(name="orders", partitions=partitions)
+            return metadata.MetadataResponse(brokers=brokers, controller_id=self.chosen, topics=[topic])
+        if key == api_keys.FIND_COORDINATOR:
+            return FindCoordinatorResponse(node_id=self.chosen, host="broker", port=self.chosen)
+        self.asked.append(node_id)
+        self.chosen = 3 - self.chosen
+        if isinstance(answer := self.answers.pop(0), Exception):
+            raise answer
+        return answer
+
+
+@pytest.fixture(autouse=True)
+def _no_pause(monkeypatch):
+    monkeypatch.setattr(links, "RETRY_SECONDS", 0)
+
+
+def topic_deleted(code):
+    return delete_topics.DeleteTopicsResponse(responses=[delete_topics.DeletableTopicResult("orders", error_code=code)])
+
+
+def test_change_follows_the_controller():
+    cluster = TwoBrokers(topic_deleted(ErrorCode.NOT_CONTROLLER), topic_deleted(0))
+    assert (topics.delete_topics(Link(cluster, 1000), ["orders"]), cluster.asked) == ((["orders"], []), [1, 2])
+
+
+def test_change_that_may_have_happened_is_not_sent_again():
+    cluster = TwoBrokers(ConnectionResetError("closed"), topic_deleted(0))
+    with pytest.raises(Failed, match="does not answer: closed"):
+        topics.delete_topics(Link(cluster, 1000), ["orders"])
+    assert cluster.asked == [1]
+
+
+def test_request_follows_the_coordinator_until_a_lasting_refusal():
+    codes = ErrorCode.NOT_COORDINATOR, ErrorCode.NON_EMPTY_GROUP
+    cluster = TwoBrokers(
+        *(delete_groups.DeleteGroupsResponse(0, [delete_groups.DeletableGroupResult("g", one)]) for one in codes)
+    )
+    assert groups.delete(Link(cluster, 1000), ["g"]) == ([], ["group g still has members on broker:1"])
+    assert cluster.asked == [1, 2]
+
+
+def test_error_instead_of_committed_offsets_is_not_read_as_no_offset():
+    codes = ErrorCode.COORDINATOR_LOAD_IN_PROGRESS, ErrorCode.GROUP_AUTHORIZATION_FAILED
+    cluster = TwoBrokers(*(OffsetFetchResponse(error_code=one) for one in codes))
+    with pytest.raises(Failed, match="GROUP_AUTHORIZATION_FAILED"):
+        groups.committed_offsets(Link(cluster, 1000), "g", [("orders", 0)])
+
+
+def test_offsets_follow_the_leader():
+    parts = (
+        list_offsets.ListOffsetsPartitionResponse(0, code, offset=offset)
+        for code, offset in ((ErrorCode.NOT_LEADER_OR_FOLLOWER, -1), (0, 7))
+    )
+    cluster = TwoBrokers(
+        *(
+            list_offsets.ListOffsetsResponse(0, [list_offsets.ListOffsetsTopicResponse("orders", [one])])
+            for one in parts
+        )
+    )
+    assert (all_offsets(Link(cluster, 1000), [("orders", 0)], LATEST), cluster.asked) == ({("orders", 0): 7}, [1, 2])
