@@ -6,7 +6,7 @@ from tautolog.cli.errors import Usage
 from tautolog.common.values import plain_address
 from tautolog.core.runtime.node import Address
 from tautolog.net.addresses import read_address
-from tautolog.net.disk.directory import Refused
+from tautolog.net.refused import Refused
 
 
 def parse_address(option: str, text: str) -> Address:

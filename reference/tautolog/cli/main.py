@@ -8,7 +8,7 @@ from typing import Any
 import click
 
 from tautolog import __version__
-from tautolog.cli import old_names
+from tautolog.cli import old_names, windows
 from tautolog.cli.errors import UNKNOWN, Problem, Usage, abandon_output, run
 from tautolog.client.errors import Failed, InvalidInput
 
@@ -79,6 +79,8 @@ class Commands(click.Group):
         cmd_name = old_names.COMMANDS.get(cmd_name, cmd_name)
         if cmd_name not in COMMANDS:
             return None
+        if cmd_name not in windows.PORTABLE:
+            windows.require_posix(f"the command {cmd_name}")
         module = import_module(f"tautolog.cli.{COMMANDS[cmd_name][0]}")
         command: click.Command = getattr(module, cmd_name.replace("-", "_"))
         return old_names.with_old_options(command)

@@ -24,8 +24,7 @@ from tautolog.client.positions import by_index
 from tautolog.client.reading.fetching import Fetcher
 from tautolog.client.records import Outgoing
 from tautolog.client.sending import FLUSH_SECONDS, Sender
-from tautolog.net.disk.directory import sync_folder
-from tautolog.net.disk.system import full_sync
+from tautolog.common.durable import full_sync, sync_name
 from tautolog.protocol.topic_partition import TopicPartition
 
 BATCH_BYTES: Final = 1 << 16
@@ -47,7 +46,7 @@ def new_file(file: str) -> Iterator[IO[bytes]]:
                 out.flush()
                 full_sync(out.fileno())
             Path(out.name).replace(path)
-        sync_folder(path.parent)
+        sync_name(path)
     except OSError as error:
         raise InvalidInput(f"{file}: {error.strerror}") from None
 

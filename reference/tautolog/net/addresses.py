@@ -7,7 +7,7 @@ from collections.abc import Mapping
 from typing import Final
 
 from tautolog.core.runtime.node import Address
-from tautolog.net.disk.directory import Refused
+from tautolog.net.refused import Refused
 
 WILDCARDS: Final = frozenset({"", "0.0.0.0", "::"})  # noqa: S104  # compared, not bound
 

@@ -12,6 +12,7 @@ from tautolog.cli import old_names, option_types, printing
 from tautolog.cli.errors import DONE, Usage
 from tautolog.cli.evidence.models import events, write
 from tautolog.cli.printing import show, show_json
+from tautolog.cli.windows import require_posix
 
 if TYPE_CHECKING:
     from tautolog.sim.plan import Plan
@@ -51,6 +52,7 @@ def _list(catalogue: tuple[Bug, ...], *, as_json: bool) -> None:
 
 
 def _show(bug: Bug, page: Path | None, *, as_json: bool) -> None:
+    require_posix("the trace of a bug")
     from tautolog.campaign.plans import known_bug
     from tautolog_modelcheck.html_report import violation_page
     from tautolog_spec.models import load

@@ -12,6 +12,7 @@ import os
 import signal
 import sys
 import threading
+import time
 
 import click
 
@@ -91,4 +92,4 @@ def console(
             else:
                 printing.line(f"tautolog: console at {access.link(server.url)}")
                 while True:
-                    signal.pause()
+                    time.sleep(3600)  # Windows has no `signal.pause`

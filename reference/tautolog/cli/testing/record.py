@@ -22,6 +22,7 @@ from tautolog.cli import option_types, printing
 from tautolog.cli.errors import Usage
 from tautolog.cli.remote import cluster_options, pairs
 from tautolog.cli.testing.check import VERBOSE, check_one, print_verdict
+from tautolog.cli.windows import require_posix
 from tautolog.client import library as client_library
 from tautolog.client.admin import groups
 from tautolog.client.admin.topics import create_topic, delete_topics
@@ -126,6 +127,7 @@ def record(
 
 def _faults(text: str) -> list[str]:
     """Read `--chaos`."""
+    require_posix("--chaos")
     from tautolog.local.chaos import FAULTS
 
     context = click.get_current_context()

@@ -17,6 +17,7 @@ import click
 from tautolog.cli import option_types, printing
 from tautolog.cli.errors import Usage
 from tautolog.cli.remote import cluster_options, pairs
+from tautolog.cli.windows import require_posix
 from tautolog.client import backup as backups
 from tautolog.client import backup_file
 from tautolog.client.backup_file import Header
@@ -109,6 +110,7 @@ def restore(
         raise Usage("--check creates no topic: leave out the options for the new topic")
     configs_from = partial(_configs, name, changes, dropped)
     if isinstance(file, str):
+        require_posix("--remote-storage")
         from tautolog.cli.topics import remote_restore
 
         assert remote_storage is not None

@@ -15,6 +15,7 @@ import click
 from tautolog.cli import logs, option_types, printing
 from tautolog.cli.errors import DONE, USAGE, Usage
 from tautolog.cli.remote import BOOTSTRAP, command_config_option
+from tautolog.cli.windows import require_posix
 from tautolog.client import config_names
 from tautolog.client import configs as client_config
 from tautolog.client.errors import Failed
@@ -137,10 +138,14 @@ async def run(worker: Worker, supervisor: int | None, command: list[str]) -> int
 
     try:
         if limits(worker.scale) != (1, 1):
+            require_posix("a scale above 1")
             return DONE if await supervise(worker, command, printing.line) else USAGE
         loop = asyncio.get_running_loop()
         for number in (signal.SIGTERM, signal.SIGINT):
-            loop.add_signal_handler(number, worker.stop)
+            try:
+                loop.add_signal_handler(number, worker.stop)
+            except NotImplementedError:  # on Windows
+                signal.signal(number, lambda *_: loop.call_soon_threadsafe(worker.stop))
         await worker.run(printing.line if supervisor is None else await follow_supervisor(supervisor, worker))
     except UsageError as error:
         raise Usage(str(error)) from error

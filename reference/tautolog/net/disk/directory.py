@@ -20,6 +20,7 @@ from typing import NamedTuple
 from tautolog.core.metadata import data_version
 from tautolog.net.disk import inventory, shortened
 from tautolog.net.disk.system import REAL, System, missing_folders, read_file, write_file
+from tautolog.net.refused import Refused as Refused  # noqa: PLC0414  # `check` and `claim` raise it
 
 LOCK = ".lock"
 MARKER = "meta.properties"
@@ -44,10 +45,6 @@ OWN = frozenset(
     {LOCK, RESERVE, MARKER, REPLACING, CONFIG, PID, LAST_RUN, REMOTE, NEW_NODE, inventory.FILE, "lost+found"}
 )
 """Names at the root that are not files of the core. `lost+found` is in every new ext4 file system."""
-
-
-class Refused(Exception):  # noqa: N818  # it says what happened
-    """The broker cannot start. The text gives the operator the reason in one sentence."""
 
 
 class Identity(NamedTuple):

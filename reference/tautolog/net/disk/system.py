@@ -15,6 +15,7 @@ import tempfile
 from concurrent.futures import Executor, ThreadPoolExecutor
 from typing import Final, Protocol
 
+from tautolog.common.durable import full_sync
 from tautolog.protocol.messages._base import Buffer
 
 
@@ -172,20 +173,6 @@ class _Real:
 
     def urandom(self, length: int) -> bytes:
         return os.urandom(length)
-
-
-def full_sync(descriptor: int) -> None:
-    """Make a file durable. The `fsync` of macOS leaves the bytes in the cache of the drive, where a power cut loses them."""
-    if (command := getattr(fcntl, "F_FULLFSYNC", None)) is not None:
-        try:
-            fcntl.fcntl(descriptor, command)
-        except OSError as error:
-            # Some network file systems have only `fsync`. After any other error, a second try could hide lost writes.
-            if error.errno not in {errno.ENOTSUP, errno.EOPNOTSUPP, errno.EINVAL, errno.ENOTTY}:
-                raise
-        else:
-            return
-    os.fsync(descriptor)
 
 
 def _fallocate(descriptor: int, length: int) -> bool:

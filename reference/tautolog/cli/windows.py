@@ -1,0 +1,40 @@
+"""Says which commands work on Windows. The broker needs the file system of POSIX, and so does the simulator, which runs its code."""
+
+from __future__ import annotations
+
+import os
+from typing import Final
+
+from tautolog.cli.errors import Usage
+
+CLIENTS: Final = frozenset(
+    {
+        "acl",
+        "backup",
+        "cluster",
+        "console",
+        "consume",
+        "dead-letters",
+        "features",
+        "group",
+        "produce",
+        "quota",
+        "record",
+        "restore",
+        "route",
+        "tenant",
+        "top",
+        "topic",
+        "transaction",
+        "user",
+        "work",
+    }
+)
+PORTABLE: Final = CLIENTS | {"bugs", "check", "conform", "convert", "explore", "prove"}
+"""These work everywhere. An option of theirs that does not calls `require_posix`."""
+
+
+def require_posix(what: str) -> None:
+    """On Windows, end the command with one sentence."""
+    if not hasattr(os, "fork"):
+        raise Usage(f"{what} needs Linux or macOS: on Windows, run it in WSL")
