@@ -20,6 +20,7 @@ from tautolog.client.connection import Connection
 from tautolog.client.errors import LOG_WARNING, Failed, InvalidInput, Warn
 from tautolog.client.protocol import Session, name_of_code
 from tautolog.common import values
+from tautolog.common.extras import how_to_install
 from tautolog.net.security import tls
 from tautolog.net.security.settings import SettingsError
 from tautolog.protocol.errors import ErrorCode, ProtocolError
@@ -204,6 +205,12 @@ class Cluster:
             raise InvalidInput(f"the client refuses its configuration: {error}") from None
         except (KafkaError, OSError):
             raise Failed(self.why_silent()) from None
+        except RuntimeError as error:
+            if "compression codec not found" not in str(error):
+                raise
+            raise InvalidInput(
+                f"this command needs {options['compression_type']}: {how_to_install('codecs')}"
+            ) from None
 
     def _check_names(self) -> None:
         """Refuse a name after `-X` that no client has, and name those of the file. Either may be a typing error."""

@@ -11,7 +11,6 @@ import re
 import warnings
 from typing import Final
 
-from tautolog.client.codec_modules import stand_ins
 from tautolog.client.errors import InvalidInput
 
 LOWEST: Final = "3.0.11"
@@ -25,8 +24,7 @@ def require() -> None:
     try:
         with warnings.catch_warnings():
             warnings.simplefilter("ignore")
-            with stand_ins():
-                import kafka
+            import kafka
     except ImportError:  # also version 2.0.2 on Python 3.12
         found = "it cannot be imported"
     else:

@@ -24,7 +24,7 @@ _NULL: Final = _Null()
 
 
 class _Headers(list[tuple[str, bytes | None]]):
-    """The library adds up the lengths of the values if the list is true. This fails for null."""
+    """The library adds up the lengths of the values if the list is true. This fails for null, and it has no other way to send one."""
 
     def __bool__(self) -> bool:
         return False

@@ -43,6 +43,13 @@ def test_command_that_needs_a_newer_kafka_python_says_so(broker, monkeypatch, tm
     assert f"{topic}-2" not in runner.invoke(tautolog, "topic list").output
 
 
+def test_missing_codec_is_named(broker, monkeypatch):
+    for name in ("lz4", "lz4f", "lz4framed"):
+        monkeypatch.setattr(f"kafka.codec.{name}", None)
+    result = CliRunner().invoke(tautolog, f"produce a --compression lz4 --bootstrap {broker.bootstrap}")
+    assert (result.exit_code, "needs lz4: run pip install '.[codecs]'" in result.output) == (64, True), result.exception
+
+
 @pytest.mark.parametrize("scheme", ["http", "socks5", "socks5h"])
 def test_proxy_is_used(broker, scheme):
     port = broker.address[1]

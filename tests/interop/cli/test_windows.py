@@ -72,7 +72,7 @@ WORKS = {
     "tenant list": 1,  # same
     "work app:worker": 0,
     "route missing.toml": 64,
-    "record --seconds 0.2 --partitions 1 --producers 1 --consumers 1": 0,
+    "record --seconds 1 --partitions 1 --producers 1 --consumers 1": 0,
     "check history.jsonl": 0,
     "convert history.jsonl history.edn": 0,
     "explore replication --walk 1 --trace trace.jsonl": 0,
@@ -102,12 +102,12 @@ def test_each_command_works_or_names_wsl(broker, tmp_path):
         text=True,
         check=True,
     )
-    rest, wrong = done.stderr, {}
+    rest, wrong = done.stderr, []
     for line, code in expected.items():
         said, _, rest = rest.partition("ended ")
         found, _, rest = rest.partition("\n")
         refused = (found, said.count("\n")) == ("64", 1) and "WSL" in said
         if not (refused if code is None else found == str(code) and "WSL" not in said):
-            wrong[line] = found, said[-300:]
-    assert wrong == {}
+            wrong.append(f"{line} ends with {found}: {said}")
+    assert not wrong, "\n".join(wrong)
     assert "a record\n" in done.stdout
