@@ -1,7 +1,13 @@
 """Decides how many pipelined Produce requests are one *run*, which the broker handles in one step.
 
 A run looks like one request with all their batches (`tautolog.protocol.runs`). A few rules are about a request and not about a batch. A
-run ends where such a rule could give another result for it than for its single requests.
+run ends where such a rule could give another result for it than for its single requests: at the request that exceeds a quota, before one
+whose transaction the coordinator must confirm, and with `acks=0` at another partition.
+
+The requests of a run have the same version, client id, transactional id, `acks`, timeout and topic, and together at most 128 batches and
+1 MiB. A single request is a run of one, so there is no second path, and any division into runs gives the same answers and files
+(`tests/properties/core/test_produce_runs.py`). Permissions, the quota and the write happen once for a run; each batch has its own checks
+and its offset. A run that the ACLs refuse is one line in the audit log.
 """
 
 from __future__ import annotations
