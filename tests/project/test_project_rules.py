@@ -17,6 +17,7 @@ IGNORES = re.compile(r"#\s*(?:noqa|type: ignore)\b(?!(?:: [A-Z0-9, ]+|\[[a-z, -]
 UNCLEAR_NAMES = {
     **dict.fromkeys(("judge", "judges", "judged"), "check, checker"),
     **dict.fromkeys(("accused", "museum", "exhibit"), "broker, bug"),
+    **dict.fromkeys(("crew", "crowd", "keeper"), "operators, members, model_based"),
     **dict.fromkeys(("bury", "buried"), "delete, dead_letter"),
     **dict.fromkeys(("door", "dress", "essay", "told"), "a name that says what the thing does"),
 }

@@ -14,7 +14,7 @@ from tautolog.sim.world import World
 SETTINGS = {"default.replication.factor": "3", "min.insync.replicas": "2"}
 
 
-class Scene:
+class ProducingCluster:
     def __init__(self):
         self.world = World(Seeded(1))
         self.cluster = Cluster(self.world, 3, SETTINGS)
@@ -35,46 +35,46 @@ class Scene:
 
 
 @pytest.fixture
-def scene():
-    scene = Scene()
-    with scene.world:
-        yield scene
+def setup():
+    setup = ProducingCluster()
+    with setup.world:
+        yield setup
 
 
-def test_fault_waits_for_its_event_and_strikes_before_the_record_is_replicated(scene):
-    nemesis = scene.nemesis(Fault(0, "isolate", ("@node",), 5000, on="unreplicated", skip=1))
-    scene.send()
+def test_fault_waits_for_its_event_and_strikes_before_the_record_is_replicated(setup):
+    nemesis = setup.nemesis(Fault(0, "isolate", ("@node",), 5000, on="unreplicated", skip=1))
+    setup.send()
     assert nemesis.struck == []
-    scene.send()
-    assert [fault.target for fault in nemesis.struck] == [(scene.leader.name,)]
-    assert scene.ends() == [2, 2, 3]
+    setup.send()
+    assert [fault.target for fault in nemesis.struck] == [(setup.leader.name,)]
+    assert setup.ends() == [2, 2, 3]
 
 
-def test_power_cut_on_a_sync_meets_unsynced_data(scene):
+def test_power_cut_on_a_sync_meets_unsynced_data(setup):
     seen = []
-    disk = scene.leader.disk
+    disk = setup.leader.disk
 
     def unsynced(_fault):
-        folder = scene.leader.node.replicas.get("orders", 0).log.folder
+        folder = setup.leader.node.replicas.get("orders", 0).log.folder
         seen.extend(len(data) < disk.size(path) for path, data in disk.durable_files(folder).items())
         return False
 
-    nemesis = scene.nemesis(Fault(0, "power-off", ("@node",), on="sync"), allows=unsynced)
-    scene.send()
+    nemesis = setup.nemesis(Fault(0, "power-off", ("@node",), on="sync"), allows=unsynced)
+    setup.send()
     assert any(seen)
-    assert (nemesis.struck, scene.leader.runs) == ([], 1)
+    assert (nemesis.struck, setup.leader.runs) == ([], 1)
 
 
-def test_faults_with_one_trigger_get_the_machines_of_that_moment(scene):
-    at_ms = scene.world.now_ms + 1
-    nemesis = scene.nemesis(
+def test_faults_with_one_trigger_get_the_machines_of_that_moment(setup):
+    at_ms = setup.world.now_ms + 1
+    nemesis = setup.nemesis(
         Fault(at_ms, "kill", ("@leader",), 1000),
         Fault(at_ms, "cut", ("@leader", "@followers"), 10, delay_us=500_000),
     )
-    scene.world.run_for(600)
-    followers = {broker.name for broker in scene.cluster.brokers} - {scene.leader.name}
-    assert scene.cluster.leader("orders") is not scene.leader
-    assert {fault.target for fault in nemesis.struck[1:]} == {(scene.leader.name, name) for name in followers}
+    setup.world.run_for(600)
+    followers = {broker.name for broker in setup.cluster.brokers} - {setup.leader.name}
+    assert setup.cluster.leader("orders") is not setup.leader
+    assert {fault.target for fault in nemesis.struck[1:]} == {(setup.leader.name, name) for name in followers}
     assert [fault.at_ms - at_ms for fault in nemesis.struck] == [0, 500, 500]
 
 
@@ -84,34 +84,34 @@ def test_faults_with_one_trigger_get_the_machines_of_that_moment(scene):
      "broker-fenced", "leader-elected", "leader-followed", "started", "recovering", "isr-grows", "unclean-shutdown",
      "sent:broker-registration", "handled:vote"],
 )  # fmt: skip
-def test_failover_has_the_event(scene, event):
-    nemesis = scene.nemesis(
+def test_failover_has_the_event(setup, event):
+    nemesis = setup.nemesis(
         Fault(0, "power-off", ("@controller",), 2500),
         Fault(5000, "kill", ("@follower",), 300),
         Fault(0, "clock-forward", ("@node",), amount=1, on=event),
     )
-    assert scene.world.run_for(15_000, lambda: any(fault.on for fault in nemesis.struck))
+    assert setup.world.run_for(15_000, lambda: any(fault.on for fault in nemesis.struck))
 
 
-def test_new_disk_changes_the_voters(scene):
+def test_new_disk_changes_the_voters(setup):
     wipe = Fault(0, "wipe", ("broker-2",), 10)
-    nemesis = scene.nemesis(wipe, Fault(1000, "clock-forward", ("@node",), amount=1, on="voters-changed"))
-    assert scene.world.run_for(5000, lambda: any(fault.on for fault in nemesis.struck))
+    nemesis = setup.nemesis(wipe, Fault(1000, "clock-forward", ("@node",), amount=1, on="voters-changed"))
+    assert setup.world.run_for(5000, lambda: any(fault.on for fault in nemesis.struck))
 
 
-def test_stalled_request_arrives_after_its_repetition(scene):
+def test_stalled_request_arrives_after_its_repetition(setup):
     options = {"client_id": "p", "linger_ms": 0, "request_timeout_ms": 200, "idempotent": False}
-    scene.producer = scene.cluster.start_client("repeating", Producer, **options)
-    scene.nemesis(Fault(0, "stall", ("@peer", "@node"), 1000, amount=1, on="sent:produce"))
-    scene.send(900)
-    assert scene.ends() == [2, 2, 2]
-    scene.world.run_for(200)
-    assert scene.ends() == [3, 3, 3]
+    setup.producer = setup.cluster.start_client("repeating", Producer, **options)
+    setup.nemesis(Fault(0, "stall", ("@peer", "@node"), 1000, amount=1, on="sent:produce"))
+    setup.send(900)
+    assert setup.ends() == [2, 2, 2]
+    setup.world.run_for(200)
+    assert setup.ends() == [3, 3, 3]
 
 
-def test_lasting_faults_survive_the_ends_of_other_faults_and_the_first_healing(scene):
-    broker, network = scene.cluster.brokers[2], scene.world.network
-    nemesis = scene.nemesis(
+def test_lasting_faults_survive_the_ends_of_other_faults_and_the_first_healing(setup):
+    broker, network = setup.cluster.brokers[2], setup.world.network
+    nemesis = setup.nemesis(
         Fault(0, "power-off", ("broker-3",), 50),
         Fault(0, "kill", ("broker-3",), lasting=True),
         Fault(0, "kill", ("producer",), lasting=True),
@@ -120,23 +120,23 @@ def test_lasting_faults_survive_the_ends_of_other_faults_and_the_first_healing(s
         Fault(0, "pause", ("broker-2",), 60_000),
         Fault(0, "kill", ("@node",), 60_000, on="metadata-appended", skip=1),
     )
-    scene.world.run_for(100)
+    setup.world.run_for(100)
     nemesis.heal(lasting=True)
-    scene.world.run_for(3000)
+    setup.world.run_for(3000)
     assert nemesis.gone == {"broker-3", "producer"}
-    assert [one.state for one in scene.cluster.brokers] == [State.RUNNING, State.RUNNING, State.DOWN]
+    assert [one.state for one in setup.cluster.brokers] == [State.RUNNING, State.RUNNING, State.DOWN]
     assert [network.link("broker-1", name).cut for name in ("broker-2", "broker-3")] == [False, True]
     nemesis.heal()
-    scene.cluster.wait(scene.cluster.is_ready, "all brokers serve")
-    assert (nemesis.gone, broker.state, scene.producer.state) == ({"producer"}, State.RUNNING, State.DOWN)
+    setup.cluster.wait(setup.cluster.is_ready, "all brokers serve")
+    assert (nemesis.gone, broker.state, setup.producer.state) == ({"producer"}, State.RUNNING, State.DOWN)
     assert not network.link("broker-1", "broker-3").cut
     assert len(nemesis.struck) == 6
 
 
-def test_lasting_isolation_also_cuts_off_later_clients(scene):
-    nemesis = scene.nemesis(Fault(0, "isolate", ("broker-1",), lasting=True))
-    scene.world.run_for(1)
-    link = scene.world.network.link("later", "broker-1")
+def test_lasting_isolation_also_cuts_off_later_clients(setup):
+    nemesis = setup.nemesis(Fault(0, "isolate", ("broker-1",), lasting=True))
+    setup.world.run_for(1)
+    link = setup.world.network.link("later", "broker-1")
     assert link.cut
     nemesis.heal()
     assert not link.cut
@@ -156,14 +156,14 @@ def test_two_voters_elect_a_leader_after_it_has_appended_its_own_removal(crashes
         assert other.node.quorum.voters.ids == [other.node.node_id]
 
 
-def test_node_with_a_new_disk_is_never_elected_as_the_voter_that_it_was(scene):
-    wiped, *others = sorted(scene.cluster.brokers, key=lambda one: one.node.quorum.leader is not None)
-    scene.nemesis(Fault(0, "wipe", (wiped.name,), 100))
-    scene.world.run_for(1500)  # later it gets the vote
+def test_node_with_a_new_disk_is_never_elected_as_the_voter_that_it_was(setup):
+    wiped, *others = sorted(setup.cluster.brokers, key=lambda one: one.node.quorum.leader is not None)
+    setup.nemesis(Fault(0, "wipe", (wiped.name,), 100))
+    setup.world.run_for(1500)  # later it gets the vote
     assert wiped.node.quorum.log.end_offset == others[0].node.quorum.log.end_offset
     # After a restart, it does not know that the record with the disks of the voters is committed.
-    scene.nemesis(*(Fault(0, "kill", (one.name,), 100 if one is wiped else 5000) for one in scene.cluster.brokers))
-    scene.world.run_for(1000)
+    setup.nemesis(*(Fault(0, "kill", (one.name,), 100 if one is wiped else 5000) for one in setup.cluster.brokers))
+    setup.world.run_for(1000)
     assert wiped.node.quorum.high_watermark == 0
     assert not wiped.node.quorum.may_campaign
 

@@ -5,7 +5,7 @@ import pytest
 from tautolog.campaign.profiles import PROFILES
 from tautolog.campaign.run import Run
 from tautolog.campaign.swarm.features import Feature, draw_mix
-from tautolog.campaign.swarm.operators import crew
+from tautolog.campaign.swarm.operators import choice
 from tautolog.core.api import describe_client_quotas, describe_log_dirs, produce, update_features
 from tautolog.core.broker import Broker
 from tautolog.core.controller import config_changes, creation
@@ -24,11 +24,11 @@ from tautolog.protocol.errors import ErrorCode
 from tautolog.sim.choices import Seeded
 from tautolog.sim.guarantees import Guarantee
 
-KINDS = {kind.name: kind for kind, *_ in crew.KINDS}
+KINDS = {kind.name: kind for kind, *_ in choice.KINDS}
 
 
 def run(monkeypatch, names, seed=1, *features, rounds=30):
-    monkeypatch.setattr(crew, "KINDS", [(KINDS[name], Feature.ADMIN, 1_000_000, rounds) for name in names])
+    monkeypatch.setattr(choice, "KINDS", [(KINDS[name], Feature.ADMIN, 1_000_000, rounds) for name in names])
     mix = draw_mix(Seeded(seed), features=[Feature.ADMIN, *features], brokers=1, seconds=2)
     clients = [f"operator-{name}" for name in names]
     return Run(Seeded(seed), PROFILES["swarm"], None, seed=seed, mix=mix, plan=[], clients=clients).execute()

@@ -6,11 +6,11 @@ import pytest
 
 from tautolog.campaign.swarm.drills.choice import run_drill
 from tautolog.campaign.swarm.drills.sites import INTERVAL_MS, Sites
-from tautolog.campaign.swarm.operators.topics import creation, deletion
 from tautolog.core.controller.claims import WATCHED_INTERVALS
 from tautolog.core.remote import keys
 from tautolog.core.remote.claims import READ_ONLY
 from tautolog.core.runtime.store_calls import Delete, ListObjects, Put, Swap
+from tautolog.sim import requests
 from tautolog.sim.choices import Seeded
 from tautolog.sim.object_store import Objects, Trouble
 
@@ -174,7 +174,7 @@ def test_copy_from_before_the_first_claim_finds_that_of_its_original(sites):
 
 def test_copy_from_before_the_first_claim_finds_it_after_the_deletion_of_its_oldest_topic(sites):
     original = sites.add().start()
-    original.ask(creation("oldest", 1, {}), 7)
+    original.ask(requests.create_topic("oldest", 1), 7)
     original.refuses = lambda _request: True
     original.create_unclaimed({"local.retention.bytes": "0"})
     copied = original.directories()
@@ -182,7 +182,7 @@ def test_copy_from_before_the_first_claim_finds_it_after_the_deletion_of_its_old
     assert_works(sites, original)
     copy = sites.add()
     copy.refuses = lambda _request: True
-    copy.start(copied).ask(deletion("oldest").body, 6)
+    copy.start(copied).ask(requests.delete_topic("oldest"), 6)
     copy.delete_topic()
     copy.refuses = lambda _request: False
     sites.run(4 * WATCH_MS)

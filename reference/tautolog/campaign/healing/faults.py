@@ -26,7 +26,7 @@ def draw_mistakes(stream: Stream, mix: Mix, brokers: Sequence[str], *, after_ms:
 
 
 class _Drawing:
-    """Each scene gets its time, and adds its faults."""
+    """Each scenario gets its time, and adds its faults."""
 
     def __init__(self, stream: Stream, mix: Mix, brokers: Sequence[str], after_ms: int) -> None:
         self._stream = stream
@@ -37,7 +37,7 @@ class _Drawing:
         self._faults: list[Fault] = []
 
     def faults(self) -> list[Fault]:
-        """Most later scenes leave the first one some time. Without a majority that runs, no automatic step could go wrong."""
+        """Most later scenarios leave the first one some time. Without a majority that runs, no automatic step could go wrong."""
         stream, timeout_ms = self._stream, self._timeout_ms
         outages: list[Callable[[int], None]] = [self._outage, self._blackout, self._late_broker]
         mistakes: list[Callable[[int], None]] = [
@@ -56,13 +56,13 @@ class _Drawing:
             stream.pick([*mistakes, *mistakes, self._short_leader, *outages])(
                 stream.between(from_ms, last_ms + timeout_ms // 2)
             )
-        # These scenes leave the cluster running, so a seed has room for them beside its mistakes.
-        for scene, per_million in ((self._clone, 330_000), (self._wrong_clocks, 700_000), (self._torn_log, 400_000)):
+        # These scenarios leave the cluster running, so a seed has room for them beside its mistakes.
+        for scenario, per_million in ((self._clone, 330_000), (self._wrong_clocks, 700_000), (self._torn_log, 400_000)):
             if stream.happens(per_million):
-                scene(stream.between(self._first_ms, stream.pick([earliest_ms, last_ms])))
+                scenario(stream.between(self._first_ms, stream.pick([earliest_ms, last_ms])))
         return self._faults
 
-    # parts of scenes
+    # parts of scenarios
 
     def _add(self, at_ms: int, kind: str, target: str, for_ms: int = 0, amount: int | None = None) -> None:
         amount = self._stream.between(*FAULTS[kind].amounts) if amount is None else amount
@@ -97,7 +97,7 @@ class _Drawing:
             self._add(end_ms, how, broker, down_ms + lengths[broker] - end_ms)
         return {victim: (down_ms, lengths[victim]) for victim in victims}
 
-    # scenes
+    # scenarios
 
     def _outage(self, at_ms: int) -> None:
         self._add(at_ms, self._stream.pick(OUTAGES), self._stream.pick(self._brokers), self._length_ms())

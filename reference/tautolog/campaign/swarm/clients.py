@@ -26,7 +26,7 @@ from tautolog.campaign.swarm import repairs, settings, tiering
 from tautolog.campaign.swarm.faults import draw_bad_disks, draw_faults, draw_new_disks
 from tautolog.campaign.swarm.features import Feature, Focus, Mix
 from tautolog.campaign.swarm.housekeeping import EXPIRING, FillingApplication, MovingApplication, TailingApplication
-from tautolog.campaign.swarm.operators.crew import Crew
+from tautolog.campaign.swarm.operators.choice import Operators
 from tautolog.campaign.transactional import (
     COPIED,
     COPIES,
@@ -95,7 +95,7 @@ class Swarm(Participants):
         shared.unique_keys = Feature.COMPACTION in mix
         shared.filled = [(EXPIRING, 0)] * (Feature.RETENTION in mix)
         shared.filled += [(COPIES, 0)] * (Feature.COMPACTION in mix or Feature.PRODUCER_EXPIRY in mix)
-        self.crew = Crew(self, mix)
+        self.operators = Operators(self, mix)
 
     def _stream(self, name: str) -> Stream:
         return self.world.choices.stream(f"workload/{name}")
@@ -163,7 +163,7 @@ class Swarm(Participants):
             throttles = self._stream("throttles")
             moving = partial(MovingApplication, mix=mix, throttles=throttles if throttles.happens(400_000) else None)
             self.add(self.others, "mover", self.client(Admin, moving, request_timeout_ms=3 * timeout))
-        self.crew.populate()
+        self.operators.populate()
 
     def _several(self, role: list[ClientProcess], kind: str, counts: list[int], choose: Callable[[str], Make]) -> None:
         for number in range(1, self._stream(kind).pick(counts) + 1):

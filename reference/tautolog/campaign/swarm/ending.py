@@ -132,7 +132,7 @@ class SwarmEnding(Ending):
                 self._read(turn)
                 self._until(partial(self._offsets_differ, offsets))
             self._until(self._groups_are_empty, self._applications_rest, self._cluster_rests)
-            self._until(self._swarm.crew.unfinished, self._cluster_rests)
+            self._until(self._swarm.operators.unfinished, self._cluster_rests)
             if Feature.TIERED_STORAGE in self._mix:
                 self._until(self._cluster_rests, lambda: tiering.unfinished(self.world.store, self._brokers()))
             self._until(self._needs_an_operator)

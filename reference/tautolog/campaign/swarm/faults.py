@@ -1,10 +1,10 @@
 """Draws the faults of a seed of `swarm`.
 
-A run has only a few seconds, and most bugs need two or three faults in the right order. So a plan consists of scenes. A scene has a
-trigger, which is a time or an event, and some faults that strike the machines around it shortly after each other. One scene often
+A run has only a few seconds, and most bugs need two or three faults in the right order. So a plan consists of scenarios. A scenario has a
+trigger, which is a time or an event, and some faults that strike the machines around it shortly after each other. One scenario often
 causes the event of the next one: a crash is followed by an election, a recovery and a change of the in-sync replicas.
 
-A seed has only some kinds of faults and scenes, so that each of them comes several times. All durations follow the timeouts of the run.
+A seed has only some kinds of faults and scenarios, so that each of them comes several times. All durations follow the timeouts of the run.
 """
 
 from __future__ import annotations
@@ -33,7 +33,7 @@ _CLOCK: Final = ("clock-drift", "clock-forward", "clock-back")
 
 
 class Moment(NamedTuple):
-    """An event, how many of its occurrences a scene may skip, and the roles besides `@node` that take part in it."""
+    """An event, how many of its occurrences a scenario may skip, and the roles besides `@node` that take part in it."""
 
     event: str
     skips: int = 0
@@ -148,8 +148,8 @@ def draw_bad_disks(stream: Stream, mix: Mix, brokers: Sequence[str], *, after_ms
         yield Fault(at_ms + delay_ms, stream.pick(["kill", "stop"]), (ended,), stream.between(1, timeout // 2))
 
 
-Scene = Callable[[int], Iterator[Fault]]
-"""Draws the faults of a scene that begins at this time."""
+Scenario = Callable[[int], Iterator[Fault]]
+"""Draws the faults of a scenario that begins at this time."""
 
 
 class _Drawing:
@@ -186,7 +186,7 @@ class _Drawing:
         if self._mix.focus is Focus.MOVES:
             yield from self._short_delays()
             return
-        alone: list[Scene] = [
+        alone: list[Scenario] = [
             *[self._at_a_moment] * 4,
             self._outage,
             self._blackout,
@@ -197,7 +197,7 @@ class _Drawing:
             self._client_trouble,
             self._wrong_clock,
         ]
-        together: list[Scene] = [
+        together: list[Scenario] = [
             self._link_trouble,
             self._rolling_restart,
             self._divergence,
@@ -211,8 +211,8 @@ class _Drawing:
             self._damaged_disk,
             self._damaged_disk,
         ]
-        scenes = self._subset(alone + together * (len(self._brokers) > 1), 350_000)
-        focused: dict[Focus, list[Scene]] = {
+        scenarios = self._subset(alone + together * (len(self._brokers) > 1), 350_000)
+        focused: dict[Focus, list[Scenario]] = {
             Focus.GROUPS: [self._client_trouble, self._late_request, self._at_a_moment, self._refused_writes],
             Focus.REPLICATION: [
                 self._divergence, self._two_failovers, self._flapping, self._last_replica, self._late_proposal, self._split,
@@ -222,7 +222,7 @@ class _Drawing:
             ],
         }  # fmt: skip
         if self._mix.focus in focused and (len(self._brokers) > 1 or self._mix.focus is Focus.GROUPS):
-            scenes += self._subset(focused[self._mix.focus]) * 3
+            scenarios += self._subset(focused[self._mix.focus]) * 3
         yield from self._background()
         yield from self._coordinator_trouble()
         if self._mix.focus is Focus.QUORUM and len(self._brokers) > 1:
@@ -232,10 +232,10 @@ class _Drawing:
         # a group needs a coordinator that runs for a while, and `_coordinator_trouble` has added faults
         count = stream.between(1, 5) if self._mix.focus is Focus.GROUPS else stream.between(3, 9)
         for number in range(count):
-            # The last scene begins early enough for its consequences.
+            # The last scenario begins early enough for its consequences.
             share_ms = (self._last_ms - self._timeout_ms - self._first_ms) // count
-            yield from stream.pick(scenes)(self._first_ms + number * share_ms + stream.below(max(share_ms, 1)))
-        for _ in range(stream.between(1, 2)):  # whatever the scenes are, some state is restored
+            yield from stream.pick(scenarios)(self._first_ms + number * share_ms + stream.below(max(share_ms, 1)))
+        for _ in range(stream.between(1, 2)):  # whatever the scenarios are, some state is restored
             yield from self._outage(self._any_time())
         jumps = (3 if self._mix.focus is Focus.GROUPS else 1) * (Feature.GROUP_EXPIRY in self._mix)
         for _ in range(jumps):  # offsets stay for a minute at least
@@ -305,7 +305,7 @@ class _Drawing:
         return self._stream.pick([self._stream.pick(self._brokers), "@controller", "@leader", "@coordinator"])
 
     def _cause(self, trigger: Fault) -> Iterator[Fault]:
-        """Restart what makes the event of a trigger happen. Sometimes another scene has to do that."""
+        """Restart what makes the event of a trigger happen. Sometimes another scenario has to do that."""
         stream, event = self._stream, trigger.on.rpartition(":")[2]
         for cause, events in _CAUSES.items():
             if event in events and stream.below(4):
@@ -313,7 +313,7 @@ class _Drawing:
                 for target in self._subset(self._clients) if cause == "clients" else [cause]:
                     yield Fault(trigger.at_ms, kind, (target,), stream.between(1, self._timeout_ms // 2))
 
-    # scenes for any number of brokers
+    # scenarios for any number of brokers
 
     def _background(self) -> Iterator[Fault]:
         """Slow links and disks for most of the run. They stretch the moments in which a change is half done."""
@@ -426,7 +426,7 @@ class _Drawing:
         target = self._stream.pick([self._broker(), self._broker(), self._stream.pick(self._clients)])
         yield self._fault(self._trigger(at_ms), self._stream.pick(_CLOCK), target, for_ms=self._long_ms())
 
-    # scenes for several brokers
+    # scenarios for several brokers
 
     def _link_trouble(self, at_ms: int) -> Iterator[Fault]:
         stream, trigger = self._stream, self._trigger(at_ms)

@@ -10,7 +10,6 @@ from collections.abc import Callable, Mapping
 from functools import partial
 from typing import Any, Final
 
-from tautolog.campaign.swarm.operators.topics import creation, deletion
 from tautolog.client.remote_restore import copying, description
 from tautolog.client.remote_restore.bucket import Bucket
 from tautolog.core.broker import Broker
@@ -22,12 +21,9 @@ from tautolog.core.remote.segments import RemoteSegment
 from tautolog.core.runtime.protections import Protection
 from tautolog.core.runtime.store_calls import StoreFailure, StoreOutcome, StoreRequest
 from tautolog.invariants.log.tiering import objects_of
-from tautolog.protocol.messages import incremental_alter_configs as altering
 from tautolog.protocol.messages._base import Message
-from tautolog.protocol.messages.fetch import FetchPartition, FetchRequest, FetchTopic
-from tautolog.protocol.messages.produce import PartitionProduceData, ProduceRequest, TopicProduceData
 from tautolog.protocol.records.record import build, records
-from tautolog.sim import directories, probes
+from tautolog.sim import directories, probes, requests
 from tautolog.sim.choices import Seeded
 from tautolog.sim.clients.link import Destination
 from tautolog.sim.clients.scripts import Ask, Script, ScriptClient
@@ -41,7 +37,7 @@ from tautolog.sim.world import World
 TOPIC: Final = "events"
 TIERED: Final = {"remote.storage.enable": "true", "internal.segment.bytes": "1024", "retention.ms": "-1"}
 INTERVAL_MS: Final = 500
-PATIENCE_MS: Final = 40_000
+WAIT_MS: Final = 40_000
 _TURN_MS: Final = 5
 
 
@@ -81,7 +77,7 @@ class Sites:
 
     def wait(self, what: str, condition: Callable[[], object]) -> None:
         """Run until a condition is true. Raises `Stuck`."""
-        if not self.run(PATIENCE_MS, condition):
+        if not self.run(WAIT_MS, condition):
             raise Stuck(f"not in time: {what}")
 
     def close(self) -> None:
@@ -195,7 +191,7 @@ class Site:
 
         self._asked += 1
         chance = self.world.choices.stream("operator")
-        make = partial(ScriptClient, chance, script(), client_id="operator", request_timeout_ms=PATIENCE_MS // 2)
+        make = partial(ScriptClient, chance, script(), client_id="operator", request_timeout_ms=WAIT_MS // 2)
         client = self.world.add_client(f"operator-{self._asked}", lambda _: make(), host="operator")
         client.start()
         self._sites.wait(f"an answer to {type(body).__name__}", lambda: answers)
@@ -210,7 +206,7 @@ class Site:
 
     def create_unclaimed(self, configs: Mapping[str, str]) -> None:
         """Create `TOPIC`, and wait only until it is open."""
-        (result,) = self.ask(creation(TOPIC, 1, TIERED | dict(configs)), 7).topics
+        (result,) = self.ask(requests.create_topic(TOPIC, 1, TIERED | dict(configs)), 7).topics
         if result.error_code:
             raise Stuck(f"the topic is refused: {result.error_message}")
         self._sites.wait("the topic is open", lambda: len(self.replicas()) == len(self.cluster.brokers))
@@ -223,8 +219,8 @@ class Site:
         """Produce records, of which two fill a segment."""
         for _ in range(count):
             value = b"%0400d" % self._asked
-            data = PartitionProduceData(0, build([(None, value)], timestamp=EPOCH_WALL_MS + self.world.now_ms))
-            body = ProduceRequest(None, -1, 5000, [TopicProduceData(TOPIC, bytes(16), [data])])
+            batch = build([(None, value)], timestamp=EPOCH_WALL_MS + self.world.now_ms)
+            body = requests.produce(TOPIC, batch, timeout_ms=5000)
             result = self.ask(body, 9, self._leader()).responses[0].partition_responses[0]
             if not result.error_code:
                 self.written[result.base_offset] = value
@@ -234,8 +230,7 @@ class Site:
         found: dict[int, bytes | None] = {}
         tries = 0
         while (offset := max(found, default=-1) + 1) < end_offset and tries < 10:
-            topic = FetchTopic(TOPIC, bytes(16), [FetchPartition(0, -1, offset, -1, -1, 1 << 20)])
-            body = FetchRequest(max_wait_ms=500, min_bytes=1, max_bytes=1 << 20, topics=[topic])
+            body = requests.fetch(TOPIC, offset, max_wait_ms=500, min_bytes=1, max_bytes=1 << 20)
             data = self.ask(body, 12, self._leader()).responses[0].partitions[0].records
             found |= {record.offset: record.value for record in records(data or b"")}
             tries = 0 if data else tries + 1
@@ -244,14 +239,12 @@ class Site:
 
     def delete_topic(self) -> None:
         """Delete `TOPIC`."""
-        self.ask(deletion(TOPIC).body, 6)
+        self.ask(requests.delete_topic(TOPIC), 6)
 
     def adopt(self) -> int:
         """Send the request of `cluster adopt-store`, and return its error code."""
-        resource = altering.AlterConfigsResource(
-            Resource.BROKER, "", [altering.AlterableConfig(claims.ADOPT, 0, "true")]
-        )
-        return int(self.ask(altering.IncrementalAlterConfigsRequest([resource]), 1).responses[0].error_code)
+        body = requests.alter_configs("", {claims.ADOPT: "true"}, Resource.BROKER)
+        return int(self.ask(body, 1).responses[0].error_code)
 
     def delete_foreign(self) -> None:
         """Delete the objects of the segments that this cluster calls foreign, as `cluster health` advises."""

@@ -5,7 +5,7 @@ from __future__ import annotations
 from collections.abc import Callable, Mapping, Sequence
 from typing import Any, ClassVar, Final
 
-from tautolog.campaign.swarm.operators.keeper import UNREAD, Change, Keeper, Subject
+from tautolog.campaign.swarm.operators.model_based import UNREAD, Change, ModelBasedOperator, Subject
 from tautolog.campaign.swarm.operators.operator import Operator, error_of
 from tautolog.core.configs.definitions import Resource, Source
 from tautolog.protocol.errors import ErrorCode
@@ -125,7 +125,7 @@ def read(operator: Operator, broker: int, kind: Resource, resource: str) -> Scri
     return {entry.name: entry.value for entry in answer.results[0].configs if entry.config_source == source}
 
 
-class Configs(Keeper):
+class Configs(ModelBasedOperator):
     """A subject has a name such as `GROUP/name`. Its state is a dictionary."""
 
     name = "configs"
@@ -178,7 +178,7 @@ class Tuning(Operator):
         """Set or delete one config of one topic, of one broker, or of all brokers."""
         pick, broker = self.stream.pick, self.any_broker()
         of_topics, of_brokers, values = pick(self._VALUES)
-        topic = Resource.TOPIC, pick(list(self.scene.topics)), of_topics
+        topic = Resource.TOPIC, pick(list(self.cluster.topics)), of_topics
         kind, name, config = pick([topic, topic, *((Resource.BROKER, one, of_brokers) for one in ("", str(broker)))])
         entry = altering.AlterableConfig(config, pick([SET, SET, DELETE]), pick(values))
         body = altering.IncrementalAlterConfigsRequest([altering.AlterConfigsResource(kind, name, [entry])])

@@ -1,14 +1,15 @@
-"""The base of keepers whose subjects live on a topic: records, committed offsets, and the start offsets of share groups."""
+"""The base of operators with a model whose subjects live on a topic: records, committed offsets, and the start offsets of share groups."""
 
 from __future__ import annotations
 
-from tautolog.campaign.swarm.operators.keeper import Change, Keeper, Subject
-from tautolog.campaign.swarm.operators.topics import NO_BROKERS, creation, deletion
+from tautolog.campaign.swarm.operators.model_based import Change, ModelBasedOperator, Subject
+from tautolog.campaign.swarm.operators.topics import NO_BROKERS, deletion
 from tautolog.protocol.errors import ErrorCode
+from tautolog.sim import requests
 from tautolog.sim.clients.scripts import Script
 
 
-class Contents(Keeper):
+class Contents(ModelBasedOperator):
     """Each subject has a topic with its name. Sometimes the topic is deleted and created again. Then the subject must be blank."""
 
     partitions = 1
@@ -27,7 +28,7 @@ class Contents(Keeper):
         # The subject has no state while it has no topic, so a stand-in records the fate of the requests.
         topic, subject.retired = Subject(subject.name, [None], seen=subject.seen), True
         existed, subject.topic_id = subject.topic_id is not None, None
-        body = creation(subject.name, self.partitions, self.topic_configs())
+        body = requests.create_topic(subject.name, self.partitions, self.topic_configs())
         created = Change(body, "created", since=7, done=[ErrorCode.TOPIC_ALREADY_EXISTS], unlucky=NO_BROKERS)
         answer = None
         for change in [deletion(subject.name), created][not existed :]:

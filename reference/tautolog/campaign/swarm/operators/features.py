@@ -5,7 +5,7 @@ from __future__ import annotations
 from collections.abc import Callable, Sequence
 from typing import Any, Final
 
-from tautolog.campaign.swarm.operators.keeper import UNREAD, Change, Keeper, Subject
+from tautolog.campaign.swarm.operators.model_based import UNREAD, Change, ModelBasedOperator, Subject
 from tautolog.campaign.swarm.operators.operator import error_of
 from tautolog.protocol.errors import ErrorCode
 from tautolog.protocol.messages.api_versions import ApiVersionsRequest
@@ -16,7 +16,7 @@ _FEATURE: Final = "transaction.version"
 """Brokers serve both of its levels at any time. The level only tells clients which protocol to use, and simulated ones do not ask."""
 
 
-class Features(Keeper):
+class Features(ModelBasedOperator):
     """There is one subject. Its state is the level."""
 
     name = "features"

@@ -256,17 +256,17 @@ class Inspection(Operator):
     def step(self) -> Script[None]:
         """Ask one broker one question."""
         broker = self.any_broker()
-        node = self.scene.node(broker)
+        node = self.cluster.node(broker)
         if node is None:
             return
         question = self.stream.pick(_QUESTIONS)(node, self.stream)
         before, began = _facts(question), _progress(node)
-        if question.of_controller and self.scene.has_logins:
+        if question.of_controller and self.cluster.has_logins:
             return
         answer = yield from (self.ask_as_node if question.of_controller else self.ask)(
             broker, question.body, question.since
         )
-        if isinstance(answer, Failure) or self.scene.node(broker) is not node or before is None:
+        if isinstance(answer, Failure) or self.cluster.node(broker) is not node or before is None:
             return
         if not error_of(answer) and (before, began) == (_facts(question), _progress(node)):
             self.expect("the answer", sorted(question.said(answer)), before)

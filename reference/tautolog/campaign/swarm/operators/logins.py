@@ -93,9 +93,9 @@ def admit(operator: Asker, mechanism: str) -> Script[None]:
         yield from operator.insist(
             credentials.AlterUserScramCredentialsRequest([], users), "the workload gets its users"
         )
-    scene = operator.scene
-    offset = scene.newest_metadata()
-    for pause_ms in operator.patience("all brokers know the users of the workload"):
+    cluster = operator.cluster
+    offset = cluster.newest_metadata()
+    for pause_ms in operator.retry_pauses("all brokers know the users of the workload"):
         yield pause_ms
-        if scene.serving(offset) == scene.ids:
+        if cluster.serving(offset) == cluster.ids:
             break

@@ -12,8 +12,7 @@ from typing import Any, Final
 
 import attrs
 
-from tautolog.campaign.swarm.operators.operator import UNCERTAIN, Operator, Scene, error_of
-from tautolog.campaign.swarm.operators.topics import creation, deletion, growth
+from tautolog.campaign.swarm.operators.operator import UNCERTAIN, ClusterView, Operator, error_of
 from tautolog.core.groups.classic.subscription import write_assignment
 from tautolog.protocol.errors import ErrorCode
 from tautolog.protocol.messages import consumer_group_heartbeat as consumer
@@ -32,6 +31,7 @@ from tautolog.protocol.messages.share_group_describe import ShareGroupDescribeRe
 from tautolog.protocol.messages.share_group_heartbeat import ShareGroupHeartbeatRequest
 from tautolog.protocol.messages.streams_group_describe import StreamsGroupDescribeRequest
 from tautolog.protocol.messages.sync_group import SyncGroupRequest, SyncGroupRequestAssignment
+from tautolog.sim import requests
 from tautolog.sim.choices import Stream
 from tautolog.sim.clients.protocol import Subscription, write_subscription
 from tautolog.sim.clients.scripts import Script
@@ -70,8 +70,8 @@ class Members(Operator):
 
     name = "members"
 
-    def __init__(self, scene: Scene, stream: Stream) -> None:
-        super().__init__(scene, stream)
+    def __init__(self, cluster: ClusterView, stream: Stream) -> None:
+        super().__init__(cluster, stream)
         self.kind = stream.pick(["consumer", "consumer", "classic", "share", "streams"])
         self.group = self.topic = f"{self.name}-{self.kind}"
         self._members: list[_Member] = []
@@ -90,10 +90,10 @@ class Members(Operator):
         if stream.happens(120_000):
             asked = MetadataRequest([MetadataRequestTopic(name=self.topic)], allow_auto_topic_creation=True)
             changes = [
-                *[creation(self.topic, 2, {})] * 2,
+                *[requests.create_topic(self.topic, 2)] * 2,
                 asked,
-                growth(self.topic, 3, None),
-                deletion(self.topic).body,
+                requests.create_partitions(self.topic, 3),
+                requests.delete_topic(self.topic),
             ]
             yield from self.ask(self.any_broker(), stream.pick(changes))
         if not self._members or (len(self._members) < 3 and stream.happens(350_000)):
@@ -124,7 +124,7 @@ class Members(Operator):
 
     def _commit(self, broker: int, member: _Member) -> Script[None]:
         """Commit an offset, perhaps with an epoch that the member does not have. Then ask to delete the offset."""
-        topic, ahead = next(iter(self.scene.topics)), self.stream.pick([0, 0, 1000])
+        topic, ahead = next(iter(self.cluster.topics)), self.stream.pick([0, 0, 1000])
         topics = [committing.OffsetCommitRequestTopic(topic, partitions=[committing.OffsetCommitRequestPartition()])]
         epoch = (member.generation if member.classic else member.epoch) + ahead
         body = committing.OffsetCommitRequest(self.group, epoch, member.member_id, member.instance_id, topics=topics)
@@ -136,7 +136,7 @@ class Members(Operator):
         self.expect_error(answer, 0, ErrorCode.GROUP_SUBSCRIBED_TO_TOPIC, ErrorCode.GROUP_ID_NOT_FOUND)
 
     def _subscribe(self, member: _Member) -> None:
-        member.topics = self.stream.some([*self.scene.topics, self.topic], 600_000) or [self.topic]
+        member.topics = self.stream.some([*self.cluster.topics, self.topic], 600_000) or [self.topic]
 
     # members with epochs
 
@@ -201,7 +201,7 @@ class Members(Operator):
             body.subscribed_topic_regex = stream.pick([None, None, "", f"{self.name}-.*", "o.*|a.*"])
 
     def _choose_topology(self) -> streams.Topology:
-        source = self.stream.pick([*self.scene.topics, self.topic])
+        source = self.stream.pick([*self.cluster.topics, self.topic])
         changelog, through = streams.TopicInfo(f"{self.topic}-store"), streams.TopicInfo(f"{self.topic}-through")
         first = streams.Subtopology("0", [source], state_changelog_topics=[changelog][: self.stream.below(2)])
         if self.stream.below(2):
@@ -230,7 +230,7 @@ class Members(Operator):
         if not member.topics or self.stream.below(2):
             self._subscribe(member)
         protocols = [JoinGroupRequestProtocol("range", write_subscription(Subscription(member.topics, [])))]
-        session_ms = 20 * int(self.scene.settings.get("group.min.session.timeout.ms", 600))
+        session_ms = 20 * int(self.cluster.settings.get("group.min.session.timeout.ms", 600))
         body = JoinGroupRequest(self.group, session_ms, 50, member.member_id, member.instance_id, "consumer", protocols)
         since = 5 if member.instance_id else 1
         answer = yield from self._send(broker, member, body, ErrorCode.MEMBER_ID_REQUIRED, *rejoin, since=since)
@@ -305,7 +305,7 @@ class Members(Operator):
     def audit(self) -> Script[None]:
         """All members are silent, so the group must become empty. Then it can be deleted."""
         self._members = []
-        for pause_ms in self.patience(f"the silent members of {self.group} are removed"):
+        for pause_ms in self.retry_pauses(f"the silent members of {self.group} are removed"):
             yield pause_ms
             broker = yield from self.coordinator(self.group)
             if broker is not None and (yield from self._described(broker)) == {}:

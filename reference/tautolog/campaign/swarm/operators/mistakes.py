@@ -7,8 +7,7 @@ from copy import copy
 from typing import Any, Final
 
 from tautolog.campaign.swarm.operators.logins import GUEST
-from tautolog.campaign.swarm.operators.operator import DENIED, Operator, Scene
-from tautolog.campaign.swarm.operators.topics import creation, deletion
+from tautolog.campaign.swarm.operators.operator import DENIED, ClusterView, Operator
 from tautolog.core.metadata.names import METADATA_TOPIC, OFFSETS_TOPIC
 from tautolog.protocol.errors import ErrorCode as Error
 from tautolog.protocol.messages import add_raft_voter as voters
@@ -62,6 +61,7 @@ from tautolog.protocol.messages.unregister_broker import UnregisterBrokerRequest
 from tautolog.protocol.messages.unregister_controller import UnregisterControllerRequest
 from tautolog.protocol.messages.update_features import FeatureUpdateKey, UpdateFeaturesRequest
 from tautolog.protocol.records.record import build
+from tautolog.sim import requests
 from tautolog.sim.choices import Stream
 from tautolog.sim.clients.scripts import Script
 from tautolog.sim.guarantees import Guarantee
@@ -131,9 +131,9 @@ def _of_topics(topic: str) -> list[Row]:
         (_delete_records(OFFSETS_TOPIC), (Error.INVALID_TOPIC_EXCEPTION, _NO_TOPIC)),
         (markers.WriteTxnMarkersRequest([marker]), _NO_TOPIC),
         (producers.DescribeProducersRequest([producers.TopicRequest("a b", [0])]), Error.INVALID_TOPIC_EXCEPTION),
-        (creation("..", 1, {}), Error.INVALID_TOPIC_EXCEPTION),
-        (creation("x" * 250, 1, {}), Error.INVALID_TOPIC_EXCEPTION),
-        (creation(METADATA_TOPIC, 1, {}), _INVALID),
+        (requests.create_topic("..", 1), Error.INVALID_TOPIC_EXCEPTION),
+        (requests.create_topic("x" * 250, 1), Error.INVALID_TOPIC_EXCEPTION),
+        (requests.create_topic(METADATA_TOPIC, 1), _INVALID),
         (DeleteTopicsRequest([DeleteTopicState(None, _ID)]), Error.UNKNOWN_TOPIC_ID, 6),
         (DeleteTopicsRequest([DeleteTopicState(topic, _ID)]), _INVALID, 6),
         (DeleteTopicsRequest([DeleteTopicState()]), _INVALID, 6),
@@ -279,7 +279,7 @@ def _forbidden(topic: str, topic_id: bytes) -> list[Any]:
         _fetch(topic, topic_id),
         _offsets(topic, -1),
         _delete_records(topic),
-        deletion(topic).body,
+        requests.delete_topic(topic),
         _alter(2, topic, ("retention.bytes", 0, "1")),
         _describe(2, topic),
         MetadataRequest([MetadataRequestTopic(name=topic)]),
@@ -310,19 +310,19 @@ class Mistakes(Operator):
 
     name = "mistakes"
 
-    def __init__(self, scene: Scene, stream: Stream) -> None:
-        super().__init__(scene, stream)
-        self._topic = topic = next(iter(scene.topics))
+    def __init__(self, cluster: ClusterView, stream: Stream) -> None:
+        super().__init__(cluster, stream)
+        self._topic = topic = next(iter(cluster.topics))
         self._rows = [*_of_topics(topic), *_of_configs(topic), *_of_groups(topic), *_of_transactions(), *_of_cluster()]
 
     def step(self) -> Script[None]:
         """Make some mistakes. They are cheap, because they write nothing."""
-        serving = self.scene.serving()
+        serving = self.cluster.serving()
         for _ in range(3 if serving else 0):
             broker = self.stream.pick(serving)
-            node = self.scene.node(broker)
+            node = self.cluster.node(broker)
             topic = node and node.image.topics.get(self._topic)
-            if topic and self.scene.has_logins and self.stream.below(2):
+            if topic and self.cluster.has_logins and self.stream.below(2):
                 body = self.stream.pick(_forbidden(topic.name, topic.topic_id))
                 answer = yield from self.ask(broker, body, _WITH_ERROR_SINCE.get(type(body), 0), login=GUEST)
                 self.expect_error(answer, *DENIED, guarantee=Guarantee.PERMISSIONS)

@@ -6,7 +6,7 @@ from collections.abc import Callable, Sequence
 from typing import Any, ClassVar, Final
 
 from tautolog.campaign.swarm.operators.contents import Contents
-from tautolog.campaign.swarm.operators.keeper import UNREAD, Change, Subject
+from tautolog.campaign.swarm.operators.model_based import UNREAD, Change, Subject
 from tautolog.campaign.swarm.operators.operator import Operator, error_of
 from tautolog.protocol.errors import ErrorCode
 from tautolog.protocol.messages import alter_share_group_offsets as starting
@@ -97,7 +97,7 @@ class Offsets(_OfGroup):
 
     def agrees(self, found: Any, state: Any) -> bool:
         """With a short retention, any offset may have expired."""
-        expires = self.scene.offsets_expire
+        expires = self.cluster.offsets_expire
         return bool(found.items() <= state.items() if expires else found == state)
 
     def read(self, broker: int, subject: Subject) -> Script[Any]:

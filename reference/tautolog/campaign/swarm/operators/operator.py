@@ -45,7 +45,7 @@ UNCERTAIN: Final = frozenset(
 DENIED: Final = frozenset(code for code in ErrorCode if code.name.endswith("_AUTHORIZATION_FAILED"))
 
 
-class Scene(NamedTuple):
+class ClusterView(NamedTuple):
     """The cluster of a run. `topics` are those of the workload, and `settings` the configs of the brokers."""
 
     world: World
@@ -110,15 +110,15 @@ def error_of(answer: Any) -> int:
 class Asker:
     """Sends requests, and checks their answers. It outlives the process that runs its scripts."""
 
-    def __init__(self, scene: Scene, stream: Stream) -> None:
-        self.scene = scene
+    def __init__(self, cluster: ClusterView, stream: Stream) -> None:
+        self.cluster = cluster
         self.stream = stream
         self._last: tuple[int, Any, int] = (1, None, 0)
 
     @property
     def now_ms(self) -> int:
         """The true time, which no fault changes."""
-        return self.scene.world.now_ns // 1_000_000
+        return self.cluster.world.now_ns // 1_000_000
 
     def version(self, request: type[Message], since: int = 0, until: int = 99) -> int:
         """Choose one of the versions that the broker serves."""
@@ -141,19 +141,19 @@ class Asker:
         self._last = broker, body, version
         return (
             yield Ask(
-                Destination(self.scene.brokers[broker - 1].host, PORT, login=login), body, version, client_id, then
+                Destination(self.cluster.brokers[broker - 1].host, PORT, login=login), body, version, client_id, then
             )
         )
 
     def ask_as_node(self, broker: int, body: Message, version: int) -> Script[Any]:
         """Send a request to the listener for nodes. It has no logins, so this works only in a run without them."""
-        process = self.scene.brokers[broker - 1]
+        process = self.cluster.brokers[broker - 1]
         self._last = broker, body, version
         return (yield Ask(Destination(process.host, process.listeners[CONTROLLERS]), body, version))
 
     def any_broker(self) -> int:
         """Choose a broker, if possible one that serves."""
-        return self.stream.pick(self.scene.serving() or self.scene.ids)
+        return self.stream.pick(self.cluster.serving() or self.cluster.ids)
 
     def coordinator(self, key: str, key_type: int = GROUP) -> Script[int | None]:
         """Ask any broker for the coordinator of a group or a transactional id."""
@@ -179,12 +179,12 @@ class Asker:
 
     def insist(self, body: Message, what: str) -> Script[None]:
         """Repeat a request until it succeeds."""
-        for pause_ms in self.patience(what):
+        for pause_ms in self.retry_pauses(what):
             yield pause_ms
             if not error_of((yield from self.ask(self.any_broker(), body))):
                 return
 
-    def patience(self, what: str, limit_ms: int = 30_000) -> Iterator[int]:
+    def retry_pauses(self, what: str, limit_ms: int = 30_000) -> Iterator[int]:
         """Yield the pauses between attempts that must succeed in the end. Complain when their time is over."""
         deadline_ms, pause_ms = self.now_ms + limit_ms, 0
         while self.now_ms <= deadline_ms:

@@ -10,8 +10,7 @@ from typing import Any, Final
 
 import attrs
 
-from tautolog.campaign.swarm.operators.operator import Scene, error_of
-from tautolog.campaign.swarm.operators.topics import deletion
+from tautolog.campaign.swarm.operators.operator import ClusterView, error_of
 from tautolog.campaign.swarm.operators.zombies import Zombies
 from tautolog.core.metadata.image import Topic
 from tautolog.protocol.errors import ErrorCode
@@ -22,6 +21,7 @@ from tautolog.protocol.messages.fetch import FetchPartition, FetchRequest, Fetch
 from tautolog.protocol.messages.init_producer_id import InitProducerIdRequest
 from tautolog.protocol.messages.list_offsets import ListOffsetsPartition, ListOffsetsRequest, ListOffsetsTopic
 from tautolog.protocol.messages.produce import PartitionProduceData, ProduceRequest, TopicProduceData
+from tautolog.sim import requests
 from tautolog.sim.choices import Stream
 from tautolog.sim.clients.link import Failure
 from tautolog.sim.clients.scripts import Script
@@ -46,8 +46,8 @@ class Pipelines(Zombies):
     focus = None
     partitions = len(_PARTITIONS)
 
-    def __init__(self, scene: Scene, stream: Stream) -> None:
-        super().__init__(scene, stream)
+    def __init__(self, cluster: ClusterView, stream: Stream) -> None:
+        super().__init__(cluster, stream)
         self._identity = -1, 0
         self._sequences = dict.fromkeys(_PARTITIONS, 0)
         self._sessions: dict[int, _Session] = {}
@@ -180,7 +180,7 @@ class Pipelines(Zombies):
         broker = topic.partitions[0].leader
         self._sessions[broker] = _Session(self.version(FetchRequest, _IDS_SINCE))
         yield from self._fetch(topic, broker)
-        yield from self.ask(self.any_broker(), deletion(self.name).body)
+        yield from self.ask(self.any_broker(), requests.delete_topic(self.name))
         yield from self.ask(self.any_broker(), self.creation())
         self._sequences = dict.fromkeys(_PARTITIONS, 0)
         yield from self._fetch(topic, broker)

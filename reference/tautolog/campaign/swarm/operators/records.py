@@ -7,7 +7,7 @@ from hashlib import shake_128
 from typing import Any, Final, NamedTuple
 
 from tautolog.campaign.swarm.operators.contents import Contents
-from tautolog.campaign.swarm.operators.keeper import UNREAD, Change, Subject
+from tautolog.campaign.swarm.operators.model_based import UNREAD, Change, Subject
 from tautolog.campaign.swarm.operators.operator import error_of
 from tautolog.protocol.errors import ErrorCode
 from tautolog.protocol.messages import delete_records as deleting
@@ -67,7 +67,7 @@ class Records(Contents):
         """The broker that takes itself for the leader."""
         yield from ()
         states = {
-            one: self.scene.node(one).image.partition(subject.name, 0) for one in self.scene.serving(subject.seen)
+            one: self.cluster.node(one).image.partition(subject.name, 0) for one in self.cluster.serving(subject.seen)
         }
         return [broker for broker, state in states.items() if state is not None and state.leader == broker]
 
@@ -171,7 +171,7 @@ class Records(Contents):
         return log
 
     def _is_damaged(self, broker: int) -> bool:
-        return self.scene.brokers[broker - 1].disk.damaged
+        return self.cluster.brokers[broker - 1].disk.damaged
 
     def _search(self, broker: int, subject: Subject, log: Log, _: dict[int, int]) -> Script[None]:
         near = self.stream.pick(log.records).timestamp + self.stream.between(-1, 1)

@@ -1,6 +1,6 @@
 """Two operators that send the same change at the same moment. The controller gets the second one before it has committed the first.
 
-A keeper waits for each answer, so its requests never meet. Rivals have no model: a controller that decides from committed metadata alone
+An operator with a model waits for each answer, so its requests never meet. Rivals have no model: a controller that decides from committed metadata alone
 writes records that do not fit the image, or that the checks in the brokers refuse.
 """
 
@@ -9,12 +9,13 @@ from __future__ import annotations
 from typing import Final
 
 from tautolog.campaign.swarm.operators.operator import Operator
-from tautolog.campaign.swarm.operators.topics import NO_BROKERS, creation, deletion, growth
+from tautolog.campaign.swarm.operators.topics import NO_BROKERS
 from tautolog.core.metadata.acls import WILDCARD, Acl, Operation, PatternType, Permission, ResourceType
 from tautolog.protocol.errors import ErrorCode
 from tautolog.protocol.messages.allocate_producer_ids import AllocateProducerIdsRequest
 from tautolog.protocol.messages.create_acls import AclCreation, CreateAclsRequest
 from tautolog.protocol.messages.delete_acls import DeleteAclsFilter, DeleteAclsRequest
+from tautolog.sim import requests
 from tautolog.sim.clients.scripts import Script
 
 _EVERY_MS: Final = 500
@@ -34,17 +35,17 @@ class Rival(Operator):
         yield _EVERY_MS - self.now_ms % _EVERY_MS
         turn, missing = self.now_ms // _EVERY_MS, ErrorCode.UNKNOWN_TOPIC_OR_PARTITION
         body, errors = [
-            (creation(_TOPIC, 1, {}), [ErrorCode.TOPIC_ALREADY_EXISTS, *NO_BROKERS]),
-            (growth(_TOPIC, 2, None), [ErrorCode.INVALID_PARTITIONS, missing, *NO_BROKERS]),
-            (deletion(_TOPIC).body, [missing]),
+            (requests.create_topic(_TOPIC, 1), [ErrorCode.TOPIC_ALREADY_EXISTS, *NO_BROKERS]),
+            (requests.create_partitions(_TOPIC, 2), [ErrorCode.INVALID_PARTITIONS, missing, *NO_BROKERS]),
+            (requests.delete_topic(_TOPIC), [missing]),
         ][turn % 3]
         self.expect_error((yield from self.ask(self.any_broker(), body)), 0, *errors)
-        if self.scene.has_logins:
+        if self.cluster.has_logins:
             acls = [CreateAclsRequest([AclCreation(*_ACL)]), DeleteAclsRequest([DeleteAclsFilter(*_ACL)])]
             self.expect_error((yield from self.ask(self.any_broker(), acls[turn % 2])), 0)
             return
-        for broker in self.scene.controllers()[:1]:
-            request = AllocateProducerIdsRequest(broker, self.scene.node(broker).lifecycle.epoch)
+        for broker in self.cluster.controllers()[:1]:
+            request = AllocateProducerIdsRequest(broker, self.cluster.node(broker).lifecycle.epoch)
             self.expect_error((yield from self.ask_as_node(broker, request, 0)), 0, ErrorCode.STALE_BROKER_EPOCH)
 
 

@@ -5,8 +5,8 @@ from __future__ import annotations
 from collections.abc import Callable, Sequence
 from typing import Any, ClassVar, Final
 
-from tautolog.campaign.swarm.operators.keeper import UNREAD, Change, Keeper, Subject
 from tautolog.campaign.swarm.operators.logins import PASSWORD, TENANTS, upsertion
+from tautolog.campaign.swarm.operators.model_based import UNREAD, Change, ModelBasedOperator, Subject
 from tautolog.campaign.swarm.operators.operator import Asker, error_of
 from tautolog.core.metadata.acls import ANY, MATCH, Acl, Operation, PatternType, Permission, ResourceType
 from tautolog.core.quotas import CLIENT_ID, CONNECTIONS, CONSUMED, IP, PRODUCED, REQUESTS, USER
@@ -33,7 +33,7 @@ ELSEWHERE: Final = ("192.0.2.1", "192.0.2.0/24")
 """No simulated machine has these addresses."""
 
 
-class Acls(Keeper):
+class Acls(ModelBasedOperator):
     """A subject is a user. Its state is the sorted list of its ACLs, which are about the first topic of the workload."""
 
     name = "acls"
@@ -41,7 +41,7 @@ class Acls(Keeper):
 
     @property
     def _topic(self) -> str:
-        return next(iter(self.scene.topics))
+        return next(iter(self.cluster.topics))
 
     def new_name(self) -> str:
         """The next tenant."""
@@ -136,7 +136,7 @@ def permitted(acls: list[Acl], topic: str) -> list[str]:
     return found if Operation.DESCRIBE.name in found else []
 
 
-class Users(Keeper):
+class Users(ModelBasedOperator):
     """A subject is a user. Its state has the number of iterations for each mechanism. This number is also the password."""
 
     name = "users"
@@ -194,7 +194,7 @@ class Users(Keeper):
         return found
 
 
-class Quotas(Keeper):
+class Quotas(ModelBasedOperator):
     """A subject is a client id, alone or of the default user. Its state has the value of each quota."""
 
     name = "quotas"

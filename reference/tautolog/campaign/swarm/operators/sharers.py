@@ -12,8 +12,8 @@ from typing import Any, Final
 
 import attrs
 
-from tautolog.campaign.swarm.operators.crowd import Crowd
-from tautolog.campaign.swarm.operators.operator import Scene, error_of
+from tautolog.campaign.swarm.operators.bad_members import BadMembers
+from tautolog.campaign.swarm.operators.operator import ClusterView, error_of
 from tautolog.campaign.swarm.operators.transactors import Transactors
 from tautolog.campaign.swarm.operators.zombies import Zombies
 from tautolog.core.configs.definitions import Resource
@@ -44,7 +44,7 @@ from tautolog.sim.choices import Stream
 from tautolog.sim.clients.scripts import Script
 
 _ANSWERS: Final = (*[Answer.ACCEPT] * 3, *[Answer.RELEASE] * 4, Answer.REJECT, Answer.GAP, Answer.RENEW)
-_OTHER_TOPICS: Final = (Transactors.name, Crowd.name)
+_OTHER_TOPICS: Final = (Transactors.name, BadMembers.name)
 """The first has aborted records, which the members acquire and never answer. The second grows and is deleted."""
 _NO_SESSION: Final = (ErrorCode.SHARE_SESSION_NOT_FOUND, ErrorCode.INVALID_SHARE_SESSION_EPOCH)
 
@@ -62,8 +62,8 @@ class Sharers(Zombies):
 
     name = "sharers"
 
-    def __init__(self, scene: Scene, stream: Stream) -> None:
-        super().__init__(scene, stream)
+    def __init__(self, cluster: ClusterView, stream: Stream) -> None:
+        super().__init__(cluster, stream)
         self._members = [_Member(f"member-{number}") for number in range(3)]
         self._assigned = False
         self._configs = {"errors.deadletterqueue.topic.name": f"dlq.{self.name}"} if stream.happens(600_000) else {}
@@ -141,7 +141,7 @@ class Sharers(Zombies):
         """Send the share coordinator a request with an epoch that is over, or an initialization that it has had. None has records."""
         image, key = self.image(), Key(self.name, topic_id, 0)
         broker = coordinator_of(image, SHARE_STATE_TOPIC, name_of(*key)) if image else -1
-        node = self.scene.node(broker) if broker > 0 else None
+        node = self.cluster.node(broker) if broker > 0 else None
         state = node and probes.share_states_of(node.share_coordinator).get(key)
         if not state:
             return

@@ -9,7 +9,7 @@ from typing import Final
 
 from tautolog.campaign.swarm.operators.configs import DELETE, SET
 from tautolog.campaign.swarm.operators.operator import Operator
-from tautolog.campaign.swarm.operators.topics import NO_BROKERS, creation, deletion, growth, move
+from tautolog.campaign.swarm.operators.topics import NO_BROKERS
 from tautolog.core.configs.definitions import Resource
 from tautolog.core.metadata import cordons, displaced
 from tautolog.core.metadata.image import Image, Topic
@@ -17,6 +17,7 @@ from tautolog.protocol.errors import ErrorCode
 from tautolog.protocol.messages import incremental_alter_configs as altering
 from tautolog.protocol.messages.produce import PartitionProduceData, ProduceRequest, TopicProduceData
 from tautolog.protocol.records.record import build
+from tautolog.sim import requests
 from tautolog.sim.clients.scripts import Script
 
 _MOST_TOPICS: Final = 2
@@ -31,23 +32,23 @@ class Spreading(Operator):
     def step(self) -> Script[None]:
         """Create a topic if a broker is away. Otherwise mostly write, so that a move has records to copy."""
         broker, stream = self.any_broker(), self.stream
-        if self.scene.node(broker) is None:
+        if self.cluster.node(broker) is None:
             return
-        image: Image = self.scene.node(broker).image
+        image: Image = self.cluster.node(broker).image
         own = [topic for name, topic in image.topics.items() if name.startswith(self.name)]
         away = not all(known.active for known in image.brokers.values())
         noted = [note.topic_id for note in displaced.notes(image)]
         if away and len(own) < _MOST_TOPICS:
-            least = int(self.scene.settings["min.insync.replicas"])
-            factor = stream.pick([least, least, min(3, len(self.scene.ids))])
+            least = int(self.cluster.settings["min.insync.replicas"])
+            factor = stream.pick([least, least, min(3, len(self.cluster.ids))])
             name = f"{self.name}-{stream.below(_MOST_TOPICS)}"
-            body = creation(name, stream.between(3, 4), {}, replication_factor=factor)
+            body = requests.create_topic(name, stream.between(3, 4), replication_factor=factor)
             self.expect_error((yield from self.ask(broker, body)), 0, ErrorCode.TOPIC_ALREADY_EXISTS, *NO_BROKERS)
         elif away and (settled := [topic for topic in own if topic.topic_id not in noted]):
-            self.expect_error((yield from self.ask(broker, deletion(settled[0].name).body)), 0, _MISSING)
+            self.expect_error((yield from self.ask(broker, requests.delete_topic(settled[0].name))), 0, _MISSING)
         elif stream.happens(60_000):
             cordoned = [node_id for node_id in image.brokers if cordons.is_cordoned(image, node_id)]
-            node_id = stream.pick(cordoned or self.scene.ids)
+            node_id = stream.pick(cordoned or self.cluster.ids)
             yield from self._configure(broker, str(node_id), cordons.CONFIG, None if cordoned else cordons.ALL)
         elif own and stream.happens(200_000 if displaced.has_moves(image) else 30_000):
             yield from self._disturb(broker, stream.pick(own))
@@ -62,8 +63,13 @@ class Spreading(Operator):
             return
         state = topic.partitions[index]
         replicas = [node_id for node_id in state.replicas if node_id not in state.adding]
-        moves = [move(topic.name, index, target) for target in (None, replicas, self.scene.ids[: len(replicas)])]
-        answer = yield from self.ask(broker, pick([*moves, growth(topic.name, 5, None), deletion(topic.name).body]))
+        moves = [
+            requests.reassign(topic.name, index, target)
+            for target in (None, replicas, self.cluster.ids[: len(replicas)])
+        ]
+        answer = yield from self.ask(
+            broker, pick([*moves, requests.create_partitions(topic.name, 5), requests.delete_topic(topic.name)])
+        )
         needless = ErrorCode.NO_REASSIGNMENT_IN_PROGRESS, ErrorCode.INVALID_PARTITIONS
         self.expect_error(answer, 0, _MISSING, *needless, *NO_BROKERS)
 

@@ -47,17 +47,17 @@ class Stragglers(Operator):
 
     def step(self) -> Script[None]:
         """Send one request to the controller, one to any voter, and one to any leader."""
-        scene = self.scene
+        cluster = self.cluster
         for brokers, rows in [
-            (scene.controllers, self._of_brokers),
-            (scene.serving, self._of_voters),
-            (lambda: [one for one in scene.serving() if _of_followers(scene.node(one))], _of_followers),
+            (cluster.controllers, self._of_brokers),
+            (cluster.serving, self._of_voters),
+            (lambda: [one for one in cluster.serving() if _of_followers(cluster.node(one))], _of_followers),
         ]:
-            if not self.scene.has_logins and (candidates := brokers()):
+            if not self.cluster.has_logins and (candidates := brokers()):
                 broker = self.stream.pick(candidates)
-                node = self.scene.node(broker)
+                node = self.cluster.node(broker)
                 answer = yield from self.ask_as_node(broker, *self.stream.pick(rows(node)))
-                if not error_of(answer) and self.scene.node(broker) is node:  # a new disk has forgotten all epochs
+                if not error_of(answer) and self.cluster.node(broker) is node:  # a new disk has forgotten all epochs
                     self.complain("a request from an epoch that is over is accepted", Guarantee.FENCED_BROKER)
 
     def _of_brokers(self, node: Broker) -> list[Row]:

@@ -9,7 +9,6 @@ from typing import Final
 
 from tautolog.campaign.swarm.operators.configs import SET
 from tautolog.campaign.swarm.operators.operator import Operator
-from tautolog.campaign.swarm.operators.topics import creation, deletion, move
 from tautolog.campaign.swarm.tiering import tiered_configs
 from tautolog.core.configs.definitions import Resource
 from tautolog.core.partition.partition import Partition
@@ -20,6 +19,7 @@ from tautolog.protocol.messages.fetch import FetchPartition, FetchRequest, Fetch
 from tautolog.protocol.messages.list_offsets import ListOffsetsPartition, ListOffsetsRequest, ListOffsetsTopic
 from tautolog.protocol.messages.produce import PartitionProduceData, ProduceRequest, TopicProduceData
 from tautolog.protocol.records.record import Record, build
+from tautolog.sim import requests
 from tautolog.sim.clients.scripts import Script
 from tautolog.sim.scheduler import EPOCH_WALL_MS
 
@@ -49,8 +49,8 @@ class Tiers(Operator):
         """Read any tiered partition, or change the own topic."""
         replicas = [
             partition
-            for broker in self.scene.serving()
-            for partition in self.scene.node(broker).replicas.partitions.values()
+            for broker in self.cluster.serving()
+            for partition in self.cluster.node(broker).replicas.partitions.values()
             if partition.log.config.remote_storage_enable or partition.topic == self.name
         ]
         leaders = [partition for partition in replicas if partition.leads]
@@ -73,7 +73,7 @@ class Tiers(Operator):
         }
         if configs["unclean.leader.election.enable"] == "true":
             configs["min.insync.replicas"] = "1"
-        yield from self.ask(self.any_broker(), creation(self.name, 1, configs))
+        yield from self.ask(self.any_broker(), requests.create_topic(self.name, 1, configs))
 
     def _write(self, leader: Partition) -> Script[None]:
         pick, now_ms = self.stream.pick, EPOCH_WALL_MS + self.now_ms
@@ -95,16 +95,16 @@ class Tiers(Operator):
 
     def _move(self, leader: Partition) -> Script[None]:
         """A topic without unclean elections keeps its number of replicas, so that it survives the faults of the seed."""
-        free = self.scene.ids
+        free = self.cluster.ids
         least = 1 if leader.log.config.min_insync_replicas == 1 else min(3, len(free))
         replicas = [free.pop(self.stream.below(len(free))) for _ in range(self.stream.between(least, len(free)))]
-        yield from self.ask(self.any_broker(), move(self.name, 0, replicas))
+        yield from self.ask(self.any_broker(), requests.reassign(self.name, 0, replicas))
 
     def _delete(self, leader: Partition) -> Script[None]:
-        topic = self.scene.node(leader.node_id).image.by_id.get(leader.topic_id)
+        topic = self.cluster.node(leader.node_id).image.by_id.get(leader.topic_id)
         if topic is not None and topic.configs.get("unclean.leader.election.enable") == "true":
-            self.scene.unclean.add(topic.topic_id)
-        yield from self.ask(self.any_broker(), deletion(self.name).body)
+            self.cluster.unclean.add(topic.topic_id)
+        yield from self.ask(self.any_broker(), requests.delete_topic(self.name))
 
     # reads
 

@@ -6,17 +6,16 @@ from collections.abc import Callable, Sequence
 from typing import Any, Final, NamedTuple
 
 from tautolog.campaign.swarm.operators import configs
-from tautolog.campaign.swarm.operators.keeper import UNREAD, Change, Keeper, Subject
+from tautolog.campaign.swarm.operators.model_based import UNREAD, Change, ModelBasedOperator, Subject
 from tautolog.campaign.swarm.operators.operator import error_of
 from tautolog.core.configs.definitions import Resource
 from tautolog.protocol.errors import ErrorCode
-from tautolog.protocol.messages import alter_partition_reassignments as moving
-from tautolog.protocol.messages import create_partitions as growing
 from tautolog.protocol.messages import create_topics as creating
 from tautolog.protocol.messages import elect_leaders as electing
 from tautolog.protocol.messages.delete_topics import DeleteTopicsRequest, DeleteTopicState
 from tautolog.protocol.messages.list_partition_reassignments import ListPartitionReassignmentsRequest
 from tautolog.protocol.messages.metadata import MetadataRequest, MetadataRequestTopic
+from tautolog.sim import requests
 from tautolog.sim.clients.scripts import Script
 
 NO_BROKERS: Final = (ErrorCode.INVALID_REPLICATION_FACTOR, ErrorCode.INVALID_REPLICA_ASSIGNMENT)
@@ -31,20 +30,12 @@ class Topic(NamedTuple):
     configs: dict[str, str]
 
 
-def creation(name: str, partitions: int, settings: dict[str, str], **fields: Any) -> creating.CreateTopicsRequest:
-    """A request for one topic. By default it has the replication factor of the brokers' configs."""
-    entries = [creating.CreatableTopicConfig(*entry) for entry in settings.items()]
-    fields.setdefault("replication_factor", -1)
-    return creating.CreateTopicsRequest([creating.CreatableTopic(name, partitions, configs=entries, **fields)])
-
-
 def deletion(name: str) -> Change:
     """Delete a topic by its name."""
-    body = DeleteTopicsRequest([DeleteTopicState(name)], [name], 30_000)
-    return Change(body, None, done=[ErrorCode.UNKNOWN_TOPIC_OR_PARTITION])
+    return Change(requests.delete_topic(name), None, done=[ErrorCode.UNKNOWN_TOPIC_OR_PARTITION])
 
 
-class Topics(Keeper):
+class Topics(ModelBasedOperator):
     """The state of a subject is a `Topic`, or None."""
 
     name = "topics"
@@ -71,20 +62,20 @@ class Topics(Keeper):
         return [self._grow, self._configure, self._configure, self._move, self._elect, self._delete, self._misuse]
 
     def _replicas(self) -> list[int]:
-        free = self.scene.ids
-        factor = int(self.scene.settings.get("default.replication.factor", 1))
+        free = self.cluster.ids
+        factor = int(self.cluster.settings.get("default.replication.factor", 1))
         return [free.pop(self.stream.below(len(free))) for _ in range(factor)]
 
     def _create(self, subject: Subject) -> Change:
         count, settings = self.stream.between(1, 2), configs.some(self.stream, Resource.TOPIC)
-        return self._created(creation(subject.name, count, settings), Topic((None,) * count, settings))
+        return self._created(requests.create_topic(subject.name, count, settings), Topic((None,) * count, settings))
 
     def _create_assigned(self, subject: Subject) -> Change:
         replicas = [self._replicas() for _ in range(self.stream.between(1, 2))]
         settings = configs.some(self.stream, Resource.TOPIC)
         assignments = [creating.CreatableReplicaAssignment(*one) for one in enumerate(replicas)][::-1]
         return self._created(
-            creation(subject.name, -1, settings, assignments=assignments), Topic((*replicas,), settings)
+            requests.create_topic(subject.name, -1, settings, assignments=assignments), Topic((*replicas,), settings)
         )
 
     def _created(self, body: creating.CreateTopicsRequest, topic: Topic) -> Change:
@@ -95,16 +86,19 @@ class Topics(Keeper):
         wrong = [[assign(0, [99])], [assign(0, [1, 1])], [assign(0, [])], [assign(1, [1])], [assign(0, [1])] * 2]
         body, error = self.stream.pick(
             [
-                (creation(name, 0, {}), ErrorCode.INVALID_PARTITIONS),
-                (creation(name, 10_001, {}), ErrorCode.POLICY_VIOLATION),
-                (creation(name, 1, {}, replication_factor=self.stream.pick([0, 9])), NO_BROKERS[0]),
-                (creation(name, -1, {}, assignments=self.stream.pick(wrong)), NO_BROKERS[1]),
-                (creation(name, 1, {}, assignments=[assign(0, [1])]), ErrorCode.INVALID_REQUEST),
-                (creation(name, 1, dict([self.stream.pick(configs.WRONG[Resource.TOPIC])])), ErrorCode.INVALID_CONFIG),
-                (creating.CreateTopicsRequest(creation(name, 1, {}).topics * 2), ErrorCode.INVALID_REQUEST),
-                (growth(name, 2, None), ErrorCode.UNKNOWN_TOPIC_OR_PARTITION),
-                (move(name, 0, [1]), ErrorCode.UNKNOWN_TOPIC_OR_PARTITION),
-                (deletion(name).body, ErrorCode.UNKNOWN_TOPIC_OR_PARTITION),
+                (requests.create_topic(name, 0), ErrorCode.INVALID_PARTITIONS),
+                (requests.create_topic(name, 10_001), ErrorCode.POLICY_VIOLATION),
+                (requests.create_topic(name, 1, replication_factor=self.stream.pick([0, 9])), NO_BROKERS[0]),
+                (requests.create_topic(name, -1, assignments=self.stream.pick(wrong)), NO_BROKERS[1]),
+                (requests.create_topic(name, 1, assignments=[assign(0, [1])]), ErrorCode.INVALID_REQUEST),
+                (
+                    requests.create_topic(name, 1, dict([self.stream.pick(configs.WRONG[Resource.TOPIC])])),
+                    ErrorCode.INVALID_CONFIG,
+                ),
+                (creating.CreateTopicsRequest(requests.create_topic(name, 1).topics * 2), ErrorCode.INVALID_REQUEST),
+                (requests.create_partitions(name, 2), ErrorCode.UNKNOWN_TOPIC_OR_PARTITION),
+                (requests.reassign(name, 0, [1]), ErrorCode.UNKNOWN_TOPIC_OR_PARTITION),
+                (requests.delete_topic(name), ErrorCode.UNKNOWN_TOPIC_OR_PARTITION),
             ]
         )
         return Change(body, refused=[error])
@@ -113,13 +107,16 @@ class Topics(Keeper):
         name, count = subject.name, len(subject.state.replicas)
         body, error = self.stream.pick(
             [
-                (creation(name, 1, {"segment.ms": "1234"}), ErrorCode.TOPIC_ALREADY_EXISTS),
-                (creation(name.replace(".", "_"), 1, {}), ErrorCode.INVALID_TOPIC_EXCEPTION),
-                (growth(name, count - self.stream.below(2), None), ErrorCode.INVALID_PARTITIONS),
-                (growth(name, count + 2, [[1]]), ErrorCode.INVALID_REPLICA_ASSIGNMENT),
-                (growth(name, count + 1, [[99]]), ErrorCode.INVALID_REPLICA_ASSIGNMENT),
-                (move(name, 0, self.stream.pick([[99], [], [1, 1]])), ErrorCode.INVALID_REPLICA_ASSIGNMENT),
-                (move(name, count, [1]), ErrorCode.UNKNOWN_TOPIC_OR_PARTITION),
+                (requests.create_topic(name, 1, {"segment.ms": "1234"}), ErrorCode.TOPIC_ALREADY_EXISTS),
+                (requests.create_topic(name.replace(".", "_"), 1), ErrorCode.INVALID_TOPIC_EXCEPTION),
+                (requests.create_partitions(name, count - self.stream.below(2)), ErrorCode.INVALID_PARTITIONS),
+                (requests.create_partitions(name, count + 2, [[1]]), ErrorCode.INVALID_REPLICA_ASSIGNMENT),
+                (requests.create_partitions(name, count + 1, [[99]]), ErrorCode.INVALID_REPLICA_ASSIGNMENT),
+                (
+                    requests.reassign(name, 0, self.stream.pick([[99], [], [1, 1]])),
+                    ErrorCode.INVALID_REPLICA_ASSIGNMENT,
+                ),
+                (requests.reassign(name, count, [1]), ErrorCode.UNKNOWN_TOPIC_OR_PARTITION),
                 (DeleteTopicsRequest([DeleteTopicState(name)] * 2, [name] * 2), ErrorCode.INVALID_REQUEST),
             ]
         )
@@ -130,7 +127,9 @@ class Topics(Keeper):
         if len(topic.replicas) == _MOST_PARTITIONS:
             return self._delete(subject)
         replicas = self.stream.pick([None, self._replicas()])
-        body = growth(subject.name, len(topic.replicas) + 1, None if replicas is None else [replicas])
+        body = requests.create_partitions(
+            subject.name, len(topic.replicas) + 1, None if replicas is None else [replicas]
+        )
         after = topic._replace(replicas=(*topic.replicas, replicas))
         return Change(body, after, done=[ErrorCode.INVALID_PARTITIONS], unlucky=NO_BROKERS)
 
@@ -143,7 +142,7 @@ class Topics(Keeper):
         index = self.stream.below(len(replicas))
         replicas[index] = self._replicas()
         after = subject.state._replace(replicas=tuple(replicas))
-        return Change(move(subject.name, index, replicas[index]), after, unlucky=NO_BROKERS)
+        return Change(requests.reassign(subject.name, index, replicas[index]), after, unlucky=NO_BROKERS)
 
     def _elect(self, subject: Subject) -> Change:
         indexes = list(range(len(subject.state.replicas)))
@@ -169,7 +168,7 @@ class Topics(Keeper):
         """Read the replicas and the configs. A partition that is moving counts with its new replicas."""
         name, subject.topic_id = subject.name, None
         targets = {}
-        if len(self.scene.ids) > len(self._replicas()):
+        if len(self.cluster.ids) > len(self._replicas()):
             moves = yield from self.ask(broker, ListPartitionReassignmentsRequest())
             if error_of(moves):
                 return UNREAD
@@ -192,15 +191,3 @@ class Topics(Keeper):
         subject.topic_id = topic.topic_id if any(topic.topic_id) else None
         partitions = sorted(topic.partitions, key=lambda one: one.partition_index)
         return Topic(tuple(targets.get(one.partition_index, one.replica_nodes) for one in partitions), settings)
-
-
-def growth(name: str, count: int, replicas: list[list[int]] | None) -> growing.CreatePartitionsRequest:
-    """A request for more partitions."""
-    assignments = None if replicas is None else [growing.CreatePartitionsAssignment(one) for one in replicas]
-    return growing.CreatePartitionsRequest([growing.CreatePartitionsTopic(name, count, assignments)], 30_000)
-
-
-def move(name: str, index: int, replicas: list[int] | None) -> moving.AlterPartitionReassignmentsRequest:
-    """A request that moves a partition, or cancels its move."""
-    topic = moving.ReassignableTopic(name, [moving.ReassignablePartition(index, replicas)])
-    return moving.AlterPartitionReassignmentsRequest(topics=[topic])

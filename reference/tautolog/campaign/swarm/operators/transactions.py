@@ -5,7 +5,7 @@ from __future__ import annotations
 from typing import Any, Final
 
 from tautolog.campaign.swarm.operators.offsets import fetch_offsets
-from tautolog.campaign.swarm.operators.operator import TRANSACTION, Operator, Scene, error_of
+from tautolog.campaign.swarm.operators.operator import TRANSACTION, ClusterView, Operator, error_of
 from tautolog.core.metadata.names import OFFSETS_TOPIC
 from tautolog.protocol.errors import ErrorCode
 from tautolog.protocol.messages import txn_offset_commit as committing
@@ -35,9 +35,9 @@ class Transactions(Operator):
 
     name = "own-transactions"
 
-    def __init__(self, scene: Scene, stream: Stream) -> None:
-        super().__init__(scene, stream)
-        self._topic = next(iter(scene.topics))
+    def __init__(self, cluster: ClusterView, stream: Stream) -> None:
+        super().__init__(cluster, stream)
+        self._topic = next(iter(cluster.topics))
         self._identities: list[tuple[int, int]] = []
         self._asked_to_commit: list[int] = []
         self._committed = -1
@@ -128,12 +128,12 @@ class Transactions(Operator):
 
     def audit(self) -> Script[None]:
         """No transaction stays open, and the group has the offset of the last acknowledged commit, or a later one."""
-        for pause_ms in self.patience(f"the transaction of {self.name} ends") if self._identities else ():
+        for pause_ms in self.retry_pauses(f"the transaction of {self.name} ends") if self._identities else ():
             yield pause_ms
             of_group = yield from self.coordinator(self.name)
             offset = None if of_group is None else (yield from self._check_offset(of_group, stable=True))
             if offset is None:
                 continue
-            if offset < self._committed and not (offset < 0 and self.scene.offsets_expire):
+            if offset < self._committed and not (offset < 0 and self.cluster.offsets_expire):
                 self.complain(f"the group has offset {offset}, not {self._committed}", Guarantee.COMMITTED_OFFSETS)
             return

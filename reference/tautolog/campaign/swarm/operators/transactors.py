@@ -12,8 +12,7 @@ from typing import Any, Final
 import attrs
 
 from tautolog.campaign.swarm.operators.offsets import fetch_offsets
-from tautolog.campaign.swarm.operators.operator import Scene, error_of
-from tautolog.campaign.swarm.operators.topics import creation, deletion
+from tautolog.campaign.swarm.operators.operator import ClusterView, error_of
 from tautolog.campaign.swarm.operators.zombies import Zombies
 from tautolog.core.metadata.image import Topic
 from tautolog.core.metadata.names import TRANSACTIONS_TOPIC
@@ -32,6 +31,7 @@ from tautolog.protocol.messages.write_txn_markers import (
     WritableTxnMarkerTopic,
     WriteTxnMarkersRequest,
 )
+from tautolog.sim import requests
 from tautolog.sim.choices import Stream
 from tautolog.sim.clients.scripts import Script
 
@@ -61,8 +61,8 @@ class Transactors(Zombies):
 
     name = "transactors"
 
-    def __init__(self, scene: Scene, stream: Stream) -> None:
-        super().__init__(scene, stream)
+    def __init__(self, cluster: ClusterView, stream: Stream) -> None:
+        super().__init__(cluster, stream)
         self._producers = [
             _Producer(f"{self.name}-{one}", stream.happens(odds)) for one, odds in [(1, 900_000), (2, 200_000)]
         ]
@@ -82,7 +82,7 @@ class Transactors(Zombies):
         roll = stream.below(100)
         if roll < 5 or producer.identity == _NOBODY:
             yield from self._init(broker, producer)
-        elif producer.identity[1] == self.scene.world.limits.highest_producer_epoch and stream.happens(400_000):
+        elif producer.identity[1] == self.cluster.world.limits.highest_producer_epoch and stream.happens(400_000):
             yield from self._succeed(broker, producer)
         elif len(topic.partitions[0].isr) > 1 and stream.happens(500_000):  # only this meets a move
             yield from self._produce(broker, topic, producer)
@@ -137,12 +137,12 @@ class Transactors(Zombies):
     def _lose_topic(self, broker: int, producer: _Producer) -> Script[None]:
         """A topic of the transaction is deleted before its end."""
         name = f"{self.name}-lost"
-        yield from self.ask(broker, creation(name, 1, {}))
+        yield from self.ask(broker, requests.create_topic(name, 1))
         topics = [AddPartitionsToTxnTopic(name, [0])]
         yield from self._act(
             producer, broker, AddPartitionsToTxnRequest([], producer.name, *producer.identity, topics), 0, 3
         )
-        yield from self.ask(broker, deletion(name).body)
+        yield from self.ask(broker, requests.delete_topic(name))
         yield from self._end(broker, producer)
 
     def _produce(self, broker: int, topic: Topic, producer: _Producer) -> Script[None]:
@@ -195,7 +195,7 @@ class Transactors(Zombies):
         known = partition and partition.log.producers.producers.get(producer_id)
         if known and known.current_txn_first_offset >= 0:
             yield from self.move(topic, leader_leaves=True)
-        elif len(topic.partitions[0].replicas) < len(self.scene.ids[:3]):
+        elif len(topic.partitions[0].replicas) < len(self.cluster.ids[:3]):
             yield from self.move(topic)
 
     def _mark_again(self, leader: int, producer: _Producer) -> Script[None]:

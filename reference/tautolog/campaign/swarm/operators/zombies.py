@@ -13,8 +13,7 @@ from typing import Any, ClassVar, Final
 import attrs
 
 from tautolog.campaign.swarm.features import Focus
-from tautolog.campaign.swarm.operators.operator import Operator, Scene
-from tautolog.campaign.swarm.operators.topics import creation
+from tautolog.campaign.swarm.operators.operator import ClusterView, Operator
 from tautolog.core.coordinator.journal import coordinator_of
 from tautolog.core.metadata.image import Image, Topic
 from tautolog.core.metadata.names import OFFSETS_TOPIC
@@ -25,6 +24,7 @@ from tautolog.protocol.messages.elect_leaders import ElectLeadersRequest, TopicP
 from tautolog.protocol.records.batch import parse
 from tautolog.protocol.records.codecs import Codec, packed
 from tautolog.protocol.records.record import build
+from tautolog.sim import requests
 from tautolog.sim.choices import Stream
 from tautolog.sim.clients.link import Destination
 from tautolog.sim.clients.scripts import Ask, Script
@@ -40,15 +40,15 @@ class Zombies(Operator):
     partitions: ClassVar[int] = 1
     """Those of its own topic."""
 
-    def __init__(self, scene: Scene, stream: Stream) -> None:
-        super().__init__(scene, stream)
+    def __init__(self, cluster: ClusterView, stream: Stream) -> None:
+        super().__init__(cluster, stream)
         self._sent: list[tuple[int, Message, int]] = []
         self._timestamp = 0
         """All records have the same, because a sequence number may be used twice."""
 
     def image(self) -> Image | None:
         """The metadata of any broker. Reading its memory saves the steps of a request."""
-        node = self.scene.node(self.any_broker())
+        node = self.cluster.node(self.any_broker())
         return None if node is None else node.image
 
     def locate(self, key: str, topic: str = OFFSETS_TOPIC) -> Script[int | None]:
@@ -71,7 +71,7 @@ class Zombies(Operator):
 
     def leader_of(self, topic: Topic, index: int = 0) -> Partition | None:
         """A partition in the memory of its leader."""
-        node = self.scene.node(topic.partitions[index].leader)
+        node = self.cluster.node(topic.partitions[index].leader)
         return None if node is None else node.replicas.get(topic.name, index)
 
     def topic_configs(self) -> dict[str, str]:
@@ -80,12 +80,12 @@ class Zombies(Operator):
 
     def creation(self) -> Message:
         """The request that creates its own topic."""
-        return creation(self.name, self.partitions, self.topic_configs())
+        return requests.create_topic(self.name, self.partitions, self.topic_configs())
 
     def batch(self, identity: tuple[int, int], sequence: int, *, transactional: bool = False) -> bytes:
         """One record of a producer. Some batches are compressed, because the broker checks such a request in turns."""
         if not self._timestamp:
-            node = self.scene.node(self.any_broker())
+            node = self.cluster.node(self.any_broker())
             self._timestamp = 1 if node is None else node.now.wall_ms
         batch = build(
             [(b"key", b"value")],
@@ -103,7 +103,7 @@ class Zombies(Operator):
         followers = [one for one in state.isr if one != state.leader]
         if not followers:
             return
-        controller = stream.pick(self.scene.controllers() or self.scene.ids)
+        controller = stream.pick(self.cluster.controllers() or self.cluster.ids)
 
         def reassignment(replicas: list[int]) -> Message:
             topics = [moving.ReassignableTopic(topic.name, [moving.ReassignablePartition(index, replicas)])]
@@ -115,7 +115,7 @@ class Zombies(Operator):
             leaving = state.leader if leader_leaves else stream.pick(followers)
             body = reassignment([one for one in state.isr if one != leaving])
         else:
-            wanted = dict.fromkeys([stream.pick(followers), *state.replicas, *self.scene.ids])
+            wanted = dict.fromkeys([stream.pick(followers), *state.replicas, *self.cluster.ids])
             yield from self.ask(controller, reassignment(list(wanted)[:3]))
             body = ElectLeadersRequest(0, [TopicPartitions(topic.name, [index])])
         yield from self.ask(controller, body, then=_ignore)
@@ -137,7 +137,7 @@ class Zombies(Operator):
     ) -> Script[None]:
         """Send requests at once on one connection, and go on. `then` gets the number of each, and its answer or a `Failure`."""
         version = self._remember(broker, bodies[0], since, until)
-        to = Destination(self.scene.brokers[broker - 1].host, PORT)
+        to = Destination(self.cluster.brokers[broker - 1].host, PORT)
         for number, body in enumerate(bodies):
             yield Ask(to, body, version, then=partial(then, number), pipelined=True)
 

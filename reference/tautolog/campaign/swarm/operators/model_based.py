@@ -16,7 +16,7 @@ from typing import Any, ClassVar, Final, NamedTuple
 import attrs
 
 from tautolog.campaign.swarm.operators.logins import GUEST
-from tautolog.campaign.swarm.operators.operator import DENIED, UNCERTAIN, Operator, Scene, error_of
+from tautolog.campaign.swarm.operators.operator import DENIED, UNCERTAIN, ClusterView, Operator, error_of
 from tautolog.core.channel import TRY_MS
 from tautolog.protocol.messages._base import Message
 from tautolog.sim.choices import Stream
@@ -31,7 +31,7 @@ UNREAD: Final = object()
 
 @attrs.define
 class Subject:
-    """One thing that a keeper changes. `states` has its possible states: only one, unless it is `retired`."""
+    """One thing that an operator changes. `states` has its possible states: only one, unless it is `retired`."""
 
     name: str
     states: list[Any]
@@ -60,14 +60,14 @@ class Change(NamedTuple):
     """The errors that this request can get because brokers are down. They change nothing."""
 
 
-class Keeper(Operator):
+class ModelBasedOperator(Operator):
     """Subclasses name their `changes`, and `read` a subject."""
 
     blank: ClassVar[Any] = None
     """The state of a new subject. States are replaced, never changed."""
 
-    def __init__(self, scene: Scene, stream: Stream) -> None:
-        super().__init__(scene, stream)
+    def __init__(self, cluster: ClusterView, stream: Stream) -> None:
+        super().__init__(cluster, stream)
         self.subjects: list[Subject] = []
 
     @abstractmethod
@@ -85,7 +85,7 @@ class Keeper(Operator):
     def responsible(self, subject: Subject) -> Script[list[int]]:  # noqa: ARG002  # subclasses need it
         """The brokers that can answer for a subject."""
         yield from ()
-        return self.scene.ids
+        return self.cluster.ids
 
     def agrees(self, found: Any, state: Any) -> bool:
         """Whether a read state is right."""
@@ -113,9 +113,9 @@ class Keeper(Operator):
 
     def informed(self, subject: Subject) -> list[int]:
         """The brokers that know the last change of a subject. None, while they may forward to a deposed controller that does not."""
-        nodes = [process.node for process in self.scene.brokers if process.node is not None]
+        nodes = [process.node for process in self.cluster.brokers if process.node is not None]
         deposed = any(node.quorum.leader is not None and node.metadata.end_offset < subject.seen for node in nodes)
-        return [] if deposed else self.scene.serving(subject.seen)
+        return [] if deposed else self.cluster.serving(subject.seen)
 
     def _choose(self) -> Subject | None:
         active = [subject for subject in self.subjects if not subject.retired]
@@ -128,7 +128,7 @@ class Keeper(Operator):
     def make(self, broker: int, subject: Subject, change: Change, *, in_earnest: bool = False) -> Script[Any]:
         """Send a change, check its error, and update the model. Return the answer if the change was made."""
         body: Any = change.body
-        if not in_earnest and not change.refused and self.scene.has_logins and self.stream.happens(200_000):
+        if not in_earnest and not change.refused and self.cluster.has_logins and self.stream.happens(200_000):
             answer = yield from self.ask(broker, body, change.since, change.until, login=GUEST)
             self.expect_error(answer, *DENIED, guarantee=Guarantee.PERMISSIONS)
             return None
@@ -137,7 +137,7 @@ class Keeper(Operator):
             answer = yield from self.ask(broker, body, change.since, change.until)
             self.expect_error(answer, *(change.refused or [0]), *change.unlucky)
             return None
-        before, node, began_ms = subject.state, self.scene.node(broker), self.now_ms
+        before, node, began_ms = subject.state, self.cluster.node(broker), self.now_ms
         after = before if change.refused else change.after
         subject.states, subject.retired = [before, after], True  # also if this process is killed now
         answer = yield from self.ask(broker, body, change.since, change.until)
@@ -148,7 +148,7 @@ class Keeper(Operator):
         if error in UNCERTAIN:
             return None
         # Half of the time is enough, because a broker's clock may be fast.
-        subject.retired = self.now_ms - began_ms > TRY_MS // 2 or self.scene.node(broker) is not node
+        subject.retired = self.now_ms - began_ms > TRY_MS // 2 or self.cluster.node(broker) is not node
         if error not in change.unlucky:
             subject.states = [after]
         elif not subject.retired:
@@ -168,10 +168,10 @@ class Keeper(Operator):
         """Read each subject from each broker that answers for it."""
         for subject in self.subjects:
             read: list[int] = []
-            for pause_ms in self.patience(f"{subject.name} can be read"):
+            for pause_ms in self.retry_pauses(f"{subject.name} can be read"):
                 yield pause_ms
                 responsible = yield from self.responsible(subject)
-                current = self.scene.serving(self.scene.newest_metadata())
+                current = self.cluster.serving(self.cluster.newest_metadata())
                 brokers = [broker for broker in current if broker in responsible]
                 for broker in brokers:
                     if broker not in read and (yield from self.verify(broker, subject)):

@@ -9,14 +9,14 @@ from typing import Final
 from tautolog.campaign.participants import Participants
 from tautolog.campaign.swarm.features import Feature, Focus, Mix
 from tautolog.campaign.swarm.operators import logins, security
+from tautolog.campaign.swarm.operators.bad_members import BadMembers
 from tautolog.campaign.swarm.operators.configs import Configs, Tuning
-from tautolog.campaign.swarm.operators.crowd import Crowd
 from tautolog.campaign.swarm.operators.features import Features
 from tautolog.campaign.swarm.operators.inspection import Inspection
 from tautolog.campaign.swarm.operators.members import Members
 from tautolog.campaign.swarm.operators.mistakes import Mistakes
 from tautolog.campaign.swarm.operators.offsets import Offsets, ShareOffsets
-from tautolog.campaign.swarm.operators.operator import Asker, Operator, Scene
+from tautolog.campaign.swarm.operators.operator import Asker, ClusterView, Operator
 from tautolog.campaign.swarm.operators.pipelines import Pipelines
 from tautolog.campaign.swarm.operators.records import Records
 from tautolog.campaign.swarm.operators.rivals import OtherRival, Rival
@@ -42,7 +42,7 @@ KINDS: Final[tuple[tuple[type[Operator], Feature, int, int], ...]] = (
     (ShareOffsets, Feature.ADMIN, 150_000, 10),
     (Members, Feature.ADMIN, 400_000, 30),
     (Transactions, Feature.ADMIN, 150_000, 6),
-    (Crowd, Feature.ADMIN, 200_000, 360),
+    (BadMembers, Feature.ADMIN, 200_000, 360),
     (Transactors, Feature.ADMIN, 150_000, 400),
     (Pipelines, Feature.ADMIN, 100_000, 120),
     (Sharers, Feature.ADMIN, 120_000, 240),
@@ -88,7 +88,7 @@ class _Node(ScriptClient):
         return []
 
 
-class Crew:
+class Operators:
     """The operators of one seed. Create it before the brokers start."""
 
     def __init__(self, participants: Participants, mix: Mix) -> None:
@@ -96,7 +96,7 @@ class Crew:
         self._mix = mix
         world = self._world = participants.world
         world.joins_produce_requests = True
-        self._scene = Scene(
+        self._cluster = ClusterView(
             world, participants.brokers, mix.settings, participants.shared.topics, participants.shared.unclean
         )
         self._mechanism = world.choices.stream("workload/mechanism").pick(logins.MECHANISMS)
@@ -115,7 +115,7 @@ class Crew:
     def populate(self) -> None:
         """Prepare the cluster for the clients that the workload has chosen, and add the processes of the operators."""
         participants, stream = self._participants, self._world.choices.stream
-        founder = Asker(self._scene, stream("workload/founder"))
+        founder = Asker(self._cluster, stream("workload/founder"))
         if Feature.LOGINS in self._mix or Feature.QUOTAS in self._mix:
             process = self._start("founder", partial(self._prepare, founder))
             self._world.run_for(100_000, lambda: process.node.done)
@@ -131,7 +131,7 @@ class Crew:
             if (kind, self._mix.focus) in _OF_FOCUS:
                 chosen = chosen or own.happens(_OF_FOCUS[kind, self._mix.focus])
             if chosen and (participants.wanted is None or host in participants.wanted):
-                self._operators.append(kind(self._scene, own))
+                self._operators.append(kind(self._cluster, own))
                 script = partial(self._work, self._operators[-1], steps)
                 participants.add(participants.others, host, partial(self._node, script))
 
@@ -179,4 +179,4 @@ class Crew:
         try:
             yield from script
         except BrokenInvariant as error:
-            self._world.fail(NodeFailed(self._scene.brokers[error.node_id - 1].name, error))
+            self._world.fail(NodeFailed(self._cluster.brokers[error.node_id - 1].name, error))

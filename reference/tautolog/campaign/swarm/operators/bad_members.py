@@ -12,8 +12,7 @@ from typing import Any, Final
 
 import attrs
 
-from tautolog.campaign.swarm.operators.operator import Scene, error_of
-from tautolog.campaign.swarm.operators.topics import creation, deletion, growth
+from tautolog.campaign.swarm.operators.operator import ClusterView, error_of
 from tautolog.campaign.swarm.operators.zombies import Zombies
 from tautolog.core.groups.classic.subscription import read_assignment, write_assignment
 from tautolog.core.groups.consumer import patterns
@@ -33,6 +32,7 @@ from tautolog.protocol.messages.leave_group import LeaveGroupRequest, MemberIden
 from tautolog.protocol.messages.offset_fetch import OffsetFetchRequest, OffsetFetchRequestGroup
 from tautolog.protocol.messages.sync_group import SyncGroupRequest, SyncGroupRequestAssignment
 from tautolog.protocol.topic_partition import TopicPartition
+from tautolog.sim import requests
 from tautolog.sim.choices import Stream
 from tautolog.sim.clients.protocol import Subscription, write_subscription
 from tautolog.sim.clients.scripts import Script
@@ -77,29 +77,29 @@ class _Member:
     waits_until_ms: int = 0
 
 
-class Crowd(Zombies):
+class BadMembers(Zombies):
     """Its name is also that of its group, and of a topic that grows and is replaced. From time to time, the protocols change."""
 
-    name = "crowd"
+    name = "crowd"  # stored plans have this name
 
-    def __init__(self, scene: Scene, stream: Stream) -> None:
-        super().__init__(scene, stream)
+    def __init__(self, cluster: ClusterView, stream: Stream) -> None:
+        super().__init__(cluster, stream)
         self._members: list[_Member] = []
         self._steps = self._joined_count = 0
         self._kinds: Sequence[str] = ()
-        self._shortest_ms = int(scene.settings.get("group.min.session.timeout.ms", 6000))
+        self._shortest_ms = int(cluster.settings.get("group.min.session.timeout.ms", 6000))
         self._cooperative = stream.happens(400_000)
         """Whether classic members name partitions as theirs, and their leader often gives them to nobody."""
         self._session_ms = 10 * self._shortest_ms
         store = [streams.TopicInfo(f"{self.name}-store")]
-        stateful = streams.Subtopology("0", [next(iter(scene.topics))], state_changelog_topics=store)
+        stateful = streams.Subtopology("0", [next(iter(cluster.topics))], state_changelog_topics=store)
         self._topology = streams.Topology(1, [stateful, streams.Subtopology("1", [self.name])])
 
     def step(self) -> Script[None]:
         """Let one member act."""
         stream = self.stream
         broker = yield from self.locate(self.name)
-        if broker is None or not self.scene.serving():
+        if broker is None or not self.cluster.serving():
             return
         if not self._steps % _STEPS_OF_A_PHASE:
             yield from self._next_phase(broker)
@@ -145,7 +145,7 @@ class Crowd(Zombies):
 
     def _group(self, broker: int) -> Any:
         """The group in the memory of its coordinator, or None."""
-        node = self.scene.node(broker)
+        node = self.cluster.node(broker)
         return node and node.groups.groups.get(self.name)
 
     def _next_phase(self, broker: int) -> Script[None]:
@@ -201,9 +201,9 @@ class Crowd(Zombies):
 
     def _change_topic(self) -> Script[None]:
         count = sum(topic == self.name for topic, _ in self._partitions())
-        body = growth(self.name, count + 1, None) if count else creation(self.name, 1, {})
+        body = requests.create_partitions(self.name, count + 1) if count else requests.create_topic(self.name, 1)
         deletes = count >= _MOST_PARTITIONS or (count and self.stream.happens(300_000))
-        yield from self.ask(self.any_broker(), deletion(self.name).body if deletes else body)
+        yield from self.ask(self.any_broker(), requests.delete_topic(self.name) if deletes else body)
 
     def _pretend(self, broker: int, member: _Member) -> Script[None]:
         """Send a request with another epoch or instance id. The member does not learn the answer."""
@@ -218,7 +218,7 @@ class Crowd(Zombies):
     def _partitions(self) -> list[TopicPartition]:
         image = self.image()
         own = image.topics.get(self.name) if image else None
-        counts = {**self.scene.topics, self.name: len(own.partitions) if own else 0}
+        counts = {**self.cluster.topics, self.name: len(own.partitions) if own else 0}
         return [(topic, index) for topic, count in counts.items() for index in range(count)]
 
     def _commit(self, broker: int, member: _Member) -> Script[None]:
@@ -257,7 +257,7 @@ class Crowd(Zombies):
         self._members = [other for other in self._members if other is not member]
 
     def _subscribe(self, member: _Member) -> None:
-        topics = [*self.scene.topics, self.name]
+        topics = [*self.cluster.topics, self.name]
         member.topics = self.stream.some(topics, 750_000) or topics
 
     # KIP-848 and KIP-1071
