@@ -4,7 +4,6 @@ from __future__ import annotations
 
 import math
 from collections.abc import Callable, Iterable, Mapping, Sequence
-from importlib import import_module
 from pathlib import Path
 from typing import TYPE_CHECKING, Any, Final
 
@@ -73,8 +72,8 @@ class Kafka:
         await self._observer.assert_processed(topic, results, id, allow, timeout)
 
     def history(self) -> History:
-        """Begin to record what the clients of aiokafka send and get, on all hosts. `assert_holds` checks the result."""
-        recording.wrap_aiokafka(import_module("aiokafka"))
+        """Begin to record what the Kafka clients send and get, on all hosts. `assert_holds` checks the result."""
+        recording.install()
         history = History(None, self.bootstrap.split(","), self._read_all, lambda: self._world.now_ns)
         recording.histories.add(history)
         return history
@@ -170,6 +169,7 @@ class SimulatedWorld:
             "replica.fetch.wait.max.ms": "2000",  # followers without new records send fewer requests
             "clock.settle.ms": "0",  # a test that sets the clocks of all brokers wants to see things expire
         }
+        recording.prepare()
         names = [f"kafka-{number}" for number in range(1, brokers + 1)]
         cluster = Cluster(self._world, names, defaults | configs, make_broker=self._make_broker)
         for process in cluster.brokers:
@@ -187,7 +187,7 @@ class SimulatedWorld:
         try:
             from tautolog.testing.redis import Redis  # noqa: PLC0415  # it needs fakeredis
         except ImportError as error:  # also if its version is too old
-            advice = how_to_install("testing")
+            advice = "run pip install lupa" if error.name == "lupa" else how_to_install("testing")
             raise MissingExtra(f"world.redis() needs fakeredis with Lua ({error}): {advice}.") from None
 
         server = Redis(self._world, "redis", keeps_data=keeps_data)

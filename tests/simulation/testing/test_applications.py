@@ -220,8 +220,7 @@ UNSUPPORTED = {
     "a socket of the family AF_UNIX": lambda: redis.Redis(unix_socket_path="redis.sock").ping(),
     "signal.alarm": lambda: signal.alarm(1),
     "psycopg.connect": lambda: importlib.import_module("psycopg").connect("host=test"),
-    "confluent_kafka.Producer": lambda: confluent_kafka.Producer({"bootstrap.servers": "kafka-1:9092"}),
-    "confluent_kafka.Consumer": lambda: confluent_kafka.Consumer({"group.id": "g"}),
+    "confluent_kafka.ShareConsumer": lambda: confluent_kafka.ShareConsumer({"group.id": "g"}),
     "a subprocess cannot": lambda: asyncio.create_task(asyncio.create_subprocess_exec("true")),
     "uvloop.install": lambda: uvloop.install(),  # noqa: PLW0108  # the simulator replaces the name in the module
 }

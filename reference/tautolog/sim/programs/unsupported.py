@@ -28,10 +28,10 @@ from tautolog.sim.world import World
 
 INSTEAD: Final = "test it with the fixture `kafka` or `kafka_cluster`, which runs real brokers over TCP"
 """The second half of each sentence."""
-_LIBRARIES: Final = ("aiokafka", "tautolog.sim.programs.redis")
+_CONFLUENT: Final = "tautolog.sim.programs.confluent.installation"
+_LIBRARIES: Final = ("aiokafka", "tautolog.sim.programs.redis", _CONFLUENT)
 """Modules that `pinned` must find. The runs also start faster if they are loaded."""
 _COMPILED: Final = {
-    "confluent_kafka": ("Producer", "Consumer", "AdminClient", "_ProducerImpl", "_ConsumerImpl", "_AdminClientImpl"),
     "uvloop": ("new_event_loop", "install", "run", "Loop", "EventLoopPolicy"),
 }
 """Modules that bring their own threads or their own event loop, and the names that begin to use them."""
@@ -146,6 +146,8 @@ def refuse(project: Path) -> dict[int, Any]:
     Return the substitutes for values that modules may have imported, by the ids of the originals.
     """
     _project[0] = project
+    if confluent := sys.modules.get(_CONFLUENT):
+        confluent.install(stop)
 
     def guard(owner: Any, name: str, what: str) -> None:
         real = getattr(owner, name)

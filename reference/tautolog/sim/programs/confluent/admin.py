@@ -1,0 +1,134 @@
+"""The compiled base of `AdminClient`: it creates, grows and deletes topics. Its subclass makes a future for each topic."""
+
+from __future__ import annotations
+
+from collections.abc import Callable
+from concurrent.futures import Future
+from typing import Any, Final
+
+from confluent_kafka import KafkaError
+
+from tautolog.protocol.messages._base import Message
+from tautolog.protocol.messages.api_keys import CREATE_PARTITIONS, CREATE_TOPICS, DELETE_TOPICS
+from tautolog.protocol.messages.create_partitions import (
+    CreatePartitionsAssignment,
+    CreatePartitionsRequest,
+    CreatePartitionsTopic,
+)
+from tautolog.protocol.messages.create_topics import (
+    CreatableReplicaAssignment,
+    CreatableTopic,
+    CreatableTopicConfig,
+    CreateTopicsRequest,
+)
+from tautolog.protocol.messages.delete_topics import DeleteTopicsRequest
+from tautolog.sim.programs.confluent.client import Client, error_of, seconds_of
+from tautolog.sim.programs.confluent.settings import failure
+from tautolog.sim.programs.threads import current_thread
+
+OPERATION_S: Final = 60
+"""How long a broker waits for the result by default."""
+
+
+class Admin(Client):
+    """The methods have the arguments of `cimpl._AdminClientImpl`."""
+
+    closed_text = "AdminClient has been closed"
+    _unfinished: tuple[Callable[[Any], None], ...] = ()
+
+    def __len__(self) -> int:
+        return len(self.node.events)
+
+    def __exit__(self, *_: object) -> None:
+        self._stop()
+
+    def _stop(self) -> None:
+        for finish in self._unfinished:
+            finish(failure(KafkaError._DESTROY, "Handle is terminating"))
+        super()._stop()
+
+    def poll(self, timeout: float = -1) -> int:
+        """Call `error_cb`."""
+        self._await_event(seconds_of(timeout))
+        count = len(self.node.events)
+        for _ in range(count):
+            self._serve_error(self.node.events.popleft())
+        return count
+
+    def create_topics(
+        self,
+        topics: list[Any],
+        future: Future[Any],
+        *,
+        validate_only: bool = False,
+        request_timeout: float = -1,
+        operation_timeout: float = -1,
+    ) -> None:
+        """Create topics."""
+        wanted = [
+            CreatableTopic(
+                one.topic,
+                -1 if one.replica_assignment else one.num_partitions,
+                one.replication_factor,
+                [CreatableReplicaAssignment(*item) for item in enumerate(one.replica_assignment or ())],
+                [CreatableTopicConfig(name, str(value)) for name, value in (one.config or {}).items()],
+            )
+            for one in topics
+        ]
+        body = CreateTopicsRequest(wanted, _operation_ms(operation_timeout), validate_only)
+        self._request(CREATE_TOPICS, body, "topics", future, request_timeout)
+
+    def create_partitions(
+        self,
+        topics: list[Any],
+        future: Future[Any],
+        *,
+        validate_only: bool = False,
+        request_timeout: float = -1,
+        operation_timeout: float = -1,
+    ) -> None:
+        """Add partitions to topics."""
+        wanted = [
+            CreatePartitionsTopic(
+                one.topic,
+                one.new_total_count,
+                [CreatePartitionsAssignment(replicas) for replicas in one.replica_assignment or ()] or None,
+            )
+            for one in topics
+        ]
+        body = CreatePartitionsRequest(wanted, _operation_ms(operation_timeout), validate_only)
+        self._request(CREATE_PARTITIONS, body, "results", future, request_timeout)
+
+    def delete_topics(
+        self, topics: list[str], future: Future[Any], *, request_timeout: float = -1, operation_timeout: float = -1
+    ) -> None:
+        """Delete topics."""
+        body = DeleteTopicsRequest(topic_names=list(topics), timeout_ms=_operation_ms(operation_timeout))
+        self._request(DELETE_TOPICS, body, "responses", future, request_timeout)
+
+    def _request(self, key: int, body: Message, field: str, future: Future[Any], timeout: float) -> None:
+        """Send a request to any broker. `field` is the list of topics in the answer."""
+        node, threads, results = self.node, current_thread().threads, list[Any]()
+
+        def finish(result: Any) -> None:
+            """The callbacks of a future can block, so they need a thread."""
+            if not results:
+                results.append(result)
+                set_it = future.set_exception if isinstance(result, Exception) else future.set_result
+                threads.start(lambda: set_it(result))
+
+        def accept(answer: Any) -> bool:
+            finish({one.name: error_of(one.error_code, one.error_message) for one in getattr(answer, field)})
+            return True
+
+        def begin() -> None:
+            wait_ms = int(timeout * 1000) if timeout > 0 else node.settings["socket.timeout.ms"]
+            node.after(wait_ms, lambda: finish(failure(KafkaError._TIMED_OUT, "Failed while waiting for controller")))
+            node.ask(node.any_broker, key, body, accept, is_wanted=lambda: not results, highest=5)
+
+        self._unfinished += (finish,)
+        self.background.run(begin)
+
+
+def _operation_ms(timeout: float) -> int:
+    return int(1000 * (timeout if timeout >= 0 else OPERATION_S))

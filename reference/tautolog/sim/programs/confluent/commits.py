@@ -1,0 +1,170 @@
+"""The requests of a consumer about its group's offsets, with librdkafka's rules for retries.
+
+A commit waits for a coordinator at most for `session.timeout.ms`, and is sent at most three times. Commits do not wait for each other.
+"""
+
+from __future__ import annotations
+
+from collections.abc import Callable
+from itertools import takewhile
+from typing import TYPE_CHECKING, Any, Final, NamedTuple
+
+import attrs
+from confluent_kafka import OFFSET_INVALID, KafkaError
+
+from tautolog.protocol.errors import ErrorCode
+from tautolog.protocol.messages.api_keys import OFFSET_COMMIT, OFFSET_FETCH
+from tautolog.protocol.messages.offset_commit import (
+    OffsetCommitRequest,
+    OffsetCommitRequestPartition,
+    OffsetCommitRequestTopic,
+    OffsetCommitResponse,
+)
+from tautolog.protocol.messages.offset_fetch import OffsetFetchRequest, OffsetFetchRequestTopic
+from tautolog.protocol.topic_partition import TopicPartition, by_topic_name
+from tautolog.sim.clients.link import Destination, Outcome
+
+if TYPE_CHECKING:
+    from tautolog.sim.programs.confluent.reading import Reading
+
+ATTEMPTS: Final = 3
+MOVED: Final = (
+    ErrorCode.NOT_COORDINATOR,
+    ErrorCode.COORDINATOR_NOT_AVAILABLE,
+    KafkaError._TRANSPORT,
+    KafkaError._TIMED_OUT,
+)
+"""After these errors, the consumer looks for the coordinator again."""
+RETRIABLE: Final = (
+    *MOVED,
+    ErrorCode.COORDINATOR_LOAD_IN_PROGRESS,
+    ErrorCode.REQUEST_TIMED_OUT,
+    ErrorCode.STALE_MEMBER_EPOCH,
+)
+
+
+class Offset(NamedTuple):
+    """An offset, with the application's text for it."""
+
+    offset: int
+    metadata: str | None = None
+
+
+@attrs.define(eq=False)
+class Commit:
+    """One commit. Partitions with a negative offset are not sent. With `is_reported`, it becomes an event for `on_commit`."""
+
+    offsets: dict[TopicPartition, Offset]
+    is_reported: bool
+    error: int | None = None
+    """None until the commit has ended. As in librdkafka, it is 0 if at least one partition has no error."""
+    errors: dict[TopicPartition, int] = attrs.field(factory=dict)
+    attempts: int = 0
+    deadline_ms: int = 0
+
+
+class Commits:
+    """The commits of one consumer."""
+
+    def __init__(self, node: Reading) -> None:
+        self.open = 0
+        """How many commits have not ended."""
+        self._node = node
+        self._member = node.group.member
+        self._waiting: list[Commit] = []
+
+    def begin(self, commit: Commit, error: int = 0) -> None:
+        """Send a commit, or end it with `error`."""
+        self.open += 1
+        if self._node.fatal:
+            self._end(commit, KafkaError._FATAL)
+        elif error or all(one.offset < 0 for one in commit.offsets.values()):
+            self._end(commit, error or KafkaError._NO_OFFSET)
+        else:
+            self._queue(commit)
+
+    def _queue(self, commit: Commit) -> None:
+        commit.deadline_ms = self._node.now.monotonic_ms + self._node.settings["session.timeout.ms"]
+        self._waiting.append(commit)
+
+    def advance(self) -> None:
+        """Send the commits that wait, if the coordinator is known."""
+        waiting, self._waiting = self._waiting, []
+        for commit in waiting:
+            if coordinator := self._node.group.coordinator():
+                self._send(commit, coordinator)
+            elif self._node.now.monotonic_ms >= commit.deadline_ms:
+                self._end(commit, KafkaError._WAIT_COORD)
+            else:
+                self._waiting.append(commit)
+
+    def _send(self, commit: Commit, coordinator: Destination) -> None:
+        member, offsets = self._member, commit.offsets
+        topics = [
+            OffsetCommitRequestTopic(topic, partitions=[_entry(index, offsets[topic, index]) for index in indexes])
+            for topic, indexes in by_topic_name([one for one in offsets if offsets[one].offset >= 0]).items()
+        ]
+        member_id, generation = member.member_id, member.generation
+        body = OffsetCommitRequest(member.group_id, generation, member_id, member.joined_as, topics=topics)
+
+        def finish(outcome: Outcome) -> None:
+            error = self._take_answer(commit, outcome)
+            if error in MOVED and member.coordinator == coordinator:
+                member.coordinator_lost()
+            if error in RETRIABLE and commit.attempts < ATTEMPTS:
+                self._node.after(self._node.backoff_ms(commit.attempts), lambda: self._queue(commit))
+                return
+            if error in {ErrorCode.UNKNOWN_MEMBER_ID, ErrorCode.ILLEGAL_GENERATION, ErrorCode.FENCED_INSTANCE_ID}:
+                member.commit_refused(error, member_id, generation)
+            self._end(commit, error)
+
+        commit.attempts += 1
+        self._node.call(coordinator, OFFSET_COMMIT, lambda _: body, finish, highest=9)
+
+    def _take_answer(self, commit: Commit, outcome: Any) -> int:
+        if not isinstance(outcome, OffsetCommitResponse):
+            return KafkaError._TIMED_OUT if outcome.reason == "timed out" else KafkaError._TRANSPORT
+        commit.errors = {
+            (topic.name, one.partition_index): one.error_code for topic in outcome.topics for one in topic.partitions
+        }
+        for partition, error in commit.errors.items():
+            if not error:
+                self._node.partition(partition).committed = commit.offsets[partition].offset
+        return min(commit.errors.values(), key=bool)
+
+    def _end(self, commit: Commit, error: int) -> None:
+        self.open -= 1
+        commit.error = error
+        if commit.is_reported and self._node.settings["on_commit"]:
+            events = self._node.events  # `on_commit` does not wait behind the fetched records
+            events.insert(sum(1 for _ in takewhile(lambda one: isinstance(one, Commit), events)), commit)
+
+    def fetch(
+        self,
+        partitions: list[TopicPartition],
+        take: Callable[[dict[TopicPartition, Offset]], None],
+        is_wanted: Callable[[], bool],
+    ) -> None:
+        """Ask for the committed offsets of these partitions until `take` gets them, or nobody wants them."""
+
+        def accept(answer: Any) -> bool:
+            found = {(topic.name, one.partition_index): one for topic in answer.topics for one in topic.partitions}
+            if answer.error_code in MOVED:
+                self._member.coordinator_lost()
+            if answer.error_code or any(one.error_code == ErrorCode.UNSTABLE_OFFSET_COMMIT for one in found.values()):
+                return False
+            known = {
+                name: Offset(one.committed_offset, one.metadata)
+                for name, one in found.items()
+                if one.committed_offset >= 0
+            }
+            take({partition: known.get(partition, Offset(OFFSET_INVALID)) for partition in partitions})
+            return True
+
+        topics = [OffsetFetchRequestTopic(*item) for item in by_topic_name(partitions).items()]
+        body = OffsetFetchRequest(self._member.group_id, topics, require_stable=self._node.committed_only)
+        self._node.ask(self._node.group.coordinator, OFFSET_FETCH, body, accept, is_wanted=is_wanted, highest=7)
+
+
+def _entry(index: int, offset: Offset) -> OffsetCommitRequestPartition:
+    return OffsetCommitRequestPartition(index, offset.offset, committed_metadata=offset.metadata or "")

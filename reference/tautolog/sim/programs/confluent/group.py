@@ -1,0 +1,186 @@
+"""A consumer's part in its group, with librdkafka's order of steps.
+
+The member joins and sends heartbeats in the background. But each change of its partitions is an event that the application must poll.
+Until then nothing is fetched, and the member does not join again. So a slow application delays a rebalance.
+
+Partitions are *lost* when the group has removed the member, when no heartbeat was answered for `session.timeout.ms`, or when the
+application has not polled for `max.poll.interval.ms`. Their stored offsets are not committed.
+"""
+
+from __future__ import annotations
+
+import re
+from typing import TYPE_CHECKING, Final, NamedTuple
+
+from confluent_kafka import KafkaError
+
+from tautolog.protocol.errors import ErrorCode
+from tautolog.protocol.topic_partition import TopicPartition
+from tautolog.sim.clients.group import Phase
+from tautolog.sim.clients.link import Destination
+from tautolog.sim.programs.confluent.members import ClassicMember, ConsumerMember
+from tautolog.sim.programs.confluent.message import error_message
+
+if TYPE_CHECKING:
+    from tautolog.sim.programs.confluent.reading import Reading
+
+CHECK_MS: Final = 500
+"""How often the timeouts are checked, as in librdkafka."""
+
+
+class Rebalance(NamedTuple):
+    """The event for `on_assign`, `on_revoke` or `on_lost`."""
+
+    callback: str
+    partitions: list[TopicPartition]
+
+
+class Group:
+    """The subscription of one consumer, and the `Owner` of its membership."""
+
+    def __init__(self, node: Reading) -> None:
+        settings = node.settings
+        self.member = (ConsumerMember if settings["group.protocol"] == "consumer" else ClassicMember)(
+            node,
+            self,
+            group_id=settings["group.id"],
+            assignors=settings["partition.assignment.strategy"],
+            session_timeout_ms=settings["session.timeout.ms"],
+            heartbeat_interval_ms=settings["heartbeat.interval.ms"],
+            max_poll_interval_ms=settings["max.poll.interval.ms"],
+            instance_id=settings["group.instance.id"],
+        )
+        if isinstance(self.member, ConsumerMember):
+            self.member.wishes = self.member.wishes._replace(assignor=settings["group.remote.assignor"])
+        self.subscription: list[str] = []
+        self.awaited = 0
+        """How many rebalance events the application has not served."""
+        self.is_lost = False
+        """Whether the assigned partitions are lost, and the application has not given them up yet."""
+        self.is_leaving = False
+        """Whether the member must leave, or waits for the answer to that."""
+        self._node = node
+        self._owned: list[TopicPartition] | None = None
+        """The partitions that the member has after these events. None: it has no assignment, not even an empty one."""
+        self._must_report_loss = False
+        self._missing: list[str] = []
+        self._polling = 0
+        self._polled_ms = 0
+        self._is_too_slow = False
+
+    # for the application
+
+    def subscribe(self, topics: list[str]) -> None:
+        """Replace the subscription. A name that begins with ^ is a regular expression. Without names, leave the group."""
+        self.subscription, self._missing, self.is_leaving = topics, [], not topics
+        for topic in topics:
+            if not topic.startswith("^"):
+                self._node.want(topic)
+        if topics:
+            self._node.renew_metadata()
+        else:
+            self.member.topics = []
+
+    def count_poll(self, change: int) -> None:
+        """Note that a thread begins or ends a poll."""
+        self._polling += change
+        self._polled_ms, self._is_too_slow = self._node.now.monotonic_ms, False
+
+    def served(self) -> None:
+        """Note that the application has served a rebalance event."""
+        self.awaited -= 1
+        self.is_lost = False
+
+    @property
+    def has_patterns(self) -> bool:
+        """Whether the subscription needs the names of all topics."""
+        return any(topic.startswith("^") for topic in self.subscription)
+
+    @property
+    def is_steady(self) -> bool:
+        """Whether no rebalance goes on."""
+        return not self.awaited and (not self.subscription or self.member.phase is Phase.STABLE)
+
+    def coordinator(self) -> Destination | None:
+        """The group's coordinator. If it is not known, the member looks for it."""
+        self.member.look_for_coordinator()
+        return self.member.coordinator
+
+    # steps
+
+    def match_topics(self) -> None:
+        """Join with the subscribed topics that exist, and report each of the others once."""
+        known = self._node.topics
+        existing = sorted(name for name, view in known.items() if view.error != ErrorCode.UNKNOWN_TOPIC_OR_PARTITION)
+        matched: dict[str, None] = {}
+        for wanted in self.subscription:
+            is_pattern = wanted.startswith("^")
+            found = [name for name in existing if (re.search(wanted, name) if is_pattern else name == wanted)]
+            matched |= dict.fromkeys(found)
+            if not found and wanted not in known and not self.has_patterns:
+                return  # the next answer has it
+            if not found and wanted not in self._missing:
+                self._missing.append(wanted)
+                reason = f"Subscribed topic not available: {wanted}: Broker: Unknown topic or partition"
+                self._node.events.append(error_message(KafkaError.UNKNOWN_TOPIC_OR_PART, reason, wanted))
+        if list(matched) != self.member.topics:
+            self.member.subscribe(list(matched))
+
+    def check_regularly(self) -> None:
+        """End the membership if the application or the coordinator has been silent for too long."""
+        node, limit_ms = self._node, self.member.max_poll_interval_ms
+        node.after(CHECK_MS, self.check_regularly)
+        self.member.check_session()
+        excess_ms = node.now.monotonic_ms - self._polled_ms - limit_ms
+        if excess_ms > 0 and self.subscription and node.assigned and not self._polling and not self._is_too_slow:
+            self._is_too_slow = True
+            reason = f"Application maximum poll interval ({limit_ms}ms) exceeded by {excess_ms}ms"
+            node.events.append(error_message(KafkaError._MAX_POLL_EXCEEDED, reason))
+            self.member.drop_out()
+
+    def advance(self) -> None:
+        """Take the next step of a rebalance, if the application and the commits have finished the last one."""
+        node, member = self._node, self.member
+        if member.phase is Phase.FENCED and not node.fatal:
+            node.fatal = KafkaError(KafkaError.FENCED_INSTANCE_ID, fatal=True)
+            node.events.append(error_message(KafkaError._FATAL, f"Fatal error: {node.fatal.str()}"))
+        if self.awaited or node.fatal:
+            return
+        is_lost, self._must_report_loss = self._must_report_loss, False
+        gives_up_all = is_lost or not member.topics or (member.must_join and not member.cooperative)
+        if gives_up_all and self._owned is not None:
+            owned, self._owned = self._owned, None
+            if owned or not member.cooperative:
+                self.is_lost = is_lost
+                self._announce("on_lost" if is_lost else "on_revoke", owned)
+                return
+        if node.commits.open and (self._owned is None or member.has_revoked):
+            return
+        if self.is_leaving:
+            member.leave_once(lambda: setattr(self, "is_leaving", False))
+        elif not self._is_too_slow:
+            member.poll()
+
+    def _announce(self, callback: str, partitions: list[TopicPartition]) -> None:
+        self._node.interrupt(self._node.assigned)
+        self._node.events.append(Rebalance(callback, sorted(partitions)))
+        self.awaited += 1
+
+    # the `Owner` of the membership
+
+    def before_join(self) -> list[TopicPartition]:
+        """The partitions that the member keeps."""
+        return self._owned or []
+
+    def on_assigned(self, partitions: list[TopicPartition]) -> list[TopicPartition]:
+        """Announce an assignment. Return the partitions that it takes away."""
+        before, self._owned = self._owned or [], partitions
+        revoked = [partition for partition in before if partition not in partitions]
+        if revoked:
+            self._announce("on_revoke", revoked)
+        self._announce("on_assign", [partition for partition in partitions if partition not in before])
+        return revoked
+
+    def on_lost(self) -> None:
+        """The group has removed the member."""
+        self._must_report_loss = True

@@ -1,0 +1,32 @@
+"""Runs the scenarios with librdkafka on real brokers. As a program, it records what they see."""
+
+from __future__ import annotations
+
+from concurrent.futures import ThreadPoolExecutor
+
+from support.confluent import consuming, producing  # noqa: F401  # they register their scenarios
+from support.confluent.observer import BROKER_CONFIG, RECORDED, SCENARIOS, WITH_FAULTS, Observer
+from tautolog.testing import Kafka
+
+
+def run_all(names: list[str]) -> dict[str, list[str]]:
+    """The scenarios mostly wait, so several run at the same time."""
+
+    def run(name: str, kafka: Kafka) -> list[str]:
+        observer = Observer(name, kafka.bootstrap, kafka)
+        SCENARIOS[name](observer)
+        return observer.lines
+
+    def run_with_faults() -> dict[str, list[str]]:
+        with Kafka(config=BROKER_CONFIG) as own:
+            return {name: run(name, own) for name in names if name in WITH_FAULTS}
+
+    with Kafka(config=BROKER_CONFIG) as shared, ThreadPoolExecutor(6) as pool:
+        faulty = pool.submit(run_with_faults)
+        others = {name: pool.submit(run, name, shared) for name in names if name not in WITH_FAULTS}
+        return {name: others[name].result() if name in others else faulty.result()[name] for name in names}
+
+
+if __name__ == "__main__":
+    parts = ["\n".join([f"# {name}", *lines]) for name, lines in run_all(sorted(SCENARIOS)).items()]
+    RECORDED.write_text("\n\n".join(parts) + "\n", encoding="utf-8")
