@@ -5,6 +5,7 @@ nav:
       - how-to/test-my-application.md
       - how-to/simulate-my-application.md
       - reference/testing.md
+      - reference/simulated-confluent-kafka.md
       - explanation/experiments.md
       - how-to/check-your-kafka.md
       - reference/checkers.md
