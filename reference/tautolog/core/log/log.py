@@ -513,14 +513,17 @@ class Log:
                 if record.offset >= from_offset:
                     yield record
 
-    def searching(self, timestamp: int | None) -> Steps[TimestampOffset | None]:
-        """Return the first record with this timestamp or a later one. With None, the first one with the largest timestamp."""
+    def searching(self, timestamp: int | None, start_offset: int = 0) -> Steps[TimestampOffset | None]:
+        """Return the first record with this timestamp or a later one. With None, the first one with the largest timestamp.
+
+        Records below `start_offset` do not count: a tiered log keeps them for a moment after its start has moved in the metadata.
+        """
         segments, peaks = self._segments, self._reader.peaks
         if timestamp is None:
-            found = yield from restarting(lambda: newest(segments, self.start_offset), self._version)
+            found = yield from restarting(lambda: newest(segments, max(start_offset, self.start_offset)), self._version)
         else:
             found = yield from restarting(
-                lambda: first_at(segments, peaks, timestamp, self.start_offset), self._version
+                lambda: first_at(segments, peaks, timestamp, max(start_offset, self.start_offset)), self._version
             )
         if found is not None and self.start_offset <= found.offset < self.unchecked_from:
             self.read_checked(found.offset, 0, self.end_offset, at_least_one=True)
@@ -532,9 +535,9 @@ class Log:
     def _version(self) -> int:
         return self._reader.version
 
-    def lookup_timestamp(self, timestamp: int) -> TimestampOffset | None:
+    def lookup_timestamp(self, timestamp: int, start_offset: int = 0) -> TimestampOffset | None:
         """Do all of `searching` now."""
-        return finish(self.searching(timestamp))
+        return finish(self.searching(timestamp, start_offset))
 
     def max_timestamp(self) -> TimestampOffset | None:
         """Do all of `searching(None)` now."""

@@ -214,7 +214,7 @@ class ShareLeader:
                 then(end_offset if found is None else min(found.offset, end_offset))
 
         try:
-            local = partition.log.lookup_timestamp(timestamp)
+            local = partition.log.lookup_timestamp(timestamp, partition.log_start_offset)
         except (StorageError, RecordsError) as problem:
             then(str(problem))
             return

@@ -108,3 +108,12 @@ def test_last_stable_offset_is_not_below_a_start_that_the_log_has_not_applied():
     assert partition.last_stable_offset == 0
     partition.remote.start_at(2)
     assert (partition.log.start_offset, partition.log_start_offset, partition.last_stable_offset) == (0, 2, 2)
+
+
+@pytest.mark.parametrize("timestamp", [WALL_MS, list_offsets.MAX_TIMESTAMP])
+def test_search_skips_deleted_records_that_are_still_on_the_disk(timestamp, monkeypatch):
+    world = TieredCluster().create_tiered()
+    for time in (90, 1, 2):
+        assert world.append([Record(0, WALL_MS + time, None, b"value")]).error_code == 0
+    monkeypatch.setattr(world.partition.remote, "start_offset", 2)  # the local start follows in a later step
+    assert world.list_offset(timestamp).offset == 2
