@@ -296,6 +296,9 @@ class Transactions(Rule):
         if raised and (answer.producer_id, answer.producer_epoch) == (body.producer_id, body.producer_epoch):
             text = f"transaction {body.transactional_id} ends, but its producer keeps epoch {body.producer_epoch}"
             node.fail(text, Guarantee.FENCED_PRODUCER)
+        last = self._committed.get(body.producer_id)
+        if not raised and not body.committed and last and last.epoch == body.producer_epoch and last.state in COMMITTED:
+            return  # the next transaction has no partition yet, so its abort decides nothing (`early_begins`)
         if (body.producer_id, body.producer_epoch + raised, body.committed) not in self._decisions and not self._lost:
             text = f"the end of transaction {body.transactional_id} is confirmed, but no such decision is committed"
             node.fail(text, Guarantee.CONFIRMED_IS_COMMITTED)

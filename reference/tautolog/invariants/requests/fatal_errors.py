@@ -68,11 +68,14 @@ class _Numbers:
     """The first one of each batch that a leader has appended."""
     forgotten: bool = False
     """Whether a leader has taken a batch out of order, because it did not know the producer."""
+    expires_ms: int | None = None
+    """The time of day at which a partition may forget the producer. A later marker or a remembered refusal then hides this."""
 
-    def may_not_fit(self, sequence: int) -> bool:
+    def may_not_fit(self, sequence: int, wall_ms: int) -> bool:
         """Whether a leader may refuse a batch that begins here."""
         too_old = sum(other > sequence for other in self.appended) >= _REMEMBERED_BATCHES
-        return sequence > self.confirmed_below or self.forgotten or too_old
+        expired = self.expires_ms is not None and self.expires_ms <= wall_ms
+        return sequence > self.confirmed_below or self.forgotten or too_old or expired
 
 
 class FatalErrors(Rule):
@@ -122,6 +125,7 @@ class FatalErrors(Rule):
         last = next((one for one in earlier if (one.producer_id, one.producer_epoch) == who), None)
         numbers = self._numbers[*who, replica.committed.topic, replica.committed.partition]
         numbers.appended.add(batch.base_sequence)
+        numbers.expires_ms = batch.max_timestamp + replica.node.broker.config.get_int("producer.id.expiration.ms")
         numbers.forgotten |= batch.base_sequence != (last.base_sequence + last.last_offset_delta + 1 if last else 0)
 
     def _changed(self, node: Node, record: Record) -> None:
@@ -201,7 +205,7 @@ class FatalErrors(Rule):
                     _fail(heard, error, f"{who} has sent sequence number {batch.base_sequence} to {name}-{part.index}")
 
     def _may_be_refused(self, batch: Batch, error: int, numbers: _Numbers) -> bool:
-        if error in _OF_A_GAP and numbers.may_not_fit(batch.base_sequence):
+        if error in _OF_A_GAP and numbers.may_not_fit(batch.base_sequence, self.observer.latest_wall_ms):
             return True
         ended = batch.is_transactional and self._has_ended(batch.producer_id, batch.producer_epoch)
         return ended and error in _OF_AN_ENDED_EPOCH | _OF_A_GAP
