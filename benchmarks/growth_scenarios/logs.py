@@ -6,11 +6,11 @@ from collections.abc import Iterator
 
 from benchmarks.growth_scenarios.cluster import CHECK_MS, Cluster
 from tautolog.protocol.messages.describe_producers import DescribeProducersRequest, TopicRequest
-from tautolog.protocol.messages.fetch import FetchPartition, FetchRequest, FetchTopic, PartitionData
+from tautolog.protocol.messages.fetch import PartitionData
 from tautolog.protocol.messages.init_producer_id import InitProducerIdRequest
-from tautolog.protocol.messages.list_offsets import ListOffsetsPartition, ListOffsetsRequest, ListOffsetsTopic
 from tautolog.protocol.records.batch import batches
 from tautolog.protocol.records.record import build
+from tautolog.sim import requests
 from tautolog.sim.object_store import URL
 
 TOPIC = "orders"
@@ -138,8 +138,8 @@ def read(cluster: Cluster, isolation_level: int = 0, max_bytes: int = 1 << 20) -
     """Fetch the whole partition, and return the answers."""
     parts, offset = [], 0
     while not parts or offset < parts[-1].last_stable_offset:
-        wanted = [FetchTopic(TOPIC, partitions=[FetchPartition(0, fetch_offset=offset, partition_max_bytes=max_bytes)])]
-        answer = cluster.call(PLACE, 12, FetchRequest(isolation_level=isolation_level, topics=wanted))
+        body = requests.fetch(TOPIC, offset, limit=max_bytes, isolation_level=isolation_level)
+        answer = cluster.call(PLACE, 12, body)
         parts.append(answer.responses[0].partitions[0])
         offset = max(batch.last_offset for batch in batches(parts[-1].records)) + 1
     return parts
@@ -150,7 +150,7 @@ def _records(log) -> int:
 
 
 def _offsets(cluster: Cluster, times: list[int]) -> list[int]:
-    asked = (ListOffsetsRequest(-1, 0, [ListOffsetsTopic(TOPIC, [ListOffsetsPartition(0, -1, at)])]) for at in times)
+    asked = (requests.list_offsets(TOPIC, at) for at in times)
     return [answer.topics[0].partitions[0].offset for answer in cluster.call_all(PLACE, 7, asked)]
 
 

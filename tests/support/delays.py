@@ -18,7 +18,7 @@ YEAR = 365 * DAY
 WAIT, DUE = "orders.wait.shop", "orders.due.shop"
 
 
-class Run(NamedTuple):
+class HandlerCall(NamedTuple):
     """A message in a handler. `late` is in seconds, by the clock of that worker."""
 
     number: int
@@ -55,7 +55,7 @@ class Shop:
         async def process(given):
             for order in given if isinstance(given, list) else [given]:
                 due = int(dict(order.headers).get("tautolog.deliver_at", time.time() * 1000))
-                self.runs.append(Run(int(order.value), time.time() - due / 1000, order))
+                self.runs.append(HandlerCall(int(order.value), time.time() - due / 1000, order))
                 if self.guarantee == "transactional":
                     order.transaction.send("effects", order.value)
                 elif self.guarantee == "inbox":

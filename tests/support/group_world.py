@@ -8,7 +8,7 @@ from __future__ import annotations
 
 from types import SimpleNamespace
 
-from support.metadata import Topics
+from support.metadata import WrittenMetadata
 from support.share_states import ShareCoordinators
 from support.stepper import NoDelays, PartOfBroker
 from tautolog.core.configs.broker import BrokerConfig
@@ -95,7 +95,7 @@ class GroupWorld(PartOfBroker):
         self.outbox = []
         self.reports = []
         self.metadata = Metadata()
-        self.controller = Topics(self.metadata, self.node_id, self.endpoint, self.chance.uuid)
+        self.controller = WrittenMetadata(self.metadata, self.node_id, self.endpoint, self.chance.uuid)
         for topic in topics:
             self.controller.know(topic)
         self.groups = GroupCoordinator(

@@ -17,7 +17,7 @@ from tautolog.core.metadata.records import (
 TOPIC = 2
 
 
-class Topics:
+class WrittenMetadata:
     """Metadata for tests, as records that the quorum would commit."""
 
     def __init__(self, metadata, node_id, endpoint, next_id):

@@ -16,7 +16,7 @@ from tautolog.sim.world import World
 DAY_MS = 86_400_000
 
 
-class Mistakes(Lab):
+class ClusterForMistakes(Lab):
     """A cluster with the topic `orders`, which has one partition on all brokers. Without `started`, no node runs yet."""
 
     def __init__(self, count=3, settings=(), configs=(), *, seed=1, without=(), started=True, **options):

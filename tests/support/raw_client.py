@@ -11,9 +11,9 @@ from tautolog.protocol.codec import decode_response, encode_request
 from tautolog.protocol.messages._base import Message
 from tautolog.protocol.messages.create_topics import CreatableTopic, CreateTopicsRequest
 from tautolog.protocol.messages.fetch import FetchPartition, FetchRequest, FetchTopic
-from tautolog.protocol.messages.list_offsets import ListOffsetsPartition, ListOffsetsRequest, ListOffsetsTopic
-from tautolog.protocol.messages.produce import PartitionProduceData, ProduceRequest, TopicProduceData
+from tautolog.protocol.messages.produce import ProduceRequest
 from tautolog.protocol.records.record import build
+from tautolog.sim import requests
 
 PRODUCE, FETCH, LIST_OFFSETS, CREATE_TOPICS = 0, 1, 2, 19
 
@@ -93,8 +93,7 @@ class RawClient:
 
     def end_offset(self, topic: str, partition: int = 0) -> int:
         """The offset that the next record will get."""
-        wanted = ListOffsetsTopic(name=topic, partitions=[ListOffsetsPartition(partition, -1, -1)])
-        answer = self.ask(LIST_OFFSETS, 4, ListOffsetsRequest(replica_id=-1, topics=[wanted]))
+        answer = self.ask(LIST_OFFSETS, 4, requests.list_offsets(topic, -1, partition))
         offset: int = answer.topics[0].partitions[0].offset
         return offset
 
@@ -106,8 +105,7 @@ def batch(values: list[bytes]) -> bytes:
 
 def produce_request(topic: str, records: bytes, partition: int = 0, acks: int = -1) -> ProduceRequest:
     """A Produce request for one partition."""
-    data = TopicProduceData(name=topic, partition_data=[PartitionProduceData(index=partition, records=records)])
-    return ProduceRequest(acks=acks, timeout_ms=10_000, topic_data=[data])
+    return requests.produce(topic, records, partition, acks=acks, timeout_ms=10_000)
 
 
 def fetch_request(

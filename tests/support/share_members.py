@@ -8,9 +8,8 @@ from tautolog.protocol.messages import initialize_share_group_state as initializ
 from tautolog.protocol.messages import read_share_group_state as reading
 from tautolog.protocol.messages import share_acknowledge as acknowledging
 from tautolog.protocol.messages import share_fetch as fetching
-from tautolog.protocol.messages.delete_records import DeleteRecordsPartition, DeleteRecordsRequest, DeleteRecordsTopic
-from tautolog.protocol.messages.produce import PartitionProduceData, ProduceRequest, TopicProduceData
 from tautolog.protocol.records.record import build, records
+from tautolog.sim import requests
 
 GROUP = "workers"
 
@@ -33,16 +32,13 @@ class ShareWorld:
 
     def produce(self, *values, **header):
         """Write one batch, and return the error."""
-        data = TopicProduceData(
-            "orders", self.topic_id, [PartitionProduceData(0, build([(None, v) for v in values], **header))]
-        )
-        answer = self.world.ask(ProduceRequest(None, -1, 1000, [data]), 13)
+        body = requests.produce("orders", build([(None, v) for v in values], **header), topic_id=self.topic_id)
+        answer = self.world.ask(body, 13)
         return answer.responses[0].partition_responses[0].error_code
 
     def delete_records(self, offset):
         """Delete the records below `offset`."""
-        topic = DeleteRecordsTopic("orders", [DeleteRecordsPartition(0, offset)])
-        assert self.world.ask(DeleteRecordsRequest([topic], 1000), 2).topics[0].partitions[0].error_code == 0
+        assert self.world.ask(requests.delete_records("orders", offset), 2).topics[0].partitions[0].error_code == 0
 
     def stored(self, leader_epoch=0):
         """The start offset and the batches that the share coordinator has."""

@@ -7,7 +7,7 @@ from __future__ import annotations
 
 from types import SimpleNamespace
 
-from support.metadata import Topics
+from support.metadata import WrittenMetadata
 from support.stepper import WALL_MS, Counting, PartOfBroker
 from tautolog.core.configs.broker import BrokerConfig
 from tautolog.core.metadata.publisher import Metadata
@@ -20,8 +20,8 @@ from tautolog.core.remote.reading import RemoteReads
 from tautolog.core.runtime.node import Disconnect, Peer, Reply, Report
 from tautolog.core.runtime.ports import Instant
 from tautolog.protocol.messages.fetch import FetchPartition, FetchRequest, FetchTopic, ForgottenTopic, ReplicaState
-from tautolog.protocol.messages.produce import PartitionProduceData, ProduceRequest, TopicProduceData
 from tautolog.protocol.records.record import Record, build
+from tautolog.sim import requests
 from tautolog.sim.disk import SimDisk
 
 START = Instant(1_000, WALL_MS)
@@ -44,7 +44,7 @@ class SmallBroker(PartOfBroker):
         self.refused_batches = RefusedBatches()
         self.fetches = Fetches(self, self.metadata, self.config, self.replicas, self.quotas)
         self.metadata.subscribe(self.replicas.changed)
-        self.controller = Topics(self.metadata, self.node_id, self.endpoint, self.chance.uuid)
+        self.controller = WrittenMetadata(self.metadata, self.node_id, self.endpoint, self.chance.uuid)
         for topic in topics:
             self.controller.know(topic)
         self.metadata.publish()
@@ -78,10 +78,8 @@ class SmallBroker(PartOfBroker):
     def produce(self, topic, records, *, index=0, version=9, acks=-1, transactional_id=None, client_id="test"):
         """Send records to one partition, and return the answer for it."""
         name, topic_id = (topic, bytes(16)) if version < 13 else ("", topic)
-        data = [TopicProduceData(name, topic_id, [PartitionProduceData(index, records)])]
-        answer = self.ask(
-            "produce", ProduceRequest(transactional_id, acks, 1000, data), version, client_id=client_id, token="produce"
-        )
+        body = requests.produce(name, records, index, topic_id=topic_id, transactional_id=transactional_id, acks=acks)
+        answer = self.ask("produce", body, version, client_id=client_id, token="produce")
         return None if answer is None else answer.responses[0].partition_responses[0]
 
     def fetch(self, wanted, *, version=12, token=None, connection=1, **fields):

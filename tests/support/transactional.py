@@ -7,7 +7,6 @@ from tautolog.core.transactions.records import transaction_key, transaction_valu
 from tautolog.protocol.messages.add_offsets_to_txn import AddOffsetsToTxnRequest
 from tautolog.protocol.messages.add_partitions_to_txn import AddPartitionsToTxnRequest, AddPartitionsToTxnTopic
 from tautolog.protocol.messages.end_txn import EndTxnRequest
-from tautolog.protocol.messages.fetch import FetchPartition, FetchRequest, FetchTopic
 from tautolog.protocol.messages.init_producer_id import InitProducerIdRequest
 from tautolog.protocol.messages.produce import PartitionProduceData, ProduceRequest, TopicProduceData
 from tautolog.protocol.messages.txn_offset_commit import (
@@ -16,6 +15,7 @@ from tautolog.protocol.messages.txn_offset_commit import (
     TxnOffsetCommitRequestTopic,
 )
 from tautolog.protocol.records.record import build
+from tautolog.sim import requests
 
 NAME = "payments"
 
@@ -62,8 +62,7 @@ def end(world, producer_id, epoch, *, commit=True, version=5):
 
 
 def stable_offset(world):
-    part = FetchPartition(0, partition_max_bytes=1000)
-    body = FetchRequest(isolation_level=1, topics=[FetchTopic("orders", partitions=[part])])
+    body = requests.fetch("orders", 0, limit=1000, isolation_level=1)
     return world.ask(body, 12).responses[0].partitions[0].last_stable_offset
 
 

@@ -16,8 +16,8 @@ import pytest
 from support import disks
 from support.command import command
 from support.sizes import needs_minutes, size
-from support.year.operator import Operator
-from support.year.site import FOUNDERS, IMBALANCE_S, Site
+from support.year.operator import Administrator
+from support.year.site import FOUNDERS, IMBALANCE_S, Deployment
 from support.year.traffic import KEYS, Feed, Recording, line
 from tautolog.local.load.clients import PRODUCING
 from tautolog.local.python import TAUTOLOG
@@ -221,8 +221,8 @@ def test_year(tmp_path, last_release):
     if why := disks.missing():
         pytest.skip(why)
     with ExitStack() as stack:
-        site = stack.enter_context(Site(tmp_path))
-        operator = Operator(site)
+        site = stack.enter_context(Deployment(tmp_path))
+        operator = Administrator(site)
         found(site, operator, last_release)
         recording = stack.enter_context(Recording(site.bootstrap, tmp_path / "history.jsonl"))
         feeds = [stack.enter_context(Feed(site.bootstrap, topic)) for topic in ("recent", "compacted")]

@@ -14,12 +14,13 @@ from support.raw_client import PRODUCE, RawClient, produce_request
 from support.served import wait_for
 from tautolog.cli.main import tautolog
 from tautolog.client import redriving
-from tautolog.protocol.messages import delete_records, incremental_alter_configs
+from tautolog.protocol.messages import incremental_alter_configs
 from tautolog.protocol.messages.find_coordinator import FindCoordinatorRequest
 from tautolog.protocol.messages.share_group_heartbeat import ShareGroupHeartbeatRequest
 from tautolog.protocol.records.batch import parse
 from tautolog.protocol.records.codecs import Codec, packed
 from tautolog.protocol.records.record import Record, build, records
+from tautolog.sim import requests
 
 TRACE = ("trace", b"t")
 
@@ -52,11 +53,8 @@ def shop(served, tmp_path):
         add(offset, b"too large", original, ("tautolog.omitted", b"value"), **more)
 
     def delete_before(offset):
-        topic = delete_records.DeleteRecordsTopic(source, [delete_records.DeleteRecordsPartition(0, offset)])
-        assert (
-            client.ask(21, 2, delete_records.DeleteRecordsRequest([topic], 10_000)).topics[0].partitions[0].error_code
-            == 0
-        )
+        body = requests.delete_records(source, offset, timeout_ms=10_000)
+        assert client.ask(21, 2, body).topics[0].partitions[0].error_code == 0
 
     with RawClient(served.address) as client:
         for name in (source, dead, f"{source}.dead"):

@@ -17,8 +17,8 @@ from support.schema_registry import ORDER, TEA
 from support.served import wait_for
 from support.sizes import size
 from tautolog.cli.main import tautolog
-from tautolog.protocol.messages.create_partitions import CreatePartitionsRequest, CreatePartitionsTopic
 from tautolog.protocol.records.record import Record
+from tautolog.sim import requests
 from tautolog.worker.store import WorkerStatus, open_store
 
 
@@ -258,7 +258,7 @@ def test_many_partitions(tab, serve):
     broker = serve({"log.retention.ms": "-1"}, fsync="never", arguments=("--console=127.0.0.1:0",))
     with RawClient(broker.address) as client:
         client.create("wide", count // 2)  # one request may not create all of them
-        more = CreatePartitionsRequest([CreatePartitionsTopic("wide", count, None)], 100_000)
+        more = requests.create_partitions("wide", count, timeout_ms=100_000)
         assert client.ask(37, 3, more).results[0].error_code == 0
         for index in range(9, count, 10):
             write(client, "wide", [Record(0, index, b"key-%d" % index, b"v")], index)

@@ -18,19 +18,10 @@ from tautolog.local.python import TAUTOLOG
 from tautolog.local.served import Served
 from tautolog.protocol.errors import ErrorCode
 from tautolog.protocol.messages.find_coordinator import FindCoordinatorRequest
-from tautolog.protocol.messages.incremental_alter_configs import (
-    AlterableConfig,
-    AlterConfigsResource,
-    IncrementalAlterConfigsRequest,
-)
 from tautolog.protocol.messages.init_producer_id import InitProducerIdRequest
-from tautolog.protocol.messages.offset_commit import (
-    OffsetCommitRequest,
-    OffsetCommitRequestPartition,
-    OffsetCommitRequestTopic,
-)
 from tautolog.protocol.messages.offset_fetch import OffsetFetchRequest, OffsetFetchRequestTopic
 from tautolog.protocol.records.record import build, records
+from tautolog.sim import requests
 
 OFFSET_COMMIT, OFFSET_FETCH, FIND_COORDINATOR, INIT_PRODUCER_ID = 8, 9, 10, 22
 
@@ -57,10 +48,7 @@ def find_coordinator(client, group):
 
 def commit(client, group, topic, offset):
     find_coordinator(client, group)
-    wanted = OffsetCommitRequestTopic(
-        name=topic, partitions=[OffsetCommitRequestPartition(partition_index=0, committed_offset=offset)]
-    )
-    request = OffsetCommitRequest(group_id=group, generation_id_or_member_epoch=-1, topics=[wanted])
+    request = requests.commit_offset(group, topic, offset)
     return client.ask(OFFSET_COMMIT, 7, request).topics[0].partitions[0].error_code
 
 
@@ -348,8 +336,7 @@ def test_full_file_system(tmp_path):
             assert client.fetch("t", 0).records
             assert client.produce("t", [bytes(200_000)])[0] == ErrorCode.KAFKA_STORAGE_ERROR
             disk.fill()
-            change = AlterConfigsResource(2, "t", [AlterableConfig("retention.bytes", 0, "1")])
-            assert client.ask(44, 1, IncrementalAlterConfigsRequest([change])).responses[0].error_code == 0
+            assert client.ask(44, 1, requests.alter_configs("t", {"retention.bytes": "1"})).responses[0].error_code == 0
             wait_for(lambda: client.produce("t", [bytes(200_000)]) == (0, written))
         wait_for(lambda: "the disk works again" in broker.log_text())
         assert "Traceback" not in broker.log_text()

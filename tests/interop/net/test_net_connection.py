@@ -17,7 +17,8 @@ from tautolog.protocol.codec import encode_request
 from tautolog.protocol.messages.api_versions import ApiVersionsRequest
 from tautolog.protocol.messages.fetch import FetchRequest
 from tautolog.protocol.messages.heartbeat import HeartbeatRequest, HeartbeatResponse
-from tautolog.protocol.messages.produce import PartitionProduceData, ProduceRequest, ProduceResponse, TopicProduceData
+from tautolog.protocol.messages.produce import ProduceResponse
+from tautolog.sim import requests
 
 
 @pytest.fixture(params=[asyncio.new_event_loop, uvloop.new_event_loop], ids=["asyncio", "uvloop"])
@@ -30,9 +31,7 @@ def run(request):
 
 
 def produce(records=b"", acks=1):
-    return ProduceRequest(
-        acks=acks, topic_data=[TopicProduceData("t", partition_data=[PartitionProduceData(0, records)])]
-    )
+    return requests.produce("t", records, acks=acks, timeout_ms=0)
 
 
 def test_answers_keep_the_order_of_requests_for_any_chunk_size(run):

@@ -5,7 +5,7 @@ from pathlib import Path
 
 import pytest
 
-from support.mistakes import Mistakes, files, kinds, restart_with
+from support.mistakes import ClusterForMistakes, files, kinds, restart_with
 from tautolog.core.metadata import displaced, founding
 from tautolog.core.metadata.records import ConfigRecord
 from tautolog.core.runtime.limits import NodeLimits
@@ -35,7 +35,7 @@ def create(lab, *names):
 @pytest.mark.parametrize("discovery", [False, True])
 @pytest.mark.parametrize("mounted", [1, 2])
 def test_nodes_of_two_foundings_refuse_each_other(mounted, discovery):
-    with Mistakes(discovery=discovery) as lab:
+    with ClusterForMistakes(discovery=discovery) as lab:
         lab.write(5)
         first = foundings(lab)
         disks = restart_with(dict.fromkeys(lab.brokers))
@@ -57,7 +57,7 @@ def test_nodes_of_two_foundings_refuse_each_other(mounted, discovery):
 
 @pytest.mark.parametrize("without", [[], [Protection.FOUNDING_IDENTITY]])
 def test_node_of_another_founding_changes_no_file(without):
-    with Mistakes(without=without) as lab:
+    with ClusterForMistakes(without=without) as lab:
         disks = restart_with(dict.fromkeys(lab.brokers))
         for _ in range(3):  # so that the second founding has a later epoch
             assert lab.until(lab.is_healthy)
@@ -72,7 +72,7 @@ def test_node_of_another_founding_changes_no_file(without):
 
 
 def test_brokers_refuse_a_controller_that_has_started_without_its_disk():
-    with Mistakes(2, controller="controller") as lab:
+    with ClusterForMistakes(2, controller="controller") as lab:
         lab.write(5)
         controller = lab.controller
         before = [files(one, LOGS) for one in lab.brokers]
@@ -95,7 +95,7 @@ def founded(lab):
 
 @pytest.mark.parametrize("delay_ms", [0, 1, 2, 5])
 def test_power_cut_during_the_founding_needs_no_operator(delay_ms):
-    with Mistakes(started=False) as lab:
+    with ClusterForMistakes(started=False) as lab:
         founded(lab)
         lab.run(delay_ms)
         for one in lab.brokers:
@@ -106,7 +106,7 @@ def test_power_cut_during_the_founding_needs_no_operator(delay_ms):
 
 
 def test_id_that_was_never_committed_does_not_count():
-    with Mistakes(started=False) as lab:
+    with ClusterForMistakes(started=False) as lab:
         first, drawn = founded(lab)
         lab.world.isolate(first.host)
         others = [one for one in lab.brokers if one is not first]
@@ -134,7 +134,7 @@ def test_careful_node_starts_with_an_empty_directory_only_on_purpose(discovery):
             sync_folder(Path(folder).parent, system)
         write_file(system, f"{ROOT}/new-node", b"")
 
-    with Mistakes(3, {"log.dirs.refuse.empty": "true"}, started=False, discovery=discovery) as lab:
+    with ClusterForMistakes(3, {"log.dirs.refuse.empty": "true"}, started=False, discovery=discovery) as lab:
         for one in lab.brokers:
             permit(one)
             one.start()
@@ -153,7 +153,7 @@ def of_an_older_release(monkeypatch, settings=()):
     """A cluster whose controller has written no id."""
     with monkeypatch.context() as patch:
         patch.setattr(founding, "record", lambda *_: ConfigRecord(displaced.RESOURCE, "nothing", "nothing", None))
-        return Mistakes(3, settings)
+        return ClusterForMistakes(3, settings)
 
 
 def test_cluster_of_an_older_release_gets_an_id_in_a_rolling_restart(monkeypatch):
@@ -186,7 +186,7 @@ def test_disk_of_an_older_release_does_not_join_a_second_founding(snapshot_bytes
 
 
 def test_damaged_file_of_the_founding_is_written_again():
-    with Mistakes() as lab:
+    with ClusterForMistakes() as lab:
         broker, path = lab.follower, "__cluster_metadata-0/founding"
         good = directories.read(broker.machine, path)
         directories.rewrite(broker.machine, path, b"??" + good[2:])
@@ -204,7 +204,7 @@ def test_damaged_file_of_the_founding_is_written_again():
 )
 @pytest.mark.parametrize("index", [0, 2])
 def test_second_process_is_refused_and_does_not_take_over(copied, options, index):
-    with Mistakes(**options) as lab:
+    with ClusterForMistakes(**options) as lab:
         lab.write(5)
         first = lab.brokers[index]
         epoch = first.node.lifecycle.epoch
@@ -225,7 +225,7 @@ def test_second_process_is_refused_and_does_not_take_over(copied, options, index
 
 
 def test_without_the_protection_the_second_process_takes_over():
-    with Mistakes(without=[Protection.ONE_NODE_FOR_EACH_ID]) as lab:
+    with ClusterForMistakes(without=[Protection.ONE_NODE_FOR_EACH_ID]) as lab:
         lab.fault("clone", "broker-3", for_ms=40_000)
         lab.run(3000)
         lab.brokers[2].kill()
@@ -233,7 +233,7 @@ def test_without_the_protection_the_second_process_takes_over():
 
 
 def test_second_process_replaces_the_first_after_its_restart():
-    with Mistakes() as lab:
+    with ClusterForMistakes() as lab:
         lab.fault("clone", "broker-3", for_ms=100_000)
         lab.run(3000)
         second = lab.world.processes["broker-3-clone"]
@@ -255,7 +255,7 @@ def restore_two_voters(lab):
 
 @pytest.mark.parametrize("seed", range(4))
 def test_running_voter_with_the_newest_metadata_leads_the_restored_ones(seed):
-    with Mistakes(seed=seed) as lab:
+    with ClusterForMistakes(seed=seed) as lab:
         restore_two_voters(lab)
         assert lab.until(lambda: all(one.is_serving and "newer" in one.node.image.topics for one in lab.brokers))
 
@@ -271,7 +271,7 @@ def give_up_metadata(process, adviser):
 @pytest.mark.parametrize(("kept", "discovery"), [("older", False), ("older", True), ("newer", False)])
 def test_advice_for_a_conflict_keeps_the_records(kept, discovery):
     """One voter is restored, and another one is only behind. The third has the last copy of five records."""
-    with Mistakes(3, configs={"min.insync.replicas": "2"}, discovery=discovery) as lab:
+    with ClusterForMistakes(3, configs={"min.insync.replicas": "2"}, discovery=discovery) as lab:
         first, second, third = lab.brokers
         lab.write(5)
         copy = first.disk.directory()
@@ -294,7 +294,7 @@ def test_advice_for_a_conflict_keeps_the_records(kept, discovery):
 @pytest.mark.parametrize("advice", ["newest disks", "no metadata"])
 @pytest.mark.parametrize("snapshot_bytes", [20 << 20, 1])
 def test_voter_keeps_committed_metadata_that_a_restored_majority_lacks(advice, snapshot_bytes):
-    with Mistakes(3, {"metadata.log.max.record.bytes.between.snapshots": str(snapshot_bytes)}) as lab:
+    with ClusterForMistakes(3, {"metadata.log.max.record.bytes.between.snapshots": str(snapshot_bytes)}) as lab:
         copies = {one: one.disk.directory() for one in lab.brokers[:2]}
         create(lab, *(f"newer-{number}" for number in range(20)))
         third = lab.brokers[2]
@@ -320,7 +320,7 @@ def test_voter_keeps_committed_metadata_that_a_restored_majority_lacks(advice, s
 def test_restored_majority_is_refused_also_when_its_log_has_become_longer(new_epoch, snapshot_bytes, monkeypatch):
     """With `new_epoch`, both sides have an epoch with the same number, and other records in it."""
     monkeypatch.setattr(NodeLimits, "metadata_segment_bytes", 200)  # so that a snapshot replaces records
-    with Mistakes(3, {"metadata.log.max.record.bytes.between.snapshots": str(snapshot_bytes)}) as lab:
+    with ClusterForMistakes(3, {"metadata.log.max.record.bytes.between.snapshots": str(snapshot_bytes)}) as lab:
         copies = {one: one.disk.directory() for one in lab.brokers[:2]}
         third = lab.brokers[2]
         restart_with({one: one.disk.directory() for one in lab.brokers if new_epoch})
@@ -340,7 +340,7 @@ def test_restored_majority_is_refused_also_when_its_log_has_become_longer(new_ep
 
 
 def test_running_broker_keeps_its_topics_when_its_only_controller_is_restored():
-    with Mistakes(2, controller="controller") as lab:
+    with ClusterForMistakes(2, controller="controller") as lab:
         controller = lab.controller
         copy = controller.disk.directory()
         create(lab, "newer")
@@ -355,7 +355,7 @@ def test_running_broker_keeps_its_topics_when_its_only_controller_is_restored():
 
 
 def test_restored_voters_say_why_they_elect_nobody():
-    with Mistakes() as lab:
+    with ClusterForMistakes() as lab:
         third = lab.brokers[2]
         third.node.quorum.start_election = lambda: None
         restore_two_voters(lab)
@@ -368,7 +368,7 @@ def test_restored_voters_say_why_they_elect_nobody():
 
 
 def test_node_says_that_committed_metadata_is_missing_from_its_files():
-    with Mistakes(1) as lab:
+    with ClusterForMistakes(1) as lab:
         (only,) = lab.brokers
         lab.write(1)
         only.kill()
@@ -381,7 +381,7 @@ def test_node_says_that_committed_metadata_is_missing_from_its_files():
 
 
 def test_controller_warns_of_an_older_copy_with_an_only_replica():
-    with Mistakes(3, {"default.replication.factor": "1"}) as lab:
+    with ClusterForMistakes(3, {"default.replication.factor": "1"}) as lab:
         owner = lab.leader
         copy = owner.disk.directory()
         restart_with({owner: copy})

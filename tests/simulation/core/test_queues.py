@@ -17,14 +17,10 @@ from tautolog.protocol.frames import split
 from tautolog.protocol.messages.api_keys import FETCH, METADATA, PRODUCE
 from tautolog.protocol.messages.create_topics import (
     CreatableReplicaAssignment,
-    CreatableTopic,
-    CreatableTopicConfig,
-    CreateTopicsRequest,
 )
-from tautolog.protocol.messages.fetch import FetchPartition, FetchRequest, FetchTopic
 from tautolog.protocol.messages.metadata import MetadataRequest
-from tautolog.protocol.messages.produce import PartitionProduceData, ProduceRequest, TopicProduceData
 from tautolog.protocol.records.record import build
+from tautolog.sim import requests
 from tautolog.sim.cluster import PORT
 from tautolog.sim.work import charge_work
 
@@ -42,8 +38,7 @@ class Site:
         lab.world.on_report = lambda _process, level, text: level == "warning" and self.warnings.append(text)
         assert lab.ready()
         assignments = [CreatableReplicaAssignment(*one) for one in enumerate(replicas)]
-        topic = CreatableTopic("t", -1, -1, assignments, [CreatableTopicConfig(*one) for one in configs.items()])
-        lab.ask(CreateTopicsRequest([topic], 5000), 7)
+        lab.ask(requests.create_topic("t", -1, configs, assignments=assignments, timeout_ms=5000), 7)
         assert lab.run(5000, lambda: all(self.partition(index) for index in range(len(replicas))))
         lab.run(500)
 
@@ -92,13 +87,12 @@ def compressing(monkeypatch):
 
 
 def produce(index, acks=0, records=BATCH):
-    topic = TopicProduceData("t", partition_data=[PartitionProduceData(index, records)])
-    return b"".join(encode_request(PRODUCE, 9, index, "tests", ProduceRequest(None, acks, 30_000, [topic])))
+    body = requests.produce("t", records, index, acks=acks, timeout_ms=30_000)
+    return b"".join(encode_request(PRODUCE, 9, index, "tests", body))
 
 
 def fetch(index, wait_ms=0, name="tests"):
-    topic = FetchTopic("t", partitions=[FetchPartition(index, partition_max_bytes=1 << 20)])
-    return b"".join(encode_request(FETCH, 11, 1, name, FetchRequest(max_wait_ms=wait_ms, min_bytes=1, topics=[topic])))
+    return b"".join(encode_request(FETCH, 11, 1, name, requests.fetch("t", 0, index, max_wait_ms=wait_ms, min_bytes=1)))
 
 
 def metadata():
@@ -273,7 +267,7 @@ def test_forwarded_requests_do_not_pile_up_on_the_link_to_a_stalled_controller(m
     with site(brokers=3) as at:
         controller = next(one for one in at.lab.brokers if one.node.quorum.leader is not None)
         other = next(one for one in at.lab.brokers if one is not controller)
-        body = CreateTopicsRequest([CreatableTopic("u", 1, 1, [], [CreatableTopicConfig("x" * 30_000, "")])], 5000)
+        body = requests.create_topic("u", 1, {"x" * 30_000: ""}, replication_factor=1, timeout_ms=5000)
         at.lab.ask(body, 7, at.lab.brokers.index(other))
         controller.pause()
         for socket in [Socket(at.lab, (other.host, PORT)) for _ in range(30)]:

@@ -2,7 +2,7 @@
 
 import pytest
 
-from support.mistakes import Mistakes, kinds
+from support.mistakes import ClusterForMistakes, kinds
 from tautolog.sim import directories
 from tautolog.sim.disk import ROOT
 
@@ -18,7 +18,7 @@ def start(lab, process):
 
 
 def test_only_replica_waits_if_its_folder_was_removed_while_the_broker_ran():
-    with Mistakes(1) as lab:
+    with ClusterForMistakes(1) as lab:
         (only,) = lab.brokers
         lab.write(3)
         stop(lab, only)
@@ -34,7 +34,7 @@ def test_only_replica_waits_if_its_folder_was_removed_while_the_broker_ran():
 
 @pytest.mark.parametrize(("pattern", "kind"), [("orders*/*.log", "replica-lost"), ("*/*.log", "records-set-aside")])
 def test_removed_segments_are_reported_with_and_without_the_metadata(pattern, kind):
-    with Mistakes(1) as lab:
+    with ClusterForMistakes(1) as lab:
         (only,) = lab.brokers
         lab.write(3)
         stop(lab, only)
@@ -47,7 +47,7 @@ def test_removed_segments_are_reported_with_and_without_the_metadata(pattern, ki
 
 @pytest.mark.parametrize("pattern", ["orders*/*.log", "*/*.log"])
 def test_log_that_retention_has_emptied_has_nothing_to_lose(pattern):
-    with Mistakes(1, {"log.retention.check.interval.ms": "500"}, {"retention.ms": "1000"}) as lab:
+    with ClusterForMistakes(1, {"log.retention.check.interval.ms": "500"}, {"retention.ms": "1000"}) as lab:
         (only,) = lab.brokers
         lab.write(3)
         assert lab.until(lambda: lab.starts() == [3])

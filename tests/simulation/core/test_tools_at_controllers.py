@@ -11,6 +11,7 @@ from tautolog.protocol.messages.create_acls import CreateAclsRequest
 from tautolog.protocol.messages.describe_cluster import DescribeClusterRequest
 from tautolog.protocol.messages.describe_configs import DescribeConfigsRequest, DescribeConfigsResource
 from tautolog.protocol.messages.unregister_broker import UnregisterBrokerRequest
+from tautolog.sim import requests
 from tautolog.sim.cluster import CLUSTER_ID, CONTROLLER_ID, NODE_PORT, Cluster
 
 
@@ -60,8 +61,8 @@ def test_node_that_is_only_a_controller_uses_its_changed_configs():
     with lab:
         assert lab.run(3000, lambda: process.is_serving and process.node.quorum.leader)
         node, name = str(CONTROLLER_ID), "max.connections"
-        change = altering.AlterConfigsResource(Resource.BROKER, node, [altering.AlterableConfig(name, 0, "77")])
-        assert not ask(lab, process, altering.IncrementalAlterConfigsRequest([change]), 1).responses[0].error_code
+        body = requests.alter_configs(node, {name: "77"}, Resource.BROKER)
+        assert not ask(lab, process, body, 1).responses[0].error_code
         answer = ask(lab, process, DescribeConfigsRequest([DescribeConfigsResource(Resource.BROKER, node, [name])]), 4)
         assert answer.results[0].configs[0].value == "77"
 
@@ -80,7 +81,5 @@ def test_voter_without_a_registration_has_configs(lab):
     process.kill()
     assert not ask(lab, active, UnregisterBrokerRequest(node_id), 0).error_code
     for name, error in ((str(node_id), ErrorCode.NONE), ("9", ErrorCode.INVALID_REQUEST)):
-        change = altering.AlterConfigsResource(
-            Resource.BROKER, name, [altering.AlterableConfig("max.connections", 0, "77")]
-        )
-        assert ask(lab, active, altering.IncrementalAlterConfigsRequest([change]), 1).responses[0].error_code == error
+        body = requests.alter_configs(name, {"max.connections": "77"}, Resource.BROKER)
+        assert ask(lab, active, body, 1).responses[0].error_code == error

@@ -10,8 +10,8 @@ from aiokafka import AIOKafkaProducer
 
 from support.pairs.quotas import set_quotas
 from tautolog.client.protocol import FETCH_BY_NAME, METADATA
-from tautolog.protocol.messages.fetch import FetchPartition, FetchRequest, FetchTopic
 from tautolog.protocol.messages.metadata import MetadataRequest
+from tautolog.sim import requests
 from tautolog.testing import simulated
 from tautolog.worker import settings
 from tautolog.worker.connections.connection import Address, Connection
@@ -30,8 +30,7 @@ async def test_requests_wait_for_the_end_of_the_throttling(world):
     with contextlib.closing(Connection(Address(host, int(port)), settings.DEFAULTS | {"client_id": "team"})) as one:
 
         async def fetch():
-            wanted = FetchTopic(topic="orders", partitions=[FetchPartition(partition_max_bytes=10_000)])
-            _, answer = await one.ask(FETCH_BY_NAME, FetchRequest(topics=[wanted]), TIMEOUT)
+            _, answer = await one.ask(FETCH_BY_NAME, requests.fetch("orders", 0, limit=10_000), TIMEOUT)
             return answer.throttle_time_ms / 1000
 
         async def answered_at():

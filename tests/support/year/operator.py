@@ -14,7 +14,7 @@ PATIENCE_S = 180
 """How long healing, or a command, may take."""
 
 
-class Operator:
+class Administrator:
     def __init__(self, site):
         self._site = site
         self.diary = []

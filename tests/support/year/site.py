@@ -37,7 +37,7 @@ class Usage(NamedTuple):
     open_files: int
 
 
-class Site(ExitStack):
+class Deployment(ExitStack):
     def __init__(self, folder):
         super().__init__()
         self._folder = folder

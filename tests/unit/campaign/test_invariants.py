@@ -12,12 +12,8 @@ from tautolog.invariants.coordinators.owners import only_owners_commit
 from tautolog.protocol.errors import ErrorCode
 from tautolog.protocol.messages.consumer_group_heartbeat import ConsumerGroupHeartbeatRequest
 from tautolog.protocol.messages.find_coordinator import FindCoordinatorRequest
-from tautolog.protocol.messages.offset_commit import (
-    OffsetCommitRequest,
-    OffsetCommitRequestPartition,
-    OffsetCommitRequestTopic,
-)
 from tautolog.protocol.records.record import build
+from tautolog.sim import requests
 from tautolog.sim.steps import BrokenInvariant
 
 
@@ -79,8 +75,7 @@ def test_commit_of_a_member_without_the_partition_is_found(world):
     epoch = group.assignments["b"].epoch
 
     def commit(member_id):
-        topic = OffsetCommitRequestTopic("orders", partitions=[OffsetCommitRequestPartition(0, 1)])
-        body = OffsetCommitRequest("readers", epoch, member_id, topics=[topic])
+        body = requests.commit_offset("readers", "orders", 1, generation_id_or_member_epoch=epoch, member_id=member_id)
         return world.ask(broker.node_id, body, 9).topics[0].partitions[0].error_code
 
     assert commit("a") == 0

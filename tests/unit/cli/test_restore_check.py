@@ -10,15 +10,15 @@ from support.tiered_cluster import TIERED, TOPIC, TieredCluster, value_of
 from tautolog.cli import printing
 from tautolog.client.remote_restore import description
 from tautolog.core.remote.objects import decode_published, decode_state, encode_published, encode_state
-from tautolog.protocol.messages.create_topics import CreatableTopic, CreatableTopicConfig, CreateTopicsRequest
+from tautolog.sim import requests
 
 
 @pytest.fixture(scope="module")
 def objects():
     """Three partitions with three segments each."""
     world = TieredCluster()
-    topic = CreatableTopic(TOPIC, 3, 1, [], [CreatableTopicConfig(*pair) for pair in TIERED.items()])
-    assert world.admin(CreateTopicsRequest([topic], 5000), 7).topics[0].error_code == 0
+    body = requests.create_topic(TOPIC, 3, TIERED, replication_factor=1, timeout_ms=5000)
+    assert world.admin(body, 7).topics[0].error_code == 0
     for number in range(30):
         world.run(20)
         world.produce(1, TOPIC, number % 3, value_of(number))

@@ -6,22 +6,13 @@ from pathlib import Path
 from support.cluster_world import ClusterWorld
 from tautolog.core.configs.definitions import Resource
 from tautolog.net.monitor import health
-from tautolog.protocol.messages.alter_partition_reassignments import (
-    AlterPartitionReassignmentsRequest,
-    ReassignablePartition,
-    ReassignableTopic,
-)
 from tautolog.protocol.messages.create_topics import (
     CreatableReplicaAssignment,
     CreatableTopic,
     CreatableTopicConfig,
     CreateTopicsRequest,
 )
-from tautolog.protocol.messages.incremental_alter_configs import (
-    AlterableConfig,
-    AlterConfigsResource,
-    IncrementalAlterConfigsRequest,
-)
+from tautolog.sim import requests
 
 
 def cluster():
@@ -54,16 +45,12 @@ def test_active_controller_counts_the_problems_of_a_dead_broker():
     create(world, "refusing", [active, dead], 2)
     create(world, "behind", [active, other, dead], 2)
     create(world, "moving", [active], 1)
-    rate = AlterConfigsResource(
-        Resource.BROKER, str(other), [AlterableConfig("leader.replication.throttled.rate", 0, "9")]
-    )
-    world.ask(other, IncrementalAlterConfigsRequest([rate]), 1)
+    world.ask(other, requests.alter_configs(str(other), {"leader.replication.throttled.rate": "9"}, Resource.BROKER), 1)
     world.run(100)
     assert problems(world, active) == {"throttle-left": 1}
     assert health.quorum(world.processes[active].broker).spare == 1
     world.processes[dead].kill()
-    move = ReassignableTopic("moving", [ReassignablePartition(0, [dead])])
-    world.ask(active, AlterPartitionReassignmentsRequest(topics=[move]), 0)
+    world.ask(active, requests.reassign("moving", 0, [dead]), 0)
     world.run(6000)
     kinds = "voter-silent", "broker-down", "no-leader", "under-min-isr", "under-replicated", "moving"
     assert (problems(world, active), problems(world, other)) == (dict.fromkeys(kinds, 1), {})

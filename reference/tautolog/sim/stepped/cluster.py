@@ -228,6 +228,8 @@ class SteppedCluster:
     """
 
     cluster_id = CLUSTER_ID
+    make_broker: Callable[..., Any] = Broker
+    """It may add a defect, or an observer."""
 
     def __init__(
         self,
@@ -272,7 +274,7 @@ class SteppedCluster:
     def make_node(self, process: SteppedProcess, **options: Any) -> Any:
         """Create the node for one life of a process. `options` are more arguments of `Broker`."""
         host = host_of(process.node_id)
-        return Broker(
+        return self.make_broker(
             process.disk,
             self.stream,
             node_id=process.node_id,

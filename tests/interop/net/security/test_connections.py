@@ -16,17 +16,16 @@ from support.secured import PASSWORD
 from support.served import TIMEOUT_S, wait_for
 from tautolog.net.security.connections import LOGIN_FRAME_BYTES, MOST_LOGINS
 from tautolog.protocol.errors import ErrorCode
-from tautolog.protocol.messages import incremental_alter_configs as altering
 from tautolog.protocol.messages.api_versions import ApiVersionsRequest
 from tautolog.protocol.messages.describe_configs import DescribeConfigsRequest, DescribeConfigsResource
 from tautolog.protocol.messages.sasl_authenticate import SaslAuthenticateRequest
+from tautolog.sim import requests
 
 FAILED = ErrorCode.SASL_AUTHENTICATION_FAILED
 
 
 def configure(admin, name, value, error=0):
-    change = altering.AlterableConfig(name, int(value is None), value)
-    body = altering.IncrementalAlterConfigsRequest([altering.AlterConfigsResource(4, "1", [change])])
+    body = requests.alter_configs("1", {name: value}, 4)
     assert admin.ask(44, 1, body).responses[0].error_code == error
 
 

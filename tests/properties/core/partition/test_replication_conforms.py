@@ -8,7 +8,7 @@ from itertools import count
 import pytest
 
 from properties.core import test_cluster_faults
-from support import cluster_world
+from support.cluster_world import ClusterWorld
 from support.sizes import seeds
 from support.traces import validated
 from tautolog.core.broker import Broker
@@ -22,7 +22,7 @@ from tautolog.sim.steps import BrokenInvariant
 def traced(monkeypatch, seed, *without):
     """Run producers with faults, and check the traces of the quorum and of one partition."""
     traces = Traces(count().__next__, Broker, "orders")
-    monkeypatch.setattr(cluster_world, "Broker", traces.make_broker)
+    monkeypatch.setattr(ClusterWorld, "make_broker", traces.make_broker)
     with suppress(*(AssertionError, BrokenInvariant, InvariantBroken) if without else ()):
         test_cluster_faults.play(seed, without=frozenset(without))
     return {model: validated(trace.decode().splitlines()) for model, trace in traces.files().items()}
@@ -37,8 +37,8 @@ def test_brokers_conform_to_their_models(monkeypatch, seed):
 
 def test_failed_start_is_not_part_of_the_trace(monkeypatch):
     traces = Traces(count().__next__, Broker, "orders")
-    monkeypatch.setattr(cluster_world, "Broker", traces.make_broker)
-    world = cluster_world.ClusterWorld(1).start()
+    monkeypatch.setattr(ClusterWorld, "make_broker", traces.make_broker)
+    world = ClusterWorld(1).start()
     process = world.processes[1]
     process.kill()
     process.disk.fail("read")

@@ -9,7 +9,8 @@ from tautolog.core.controller.recovery import NotRecoverable, Recovery
 from tautolog.core.quorum.voter_changes import remove_voter
 from tautolog.core.runtime.ports import DiskGivenUpError
 from tautolog.core.runtime.runtime import Runtime
-from tautolog.protocol.messages.create_topics import CreatableReplicaAssignment, CreatableTopic, CreateTopicsRequest
+from tautolog.protocol.messages.create_topics import CreatableReplicaAssignment
+from tautolog.sim import requests
 
 
 def cluster(brokers=3, **settings):
@@ -20,8 +21,8 @@ def cluster(brokers=3, **settings):
 
 
 def place(world, name, *replicas):
-    topic = CreatableTopic(name, -1, -1, [CreatableReplicaAssignment(0, list(replicas))])
-    assert world.ask(1, CreateTopicsRequest([topic], 5000), 7).topics[0].error_code == 0
+    body = requests.create_topic(name, -1, assignments=[CreatableReplicaAssignment(0, list(replicas))], timeout_ms=5000)
+    assert world.ask(1, body, 7).topics[0].error_code == 0
     world.run(200)
 
 

@@ -10,13 +10,13 @@ from tautolog.core.broker import Broker
 from tautolog.core.runtime.protections import Protection
 from tautolog.invariants.refinement.traces import Traces
 from tautolog.protocol.messages.end_txn import EndTxnRequest
-from tautolog.protocol.messages.produce import PartitionProduceData, ProduceRequest, TopicProduceData
 from tautolog.protocol.messages.write_txn_markers import (
     WritableTxnMarker,
     WritableTxnMarkerTopic,
     WriteTxnMarkersRequest,
 )
 from tautolog.protocol.records.record import build
+from tautolog.sim import requests
 from tautolog.sim.clients.link import Destination
 from tautolog.sim.clients.transactions import TransactionalProducer
 
@@ -62,7 +62,7 @@ def late_batch(run):
     batch = build([(None, b"late")], producer_id=producer_id, producer_epoch=epoch, base_sequence=0, transactional=True)
     run.late(
         PRODUCE,
-        ProduceRequest("id", -1, 1000, [TopicProduceData("orders", bytes(16), [PartitionProduceData(1, batch)])]),
+        requests.produce("orders", batch, 1, transactional_id="id"),
     )
 
 

@@ -10,6 +10,7 @@ from tautolog.protocol.messages.offset_for_leader_epoch import (
     OffsetForLeaderPartition,
     OffsetForLeaderTopic,
 )
+from tautolog.sim import requests
 
 T = START.wall_ms
 
@@ -26,8 +27,8 @@ def broker():
 
 
 def look_up(broker, timestamp, *, topic="orders", index=0, epoch=-1, version=11, isolation=0):
-    wanted = [ListOffsetsTopic(topic, [ListOffsetsPartition(index, epoch, timestamp)])]
-    answer = broker.ask("list_offsets", ListOffsetsRequest(-1, isolation, wanted), version)
+    body = requests.list_offsets(topic, timestamp, index, epoch=epoch, isolation_level=isolation)
+    answer = broker.ask("list_offsets", body, version)
     data = answer.topics[0].partitions[0]
     return data.error_code, data.timestamp, data.offset, data.leader_epoch
 

@@ -4,10 +4,10 @@ from support.small_broker import START, SmallBroker, batch
 from support.whole_broker import WholeBroker
 from tautolog.core.runtime.ports import StorageError
 from tautolog.protocol.errors import ErrorCode
-from tautolog.protocol.messages.delete_records import DeleteRecordsPartition, DeleteRecordsRequest, DeleteRecordsTopic
 from tautolog.protocol.messages.describe_log_dirs import DescribableLogDirTopic, DescribeLogDirsRequest
 from tautolog.protocol.messages.describe_producers import DescribeProducersRequest, TopicRequest
 from tautolog.protocol.messages.init_producer_id import InitProducerIdRequest
+from tautolog.sim import requests
 
 
 @pytest.fixture
@@ -20,7 +20,7 @@ def broker():
 
 
 def delete(broker, before, topic="orders", index=0):
-    body = DeleteRecordsRequest([DeleteRecordsTopic(topic, [DeleteRecordsPartition(index, before)])])
+    body = requests.delete_records(topic, before, index, timeout_ms=0)
     data = broker.ask("delete_records", body, 2).topics[0].partitions[0]
     return data.error_code, data.low_watermark
 

@@ -19,8 +19,8 @@ from tautolog.protocol.messages.offset_commit import (
     OffsetCommitRequestPartition,
     OffsetCommitRequestTopic,
 )
-from tautolog.protocol.messages.produce import PartitionProduceData, ProduceRequest, TopicProduceData
 from tautolog.protocol.records.record import build
+from tautolog.sim import requests
 from tautolog.sim.stepped.cluster import callee_of
 
 FETCH, VOTE, HEARTBEAT = 1, 52, 63
@@ -223,8 +223,7 @@ def test_write_without_one_follower(settings, own):
     world.other().kill()
     assert world.run(20_000, lambda: len(world.state().isr) == 2)
     world.run(100)
-    data = TopicProduceData("orders", partition_data=[PartitionProduceData(0, bytearray(build([(None, b"v")])))])
-    answer = world.ask(world.leader("orders", 0), ProduceRequest(None, -1, 1000, [data]), 9)
+    answer = world.ask(world.leader("orders", 0), requests.produce("orders", bytearray(build([(None, b"v")]))), 9)
     return answer.responses[0].partition_responses[0].error_code
 
 

@@ -16,10 +16,10 @@ from tautolog.protocol.messages import incremental_alter_configs as altering
 from tautolog.protocol.messages.consumer_group_heartbeat import ConsumerGroupHeartbeatRequest
 from tautolog.protocol.messages.init_producer_id import InitProducerIdRequest
 from tautolog.protocol.messages.join_group import JoinGroupRequest, JoinGroupRequestProtocol
-from tautolog.protocol.messages.produce import PartitionProduceData, ProduceRequest, TopicProduceData
 from tautolog.protocol.messages.share_fetch import ShareFetchRequest
 from tautolog.protocol.messages.share_group_heartbeat import ShareGroupHeartbeatRequest
 from tautolog.protocol.records.record import build
+from tautolog.sim import requests
 
 SMALL = {"offsets.topic.num.partitions": 1, "share.coordinator.state.topic.num.partitions": 1}
 NO_DELAY = {"group.streams.initial.rebalance.delay.ms": 0}
@@ -241,8 +241,8 @@ def test_records_of_an_open_transaction(settings, own):
         base_sequence=0,
         transactional=True,
     )
-    data = TopicProduceData("orders", shares.topic_id, [PartitionProduceData(0, batch)])
-    assert world.ask(ProduceRequest("tx", -1, 1000, [data]), 13).responses[0].partition_responses[0].error_code == 0
+    body = requests.produce("orders", batch, topic_id=shares.topic_id, transactional_id="tx")
+    assert world.ask(body, 13).responses[0].partition_responses[0].error_code == 0
     return len(ShareMember(shares, "a").fetch())
 
 

@@ -15,8 +15,8 @@ from tautolog.protocol.messages.offset_commit import (
     OffsetCommitRequestPartition,
     OffsetCommitRequestTopic,
 )
-from tautolog.protocol.messages.produce import PartitionProduceData, ProduceRequest, TopicProduceData
 from tautolog.protocol.records.record import build
+from tautolog.sim import requests
 
 TEXT = " ".join(str(number**2 % 1009) for number in range(3000)).encode()
 
@@ -32,8 +32,7 @@ def produce(world, value=b"v", key=None, **header):
 
 
 def send(world, batch):
-    data = PartitionProduceData(0, bytearray(batch))
-    answer = world.ask(ProduceRequest(None, -1, 1000, [TopicProduceData("t", partition_data=[data])]), 9)
+    answer = world.ask(requests.produce("t", bytearray(batch)), 9)
     return answer.responses[0].partition_responses[0].error_code
 
 
@@ -183,11 +182,8 @@ def test_seconds_of_throttling_after_a_burst(settings):
         [quotas.AlterClientQuotasRequestEntityData("client-id", None)], [quotas.OpData("producer_byte_rate", 1000.0)]
     )
     assert world.ask(quotas.AlterClientQuotasRequest([entry]), 1).entries[0].error_code == 0
-    data = PartitionProduceData(0, bytearray(build([(None, bytes(20_000))], timestamp=WALL_MS)))
-    return (
-        world.ask(ProduceRequest(None, -1, 1000, [TopicProduceData("t", partition_data=[data])]), 9).throttle_time_ms
-        // 1000
-    )
+    body = requests.produce("t", bytearray(build([(None, bytes(20_000))], timestamp=WALL_MS)))
+    return world.ask(body, 9).throttle_time_ms // 1000
 
 
 @shows(("controller.quota.window.num", 2, 9, 18), ("controller.quota.window.size.seconds", 2, 9, 0))

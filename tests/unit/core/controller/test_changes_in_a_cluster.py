@@ -13,18 +13,9 @@ from tautolog.core.quorum.member import TOPIC as METADATA
 from tautolog.core.runtime.node import CONTROLLERS, Left, Peer
 from tautolog.core.runtime.ports import StorageError, StorageFull
 from tautolog.protocol.errors import ErrorCode
-from tautolog.protocol.messages.alter_partition_reassignments import (
-    AlterPartitionReassignmentsRequest,
-    ReassignablePartition,
-    ReassignableTopic,
-)
 from tautolog.protocol.messages.broker_heartbeat import BrokerHeartbeatRequest, BrokerHeartbeatResponse
-from tautolog.protocol.messages.incremental_alter_configs import (
-    AlterableConfig,
-    AlterConfigsResource,
-    IncrementalAlterConfigsRequest,
-)
 from tautolog.protocol.messages.vote import VoteRequest, VoteRequestPartitionData, VoteRequestTopicData
+from tautolog.sim import requests
 from tautolog.sim.stepped.cluster import ReplyTo
 
 TOPIC = 2
@@ -37,8 +28,7 @@ def state(world):
 
 
 def reassign(world, node_id, replicas):
-    topic = ReassignableTopic("orders", [ReassignablePartition(0, replicas)])
-    return world.ask(node_id, AlterPartitionReassignmentsRequest(topics=[topic]), 1).responses[0].partitions[0]
+    return world.ask(node_id, requests.reassign("orders", 0, replicas), 1).responses[0].partitions[0]
 
 
 def test_smaller_min_isr_removes_eligible_replicas():
@@ -55,8 +45,8 @@ def test_smaller_min_isr_removes_eligible_replicas():
     world.run(100)
     partition = world.processes[leader].broker.replicas.get("orders", 0)
     assert partition.high_watermark == 0
-    config = AlterConfigsResource(TOPIC, "orders", [AlterableConfig("min.insync.replicas", 0, "1")])
-    assert world.ask(other, IncrementalAlterConfigsRequest([config]), 1).responses[0].error_code == 0
+    body = requests.alter_configs("orders", {"min.insync.replicas": "1"}, TOPIC)
+    assert world.ask(other, body, 1).responses[0].error_code == 0
     world.run(100)
     assert partition.high_watermark == 1
     world.produce(leader, "orders", 0, b"on the leader alone")

@@ -8,17 +8,13 @@ from tautolog.core.configs.definitions import Resource
 from tautolog.net.disk.directory import Refused
 from tautolog.net.options import combine
 from tautolog.protocol.errors import ErrorCode
-from tautolog.protocol.messages import alter_partition_reassignments as moving
-from tautolog.protocol.messages import incremental_alter_configs as altering
-from tautolog.protocol.messages.create_partitions import CreatePartitionsRequest, CreatePartitionsTopic
 from tautolog.protocol.messages.create_topics import CreatableReplicaAssignment, CreatableTopic, CreateTopicsRequest
 from tautolog.protocol.messages.describe_log_dirs import DescribeLogDirsRequest
+from tautolog.sim import requests
 
 
 def cordon(node_id, value):
-    change = altering.AlterableConfig("cordoned.log.dirs", int(value is None), value)
-    resource = altering.AlterConfigsResource(Resource.BROKER, str(node_id), [change])
-    return altering.IncrementalAlterConfigsRequest([resource])
+    return requests.alter_configs(str(node_id), {"cordoned.log.dirs": value}, Resource.BROKER)
 
 
 def test_cordoned_broker_gets_no_new_replica_and_keeps_the_old_ones():
@@ -26,11 +22,7 @@ def test_cordoned_broker_gets_no_new_replica_and_keeps_the_old_ones():
     world.create("old")
     assert not world.ask(1, cordon(3, "*"), 1).responses[0].error_code
     world.create("new", 6, 2)
-    assert (
-        not world.ask(1, CreatePartitionsRequest([CreatePartitionsTopic("new", 9, None)], 1000), 3)
-        .results[0]
-        .error_code
-    )
+    assert not world.ask(1, requests.create_partitions("new", 9, timeout_ms=1000), 3).results[0].error_code
     placed = [one.replicas for one in world.processes[1].broker.image.topics["new"].partitions]
     assert [sorted(replicas) for replicas in placed] == [[1, 2]] * 9
 
@@ -43,8 +35,7 @@ def test_cordoned_broker_gets_no_new_replica_and_keeps_the_old_ones():
     assert all("cordoned" in one.error_message for one in refused)
 
     def move(name, replicas):
-        topic = moving.ReassignableTopic(name, [moving.ReassignablePartition(0, replicas)])
-        answer = world.ask(1, moving.AlterPartitionReassignmentsRequest(topics=[topic]), 0)
+        answer = world.ask(1, requests.reassign(name, 0, replicas), 0)
         return answer.responses[0].partitions[0].error_code
 
     assert move("new", [1, 3]) == ErrorCode.INVALID_REPLICA_ASSIGNMENT

@@ -7,10 +7,8 @@ import pytest
 from support.cluster_world import ClusterWorld
 from tautolog.core.configs.definitions import Resource
 from tautolog.core.metadata import displaced
-from tautolog.protocol.messages import alter_partition_reassignments as moving
-from tautolog.protocol.messages import incremental_alter_configs as altering
-from tautolog.protocol.messages.create_partitions import CreatePartitionsRequest, CreatePartitionsTopic
 from tautolog.protocol.messages.create_topics import CreatableReplicaAssignment, CreatableTopic, CreateTopicsRequest
+from tautolog.sim import requests
 
 AWAY = 3
 LONG_MS = 6000
@@ -43,14 +41,12 @@ def create(world, name, partitions, factor, assigned=()):
 
 
 def configure(world, resource, name, value):
-    entry = altering.AlterableConfig(name, int(value is None), value)
-    body = altering.IncrementalAlterConfigsRequest([altering.AlterConfigsResource(Resource.BROKER, resource, [entry])])
+    body = requests.alter_configs(resource, {name: value}, Resource.BROKER)
     assert not world.ask(1, body, 1).responses[0].error_code
 
 
 def assign(world, topic, index, replicas):
-    wanted = moving.ReassignableTopic(topic, [moving.ReassignablePartition(index, replicas)])
-    answer = world.ask(1, moving.AlterPartitionReassignmentsRequest(topics=[wanted]), 0)
+    answer = world.ask(1, requests.reassign(topic, index, replicas), 0)
     assert not answer.responses[0].partitions[0].error_code
 
 
@@ -92,7 +88,7 @@ def moving_slowly(**settings):
 def test_replicas_and_leaders_spread_out(factor):
     world = without_a_broker()
     create(world, "t", 2, factor)
-    world.ask(1, CreatePartitionsRequest([CreatePartitionsTopic("t", 6, None)], 5000), 3)
+    world.ask(1, requests.create_partitions("t", 6, timeout_ms=5000), 3)
     assert AWAY not in leaders(world)
     assert come_back(world)
     world.run(1500)

@@ -7,11 +7,7 @@ from tautolog.core.metadata.names import OFFSETS_TOPIC
 from tautolog.protocol.errors import ErrorCode
 from tautolog.protocol.messages.find_coordinator import FindCoordinatorRequest
 from tautolog.protocol.messages.join_group import JoinGroupRequest, JoinGroupRequestProtocol
-from tautolog.protocol.messages.offset_commit import (
-    OffsetCommitRequest,
-    OffsetCommitRequestPartition,
-    OffsetCommitRequestTopic,
-)
+from tautolog.sim import requests
 
 
 def cluster(**settings):
@@ -24,8 +20,7 @@ def cluster(**settings):
 
 
 def commit(group_id, offset):
-    topic = OffsetCommitRequestTopic("orders", partitions=[OffsetCommitRequestPartition(0, offset)])
-    return OffsetCommitRequest(group_id, topics=[topic])
+    return requests.commit_offset(group_id, "orders", offset)
 
 
 def test_commit_does_not_wait_for_later_commits():

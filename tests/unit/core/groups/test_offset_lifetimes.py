@@ -12,7 +12,6 @@ from support.streams_members import StreamsMember, word_count
 from support.whole_broker import WholeBroker
 from tautolog.core.metadata.names import OFFSETS_TOPIC, TRANSACTIONS_TOPIC
 from tautolog.protocol.errors import ErrorCode
-from tautolog.protocol.messages import offset_commit as committing
 from tautolog.protocol.messages import offset_delete as deleting
 from tautolog.protocol.messages import txn_offset_commit as transacting
 from tautolog.protocol.messages.delete_groups import DeleteGroupsRequest
@@ -21,6 +20,7 @@ from tautolog.protocol.messages.init_producer_id import InitProducerIdRequest
 from tautolog.protocol.messages.list_groups import ListGroupsRequest
 from tautolog.protocol.messages.offset_fetch import OffsetFetchRequest, OffsetFetchRequestGroup
 from tautolog.protocol.messages.share_group_heartbeat import ShareGroupHeartbeatRequest
+from tautolog.sim import requests
 
 RETENTION_MS = 60_000
 EXPIRY = {"offsets.retention.minutes": "1", "offsets.retention.check.interval.ms": "1000"}
@@ -33,8 +33,7 @@ def offsets_in(answer):
 
 
 def commit(member_id="", epoch=-1):
-    topic = committing.OffsetCommitRequestTopic("t", partitions=[committing.OffsetCommitRequestPartition(0, 7)])
-    return committing.OffsetCommitRequest("g", epoch, member_id, topics=[topic])
+    return requests.commit_offset("g", "t", 7, generation_id_or_member_epoch=epoch, member_id=member_id)
 
 
 def coordinator():

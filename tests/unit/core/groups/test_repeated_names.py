@@ -9,11 +9,7 @@ from tautolog.protocol.errors import ErrorCode
 from tautolog.protocol.messages import describe_share_group_offsets as describing
 from tautolog.protocol.messages import initialize_share_group_state as initializing
 from tautolog.protocol.messages import offset_fetch as fetching
-from tautolog.protocol.messages.offset_commit import (
-    OffsetCommitRequest,
-    OffsetCommitRequestPartition,
-    OffsetCommitRequestTopic,
-)
+from tautolog.sim import requests
 
 
 @pytest.fixture
@@ -21,8 +17,7 @@ def shares():
     world = WholeBroker(share_coordinator_state_topic_num_partitions=1, offsets_topic_num_partitions=1)
     shares = ShareWorld(world)
     world.controller.ensure(OFFSETS_TOPIC)
-    topic = OffsetCommitRequestTopic("orders", partitions=[OffsetCommitRequestPartition(0, 7)])
-    assert world.ask(OffsetCommitRequest("g", topics=[topic]), 4).topics[0].partitions[0].error_code == 0
+    assert world.ask(requests.commit_offset("g", "orders", 7), 4).topics[0].partitions[0].error_code == 0
     return shares
 
 

@@ -5,10 +5,10 @@ from __future__ import annotations
 from support.cluster_world import ClusterWorld
 from tautolog.core.metadata.names import OFFSETS_TOPIC, SHARE_STATE_TOPIC
 from tautolog.protocol.messages import alter_share_group_offsets as altering
-from tautolog.protocol.messages import delete_records as deleting
 from tautolog.protocol.messages import describe_share_group_offsets as describing
 from tautolog.protocol.messages.delete_groups import DeleteGroupsRequest
 from tautolog.protocol.messages.share_group_heartbeat import ShareGroupHeartbeatRequest
+from tautolog.sim import requests
 
 
 def cluster():
@@ -83,8 +83,7 @@ def test_deleted_records_do_not_count_for_the_lag():
     )
     world.ask(coordinator, altering.AlterShareGroupOffsetsRequest("workers", [topic]), 0)
     for log_start, lag in (0, 4), (3, 2), (5, 0):
-        deleted = deleting.DeleteRecordsTopic("orders", [deleting.DeleteRecordsPartition(0, log_start)])
-        world.ask(leader, deleting.DeleteRecordsRequest([deleted], 5000), 2)
+        world.ask(leader, requests.delete_records("orders", log_start, timeout_ms=5000), 2)
         assert describe(world, coordinator)[0] == (1, lag)
 
 

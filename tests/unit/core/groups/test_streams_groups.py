@@ -17,11 +17,6 @@ from tautolog.core.groups.streams.tasks import STANDBY, Candidate, assign_tasks,
 from tautolog.core.groups.streams.topology import StatusCode
 from tautolog.core.metadata.names import OFFSETS_TOPIC
 from tautolog.protocol.errors import ErrorCode
-from tautolog.protocol.messages.offset_commit import (
-    OffsetCommitRequest,
-    OffsetCommitRequestPartition,
-    OffsetCommitRequestTopic,
-)
 from tautolog.protocol.messages.streams_group_describe import StreamsGroupDescribeRequest
 from tautolog.protocol.messages.streams_group_heartbeat import (
     CopartitionGroup,
@@ -32,6 +27,7 @@ from tautolog.protocol.messages.streams_group_topology_description_update import
     StreamsGroupTopologyDescriptionUpdateRequest,
 )
 from tautolog.protocol.records.errors import RecordsError
+from tautolog.sim import requests
 
 AT_ONCE = {"group.streams.initial.rebalance.delay.ms": "0", "group.streams.assignment.interval.ms": "0"}
 TASKS = {(name, index) for name in "01" for index in range(3)}
@@ -53,8 +49,7 @@ def settle(*members):
 
 
 def commit(one, index):
-    topics = [OffsetCommitRequestTopic("t", partitions=[OffsetCommitRequestPartition(index, 7)])]
-    return OffsetCommitRequest("g", one.epoch, one.name, topics=topics)
+    return requests.commit_offset("g", "t", 7, index, generation_id_or_member_epoch=one.epoch, member_id=one.name)
 
 
 @pytest.mark.parametrize("seed", range(8))

@@ -14,18 +14,11 @@ from tautolog.protocol.messages.alter_partition import (
     AlterPartitionResponsePartitionData,
     AlterPartitionResponseTopicData,
 )
-from tautolog.protocol.messages.alter_partition_reassignments import (
-    AlterPartitionReassignmentsRequest,
-    ReassignablePartition,
-    ReassignableTopic,
-)
-from tautolog.protocol.messages.create_topics import CreatableTopic, CreateTopicsRequest
-from tautolog.protocol.messages.delete_records import DeleteRecordsPartition, DeleteRecordsRequest, DeleteRecordsTopic
 from tautolog.protocol.messages.delete_topics import DeleteTopicsRequest
 from tautolog.protocol.messages.fetch import FetchPartition, FetchRequest, FetchTopic, ReplicaState
 from tautolog.protocol.messages.metadata import MetadataRequest, MetadataRequestTopic
-from tautolog.protocol.messages.produce import PartitionProduceData, ProduceRequest, TopicProduceData
 from tautolog.protocol.records.record import build
+from tautolog.sim import requests
 from tautolog.sim.stepped.cluster import ReplyTo
 
 
@@ -92,14 +85,11 @@ def move_log_that_starts_inside_a_batch():
     world.create("orders", factor=3)
     leader = world.leader("orders", 0)
     data = bytearray(build([(None, b"%d" % number) for number in range(10)], timestamp=WALL_MS))
-    topic = TopicProduceData("orders", partition_data=[PartitionProduceData(0, data)])
-    world.ask(leader, ProduceRequest(None, -1, 3000, [topic]), 9)
-    deleted = DeleteRecordsTopic("orders", [DeleteRecordsPartition(0, 5)])
-    world.ask(leader, DeleteRecordsRequest([deleted], 3000), 2)
+    world.ask(leader, requests.produce("orders", data, timeout_ms=3000), 9)
+    world.ask(leader, requests.delete_records("orders", 5, timeout_ms=3000), 2)
     old = world.processes[leader].broker.image.partition("orders", 0).replicas
     new = next(node for node in world.processes if node not in old)
-    target = ReassignableTopic("orders", [ReassignablePartition(0, [leader, new])])
-    world.send(leader, AlterPartitionReassignmentsRequest(topics=[target]), 1, lambda _: None)
+    world.send(leader, requests.reassign("orders", 0, [leader, new]), 1, lambda _: None)
     return world, leader, new
 
 
@@ -139,7 +129,7 @@ def test_deleted_topics_cause_no_more_fetches():
     world.carry = count
     world.create("orders")
     for number in range(6):
-        world.send(1, CreateTopicsRequest([CreatableTopic(f"t{number}", 4, -1)], 5000), 7, lambda _: None)
+        world.send(1, requests.create_topic(f"t{number}", 4, timeout_ms=5000), 7, lambda _: None)
         world.run(world.rng.randrange(2, 15))
         world.send(1, DeleteTopicsRequest(topic_names=[f"t{number}"], timeout_ms=3000), 5, lambda _: None)
         world.run(100)

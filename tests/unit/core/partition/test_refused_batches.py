@@ -5,13 +5,13 @@ import pytest
 from support.whole_broker import WholeBroker
 from tautolog.core.partition import refused
 from tautolog.protocol.errors import ErrorCode
-from tautolog.protocol.messages.produce import PartitionProduceData, ProduceRequest, TopicProduceData
 from tautolog.protocol.records.record import build
+from tautolog.sim import requests
 
 
 def produce(world, sequence, producer_id=1, epoch=0, topic="orders"):
     records = build([(None, b"v")], producer_id=producer_id, producer_epoch=epoch, base_sequence=sequence)
-    body = ProduceRequest(None, -1, 1000, [TopicProduceData(topic, partition_data=[PartitionProduceData(0, records)])])
+    body = requests.produce(topic, records)
     return world.ask(body, 9).responses[0].partition_responses[0].error_code
 
 

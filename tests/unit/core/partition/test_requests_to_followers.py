@@ -7,14 +7,14 @@ import pytest
 from support.cluster_world import ClusterWorld
 from tautolog.core.partition.fetches import BY_RACK
 from tautolog.protocol.errors import ErrorCode
-from tautolog.protocol.messages.delete_records import DeleteRecordsPartition, DeleteRecordsRequest, DeleteRecordsTopic
-from tautolog.protocol.messages.fetch import FetchPartition, FetchRequest, FetchTopic
+from tautolog.protocol.messages.fetch import FetchRequest
 from tautolog.protocol.messages.list_offsets import ListOffsetsPartition, ListOffsetsRequest, ListOffsetsTopic
 from tautolog.protocol.messages.offset_for_leader_epoch import (
     OffsetForLeaderEpochRequest,
     OffsetForLeaderPartition,
     OffsetForLeaderTopic,
 )
+from tautolog.sim import requests
 
 NOT_LEADER = ErrorCode.NOT_LEADER_OR_FOLLOWER
 
@@ -31,19 +31,17 @@ def cluster(seed=1, **settings):
 
 def fetch(world, node_id, *, version=12, rack="", offset=0):
     topic_id = world.processes[node_id].broker.image.topics["orders"].topic_id
-    wanted = FetchTopic("orders", topic_id, partitions=[FetchPartition(0, -1, offset, -1, -1, 1 << 20)])
-    body = FetchRequest(replica_id=-1, max_wait_ms=3000, min_bytes=1, topics=[wanted], rack_id=rack, session_epoch=-1)
+    body = requests.fetch("orders", offset, topic_id=topic_id, max_wait_ms=3000, min_bytes=1, rack_id=rack)
     return world.ask(node_id, body, version).responses[0].partitions[0]
 
 
 def delete(world, node_id, offset, timeout_ms=3000):
-    body = DeleteRecordsRequest([DeleteRecordsTopic("orders", [DeleteRecordsPartition(0, offset)])], timeout_ms)
+    body = requests.delete_records("orders", offset, timeout_ms=timeout_ms)
     return world.ask(node_id, body, 2).topics[0].partitions[0]
 
 
 def list_end(world, node_id, replica_id=-1):
-    wanted = ListOffsetsTopic("orders", [ListOffsetsPartition(0, -1, -1)])
-    return world.ask(node_id, ListOffsetsRequest(replica_id, 0, [wanted]), 7).topics[0].partitions[0]
+    return world.ask(node_id, requests.list_offsets("orders", -1, replica_id=replica_id), 7).topics[0].partitions[0]
 
 
 def test_follower_refuses_clients_with_not_leader():
@@ -114,8 +112,7 @@ class TestConsumersInARack:
     def test_leader_repeats_the_replica_in_a_fetch_session(self):
         world, leader, follower = cluster(replica_selector_class=BY_RACK)
         world.run(1000)
-        wanted = FetchTopic("orders", partitions=[FetchPartition(0, partition_max_bytes=1 << 20)])
-        first = world.ask(leader, FetchRequest(topics=[wanted], rack_id=f"rack-{follower}", session_epoch=0), 12)
+        first = world.ask(leader, requests.fetch("orders", 0, rack_id=f"rack-{follower}", session_epoch=0), 12)
         again = FetchRequest(session_id=first.session_id, session_epoch=1, rack_id=f"rack-{follower}")
         answer = world.ask(leader, again, 12)
         assert [data.preferred_read_replica for topic in answer.responses for data in topic.partitions] == [follower]

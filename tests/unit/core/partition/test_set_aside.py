@@ -13,15 +13,11 @@ from tautolog.core.metadata.records import RemoveTopicRecord, TopicRecord
 from tautolog.core.partition.cuts import cut_aside
 from tautolog.net.monitor.metrics import Metrics
 from tautolog.protocol.errors import ErrorCode
-from tautolog.protocol.messages.alter_partition_reassignments import (
-    AlterPartitionReassignmentsRequest,
-    ReassignablePartition,
-    ReassignableTopic,
-)
 from tautolog.protocol.messages.discard_set_aside import DiscardSetAsideRequest
 from tautolog.protocol.messages.list_set_aside import ListSetAsideRequest
 from tautolog.protocol.messages.read_set_aside import ReadSetAsideRequest
 from tautolog.protocol.records.batch import batches
+from tautolog.sim import requests
 
 REASON = Reason("a test says so")
 
@@ -371,9 +367,7 @@ class TestStart:
 
 
 def move(world, *replicas):
-    body = AlterPartitionReassignmentsRequest(
-        5000, topics=[ReassignableTopic("t", [ReassignablePartition(0, [*replicas])])]
-    )
+    body = requests.reassign("t", 0, [*replicas], timeout_ms=5000)
     assert world.ask(replicas[0], body, 0).responses[0].partitions[0].error_code == 0
 
 

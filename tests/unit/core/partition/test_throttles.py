@@ -7,18 +7,9 @@ import pytest
 from support.cluster_world import ClusterWorld
 from tautolog.core.configs.definitions import Resource
 from tautolog.core.partition import followers
-from tautolog.protocol.messages.alter_partition_reassignments import (
-    AlterPartitionReassignmentsRequest,
-    ReassignablePartition,
-    ReassignableTopic,
-)
 from tautolog.protocol.messages.create_topics import CreatableReplicaAssignment, CreatableTopic, CreateTopicsRequest
 from tautolog.protocol.messages.describe_configs import DescribeConfigsRequest, DescribeConfigsResource
-from tautolog.protocol.messages.incremental_alter_configs import (
-    AlterableConfig,
-    AlterConfigsResource,
-    IncrementalAlterConfigsRequest,
-)
+from tautolog.sim import requests
 
 BOTH_SIDES = pytest.mark.parametrize("side", ["leader", "follower"])
 
@@ -43,8 +34,7 @@ def write(world, topic, batches):
 
 
 def configure(world, kind, name, config, value):
-    entry = AlterableConfig(config, int(value is None), value)
-    answer = world.ask(1, IncrementalAlterConfigsRequest([AlterConfigsResource(kind, name, [entry])]), 1)
+    answer = world.ask(1, requests.alter_configs(name, {config: value}, kind), 1)
     world.run(50)
     return answer.responses[0].error_code
 
@@ -56,7 +46,7 @@ def throttle(world, side, rate, *topics):
 
 
 def move(world, topic, replicas):
-    body = AlterPartitionReassignmentsRequest(topics=[ReassignableTopic(topic, [ReassignablePartition(0, replicas)])])
+    body = requests.reassign(topic, 0, replicas)
     assert not world.ask(1, body, 0).responses[0].partitions[0].error_code
 
 

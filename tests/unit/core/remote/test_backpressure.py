@@ -7,8 +7,8 @@ from support.tiered_cluster import TOPIC, TieredCluster, value_of
 from tautolog.core.remote.backpressure import LATE_MS
 from tautolog.core.runtime.node import Mute
 from tautolog.protocol.errors import ErrorCode
-from tautolog.protocol.messages.produce import PartitionProduceData, ProduceRequest, TopicProduceData
 from tautolog.protocol.records.record import build
+from tautolog.sim import requests
 
 BATCH = bytes(build([(None, value_of(0))], timestamp=WALL_MS))
 RATE = 2000
@@ -17,7 +17,7 @@ SLOW = {"remote_log_manager_copy_max_bytes_per_second": RATE, "remote_log_manage
 
 def send(world, topic=TOPIC):
     """Return the error and the throttle time."""
-    body = ProduceRequest(None, -1, 3000, [TopicProduceData(topic, bytes(16), [PartitionProduceData(0, BATCH)])])
+    body = requests.produce(topic, BATCH, timeout_ms=3000)
     answer = world.ask(1, body, 9)
     return answer.responses[0].partition_responses[0].error_code, answer.throttle_time_ms
 

@@ -5,7 +5,7 @@ import pytest
 from support.stepper import WALL_MS
 from support.tiered_cluster import TIERED, TOPIC, TieredCluster, value_of
 from tautolog.protocol.errors import ErrorCode
-from tautolog.protocol.messages.list_offsets import ListOffsetsPartition, ListOffsetsRequest, ListOffsetsTopic
+from tautolog.sim import requests
 
 
 @pytest.mark.parametrize("deleted", [False, True])
@@ -15,8 +15,7 @@ def test_search_in_a_slow_store_ends_when_its_broker_no_longer_leads(deleted):
     world.write(7)
     world.only_remote(6).store_delay_ms = 20_000
     leader, answers = world.processes[world.leader(TOPIC, 0)], []
-    topics = [ListOffsetsTopic(TOPIC, [ListOffsetsPartition(0, -1, WALL_MS)])]
-    world.send(leader.node_id, ListOffsetsRequest(-1, topics=topics, timeout_ms=30_000), 10, answers.append)
+    world.send(leader.node_id, requests.list_offsets(TOPIC, WALL_MS, timeout_ms=30_000), 10, answers.append)
     assert not world.run(500, lambda: answers)
     if deleted:
         world.delete_topic()

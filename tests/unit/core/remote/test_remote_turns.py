@@ -7,10 +7,10 @@ from support.tiered_cluster import TIERED, TOPIC, TieredCluster, offsets_of
 from tautolog.core.remote import uploads
 from tautolog.core.remote.tiering import COPIES_AT_ONCE
 from tautolog.core.runtime.node import StoreCall
-from tautolog.protocol.messages.create_topics import CreatableTopic, CreatableTopicConfig, CreateTopicsRequest
 from tautolog.protocol.messages.fetch import FetchPartition, FetchRequest, FetchTopic
 from tautolog.protocol.messages.produce import PartitionProduceData, ProduceRequest, TopicProduceData
 from tautolog.protocol.records.record import build
+from tautolog.sim import requests
 
 PARTITIONS = 24
 BATCH = bytes(build([(None, bytes(4000))], timestamp=WALL_MS))
@@ -19,8 +19,8 @@ CHUNK = 2 * len(BATCH)
 
 def with_partitions(count, configs, **settings):
     world = TieredCluster(**settings)
-    topic = CreatableTopic(TOPIC, count, 1, [], [CreatableTopicConfig(*pair) for pair in (TIERED | configs).items()])
-    assert world.admin(CreateTopicsRequest([topic], 5000), 7).topics[0].error_code == 0
+    body = requests.create_topic(TOPIC, count, TIERED | configs, replication_factor=1, timeout_ms=5000)
+    assert world.admin(body, 7).topics[0].error_code == 0
     world.run(100)
     return world, [world.broker.replicas.get(TOPIC, index) for index in range(count)]
 

@@ -8,13 +8,9 @@ from tautolog.core.remote import keys
 from tautolog.core.runtime.store_calls import Get
 from tautolog.net.disk.fsck import Inspection
 from tautolog.protocol.errors import ErrorCode
-from tautolog.protocol.messages.alter_partition_reassignments import (
-    AlterPartitionReassignmentsRequest,
-    ReassignablePartition,
-    ReassignableTopic,
-)
 from tautolog.protocol.messages.elect_leaders import ElectLeadersRequest
 from tautolog.protocol.records.record import records
+from tautolog.sim import requests
 
 IDEMPOTENT, ABORTING, COMMITTING = 1, 2, 3
 UNCLEAN = {"unclean.leader.election.enable": "true"}
@@ -70,8 +66,7 @@ def test_reassignment_moves_only_the_tail():
     world, leader, follower = new_world()
     kept = write_history(world)
     other = min(set(world.processes) - {leader, follower})
-    topics = [ReassignableTopic(TOPIC, [ReassignablePartition(0, [other])])]
-    assert world.admin(AlterPartitionReassignmentsRequest(5000, topics=topics), 0).error_code == 0
+    assert world.admin(requests.reassign(TOPIC, 0, [other], timeout_ms=5000), 0).error_code == 0
     leads_correctly(world, other, kept)
 
 

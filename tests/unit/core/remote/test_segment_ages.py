@@ -5,16 +5,16 @@ import pytest
 from support.stepper import WALL_MS
 from support.tiered_cluster import TOPIC, TieredCluster, value_of
 from tautolog.core.remote import ages
-from tautolog.protocol.messages.produce import PartitionProduceData, ProduceRequest, TopicProduceData
 from tautolog.protocol.records.record import build
+from tautolog.sim import requests
 
 FUTURE = WALL_MS + 50 * 60_000
 LARGE = {"internal.segment.bytes": str(1 << 20)}
 
 
 def write_at(world, timestamp):
-    data = PartitionProduceData(0, bytes(build([(None, value_of(0))], timestamp=timestamp)))
-    answer = world.ask(1, ProduceRequest(None, -1, 3000, [TopicProduceData(TOPIC, bytes(16), [data])]), 9)
+    body = requests.produce(TOPIC, bytes(build([(None, value_of(0))], timestamp=timestamp)), timeout_ms=3000)
+    answer = world.ask(1, body, 9)
     assert answer.responses[0].partition_responses[0].error_code == 0
 
 

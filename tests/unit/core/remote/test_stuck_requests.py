@@ -8,8 +8,8 @@ from tautolog.core.remote.objects import decode_state
 from tautolog.core.remote.slots import STUCK_MS
 from tautolog.core.runtime.node import StoreCall
 from tautolog.core.runtime.store_calls import Delete, ListObjects, Put
-from tautolog.protocol.messages.create_topics import CreatableTopic, CreatableTopicConfig, CreateTopicsRequest
 from tautolog.protocol.messages.delete_topics import DeleteTopicsRequest, DeleteTopicState
+from tautolog.sim import requests
 
 
 def paths(request):
@@ -33,8 +33,8 @@ def swallow(world, applies):
 
 
 def add_topic(world, name, partitions):
-    topic = CreatableTopic(name, partitions, 1, [], [CreatableTopicConfig(*pair) for pair in TIERED.items()])
-    assert world.admin(CreateTopicsRequest([topic], 5000), 7).topics[0].error_code == 0
+    body = requests.create_topic(name, partitions, TIERED, replication_factor=1, timeout_ms=5000)
+    assert world.admin(body, 7).topics[0].error_code == 0
     world.run(100)
 
 

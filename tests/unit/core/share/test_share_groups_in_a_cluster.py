@@ -10,12 +10,11 @@ from tautolog.core.configs.definitions import Resource
 from tautolog.core.metadata.names import SHARE_STATE_TOPIC
 from tautolog.core.share.batches import name_of
 from tautolog.core.share.leader import ShareLeader
-from tautolog.protocol.messages import alter_partition_reassignments as moving
-from tautolog.protocol.messages import incremental_alter_configs as configuring
 from tautolog.protocol.messages import initialize_share_group_state as initializing
 from tautolog.protocol.messages import share_acknowledge as acknowledging
 from tautolog.protocol.messages import share_fetch as fetching
 from tautolog.protocol.messages.find_coordinator import FindCoordinatorRequest
+from tautolog.sim import requests
 
 ACCEPT = 1
 
@@ -103,16 +102,13 @@ def test_confirmed_records_are_not_delivered_again_when_brokers_fail(seed):
 def test_removed_replica_does_not_choose_the_start_offset():
     world = ClusterWorld(1, share_coordinator_state_topic_num_partitions=1).start()
     group_of(world, start_offset=-1)
-    config = configuring.AlterableConfig("share.auto.offset.reset", 0, "by_duration:PT1H")
-    resource = configuring.AlterConfigsResource(Resource.GROUP, GROUP, [config])
-    world.ask(1, configuring.IncrementalAlterConfigsRequest([resource]), 1)
+    world.ask(1, requests.alter_configs(GROUP, {"share.auto.offset.reset": "by_duration:PT1H"}, Resource.GROUP), 1)
     old, late = world.processes[world.leader("orders", 0)], []
     with pytest.MonkeyPatch.context() as patch:
         patch.setattr(ShareLeader, "_loaded", lambda *arguments: late.append(arguments))
         assert not Member(world, "a").round()
     others = [node for node in world.processes if node != old.node_id]
-    target = moving.ReassignableTopic("orders", [moving.ReassignablePartition(0, others)])
-    world.ask(1, moving.AlterPartitionReassignmentsRequest(topics=[target]), 1)
+    world.ask(1, requests.reassign("orders", 0, others), 1)
     assert world.run(1000, lambda: old.broker.replicas.get("orders", 0) is None)
     old.step(lambda _: ShareLeader._loaded(*late[0]))
     world.run(100)

@@ -17,13 +17,6 @@ from tautolog.protocol.messages.add_partitions_to_txn import (
     AddPartitionsToTxnTopicResult,
 )
 from tautolog.protocol.messages.create_partitions import CreatePartitionsRequest, CreatePartitionsTopic
-from tautolog.protocol.messages.delete_records import DeleteRecordsPartition, DeleteRecordsRequest, DeleteRecordsTopic
-from tautolog.protocol.messages.list_offsets import ListOffsetsPartition, ListOffsetsRequest, ListOffsetsTopic
-from tautolog.protocol.messages.offset_commit import (
-    OffsetCommitRequest,
-    OffsetCommitRequestPartition,
-    OffsetCommitRequestTopic,
-)
 from tautolog.protocol.messages.offset_fetch import (
     OffsetFetchRequest,
     OffsetFetchRequestGroup,
@@ -37,6 +30,7 @@ from tautolog.protocol.messages.txn_offset_commit import (
 )
 from tautolog.protocol.records.errors import RecordsError
 from tautolog.protocol.records.record import build
+from tautolog.sim import requests
 
 LAST_EPOCH = SHIPPED.highest_producer_epoch
 
@@ -252,8 +246,7 @@ def commit_in_transaction(world, offset):
 
 def commit_plainly(world, offset, retention_ms=-1):
     world.controller.ensure(OFFSETS_TOPIC)
-    topics = [OffsetCommitRequestTopic("orders", partitions=[OffsetCommitRequestPartition(0, offset)])]
-    body = OffsetCommitRequest("g", retention_time_ms=retention_ms, topics=topics)
+    body = requests.commit_offset("g", "orders", offset, retention_time_ms=retention_ms)
     assert world.ask(body, 4).topics[0].partitions[0].error_code == 0
 
 
@@ -291,7 +284,6 @@ def test_last_stable_offset_is_not_below_the_start_of_the_log(world):
     init(world)
     for sequence in range(3):
         produce(world, 0, 0, sequence)
-    partitions = [DeleteRecordsPartition(0, 3)]
-    world.ask(DeleteRecordsRequest([DeleteRecordsTopic("orders", partitions)], 1000), 2)
-    body = ListOffsetsRequest(isolation_level=1, topics=[ListOffsetsTopic("orders", [ListOffsetsPartition(0, -1, -1)])])
+    world.ask(requests.delete_records("orders", 3), 2)
+    body = requests.list_offsets("orders", -1, replica_id=0, isolation_level=1)
     assert world.ask(body, 7).topics[0].partitions[0].offset == 3

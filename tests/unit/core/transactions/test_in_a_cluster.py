@@ -9,7 +9,6 @@ from tautolog.core.api import write_txn_markers
 from tautolog.core.metadata.names import TRANSACTIONS_TOPIC
 from tautolog.core.runtime.node import Peer
 from tautolog.protocol.errors import ErrorCode
-from tautolog.protocol.messages import alter_partition_reassignments as moving
 from tautolog.protocol.messages.add_offsets_to_txn import AddOffsetsToTxnRequest
 from tautolog.protocol.messages.add_partitions_to_txn import AddPartitionsToTxnRequest, AddPartitionsToTxnTopic
 from tautolog.protocol.messages.elect_leaders import ElectLeadersRequest, TopicPartitions
@@ -18,6 +17,7 @@ from tautolog.protocol.messages.find_coordinator import FindCoordinatorRequest
 from tautolog.protocol.messages.init_producer_id import InitProducerIdRequest
 from tautolog.protocol.messages.produce import PartitionProduceData, ProduceRequest, TopicProduceData
 from tautolog.protocol.records.record import build
+from tautolog.sim import requests
 
 
 class Producer:
@@ -54,10 +54,7 @@ class Producer:
         return answer.error_code
 
     def move_coordinator(self, node_id):
-        partition = moving.ReassignablePartition(0, list(dict.fromkeys([node_id, 1, 2, 3])))
-        body = moving.AlterPartitionReassignmentsRequest(
-            topics=[moving.ReassignableTopic(TRANSACTIONS_TOPIC, [partition])]
-        )
+        body = requests.reassign(TRANSACTIONS_TOPIC, 0, list(dict.fromkeys([node_id, 1, 2, 3])))
         self.world.ask(1, body, 0)
         self.world.ask(1, ElectLeadersRequest(0, [TopicPartitions(TRANSACTIONS_TOPIC, [0])]), 2)
         self.world.run(100)
