@@ -17,7 +17,7 @@ from tautolog.core.runtime.protections import Protection
 from tautolog.net.server.node import Fsync
 from tautolog.sim.choices import Seeded
 from tautolog.sim.faults import Fault
-from tautolog.sim.steps import BrokenInvariant
+from tautolog.sim.guarantees import CheckFailed
 from tautolog_checkers import Outcome
 
 
@@ -60,7 +60,7 @@ def _drill(name: str, seed: int, without: frozenset[Protection]) -> Finding:
             kind(stream).run(storage.DRILLS[kind][1])
         else:
             choice.run_drill(name, stream, without)
-    except BrokenInvariant as error:
+    except CheckFailed as error:
         return Finding(Outcome.VIOLATED, str(error))
     return Finding(Outcome.HOLDS)
 

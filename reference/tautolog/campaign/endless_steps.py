@@ -15,9 +15,8 @@ from traceback import walk_stack
 from types import FrameType
 from typing import Final
 
-from tautolog.sim.guarantees import Guarantee
+from tautolog.sim.guarantees import CheckFailed, Guarantee
 from tautolog.sim.scheduler import Scheduler
-from tautolog.sim.steps import BrokenInvariant
 
 TICK_SECONDS: Final = 0.25
 MOST_TICKS: Final = 20
@@ -38,7 +37,7 @@ class _Watch:
             self._ticks = 0
             place = f"{same[-1].f_code.co_qualname} of {same[-1].f_globals.get('__name__')}"
             # No broker contains this exception. The process in which it is raised names the broker.
-            raise BrokenInvariant(1, f"a step does not end: it stays in {place}", Guarantee.PROGRESS)
+            raise CheckFailed(1, f"a step does not end: it stays in {place}", Guarantee.PROGRESS)
 
 
 def _calls_of_step(frame: FrameType | None) -> list[FrameType]:
@@ -53,7 +52,7 @@ def _calls_of_step(frame: FrameType | None) -> list[FrameType]:
 
 @contextmanager
 def watched() -> Iterator[None]:
-    """Within the block, raise `BrokenInvariant` in a step that has used five seconds of CPU time."""
+    """Within the block, raise `CheckFailed` in a step that has used five seconds of CPU time."""
     usable = hasattr(signal, "setitimer") and threading.current_thread() is threading.main_thread()
     if not usable or signal.getsignal(signal.SIGVTALRM) is not signal.SIG_DFL:
         yield

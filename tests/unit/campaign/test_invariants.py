@@ -14,7 +14,7 @@ from tautolog.protocol.messages.consumer_group_heartbeat import ConsumerGroupHea
 from tautolog.protocol.messages.find_coordinator import FindCoordinatorRequest
 from tautolog.protocol.records.record import build
 from tautolog.sim import requests
-from tautolog.sim.steps import BrokenInvariant
+from tautolog.sim.guarantees import CheckFailed
 
 
 @pytest.fixture
@@ -37,7 +37,7 @@ def follower(world):
 def test_second_leader_in_an_epoch_is_found(world):
     broker, partition = follower(world)
     partition.leader = broker.node_id
-    with pytest.raises(BrokenInvariant, match="orders-0 has two leaders in epoch 0"):
+    with pytest.raises(CheckFailed, match="orders-0 has two leaders in epoch 0"):
         world.check()
 
 
@@ -45,7 +45,7 @@ def test_second_active_controller_in_an_epoch_is_found(world):
     active = world.controller()
     other = world.processes[active.node_id % 3 + 1].broker.quorum
     other.election = other.election._replace(leader_id=other.node_id)
-    with pytest.raises(BrokenInvariant, match="the quorum has two leaders"):
+    with pytest.raises(CheckFailed, match="the quorum has two leaders"):
         world.check()
 
 
@@ -64,7 +64,7 @@ def test_second_owner_of_a_partition_is_found(world):
     group = two_members(world).groups.groups["readers"]
     world.check()
     group.set_assignment("b", group.assignments["a"])
-    with pytest.raises(BrokenInvariant, match="group readers: orders-0 has two owners, a and b"):
+    with pytest.raises(CheckFailed, match="group readers: orders-0 has two owners, a and b"):
         world.check()
 
 
@@ -81,7 +81,7 @@ def test_commit_of_a_member_without_the_partition_is_found(world):
     assert commit("a") == 0
     assert commit("b") == ErrorCode.UNKNOWN_MEMBER_ID
     group.without = frozenset({Protection.KIP_1251_ASSIGNMENT_EPOCH})
-    with pytest.raises(BrokenInvariant, match="accepts a commit of b for orders-0, which this member does not have"):
+    with pytest.raises(CheckFailed, match="accepts a commit of b for orders-0, which this member does not have"):
         commit("b")
 
 
@@ -90,7 +90,7 @@ def test_different_committed_record_is_found(world):
     partition.log.truncate(1)
     partition.append_fetched(build([(None, b"2")], base_offset=1, leader_epoch=0), world.instant())
     partition.high_watermark = 2
-    with pytest.raises(BrokenInvariant, match=r"orders-0, offset 1: .* another committed batch"):
+    with pytest.raises(CheckFailed, match=r"orders-0, offset 1: .* another committed batch"):
         world.check()
 
 
@@ -104,21 +104,21 @@ def test_different_committed_metadata_is_found(world):
     process.kill()
     process.start()
     process.broker.quorum.high_watermark = end
-    with pytest.raises(BrokenInvariant, match=f"controller {process.node_id} has another committed record"):
+    with pytest.raises(CheckFailed, match=f"controller {process.node_id} has another committed record"):
         world.check()
 
 
 def test_missing_committed_record_is_found(world):
     broker, partition = follower(world)
     partition.log.truncate(1)
-    with pytest.raises(BrokenInvariant, match=f"replica {broker.node_id} ends at 1"):
+    with pytest.raises(CheckFailed, match=f"replica {broker.node_id} ends at 1"):
         world.check()
 
 
 def test_fenced_broker_in_sync_is_found(world):
     image = world.controller().broker.controller.image
     image.brokers[3].fenced = True
-    with pytest.raises(BrokenInvariant, match="orders-0: broker 3 is fenced and in sync"):
+    with pytest.raises(CheckFailed, match="orders-0: broker 3 is fenced and in sync"):
         world.check()
 
 
@@ -128,7 +128,7 @@ def test_old_committed_offset_is_found(world):
     assert world.run(1000, lambda: world.offset == 2)
     offsets = world.processes[world.leader(OFFSETS_TOPIC, 0)].broker.groups.groups["readers"].offsets["orders"]
     offsets[0] = offsets[0]._replace(offset=1)
-    with pytest.raises(BrokenInvariant, match="group readers has committed offset 2 of orders-0, but"):
+    with pytest.raises(CheckFailed, match="group readers has committed offset 2 of orders-0, but"):
         world.check()
 
 

@@ -25,9 +25,8 @@ from tautolog.core.partition.partition import Partition
 from tautolog.core.runtime.ports import StorageError
 from tautolog.net.monitor import health
 from tautolog.net.server.node import Fsync
-from tautolog.sim.guarantees import Guarantee
+from tautolog.sim.guarantees import CheckFailed, Guarantee
 from tautolog.sim.server_process import ServerProcess
-from tautolog.sim.steps import BrokenInvariant
 from tautolog.sim.world import World
 
 _LOOK_MS: Final = 200
@@ -49,7 +48,7 @@ class HealingEnding:
         self._ledger = participants.ledger
 
     def run(self) -> None:
-        """End the faults, and wait until the cluster is healthy or does nothing more. Raises `BrokenInvariant`."""
+        """End the faults, and wait until the cluster is healthy or does nothing more. Raises `CheckFailed`."""
         world, timeout_ms = self._participants.world, self._participants.mix.timeout_ms
         self._nemesis.heal()
         world.run_for(3 * timeout_ms)  # new records make the replicas compare their logs
@@ -77,12 +76,12 @@ class HealingEnding:
                 since_ms = world.now_ms
         return problems
 
-    def _broken(self, problems: list[str]) -> Iterator[BrokenInvariant]:
+    def _broken(self, problems: list[str]) -> Iterator[CheckFailed]:
         world, owed = self._participants.world, self._ledger.owed()
         existing = self._ledger.on_any_disk(owed)
         for one in owed:
             if one not in existing:
-                yield BrokenInvariant(1, f"the cluster has removed the last copy of {one}", Guarantee.LAST_COPY)
+                yield CheckFailed(1, f"the cluster has removed the last copy of {one}", Guarantee.LAST_COPY)
         torn = [one for one in self._brokers if one.disk.exchanged or one.disk.damaged_anywhere]
         excused = _set_aside(self._brokers if problems else torn, owed)
         excused |= self._on_stopped_brokers(owed) if problems else set()
@@ -93,26 +92,26 @@ class HealingEnding:
                 for process in self._in_sync(one) or self._brokers[:1]:
                     if not _reads(world, process, one):
                         text = f"the cluster is healthy, but {process.name} cannot serve {one}"
-                        yield BrokenInvariant(self._brokers.index(process) + 1, text, Guarantee.NO_SILENT_LOSS)
+                        yield CheckFailed(self._brokers.index(process) + 1, text, Guarantee.NO_SILENT_LOSS)
             elif not (self._waits(one, leader) or (leader is not None and _reads(world, leader, one))):
                 text = f"{one} is neither readable nor set aside, and its partition does not wait"
-                yield BrokenInvariant(1, text, Guarantee.NO_SILENT_LOSS)
+                yield CheckFailed(1, text, Guarantee.NO_SILENT_LOSS)
         yield from self._silent_reuse(problems)
         if all(fault.kind in OUTAGES for fault in self._nemesis.struck):
             always = self._participants.mix.fsync is Fsync.ALWAYS
             may_lose = not always and any(fault.kind == "power-off" for fault in self._nemesis.struck)
             if left := [kind for kind in problems if not may_lose or kind != "records-set-aside"]:
                 text = f"there were only outages, but these problems stay: {', '.join(left)}"
-                yield BrokenInvariant(1, text, Guarantee.NO_OPERATOR)
+                yield CheckFailed(1, text, Guarantee.NO_OPERATOR)
 
-    def _silent_reuse(self, problems: list[str]) -> Iterator[BrokenInvariant]:
+    def _silent_reuse(self, problems: list[str]) -> Iterator[CheckFailed]:
         hidden = _WITHOUT_EVIDENCE + ("power-off", "wipe") * (self._participants.mix.fsync is not Fsync.ALWAYS)
         if problems or any(fault.kind in hidden for fault in self._nemesis.struck):
             return
         for one in self._ledger.reused:
             if not any(f"{one.topic}-{one.partition}" in line for line in self._participants.said):
                 text = f"another record has got the offset of {one}, and no broker has said so"
-                yield BrokenInvariant(1, text, Guarantee.NO_SILENT_LOSS)
+                yield CheckFailed(1, text, Guarantee.NO_SILENT_LOSS)
 
     # where a batch is
 

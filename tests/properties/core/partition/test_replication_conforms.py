@@ -16,14 +16,14 @@ from tautolog.core.errors import InvariantBroken
 from tautolog.core.runtime.ports import StorageError
 from tautolog.core.runtime.protections import Protection
 from tautolog.invariants.refinement.traces import Traces
-from tautolog.sim.steps import BrokenInvariant
+from tautolog.sim.guarantees import CheckFailed
 
 
 def traced(monkeypatch, seed, *without):
     """Run producers with faults, and check the traces of the quorum and of one partition."""
     traces = Traces(count().__next__, Broker, "orders")
     monkeypatch.setattr(ClusterWorld, "make_broker", traces.make_broker)
-    with suppress(*(AssertionError, BrokenInvariant, InvariantBroken) if without else ()):
+    with suppress(*(AssertionError, CheckFailed, InvariantBroken) if without else ()):
         test_cluster_faults.play(seed, without=frozenset(without))
     return {model: validated(trace.decode().splitlines()) for model, trace in traces.files().items()}
 

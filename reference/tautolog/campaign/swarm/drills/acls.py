@@ -7,8 +7,7 @@ from typing import Final
 from tautolog.campaign.swarm.operators.security import ELSEWHERE, OPERATIONS, applies, permitted
 from tautolog.core.metadata.acls import ALL_USERS, Acl, Acls, Filter, Operation, PatternType, Permission, ResourceType
 from tautolog.sim.choices import Stream
-from tautolog.sim.guarantees import Guarantee
-from tautolog.sim.steps import BrokenInvariant
+from tautolog.sim.guarantees import CheckFailed, Guarantee
 
 _ROUNDS: Final = 60
 _USERS: Final = ("User:a", "User:b")
@@ -16,7 +15,7 @@ _NAMES: Final = ("a", "ab", "ac", "abc", "b")
 
 
 def drill_acls(stream: Stream) -> None:
-    """Raises `BrokenInvariant`."""
+    """Raises `CheckFailed`."""
     copies: list[tuple[Acls, dict[bytes, Acl]]] = [(Acls(), {})]
     for number in range(_ROUNDS):
         acls, plain = stream.pick(copies)
@@ -31,7 +30,7 @@ def drill_acls(stream: Stream) -> None:
             acls.add(bytes([number]), acl)
         for acls, plain in copies:
             if problem := _difference(acls, plain, stream.pick(_USERS), stream.pick(_NAMES)):
-                raise BrokenInvariant(1, f"{problem}, with the ACLs {list(plain.values())}", Guarantee.PERMISSIONS)
+                raise CheckFailed(1, f"{problem}, with the ACLs {list(plain.values())}", Guarantee.PERMISSIONS)
 
 
 def _draw(stream: Stream) -> Acl:

@@ -39,10 +39,9 @@ from tautolog.protocol.messages.api_versions import ApiVersion, ApiVersionsRespo
 from tautolog.sim.choices import Seeded, Stream
 from tautolog.sim.cluster import NODE_PORT, PORT
 from tautolog.sim.disk import SimDisk
-from tautolog.sim.guarantees import Guarantee
+from tautolog.sim.guarantees import CheckFailed, Guarantee
 from tautolog.sim.process import NodeFailed, Process
 from tautolog.sim.server_process import ServerProcess
-from tautolog.sim.steps import BrokenInvariant
 from tautolog.sim.world import World
 
 _VERSIONS: Final = {PRODUCE: 9, FETCH: 12}
@@ -99,7 +98,7 @@ class _Asked:
 
 
 def _fail(text: str) -> NoReturn:
-    raise BrokenInvariant(1, text, Guarantee.ANSWERED)
+    raise CheckFailed(1, text, Guarantee.ANSWERED)
 
 
 class _Node(Runtime):
@@ -188,7 +187,7 @@ class ConnectionDrill:
         self._bursts_of_calls = _BURSTS
 
     def run(self) -> None:
-        """Raises `BrokenInvariant`, or the error that stops a server."""
+        """Raises `CheckFailed`, or the error that stops a server."""
         try:
             with self._world:
                 self._run()

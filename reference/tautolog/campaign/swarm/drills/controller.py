@@ -79,7 +79,7 @@ class ControllerDrill:
         """The requests of brokers. A network may deliver each of them again."""
 
     def run(self) -> None:
-        """Raises `BrokenInvariant`, or the error that stops the controller."""
+        """Raises `CheckFailed`, or the error that stops the controller."""
         nodes, stream, timers, loads = self._nodes, self._stream, TimersAreSet(), MetadataLoads()
         self._recover()
         for node_id in self._ids:

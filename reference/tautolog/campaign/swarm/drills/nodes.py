@@ -21,10 +21,9 @@ from tautolog.net.server.node import Fsync
 from tautolog.protocol.messages._base import ZERO_UUID, Message
 from tautolog.sim.choices import Stream
 from tautolog.sim.disk import ROOT
-from tautolog.sim.guarantees import Guarantee
+from tautolog.sim.guarantees import CheckFailed, Guarantee
 from tautolog.sim.stepped.cluster import SteppedCluster, SteppedProcess, directory_id
 from tautolog.sim.stepped.networks import OrderedCalls
-from tautolog.sim.steps import BrokenInvariant
 
 _OF_METADATA: Final = (Decisions, Elections, MetadataLog, ControllerAnswers, VoterSets, Roles, Lifecycles, Publishing)
 
@@ -94,7 +93,7 @@ class DrillCluster(SteppedCluster):
 
     def fail(self, text: str, guarantee: Guarantee) -> NoReturn:
         """Report a broken invariant of the cluster."""
-        raise BrokenInvariant(self.ids[0], text, guarantee)
+        raise CheckFailed(self.ids[0], text, guarantee)
 
     def start_node(self, node_id: int) -> None:
         """Start a node, unless it runs."""

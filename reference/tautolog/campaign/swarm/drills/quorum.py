@@ -75,7 +75,7 @@ class QuorumDrill:
         self._confirmed: dict[str, int] = {}
 
     def run(self) -> None:
-        """Raises `BrokenInvariant`, or the error that stops a node."""
+        """Raises `CheckFailed`, or the error that stops a node."""
         nodes, stream = self._nodes, self._stream
         self._settle()
         scenarios: list[Callable[[], None]] = [self._diverge, self._diverge, self._overtake, self._leave_behind]

@@ -18,9 +18,8 @@ from tautolog.core.runtime.protections import Protection
 from tautolog.core.runtime.store_calls import Delete, Get, Put, StoreRequest, Swap
 from tautolog.sim.choices import Stream
 from tautolog.sim.cluster import CLUSTER_ID
-from tautolog.sim.guarantees import Guarantee
+from tautolog.sim.guarantees import CheckFailed, Guarantee
 from tautolog.sim.object_store import Objects, Trouble
-from tautolog.sim.steps import BrokenInvariant
 
 _DECIDED_MS = (WATCHED_INTERVALS + 2) * INTERVAL_MS
 
@@ -47,7 +46,7 @@ class StoreDrill:
         self._sites.after_turn = self._check
 
     def run(self) -> None:
-        """Raises `BrokenInvariant`."""
+        """Raises `CheckFailed`."""
         stream, original = self._stream, self._original
         troubles = [self._copy_beside, self._copy_instead, self._copy_unnoticed, self._lost_object, self._restore]
         troubles += [self._unshared] * 3 * (self._brokers > 1)
@@ -61,7 +60,7 @@ class StoreDrill:
                 self._fail(f"{error}; the original reports {sorted(original.problems())}")
 
     def _fail(self, text: str) -> NoReturn:
-        raise BrokenInvariant(1, text, Guarantee.REMOTE_RECORDS)
+        raise CheckFailed(1, text, Guarantee.REMOTE_RECORDS)
 
     def _check(self) -> None:
         for process, replica in self._original.replicas().items():

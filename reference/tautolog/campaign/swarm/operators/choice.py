@@ -31,9 +31,9 @@ from tautolog.campaign.swarm.operators.zombies import Zombies
 from tautolog.sim.clients.logins import Login
 from tautolog.sim.clients.process import ClientProcess
 from tautolog.sim.clients.scripts import Script, ScriptClient
+from tautolog.sim.guarantees import CheckFailed
 from tautolog.sim.listeners import as_configured
 from tautolog.sim.process import NodeFailed
-from tautolog.sim.steps import BrokenInvariant
 
 KINDS: Final[tuple[tuple[type[Operator], Feature, int, int], ...]] = (
     (Topics, Feature.ADMIN, 300_000, 14),
@@ -178,5 +178,5 @@ class Operators:
         """A wrong answer is a failure of its broker. Any other exception is a bug of the operator."""
         try:
             yield from script
-        except BrokenInvariant as error:
+        except CheckFailed as error:
             self._world.fail(NodeFailed(self._cluster.brokers[error.node_id - 1].name, error))

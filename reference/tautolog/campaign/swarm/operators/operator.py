@@ -17,9 +17,8 @@ from tautolog.sim.clients.link import Destination, Failure
 from tautolog.sim.clients.logins import Login
 from tautolog.sim.clients.scripts import Ask, Script, key_of
 from tautolog.sim.cluster import PORT
-from tautolog.sim.guarantees import Guarantee
+from tautolog.sim.guarantees import CheckFailed, Guarantee
 from tautolog.sim.server_process import ServerProcess
-from tautolog.sim.steps import BrokenInvariant
 from tautolog.sim.world import World
 
 GROUP, TRANSACTION = 0, 1
@@ -163,7 +162,7 @@ class Asker:
     def complain(self, text: str, guarantee: Guarantee = Guarantee.ADMIN_CHANGES) -> NoReturn:
         """End the run, because the answer to the last request is wrong."""
         broker, body, version = self._last
-        raise BrokenInvariant(broker, f"{text}; the last request was version {version} of {body!r:.600}", guarantee)
+        raise CheckFailed(broker, f"{text}; the last request was version {version} of {body!r:.600}", guarantee)
 
     def expect(self, what: str, found: object, expected: object, guarantee: Guarantee = Guarantee.DESCRIPTIONS) -> None:
         """Complain unless a value is the expected one."""

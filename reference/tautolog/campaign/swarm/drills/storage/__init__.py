@@ -19,7 +19,7 @@ DRILLS: Final[dict[type[Drill], tuple[int, int]]] = {DirectoryDrill: (1, 15), Fi
 
 
 def run_storage_drills(choices: Choices) -> None:
-    """Run the drills of one seed. Raises `BrokenInvariant`."""
+    """Run the drills of one seed. Raises `CheckFailed`."""
     for kind, (times, actions) in DRILLS.items():
         for number in range(times):
             kind(choices.stream(f"drill/{kind.subject}/{number}")).run(actions)

@@ -11,15 +11,14 @@ from tautolog.core.runtime.limits import SHIPPED
 from tautolog.core.runtime.ports import StorageError
 from tautolog.sim.choices import Stream
 from tautolog.sim.disk import Operation, SimDisk
-from tautolog.sim.guarantees import Guarantee
-from tautolog.sim.steps import BrokenInvariant, guarantee_of
+from tautolog.sim.guarantees import CheckFailed, Guarantee, guarantee_of
 
 _SHOWN: Final = 12
 
 
 def fail(text: str, guarantee: Guarantee) -> NoReturn:
     """Report a difference from the model."""
-    raise BrokenInvariant(0, text, guarantee)
+    raise CheckFailed(0, text, guarantee)
 
 
 class Drill(ABC):
@@ -53,7 +52,7 @@ class Drill(ABC):
             guarantee = guarantee_of(error)
             what = str(error) if guarantee else f"{type(error).__name__}: {error}"
             text = f"in a drill of {self.subject}: {what} (after {', '.join(self.done[-_SHOWN:])})"
-            raise BrokenInvariant(1, text, guarantee or Guarantee.RESTORED) from error
+            raise CheckFailed(1, text, guarantee or Guarantee.RESTORED) from error
 
     def do(self, action: Callable[[], None]) -> None:
         """Do one action."""

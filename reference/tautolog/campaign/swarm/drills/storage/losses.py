@@ -30,7 +30,7 @@ class Losses:
         self._horizons: dict[Entry, int] = {}
 
     def check(self, log: Log, stored: Entries, history: History) -> None:
-        """Raise `BrokenInvariant` unless the `stored` batches are a correct rest of the history."""
+        """Raise `CheckFailed` unless the `stored` batches are a correct rest of the history."""
         start, changed = log.start_offset, False
         for entry in stored.between(start, log.end_offset):
             if not history.has(entry):
