@@ -56,7 +56,7 @@ class Effect(NamedTuple):
     resets: int
 
 
-class Ledger:
+class OwedEffects:
     """Says which effects are owed.
 
     A reset makes new records of the messages without an id, and so does a redrive. Deleted messages owe nothing.

@@ -10,7 +10,7 @@ import redis.asyncio
 
 from tautolog_checkers import check_history
 
-from .ledger import Effect, Ledger
+from .ledger import Effect, OwedEffects
 from .messages import LONGEST_LETTER, Customers
 from .operator import ACTIONS, Operator
 from .shop import TOPICS, Shop
@@ -22,7 +22,7 @@ BROKER = {"group.min.session.timeout.ms": 1000, "transaction.state.log.num.parti
 
 async def play(world, seed, patience=240):
     """Return examples by the name of each broken guarantee. The workers have `patience` seconds after the last action."""
-    choose, ledger = random.Random(seed), Ledger(GUARANTEES[seed % len(GUARANTEES)])
+    choose, ledger = random.Random(seed), OwedEffects(GUARANTEES[seed % len(GUARANTEES)])
     topics = dict.fromkeys([*TOPICS, "effects"], 1)
     cluster = await world.kafka(brokers=3 if seed % 5 == 4 else 1, topics=topics, settings=BROKER)
     for topic in TOPICS:

@@ -3,6 +3,7 @@
 import pytest
 
 from support.damaged_cluster import DamagedCluster
+from tautolog.protocol.records.batch import batches
 
 
 @pytest.mark.parametrize("brokers", [1, 3])
@@ -14,7 +15,9 @@ def test_damage_is_repaired_before_the_next_start(brokers, file):
     if file != "log":
         world.act(1, lambda broker: broker.quorum.write_snapshot_now())
         world.run(50)
-    node.disk.rot(log.snapshot.path if file == "snapshot" else log.files.segments[0].log_path, 300)
+    path = log.snapshot.path if file == "snapshot" else log.files.segments[0].log_path
+    _, second, *_ = batches(node.disk.read(path, 0, node.disk.size(path)))
+    node.disk.rot(path, second.position + second.size - 1)
     assert world.run(1000, lambda: world.problems(1))
     assert world.run(4000, lambda: not world.problems(1))
     world.run(5)
