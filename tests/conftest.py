@@ -50,6 +50,7 @@ def pytest_collection():
         gc.enable()
 
 
+@pytest.hookimpl(tryfirst=True)  # before pytest selects by markers
 def pytest_collection_modifyitems(items):
     """A failed test with real processes runs once more, because it depends on the load of the machine. The report lists it.
 
@@ -60,6 +61,8 @@ def pytest_collection_modifyitems(items):
     for item in items:
         if item.nodeid.startswith(("tests/interop/", "tests/conformance/")):
             item.add_marker(pytest.mark.flaky(reruns=1))
+        if item.nodeid.startswith("tests/interop/") and not item.nodeid.startswith("tests/interop/core/"):
+            item.add_marker(pytest.mark.slow)  # they start processes; those of `core` share one broker
 
 
 @pytest.fixture(scope="module", autouse=True)

@@ -158,6 +158,6 @@ def test_campaign_finds_the_bug_in_the_quorum(protection):
 
 
 @pytest.mark.slow
-@pytest.mark.parametrize("protection", size([Protection.KIP_966_HIGH_WATERMARK_MIN_ISR], [*PARTITIONS]), ids=str)
+@pytest.mark.parametrize("protection", size([Protection.KIP_106_CLEAN_ELECTION], [*PARTITIONS]), ids=str)
 def test_campaign_finds_the_bug_in_the_replicas(protection):
     assert fails_only_without(protection, PARTITIONS[protection], range(100))

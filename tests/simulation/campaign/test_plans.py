@@ -37,6 +37,7 @@ def test_each_protection_has_a_plan():
 
 
 @pytest.mark.parametrize("name", PLANNED)
+@pytest.mark.slow
 def test_plan_fails_only_without_its_protection(name):
     plan = known_bug(name)
     others = tuple(one for one in plan.without if one != name)
@@ -53,5 +54,6 @@ def test_plan_fails_only_without_its_protection(name):
 
 
 @pytest.mark.parametrize("path", MENDED, ids=lambda path: path.stem)
+@pytest.mark.slow
 def test_plan_of_a_mended_defect_holds(path):
     assert run_plan(read(path)).outcome is Outcome.HOLDS

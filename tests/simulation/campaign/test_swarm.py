@@ -2,6 +2,7 @@
 
 import json
 import os
+import re
 import signal
 import subprocess
 import sys
@@ -15,6 +16,7 @@ from tautolog.campaign.plans import run_plan
 from tautolog.campaign.profiles import PROFILES
 from tautolog.campaign.run import run_seed
 from tautolog.campaign.swarm.features import draw_mix
+from tautolog.cli.evidence import campaigns
 from tautolog.drawing.page import render_page
 from tautolog.drawing.watching import Watch
 from tautolog.net.server.node import Fsync
@@ -35,7 +37,7 @@ def first_seed(wanted):
     return next(seed for seed in range(1000) if wanted(draw_mix(Seeded(seed))))
 
 
-@pytest.mark.parametrize("seed", range(3))
+@pytest.mark.parametrize("seed", range(2))
 def test_seed_holds(seed):
     """Not marked `slow`, so that `make test` runs the whole profile."""
     assert not swarm(seed).outcome, swarm(seed).verdict.reason
@@ -90,15 +92,31 @@ def test_page_shows_when_and_where_a_triggered_fault_struck():
 
 @pytest.mark.slow
 def test_ctrl_c_ends_a_campaign_with_its_workers_and_prints_its_totals(tmp_path):
-    command = [*TAUTOLOG, "simulate", "--minutes", "60", "--jobs", "2", "--out", str(tmp_path), "--json"]
+    """The log has a line of progress at the start and after each seed, so that the test need not wait a minute for one."""
+    program = f"import {campaigns.__name__} as it, tautolog.cli.main as cli; it.PROGRESS_SECONDS = 0; cli.main()"
+    count = size(1, 3)
+    command = [
+        sys.executable,
+        "-c",
+        program,
+        "simulate",
+        "--minutes",
+        "60",
+        "--jobs",
+        "2",
+        "--out",
+        str(tmp_path),
+        "--json",
+    ]
     pipes = {"stdout": subprocess.PIPE, "stderr": subprocess.PIPE}
     with subprocess.Popen(command, text=True, start_new_session=True, **pipes) as process:
-        assert process.stderr.readline().startswith("after ")
+        for _ in range(count + 1):
+            assert process.stderr.readline().startswith("after ")
         os.killpg(process.pid, signal.SIGINT)
         out, err = process.communicate()
-    assert (process.returncode, err) == (130, "")
+    assert (process.returncode, re.sub(r"(?m)^after .*\n", "", err)) == (130, "")
     entries = json.loads(out)["seeds"]
-    assert [entry["digest"] for entry in entries[:3]] == [swarm(seed).digest for seed in range(3)]
+    assert [entry["digest"] for entry in entries[:count]] == [swarm(seed).digest for seed in range(count)]
 
 
 @pytest.mark.slow

@@ -22,6 +22,7 @@ def test_rebalances_hold():
     assert result.outcome is Outcome.HOLDS, result.verdict.reason
 
 
+@pytest.mark.slow
 def test_second_owner_is_found_without_the_protection():
     """Two members of a group own one partition. The invariants of the cluster notice it."""
     result = run_seed(1, SHORT, without=[Protection.KIP_848_WITHHOLD_UNRELEASED])

@@ -23,6 +23,7 @@ def conformance(result):
     return validated(result.traces["share"].decode().splitlines())
 
 
+@pytest.mark.slow
 def test_run_holds_and_its_trace_conforms():
     result = run_seed(1, attrs.evolve(SHORT, certain=("kill",)), traced=True)
     assert result.outcome is Outcome.HOLDS, result.verdict.reason
@@ -30,6 +31,7 @@ def test_run_holds_and_its_trace_conforms():
     assert (found.verdict, found.events > 10) == ("holds", True)
 
 
+@pytest.mark.slow
 def test_trace_is_rejected_without_a_protection():
     results = (
         run_seed(seed, SHORT, without=[Protection.KAFKA_19972_SESSION_COUNTS], traced=True) for seed in range(20)
@@ -38,6 +40,7 @@ def test_trace_is_rejected_without_a_protection():
     assert (found.verdict, found.reason[:8]) == ("violated", "acquire(")
 
 
+@pytest.mark.slow
 def test_missing_dead_letter_is_found(monkeypatch):
     def with_dead_letters(_stream, shared):
         shared.dead_letters = True

@@ -250,6 +250,7 @@ def test_one_broker_keeps_its_guarantees_despite_faults():
     )
 
 
+@pytest.mark.slow
 def test_state_machine_finds_an_injected_bug(monkeypatch):
     edits.inject(bugs_of("histories")["accepts_every_producer_sequence"], monkeypatch.setattr)
     with pytest.raises(AssertionError, match="written twice"):

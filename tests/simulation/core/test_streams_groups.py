@@ -17,6 +17,7 @@ FULL = PROFILES["streams-groups"]
 SHORT = attrs.evolve(FULL, seconds=8, faults=(), durable_faults=())
 
 
+@pytest.mark.slow
 def test_run_with_faults_holds():
     assert failures(FULL, [1]) == []
 

@@ -48,6 +48,7 @@ def test_earlier_run_in_the_same_process_has_no_effect(profile):
     assert (first.history, first.digest) == (again.history, again.digest)
 
 
+@pytest.mark.slow
 def test_another_seed_gives_another_run():
     assert run_seed(21, PROFILES["calm"]).digest != run_seed(22, PROFILES["calm"]).digest
 

@@ -30,15 +30,18 @@ def scene(run):
     return build_scene(*run)
 
 
+@pytest.mark.slow
 def test_watching_does_not_change_the_run(run):
     assert run_plan(run[1].plan).digest == run[1].digest
 
 
+@pytest.mark.slow
 def test_watching_does_not_change_a_run_in_which_a_broker_reports_its_bug():
     plan = known_bug("QUORUM_ONE_CHANGE_AT_A_TIME")
     assert run_plan(plan, Watch()).digest == run_plan(plan).digest
 
 
+@pytest.mark.slow
 def test_same_plan_gives_the_same_small_page(run):
     watch = Watch()
     page = render_page(watch, run_plan(run[1].plan, watch), "a run")
@@ -80,6 +83,7 @@ def test_messages_wait_until_a_cut_ends(run):
     assert min(one.arrived_ns for one in held if one.arrived_ns is not None) >= end  # the kill drops others
 
 
+@pytest.mark.slow
 def test_message_to_a_broker_without_power_is_lost():
     settings = {"fsync": "always", "constant": []}
     workload = {"profile": "calm", "brokers": 1, "seconds": 1, "clients": ["producer-1"]}

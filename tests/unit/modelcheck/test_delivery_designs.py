@@ -38,6 +38,7 @@ def test_each_design_lacks_one_protection_more():
 
 
 @pytest.mark.parametrize("design", DESIGNS, ids=lambda one: one.name)
+@pytest.mark.slow
 def test_proved_guarantees_hold_in_the_explored_instance(design):
     assert explore(design.model(), BOUNDS).verdict == "holds"
 
@@ -57,6 +58,7 @@ def test_a_design_that_declares_too_little_is_refused():
 
 
 @pytest.mark.parametrize("first", range(len(PROTECTIONS)))
+@pytest.mark.slow
 def test_without_a_protection_the_later_ones_change_nothing(first):
     one, without_later = MODEL.without(PROTECTIONS[first]), MODEL.without(*PROTECTIONS[first:])
     counts = [explore(attrs.evolve(model, invariants=()), BOUNDS).distinct for model in (one, without_later)]

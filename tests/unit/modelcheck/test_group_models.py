@@ -25,6 +25,7 @@ def test_with_the_fix_the_same_instance_holds(bug):
         assert explore(fixed, bug.bounds).verdict == "holds"
 
 
+@pytest.mark.slow
 def test_comparing_member_epochs_is_not_sufficient():
     """After a second revocation a partition is free while its former owner is still in the same epoch."""
     broken = load("groups-848").without(Fix.KIP_1251_ASSIGNMENT_EPOCH)

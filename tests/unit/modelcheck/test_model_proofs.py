@@ -119,6 +119,7 @@ def test_the_bounded_check_finds_the_shortest_trace():
     assert shortest_violation(TOKEN, TOKEN.invariants[0], 4) == "unsat"
 
 
+@pytest.mark.slow
 def test_another_solver_process_can_check_the_smtlib_files(tmp_path):
     prover = Prover(TOKEN)
     text = smtlib(prover, Obligation("consecution", "grant", "exclusive"))

@@ -25,6 +25,7 @@ def token(monkeypatch):
 
 
 @pytest.mark.parametrize("fixes", [(), ("ONE_HOLDER",)])
+@pytest.mark.slow
 def test_several_processes_give_the_same_results_as_one(fixes):
     seen = []
     one = prove(TOKEN.without(*fixes))

@@ -18,6 +18,7 @@ TO_ONE_MEMBER_ONLY = safety(
 
 
 @pytest.mark.parametrize(("epochs", "steps"), [(1, 0), (2, 3)])
+@pytest.mark.slow
 def test_a_new_leader_does_not_count_the_current_delivery(epochs, steps):
     """With a limit of one delivery, a second member receives the record only after a change of the leader."""
     model = attrs.evolve(MODEL.without(Fix.SHARE_ACKNOWLEDGED_BY_HOLDER), invariants=(TO_ONE_MEMBER_ONLY,))

@@ -57,6 +57,7 @@ def test_the_other_guarantees_of_version_1_are_proved():
     assert [one.name for one in load("transactions-1").invariants if one.is_safety] == kept
 
 
+@pytest.mark.slow
 def test_a_hanging_transaction_never_ends():
     """Liveness is violated one step after safety: the coordinator has completed the transaction and does nothing more."""
     broken = load("transactions-1").without("KIP_890_VERIFICATION")
@@ -66,6 +67,7 @@ def test_a_hanging_transaction_never_ends():
     assert [event.action for event, _ in found.lasso.path.steps][-2:] == ["append", "complete_transaction"]
 
 
+@pytest.mark.slow
 def test_version_2_needs_verification_too():
     """A partition can forget the epoch of a producer. Then only the coordinator knows that a batch is late."""
     broken = load("transactions").without("KIP_890_VERIFICATION")

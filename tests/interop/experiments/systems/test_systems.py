@@ -11,6 +11,7 @@ from tautolog.experiments.systems.kafka import Tautolog
 def short(monkeypatch):
     monkeypatch.setattr(comparison, "PLAN", Plan(seconds=0.02, rounds=1, warm_s=0))
     monkeypatch.setattr(loads, "STORED", 1600)
+    monkeypatch.setattr(comparison.RabbitMQ, "start_s", 240)  # Erlang starts slowly on a busy machine
 
 
 def test_tautolog_alone():

@@ -20,6 +20,7 @@ def test_another_leader_is_elected():
     assert explore(PartitionSearch((1, "append"), *LEARN)) == (6496, 16524)
 
 
+@pytest.mark.slow
 def test_the_same_leader_is_elected_again():
     """A follower must not use the leader's answer from the old epoch, because its own log may have changed since."""
     assert explore(PartitionSearch((1, "append"), *LEARN, leaders=(1,))) == (1021, 2137)

@@ -19,10 +19,12 @@ FIRST = 1, "wake"
 SECOND = 3, "wake"
 
 
+@pytest.mark.slow
 def test_one_election_and_a_restart():
     assert explore(QuorumSearch(FIRST, (2, "start"))) == (2744, 7866)
 
 
+@pytest.mark.slow
 def test_two_elections():
     assert explore(QuorumSearch(FIRST, SECOND), longest=size(10, 20)) == size((1796, 3584), (54068, 162640))
 
@@ -40,6 +42,7 @@ WRONG_STEPS = {
 
 
 @pytest.mark.parametrize("protection", WRONG_STEPS, ids=str)
+@pytest.mark.slow
 def test_search_finds_the_wrong_step_without_a_protection(protection):
     reason, length = WRONG_STEPS[protection]
     with pytest.raises(WrongStepError) as found:

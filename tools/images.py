@@ -1,0 +1,48 @@
+"""Renews `docs/images/`: `python -m tools.images [NAME ...]`. It needs a few minutes, and Chromium for `replay`.
+
+It prints the rows of each chart, because `docs/explanation/experiments.md` states some of their figures.
+"""
+
+import subprocess
+import sys
+import tempfile
+from pathlib import Path
+
+from tautolog.experiments.catalog import EXPERIMENTS
+from tautolog.local.python import TAUTOLOG
+
+IMAGES = Path(__file__).parents[1] / "docs" / "images"
+REPLAYED = "KIP_101_TRUNCATE_BY_EPOCH"
+
+
+def chart(name: str) -> None:
+    """Draw the result of an experiment with seed 0."""
+    experiment = EXPERIMENTS[name]
+    rows = list(experiment.run(0, experiment.combinations()))
+    (IMAGES / f"{name}.svg").write_text(experiment.draw(rows), encoding="utf-8")
+    for row in rows:
+        sys.stdout.write(f"{name}: { {key: value for key, value in row.items() if not isinstance(value, list)} }\n")
+
+
+def replay() -> None:
+    """Take a picture of the page that `tautolog replay --html` writes."""
+    with tempfile.TemporaryDirectory() as folder:
+        page = Path(folder, "failure.html")
+        subprocess.run([*TAUTOLOG, "replay", REPLAYED, "--html", page], check=False)  # noqa: S603  # its exit code is 1
+        browser = ["chromium", "--headless", "--no-sandbox", "--hide-scrollbars", f"--user-data-dir={folder}/profile"]
+        picture = [
+            "--window-size=1000,1400",
+            "--force-device-scale-factor=1.25",
+            f"--screenshot={IMAGES / 'replay.png'}",
+        ]
+        subprocess.run([*browser, *picture, page.resolve(strict=True).as_uri()], check=True)  # noqa: S603  # fixed words
+
+
+if __name__ == "__main__":
+    for wanted in sys.argv[1:] or [path.stem for path in sorted(IMAGES.glob("*.svg")) if path.stem in EXPERIMENTS] + [
+        "replay"
+    ]:
+        if wanted == "replay":
+            replay()
+        else:
+            chart(wanted)
