@@ -19,9 +19,11 @@ from typing import Any
 import uvloop
 
 from benchmarks.framework import CommandLine, Row, Table, positive, profile, scratch
+from tautolog.client.admin.topics import create_topic
+from tautolog.client.cluster import Cluster
+from tautolog.client.link import connect
 from tautolog.local.served import Served
 from tautolog.worker import Worker
-from tautolog.worker.connections import kafka
 from tautolog.worker.guarantees import GuaranteeName
 from tautolog.worker.handling.times import DELIVER_AT
 
@@ -52,8 +54,8 @@ def send(bootstrap: str, topic: str, messages: int, rate: int, longest: float) -
 async def measure(guarantee: GuaranteeName, batch: int | None, bootstrap: str, options: Namespace) -> tuple[float, ...]:
     """Return the figures of `COLUMNS`. The time of the last message's delay does not count for the rate."""
     name, messages = f"bench-{time.time_ns()}", max(2, int(options.rate * options.seconds))
-    async with kafka.Admin(bootstrap, {}) as admin:
-        await admin.create_topic(name, PARTITIONS)
+    with connect(Cluster(bootstrap, {})) as link:
+        create_topic(link, name, PARTITIONS, None, {})
     arguments = bootstrap, name, messages, options.rate, options.longest
     sender = multiprocessing.get_context("spawn").Process(target=send, args=arguments)
     late: list[float] = []

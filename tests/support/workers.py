@@ -9,9 +9,9 @@ from contextlib import asynccontextmanager
 from aiokafka import AIOKafkaConsumer, AIOKafkaProducer, TopicPartition
 from aiokafka.errors import GroupCoordinatorNotAvailableError
 
+from support.admin import Admin
 from support.served import TIMEOUT_S
 from tautolog.worker import Worker
-from tautolog.worker.connections import kafka
 from tautolog.worker.connections.refusals import AnswerError
 
 QUICK = {"session_timeout_ms": 6000, "heartbeat_interval_ms": 200, "retry_backoff_ms": 20}
@@ -37,7 +37,7 @@ class Environment:
 
     async def create(self):
         """Create the topic."""
-        async with kafka.Admin(self.bootstrap, {}) as admin:
+        async with Admin(self.bootstrap) as admin:
             await admin.create_topic(self.topic, self.partitions)
 
     async def send(self, *messages, partition=None):
@@ -53,7 +53,7 @@ class Environment:
 
     async def committed(self):
         """The group's offsets by partition. There are none while the cluster still creates the offsets topic."""
-        async with kafka.Admin(self.bootstrap, {}) as admin:
+        async with Admin(self.bootstrap) as admin:
             places = [TopicPartition(self.topic, number) for number in range(self.partitions)]
             try:
                 found = await admin.committed(self.group, places)

@@ -23,6 +23,7 @@ from tautolog.history.operations import Operations
 from tautolog.protocol.errors import ErrorCode
 from tautolog.worker import settings
 from tautolog.worker.connections import kafka
+from tautolog.worker.connections.admin import Admin
 from tautolog.worker.connections.cluster import Cluster
 from tautolog.worker.connections.creation import Wanted, provide
 from tautolog.worker.connections.refusals import AnswerError, RefusedError, ThrottledError, describe, topic_error
@@ -190,8 +191,9 @@ async def prepare_topics(options: Options) -> list[delay_topics.Names]:
     subscriptions = options.subscriptions
     written = {name: ("target", one.topic) for one in subscriptions.values() for name in one.targets}
     written |= {one.dead_letter: ("dead-letter topic", one.topic) for one in subscriptions.values()}
-    admin = kafka.Admin(options.bootstrap, options.kafka)  # it checks the settings for TLS and SASL
-    new_cluster = partial(Cluster, options.bootstrap, settings.of(options, name_of()))
+    kafka.check_security(options.bootstrap, options.kafka)
+    all_settings = settings.of(options, name_of())
+    new_cluster = partial(Cluster, options.bootstrap, all_settings)
     delayed = [
         await delay_topics.names_in_use(options.group, name, new_cluster)
         for name, one in subscriptions.items()
@@ -224,7 +226,7 @@ async def prepare_topics(options: Options) -> list[delay_topics.Names]:
                 missing = await delay_topics.missing(one, cluster)
                 wanted += [topic._replace(other_name=hashed[topic.name]) for topic in missing]
     if wanted:
-        async with admin:
+        with contextlib.closing(Admin(options.bootstrap, all_settings)) as admin:
             created = await provide(admin, wanted)
         delayed = [delay_topics.Names(*(created.get(name, name) for name in one)) for one in delayed]
     if new_sources:  # the next attempt takes the sizes of their wait topics and due topics from them

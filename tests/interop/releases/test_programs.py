@@ -14,10 +14,10 @@ from aiokafka import TopicPartition
 from aiokafka.errors import KafkaError
 from tools.releases import STORED
 
+from support.admin import Admin
 from support.served import TIMEOUT_S
 from support.workers import QUICK, Environment, running, until
 from tautolog.worker import Worker
-from tautolog.worker.connections import kafka
 
 pytestmark = pytest.mark.slow
 
@@ -71,7 +71,7 @@ def test_program_of_a_released_guide_has_its_effect(name, serve, tmp_path, reque
         schema.ask("CREATE TABLE entries (id serial PRIMARY KEY, source text, amount integer)")
 
     async def scenario():
-        async with kafka.Admin(bootstrap, {}) as admin:
+        async with Admin(bootstrap) as admin:
 
             async def is_finished():
                 with contextlib.suppress(KafkaError):  # the group has no coordinator yet
@@ -149,7 +149,7 @@ def test_transactional_workers_of_a_release_and_of_today_share_a_group(release, 
 
     async def scenario():
         await env.create()
-        async with kafka.Admin(env.bootstrap, {}) as admin:
+        async with Admin(env.bootstrap) as admin:
             await admin.create_topic(f"{env.topic}.out", 1)
         with working(tmp_path, old, env.bootstrap, PYTHONPATH=str(tmp_path / "reference")) as released:
             await until(lambda: copied_by(b"old"))

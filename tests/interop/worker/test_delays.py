@@ -14,13 +14,13 @@ import pytest
 from aiokafka import AIOKafkaConsumer, AIOKafkaProducer, TopicPartition
 from click.testing import CliRunner
 
+from support.admin import Admin
 from support.secured import Secured
 from support.sizes import size
 from support.workers import QUICK, Environment, running, until
 from tautolog.cli.main import tautolog
 from tautolog.client import configs as client_config
 from tautolog.worker import Reject, UsageError, Worker, WorkerError
-from tautolog.worker.connections import kafka
 from tautolog.worker.delay import topics
 from tautolog.worker.store import open_store
 
@@ -85,7 +85,7 @@ def test_dead_letters_have_the_original_and_the_reason(bootstrap, run, guarantee
         seen.extend(len(message.value) for message in messages)
 
     async def scenario():
-        async with kafka.Admin(bootstrap, {}) as admin:
+        async with Admin(bootstrap) as admin:
             await admin.create_topic(env.topic, 1, {"max.message.bytes": "20000"})
         unreadable = [(text, b"", [("tautolog.deliver_at", text)]) for text in (b"soon", b"1798300800")]
         await env.send(*unreadable, (b"far", b"", at(20 * YEAR)), (b"rejected", b"", at(1, ("source", b"shop"))))
@@ -197,7 +197,7 @@ def test_topic_with_other_settings_is_refused(bootstrap, run, kind, partitions, 
     worker.on(env.topic, delayed=True)(print)
 
     async def scenario():
-        async with kafka.Admin(bootstrap, {}) as admin:
+        async with Admin(bootstrap) as admin:
             await admin.create_topic(f"{env.topic}.{kind}.{env.group}", partitions, configs)
         await worker.run(lambda _: worker.stop())
 

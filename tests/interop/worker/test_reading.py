@@ -12,11 +12,14 @@ from aiokafka import AIOKafkaConsumer, AIOKafkaProducer, TopicPartition
 from aiokafka.admin import NewPartitions, RecordsToDelete
 from aiokafka.structs import OffsetAndMetadata
 
+from support.admin import Admin
 from support.served import Program, wait_for
 from support.workers import QUICK, Environment, running, until
+from tautolog.protocol.errors import ErrorCode
+from tautolog.protocol.messages.offset_fetch import OffsetFetchResponse
 from tautolog.protocol.records import codecs
 from tautolog.worker import running as worker_running
-from tautolog.worker.connections import kafka
+from tautolog.worker.connections.cluster import Cluster
 from tautolog.worker.reading import reading
 from tautolog.worker.store.memory import MemoryStore
 
@@ -59,7 +62,7 @@ async def reported(store, condition):
 
 
 async def create_again(env):
-    async with kafka.Admin(env.bootstrap, {}) as admin:
+    async with Admin(env.bootstrap) as admin:
         await admin.delete_topics([env.topic])
     await env.create()
 
@@ -79,7 +82,7 @@ def test_latest_skips_only_what_was_there_before_the_first_run(env, store):
             await committed(env, {0: 1})
 
     async def second():
-        async with kafka.Admin(env.bootstrap, {}) as admin:
+        async with Admin(env.bootstrap) as admin:
             await admin.create_partitions({env.topic: NewPartitions(2)})
         await env.send(*values(b"between"), partition=0)
         await env.send(*values(b"new partition"), partition=1)
@@ -98,7 +101,7 @@ def test_missing_topic_is_awaited_and_not_created(env, caplog):
         ready = asyncio.Event()
         task = asyncio.create_task(worker.run(lambda _: ready.set()))
         await ready.wait()
-        async with kafka.Admin(env.bootstrap, {}) as admin:
+        async with Admin(env.bootstrap) as admin:
             assert env.topic not in await admin.list_topics()
         await env.create()
         await env.send(*values(b"first"))
@@ -143,7 +146,7 @@ def test_late_commit_for_a_deleted_topic_is_not_used(env, guarantee, tmp_path):
         await env.send(*values(b"old"))
         async with running(worker):
             await committed(env, {0: 1})
-        async with kafka.Admin(env.bootstrap, {}) as admin:
+        async with Admin(env.bootstrap) as admin:
             late = await admin.committed(env.group, [place])
         assert not inbox or late[place].metadata == "tautolog", "an earlier release would repeat effects"
         await create_again(env)
@@ -164,16 +167,16 @@ async def commit(env, offsets):
 
 def test_error_instead_of_the_committed_offsets_is_not_read_as_no_offset(env, monkeypatch):
     worker, seen = collecting(env)
-    real, loading = kafka.Admin.list_consumer_group_offsets, [{}]
+    real, loading = Cluster.ask, [(7, OffsetFetchResponse(error_code=ErrorCode.COORDINATOR_LOAD_IN_PROGRESS))]
 
-    async def answer(*arguments, **named):  # aiokafka returns no partitions for an error at the top of the answer
-        return loading.pop() if loading else await real(*arguments, **named)
+    async def answer(cluster, node, api, *rest):
+        return loading.pop() if loading and api.name == "OffsetFetch" else await real(cluster, node, api, *rest)
 
     async def scenario():
         await env.create()
         await env.send(*values(b"a", b"b"))
         await commit(env, {TopicPartition(env.topic, 0): OffsetAndMetadata(1, "")})
-        monkeypatch.setattr(kafka.Admin, "list_consumer_group_offsets", answer)
+        monkeypatch.setattr(Cluster, "ask", answer)
         async with running(worker):
             await until(lambda: b"b" in seen)
 
@@ -190,7 +193,7 @@ def test_offset_outside_the_log_is_reported(env, store, caplog, offset, sentence
         await env.create()
         await env.send(*values(b"0", b"1", b"2", b"3", b"4"))
         await commit(env, {place: OffsetAndMetadata(offset, "")})
-        async with kafka.Admin(env.bootstrap, {}) as admin:
+        async with Admin(env.bootstrap) as admin:
             await admin.delete_records({place: RecordsToDelete(3)})
         async with running(worker):
             await committed(env, {0: 5})

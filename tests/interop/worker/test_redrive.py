@@ -7,10 +7,10 @@ import asyncio
 import pytest
 from click.testing import CliRunner
 
+from support.admin import Admin
 from support.workers import Environment, running, until
 from tautolog.cli.main import tautolog
 from tautolog.worker import Reject
-from tautolog.worker.connections import kafka
 
 
 def test_message_redriven_twice_is_processed_once(broker, tmp_path):
@@ -76,7 +76,7 @@ def test_redrive_reaches_only_the_group_of_its_dead_letter(broker, batch):
 
     async def scenario():
         await env.create()
-        async with kafka.Admin(env.bootstrap, {}) as admin:
+        async with Admin(env.bootstrap) as admin:
             await admin.create_topic(copies, 1)
         await env.send((b"k", b"order"))
         async with running(mail, billing):

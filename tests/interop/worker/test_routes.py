@@ -16,9 +16,9 @@ from aiokafka.admin import NewTopic
 from aiokafka.partitioner import murmur2
 from confluent_kafka import Producer
 
+from support.admin import Admin
 from support.sizes import size
 from support.workers import QUICK, Environment, running, until
-from tautolog.worker.connections import kafka
 from tautolog.worker.routes.copying import worker_for
 from tautolog.worker.routes.file import parse
 from tautolog.worker.store.retrying import RetryingStore
@@ -92,7 +92,7 @@ def test_no_target_gets_a_record_that_one_of_them_refuses_and_the_others_do_not_
 
     async def scenario():
         await env.create()
-        async with kafka.Admin(bootstrap, {}) as admin:
+        async with Admin(bootstrap) as admin:
             await admin.create_topics([NewTopic(narrow, 1, 1, topic_configs={"max.message.bytes": "20000"})])
         send(env, *({"value": value} for value in (b"before", large, b"between", large, b"after")))
         send(env, *({"value": value, "headers": past} for value in (large, b"delayed")))
@@ -114,7 +114,7 @@ def test_created_target_takes_what_its_source_takes_also_through_a_second_route(
     worker = router(env, {"from": middle, "everything": True, "to": last}, {"everything": True, "to": middle})
 
     async def scenario():
-        async with kafka.Admin(bootstrap, {}) as admin:
+        async with Admin(bootstrap) as admin:
             await admin.create_topic(env.topic, 3, {"max.message.bytes": "3000000"})
             async with (
                 running(worker),

@@ -13,11 +13,11 @@ from datetime import timedelta
 import pytest
 from aiokafka.admin import NewTopic
 
+from support.admin import Admin
 from support.served import TIMEOUT_S
 from support.workers import QUICK, Environment, running, until
 from tautolog.sim.clients.batches import murmur2
 from tautolog.worker import SendError, Worker
-from tautolog.worker.connections import kafka
 from tautolog.worker.sending import delivering
 
 COMMITTED = {"isolation_level": "read_committed"}
@@ -32,7 +32,7 @@ async def created(bootstrap, partitions=1, **configs):
     """An environment, and a topic for its records."""
     shop = Environment(bootstrap)
     await shop.create()
-    async with kafka.Admin(bootstrap, {}) as admin:
+    async with Admin(bootstrap) as admin:
         await admin.create_topics([NewTopic(f"{shop.topic}.out", partitions, 1, topic_configs=configs)])
     return shop, f"{shop.topic}.out"
 

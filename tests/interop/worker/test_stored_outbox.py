@@ -14,11 +14,11 @@ import pytest
 from aiokafka import AIOKafkaProducer
 from aiokafka.admin.config_resource import ConfigResource, ConfigResourceType
 
+from support.admin import Admin
 from support.workers import Environment, running, until
 from tautolog.cli.workers.work_status import show
 from tautolog.local.ports import free_port
 from tautolog.worker import Reject, SendError, TestClient, Worker, settings
-from tautolog.worker.connections import kafka
 from tautolog.worker.connections.cluster import Cluster
 from tautolog.worker.sending import relay, relay_writer
 from tautolog.worker.store import Partition, Progress, open_store, outbox
@@ -280,7 +280,7 @@ def test_repeated_serializable_runs_send_one_record_after_each_row(broker, schem
 
     async def scenario():
         await env.create()
-        async with kafka.Admin(env.bootstrap, {}) as admin:
+        async with Admin(env.bootstrap) as admin:
             await admin.create_topic(f"{env.topic}-out", 1)
         await env.send(*((b"%d" % number, b"1") for number in range(30)))
         async with running(worker):
@@ -416,7 +416,7 @@ def test_refusal_holds_back_only_its_key_or_topic_and_is_shown(serve, url, capsy
 
     async def scenario():
         await env.create()
-        async with open_store(url, env.group) as store, kafka.Admin(env.bootstrap, {}) as admin:
+        async with open_store(url, env.group) as store, Admin(env.bootstrap) as admin:
             await admin.create_topic("small", 1, {"max.message.bytes": "1000"})
             await commit(store, Entry("missing", None, b"1", "[]"), *(Entry("small", *one, "[]") for one in records))
             async with running(worker):

@@ -8,10 +8,10 @@ import pytest
 from aiokafka import AIOKafkaProducer, TopicPartition
 from aiokafka.admin import NewTopic
 
+from support.admin import Admin
 from support.workers import Environment, running, until
 from tautolog.worker import Reject, UsageError
 from tautolog.worker import running as worker_running
-from tautolog.worker.connections import kafka
 from tautolog.worker.group.fencing import ids_of
 
 
@@ -22,7 +22,7 @@ def env(bootstrap):
 
 async def create(env, *topics):
     await env.create()
-    async with kafka.Admin(env.bootstrap, {}) as admin:
+    async with Admin(env.bootstrap) as admin:
         for topic in topics:
             await admin.create_topic(topic, 1)
 
@@ -65,7 +65,7 @@ def test_a_message_becomes_a_dead_letter_if_kafka_refuses_its_record(env, monkey
 
     async def scenario():
         await env.create()
-        async with kafka.Admin(env.bootstrap, {}) as admin:
+        async with Admin(env.bootstrap) as admin:
             await admin.create_topics([NewTopic(invoices, 1, 1, topic_configs={"cleanup.policy": "compact"})])
         await env.send(*((None, b"%d" % n) for n in range(5)))
         worker = env.worker(guarantee="transactional")

@@ -15,11 +15,11 @@ import pytest
 import redis
 from aiokafka.admin import NewTopic
 
+from support.admin import Admin
 from support.served import TIMEOUT_S
 from support.workers import Environment, running, until
 from tautolog.worker import Reject, Retry, UsageError, Worker
 from tautolog.worker import running as worker_running
-from tautolog.worker.connections import kafka
 from tautolog.worker.store import Partition, Progress, StoreError, WorkerStatus, open_store
 
 DONE = Progress({Partition("t1", 0): [range(1)]})
@@ -81,7 +81,7 @@ def test_two_topics_may_have_the_same_id(broker):
 
 
 async def create_small(bootstrap, topic):
-    async with kafka.Admin(bootstrap, {}) as admin:
+    async with Admin(bootstrap) as admin:
         await admin.create_topics([NewTopic(topic, 1, 1, topic_configs={"max.message.bytes": "2000"})])
 
 

@@ -8,6 +8,7 @@ import signal
 
 import pytest
 
+from support.admin import Admin
 from support.workers import Environment, running, until
 from tautolog.worker import UsageError, Worker, WorkerError
 from tautolog.worker import running as worker_running
@@ -166,7 +167,7 @@ def test_dead_letter_waits_if_not_even_its_smallest_form_is_accepted(env, caplog
 async def set_limit(env, topic, limit):
     from aiokafka.admin.config_resource import ConfigResource, ConfigResourceType
 
-    async with kafka.Admin(env.bootstrap, {}) as admin:
+    async with Admin(env.bootstrap) as admin:
         await admin.create_topic(topic, 1)
         await admin.alter_configs([ConfigResource(ConfigResourceType.TOPIC, topic, {"max.message.bytes": str(limit)})])
 

@@ -9,11 +9,12 @@ import time
 import pytest
 from aiokafka import AIOKafkaProducer
 
+from support.admin import Admin
 from support.delays import DAY, DUE, WAIT, YEAR, Shop
 from support.sizes import seeds, size
 from tautolog.testing import simulated
 from tautolog.worker import Retry, Worker
-from tautolog.worker.connections import connection, kafka
+from tautolog.worker.connections import connection
 from tautolog.worker.delay import intake, topics
 from tautolog.worker.group import membership
 
@@ -232,7 +233,7 @@ async def test_each_group_has_its_own_waiting_messages(world):
 async def test_deleted_topic_is_reported_and_created_again(world, topic):
     texts = warnings()
     shop = await started(world, "at-least-once")
-    async with kafka.Admin(shop.cluster.bootstrap, {}) as admin:
+    async with Admin(shop.cluster.bootstrap) as admin:
         await admin.delete_topics([topic])
     await asyncio.sleep(1)
     await shop.send([1])

@@ -14,8 +14,10 @@ from aiokafka.admin import NewTopic
 from aiokafka.admin.config_resource import ConfigResource, ConfigResourceType
 from aiokafka.errors import PolicyViolationError, ProducerFenced, TransactionalIdAuthorizationFailed
 
+from support.admin import Admin
 from tautolog.testing import simulated
 from tautolog.worker import UsageError, Worker, WorkerError
+from tautolog.worker.connections import admin as requests
 from tautolog.worker.connections import kafka
 from tautolog.worker.delay import mover
 from tautolog.worker.group import fencing
@@ -70,7 +72,7 @@ async def slowly(function, *arguments):
 
 async def create_alone(cluster, topic, node):
     """A topic with its only replica on this broker."""
-    async with kafka.Admin(cluster.bootstrap, {}) as admin:
+    async with Admin(cluster.bootstrap) as admin:
         await admin.create_topics([NewTopic(topic, -1, -1, {0: [node]}, topic_configs={"min.insync.replicas": "1"})])
 
 
@@ -197,14 +199,14 @@ async def test_permission_for_only_the_old_id_is_enough(world):
 
 
 def with_policy(refused):
-    create = kafka.Admin.create_topic
+    create = requests.Admin.create_topic
 
     async def checked(self, name, partitions, configs=None):
         if found := refused & (configs or {}).keys():
             raise PolicyViolationError(f"{min(found)} is not allowed")
         await create(self, name, partitions, configs)
 
-    pytest.MonkeyPatch().setattr(kafka.Admin, "create_topic", checked)
+    pytest.MonkeyPatch().setattr(requests.Admin, "create_topic", checked)
 
 
 @calm
@@ -218,7 +220,7 @@ async def test_topic_is_created_with_the_configs_that_a_policy_allows(world):
     await asyncio.sleep(8)
     assert await read(cluster, "out") == [1]
     assert "topic orders.wait.shop has the cluster's segment.bytes" in logged[0]
-    async with kafka.Admin(cluster.bootstrap, {}) as admin:
+    async with Admin(cluster.bootstrap) as admin:
         (answer,) = await admin.describe_configs([ConfigResource(ConfigResourceType.TOPIC, "orders.wait.shop")])
     configs = {name: value for name, value, *_ in answer.resources[0][4]}
     assert (configs["retention.ms"], configs["message.timestamp.type"]) == ("-1", "LogAppendTime")
@@ -241,7 +243,7 @@ def in_seconds(seconds):
 
 
 async def wait_topics(cluster):
-    async with kafka.Admin(cluster.bootstrap, {}) as admin:
+    async with Admin(cluster.bootstrap) as admin:
         return sorted(name for name in await admin.list_topics() if ".wait." in name)
 
 
@@ -269,7 +271,7 @@ async def test_groups_whose_names_collide_in_a_topic_keep_their_own_delayed_mess
         assert [name[:16] for name in hashed] == ["orders.wait.a.b-", "orders.wait.a_b"]
         for host in hosts:
             host.kill()
-        async with kafka.Admin(cluster.bootstrap, {}) as admin:  # now the plain names are free, but have no messages
+        async with Admin(cluster.bootstrap) as admin:  # now the plain names are free, but have no messages
             await admin.delete_topics(plain)
         hosts[1].restart()
         await asyncio.sleep(60)

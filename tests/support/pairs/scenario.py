@@ -21,9 +21,9 @@ from dataclasses import asdict
 
 from aiokafka import AIOKafkaConsumer, AIOKafkaProducer, TopicPartition
 
+from support.admin import Admin
 from support.unruly.operator import Sources
 from tautolog.client.dead_letter import DeadLetter
-from tautolog.worker.connections.kafka import Admin
 
 from .cases import SEED
 from .shop import EXPIRY_SECONDS, STUCK, Order, groups_of
@@ -37,7 +37,7 @@ DELAY_MS = 1500
 async def play(case, site):
     """Raise `AssertionError` if the effects are wrong, or do not come."""
     names = [site.prefix + name for name in ("orders.dead", "receipts", "orders", *["events"] * case.routes)]
-    async with Admin(site.bootstrap, {}) as admin:
+    async with Admin(site.bootstrap) as admin:
         for name in names:
             await admin.create_topic(name, 1 if name in names[:2] else PARTITIONS)
     connect = {"bootstrap_servers": site.bootstrap, "client_id": "test"}

@@ -8,9 +8,9 @@ from aiokafka import AIOKafkaConsumer, TopicPartition
 from aiokafka.admin import NewPartitions, RecordsToDelete
 from aiokafka.errors import InvalidPartitionsError, KafkaError, UnknownTopicOrPartitionError, for_code
 
+from support.admin import Admin
 from tautolog.client import redriving
 from tautolog.client.dead_letter import DeadLetter
-from tautolog.worker.connections.kafka import Admin
 
 from .ledger import Log
 from .messages import again
@@ -163,7 +163,7 @@ class Operator:
 
     async def _as_admin(self, action):
         async def connected():
-            async with Admin(self._bootstrap, {}) as admin:
+            async with Admin(self._bootstrap) as admin:
                 return await action(admin)
 
         return await again(connected)

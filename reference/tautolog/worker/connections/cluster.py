@@ -55,6 +55,7 @@ class Cluster:
 
     Attributes:
         id: The id of the cluster.
+        controller: The broker that takes the requests for the controller, or -1.
         topics: The topics that exist.
         missing: The topics that do not exist.
         errors: The error for each topic that the last answer did not describe. Such a topic stays where it was.
@@ -65,6 +66,7 @@ class Cluster:
     def __init__(self, bootstrap: str, settings: Mapping[str, Any], names: Iterable[str]) -> None:
         self.settings = settings
         self.id = ""
+        self.controller = -1
         self.topics: dict[str, Topic] = {}
         self.missing: set[str] = set()
         self.errors: dict[str, int] = {}
@@ -194,7 +196,7 @@ class Cluster:
     def _learn(self, version: int, answer: Any) -> None:
         if not answer.brokers:
             raise AnswerError("the broker knows no broker yet")
-        self.id = answer.cluster_id or ""
+        self.id, self.controller = answer.cluster_id or "", answer.controller_id
         self.brokers = {broker.node_id: Address(broker.host, broker.port) for broker in answer.brokers}
         described = {topic.name: topic for topic in answer.topics}
         self.errors = {}

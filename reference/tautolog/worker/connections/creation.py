@@ -23,8 +23,8 @@ from aiokafka.errors import (
     PolicyViolationError,
 )
 
-from tautolog.worker.connections.kafka import Admin
-from tautolog.worker.connections.refusals import DENIED, ThrottledError
+from tautolog.worker.connections.admin import Admin
+from tautolog.worker.connections.refusals import DENIED, AnswerError
 from tautolog.worker.errors import UsageError
 
 log = logging.getLogger("tautolog.worker")
@@ -54,7 +54,7 @@ async def provide(admin: Admin, topics: Iterable[Wanted]) -> dict[str, str]:
             created[topic.name] = await _create(admin, topic)
         except KafkaError as error:
             # A broker may be restarting.
-            if error.retriable or isinstance(error, InvalidReplicationFactorError | ThrottledError):
+            if error.retriable or isinstance(error, InvalidReplicationFactorError | AnswerError):
                 raise
             refused.append((topic, error))
     if refused:

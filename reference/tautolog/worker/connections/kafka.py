@@ -1,4 +1,4 @@
-"""The clients of a worker that come from aiokafka: a consumer for the group and its commits, producers, and an admin client.
+"""The clients of a worker that come from aiokafka: a consumer for the group and its commits, and producers.
 
 The consumer fetches nothing: `reading.py` does that (docs/decisions/0012). Only public interfaces of aiokafka are used.
 """
@@ -7,18 +7,14 @@ from __future__ import annotations
 
 import asyncio
 import inspect
-from collections.abc import Awaitable, Callable, Collection, Iterator, Mapping
+from collections.abc import Awaitable, Callable, Iterator, Mapping
 from contextlib import contextmanager
-from typing import Any, Self
+from typing import Any
 
-from aiokafka import AIOKafkaConsumer, AIOKafkaProducer, TopicPartition
+from aiokafka import AIOKafkaClient, AIOKafkaConsumer, AIOKafkaProducer
 from aiokafka.abc import AbstractTokenProvider
-from aiokafka.admin import AIOKafkaAdminClient, NewTopic
-from aiokafka.errors import KafkaConnectionError, KafkaError, NoError, TopicAlreadyExistsError, for_code
-from aiokafka.structs import OffsetAndMetadata
+from aiokafka.errors import KafkaConnectionError
 
-from tautolog.protocol.errors import ErrorCode
-from tautolog.worker.connections.refusals import AnswerError, ThrottledError
 from tautolog.worker.errors import UsageError
 from tautolog.worker.message import NULL
 
@@ -39,6 +35,12 @@ def refused_settings() -> Iterator[None]:
         yield
     except (ValueError, RuntimeError) as error:  # the second one if the library of a codec is missing
         raise UsageError(f"aiokafka refuses a setting of this worker: {error}") from error
+
+
+def check_security(bootstrap: str, settings: Mapping[str, Any]) -> None:
+    """Raise `UsageError` if the settings for TLS and SASL do not fit together. It needs an event loop, but opens no connection."""
+    with refused_settings():
+        AIOKafkaClient(bootstrap_servers=bootstrap, **_accepted(AIOKafkaClient, settings))
 
 
 def consumer(bootstrap: str, group: str, settings: Mapping[str, Any]) -> AIOKafkaConsumer:
@@ -78,63 +80,6 @@ async def started(new: AIOKafkaProducer) -> AIOKafkaProducer:
 async def close(stop: Callable[[], Awaitable[None]]) -> None:
     """Close a client. If its broker does not answer, it closes in the background when its requests time out."""
     await asyncio.wait([asyncio.ensure_future(stop())], timeout=LEAVE_SECONDS)
-
-
-class Admin(AIOKafkaAdminClient):  # type: ignore[misc]  # aiokafka has no types
-    """aiokafka's admin client, with methods that raise the errors of their answers."""
-
-    def __init__(self, bootstrap: str, more: Mapping[str, Any]) -> None:
-        self._throttled_until = 0.0
-        with refused_settings():
-            super().__init__(bootstrap_servers=bootstrap, **_accepted(AIOKafkaAdminClient, more))
-
-    async def __aenter__(self) -> Self:
-        try:
-            await self.start()
-        except BaseException:
-            await self.close()
-            raise
-        return self
-
-    async def __aexit__(self, *_: object) -> None:
-        await self.close()
-
-    async def committed(
-        self, group: str, partitions: Collection[TopicPartition]
-    ) -> dict[TopicPartition, OffsetAndMetadata]:
-        """The committed offsets with their metadata. Partitions without a committed offset are absent.
-
-        A coordinator that is still loading answers with an error and no partitions, and aiokafka drops that error. So only the
-        offset -1 means "no offset".
-        """
-        if not partitions:
-            return {}
-        try:
-            found = await self.list_consumer_group_offsets(group, partitions=list(partitions))
-        except NoError:  # aiokafka's way to report the error of one partition
-            found = {}
-        if any(partition not in found for partition in partitions):
-            raise AnswerError(f"the coordinator of the group {group} answers with an error instead of its offsets")
-        return {partition: offset for partition, offset in found.items() if offset.offset >= 0}
-
-    async def create_topic(self, name: str, partitions: int, configs: Mapping[str, str] | None = None) -> None:
-        """Create a topic with the cluster's default replication factor, if it does not exist."""
-        if self._throttled_seconds:  # the broker reads no request from this client until then
-            raise ThrottledError(name, self._throttled_seconds)
-        answer = await self.create_topics(
-            [NewTopic(name, partitions, -1, replica_assignments={}, topic_configs=dict(configs or {}))]
-        )
-        self._throttled_until = asyncio.get_running_loop().time() + getattr(answer, "throttle_time_ms", 0) / 1000
-        for _, code, *text in answer.topic_errors:
-            if code == ErrorCode.THROTTLING_QUOTA_EXCEEDED:  # aiokafka does not know it
-                raise ThrottledError(name, self._throttled_seconds)
-            error = for_code(code)
-            if code and error is not TopicAlreadyExistsError:
-                raise error(*text) if issubclass(error, KafkaError) else KafkaError(error.__name__)
-
-    @property
-    def _throttled_seconds(self) -> float:
-        return max(0.0, self._throttled_until - asyncio.get_running_loop().time())
 
 
 class _Tokens(AbstractTokenProvider):  # type: ignore[misc]  # aiokafka has no types

@@ -13,6 +13,7 @@ from aiokafka.errors import KafkaError
 
 from tautolog.history.operations import Operations
 from tautolog.worker.connections import kafka
+from tautolog.worker.connections.admin import Admin
 from tautolog.worker.connections.cluster import Cluster
 from tautolog.worker.delay import envelope, topics
 from tautolog.worker.delay.intake import Intake
@@ -46,7 +47,7 @@ class Delays:
         options: Options,
         delayed: Sequence[topics.Names],
         settings: Mapping[str, Any],
-        admin: kafka.Admin,
+        admin: Admin,
         counters: Counters,
         history: Operations | None,
         leave: Callable[[WorkerError], None],

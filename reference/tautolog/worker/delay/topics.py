@@ -21,6 +21,7 @@ from tautolog.protocol.messages import api_keys
 from tautolog.protocol.messages.delete_records import DeleteRecordsPartition, DeleteRecordsRequest, DeleteRecordsTopic
 from tautolog.protocol.messages.describe_configs import DescribeConfigsRequest, DescribeConfigsResource
 from tautolog.worker.connections import kafka
+from tautolog.worker.connections.admin import Admin
 from tautolog.worker.connections.cluster import ASK_SECONDS, Cluster
 from tautolog.worker.connections.creation import Wanted, provide
 from tautolog.worker.connections.refusals import AnswerError, topic_error
@@ -102,7 +103,7 @@ def hashed_names(group: str, topic: str) -> Names:
     return Names(topic, *(f"{topic[:180]}.{kind}.{_plain(group)[:50]}-{digest}" for kind in ("wait", "due")))
 
 
-async def prepare(names: Names, cluster: Cluster, admin: kafka.Admin) -> int:
+async def prepare(names: Names, cluster: Cluster, admin: Admin) -> int:
     """Create the missing topics, and check both. Return the size of the largest batch that both accept."""
     await cluster.refresh()
     _check_permissions(names, cluster)

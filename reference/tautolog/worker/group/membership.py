@@ -21,6 +21,7 @@ from tautolog.client.watchdog import Watchdog
 from tautolog.history.operations import Operations
 from tautolog.worker import settings
 from tautolog.worker.connections import kafka
+from tautolog.worker.connections.admin import Admin
 from tautolog.worker.connections.cluster import Cluster
 from tautolog.worker.connections.refusals import DENIED, describe
 from tautolog.worker.delay.delays import Delays
@@ -80,7 +81,7 @@ class Membership(ConsumerRebalanceListener):  # type: ignore[misc]  # aiokafka h
         self._history = history
         self._name = name_of()
         all_settings = settings.of(options, self._name)
-        self._admin = kafka.Admin(options.bootstrap, options.kafka)
+        self._admin = Admin(options.bootstrap, all_settings)
         self._delays = Delays(options, delayed, all_settings, self._admin, counters, history, self.leave)
         subscriptions = self._delays.subscriptions
         self._cluster = Cluster(options.bootstrap, all_settings, subscriptions)
@@ -206,20 +207,16 @@ class Membership(ConsumerRebalanceListener):  # type: ignore[misc]  # aiokafka h
     async def _start(self, clients: contextlib.AsyncExitStack) -> None:
         clients.callback(self._cluster.close)
         clients.callback(self._delays.close)
-        started = (
-            (self._admin, self._admin.close),
-            (self._dead_letters, self._dead_letters.stop),
-            (self._consumer, self._consumer.stop),
-        )
-        for _, stop in started:
-            clients.push_async_callback(kafka.close, stop)
+        clients.callback(self._admin.close)
+        clients.push_async_callback(kafka.close, self._dead_letters.stop)
+        clients.push_async_callback(kafka.close, self._consumer.stop)
         try:
             await self._cluster.refresh()  # first, because aiokafka does not say why it cannot connect
             await self._opener.note_partitions()
-            for client, _ in started:
-                await client.start()
-                if client is self._admin and await self._delays.prepare():  # before the consumer looks for the topics
-                    await self._cluster.refresh()
+            if await self._delays.prepare():  # before the consumer looks for the topics
+                await self._cluster.refresh()
+            await self._dead_letters.start()
+            await self._consumer.start()
         except FATAL as error:
             raise WorkerError(f"this worker cannot start: {describe(error)}") from error
         except KafkaError as error:

@@ -22,8 +22,8 @@ from aiokafka.structs import OffsetAndMetadata
 
 from tautolog.client.protocol import EARLIEST, LATEST
 from tautolog.protocol.messages._base import ZERO_UUID
+from tautolog.worker.connections.admin import Admin
 from tautolog.worker.connections.cluster import Cluster, Topic
-from tautolog.worker.connections.kafka import Admin
 from tautolog.worker.errors import WorkerError
 from tautolog.worker.group.assigned import Assigned
 from tautolog.worker.group.leases import Leases

@@ -12,8 +12,8 @@ from typing import Any, NamedTuple
 
 from aiokafka.partitioner import DefaultPartitioner
 
+from tautolog.worker.connections.admin import Admin
 from tautolog.worker.connections.cluster import Cluster
-from tautolog.worker.connections.kafka import Admin
 from tautolog.worker.connections.refusals import AnswerError
 from tautolog.worker.group.assigned import Assigned
 from tautolog.worker.message import Record

@@ -9,6 +9,7 @@ import pytest
 from aiokafka import TopicPartition
 from click.testing import CliRunner
 
+from support.admin import Admin
 from support.secured import Secured
 from support.workers import QUICK, running, until
 from tautolog.cli.main import tautolog
@@ -16,7 +17,6 @@ from tautolog.client import configs as client_config
 from tautolog.worker import Reject, SendError, Worker, WorkerError
 from tautolog.worker import running as worker_running
 from tautolog.worker.connections import connection as worker_connection
-from tautolog.worker.connections.kafka import Admin
 
 GUIDE = Path(__file__).parents[4] / "docs/how-to/permissions-and-quotas.md"
 
