@@ -15,6 +15,7 @@ from pathlib import Path
 from typing import Any, Final
 
 from tautolog.client import batches
+from tautolog.client.fetch import FetchPosition, FetchStep
 from tautolog.core.runtime.node import Call, Failure, Outcome
 from tautolog.local import leftovers
 from tautolog.local.broker_process import BrokerError, BrokerProcess
@@ -31,7 +32,6 @@ from tautolog.protocol.messages import api_keys
 from tautolog.protocol.messages._base import Message
 from tautolog.protocol.messages.create_topics import CreatableTopic, CreatableTopicConfig, CreateTopicsRequest
 from tautolog.protocol.messages.delete_topics import DeleteTopicsRequest
-from tautolog.protocol.messages.fetch import FetchPartition, FetchRequest, FetchTopic
 from tautolog.protocol.messages.list_offsets import ListOffsetsPartition, ListOffsetsRequest, ListOffsetsTopic
 from tautolog.protocol.messages.metadata import MetadataRequest, MetadataRequestTopic, MetadataResponseTopic
 from tautolog.protocol.messages.produce import PartitionProduceData, ProduceRequest, TopicProduceData
@@ -48,6 +48,7 @@ DELETE_TOPICS: Final = (api_keys.DELETE_TOPICS, (1, 5))
 CONSUMER, ANY_REPLICA = -1, -2
 """The replica ids in a request for offsets. The second one gets the end of the log."""
 LATEST, EARLIEST = -1, -2
+FETCH_BYTES: Final = 1 << 20
 TIMEOUT_MS: Final = 30_000
 LEADER_S: Final = 60.0
 """How long a partition may have no leader."""
@@ -219,15 +220,11 @@ class Cluster:
 
     async def fetch(self, topic: str, partition: int, start: int, end: int, committed: bool) -> list[Any] | None:  # noqa: FBT001  # same
         """Return the offset for the next call, and some records between `start` and `end`. None means: ask again."""
-        wanted = FetchTopic(
-            topic, partitions=[FetchPartition(partition, fetch_offset=start, partition_max_bytes=1 << 20)]
-        )
-        answer = await self._ask_leader(
-            topic, partition, FETCH, FetchRequest(isolation_level=committed, topics=[wanted])
-        )
-        if answer is None or not answer.responses:
+        wanted = {partition: FetchPosition(topic, partition, start, FETCH_BYTES)}
+        step = FetchStep(wanted, committed=committed, most_bytes=FETCH_BYTES)
+        answer = await self._ask_leader(topic, partition, FETCH, step.request)
+        if answer is None or (data := dict(step.results(answer))[partition]) is None:
             return None
-        data = answer.responses[0].partitions[0]
         if (
             data.error_code == ErrorCode.OFFSET_OUT_OF_RANGE
         ):  # retention has deleted records, or a new leader lacks some
@@ -237,7 +234,7 @@ class Cluster:
         try:
             for batch, visible in batches.headers(data):
                 following = batch.next_offset
-                for record in batch_records(data.records, batch) if visible else ():
+                for record in batch_records(data.records or b"", batch) if visible else ():
                     if start <= record.offset < end:
                         times = record.timestamp, int(batch.log_append_time)
                         content = _text(record.key), _text(record.value), [(n, _text(v)) for n, v in record.headers]
