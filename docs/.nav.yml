@@ -3,7 +3,6 @@ nav:
   - tutorial/first-ten-minutes.md
   - Test an application:
       - how-to/test-my-application.md
-      - how-to/simulate-my-application.md
       - reference/testing.md
       - reference/simulated-confluent-kafka.md
       - explanation/experiments.md
