@@ -7,7 +7,7 @@ from __future__ import annotations
 
 import ast
 import sys
-from collections import defaultdict
+from collections import Counter, defaultdict
 from collections.abc import Callable, Iterator
 from contextlib import contextmanager
 from functools import cache
@@ -19,6 +19,7 @@ from typing import Any, Final, NamedTuple
 import attrs
 
 from tautolog import core
+from tautolog.campaign import preconditions
 from tautolog.campaign.run import Result
 from tautolog.campaign.swarm.features import Feature
 from tautolog.core import api
@@ -36,10 +37,10 @@ def counts_statements() -> bool:
 
 
 def measured(run: Callable[[int], Result], seed: int) -> Result:
-    """Run a seed. The result has the `handlers` and the `lines` that have run."""
-    with _handlers_called() as handlers, _lines_run() as lines:
+    """Run a seed. The result has the `handlers` and the `lines` that have run, and the `preconditions` that were true."""
+    with _handlers_called() as handlers, preconditions.counting() as counts, _lines_run() as lines:
         result = run(seed)
-    return attrs.evolve(result, handlers=sorted(handlers), lines=lines)
+    return attrs.evolve(result, handlers=sorted(handlers), preconditions=counts, lines=lines)
 
 
 def _handler_names() -> dict[int, str]:
@@ -104,7 +105,7 @@ class FileCoverage(NamedTuple):
 
 
 class Coverage:
-    """What the runs of a campaign have reached. Only `swarm` has features."""
+    """What the runs of a campaign have reached. Only `swarm` has features, and the checks whose preconditions count."""
 
     def __init__(self, *, features: bool) -> None:
         self.all: dict[str, list[str]] = {
@@ -112,8 +113,11 @@ class Coverage:
             **({"features": list(map(str, Feature))} if features else {}),
             "faults": list(FAULTS),
             "handlers": sorted(_handler_names().values()),
+            **({"checks": preconditions.all_checks()} if features else {}),
         }
         """The names of each kind that a run can reach."""
+        self.preconditions: Counter[str] = Counter()
+        """How often the precondition of each check was true."""
         self._reached: dict[str, set[str]] = defaultdict(set)
         self._lines: dict[str, set[int]] = defaultdict(set)
 
@@ -123,6 +127,8 @@ class Coverage:
         self._reached["features"].update(result.plan.workload.get("features", ()))
         self._reached["faults"].update(result.faults)
         self._reached["handlers"].update(result.handlers)
+        self._reached["checks"].update(result.preconditions)
+        self.preconditions.update(result.preconditions)
         for file, lines in result.lines.items():
             self._lines[file].update(lines)
 

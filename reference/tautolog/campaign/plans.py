@@ -1,9 +1,9 @@
 """Runs the plan of a campaign again. Has the plans that show known bugs.
 
-The `workload` of such a plan names the profile, the number of brokers, the clients and the duration, and for `swarm` the focus and the features.
-Its `settings` are `fsync`,
-the random decisions that are `constant`, and the version of Tautolog that made the plan. They can also have `configs`, which replace configs
-of the brokers, `models`: the steps of the brokers must be steps of these models, and `members`: consumer options of members of a group.
+The `workload` of such a plan names the profile, the number of brokers, the clients and the duration, and for `swarm` the focus, the features
+and the `drill` of a feature that has failed. Its `settings` are `fsync`, the random decisions that are `constant`, and the version of
+Tautolog that made the plan. They can also have `configs`, which replace configs of the brokers, `models`: the steps of the brokers must be
+steps of these models, and `members`: consumer options of members of a group.
 `checksums` do not change the run. They show which entry of a saved plan was edited.
 """
 
@@ -18,6 +18,7 @@ import attrs
 from tautolog import __version__
 from tautolog.campaign.profiles import PROFILES
 from tautolog.campaign.run import Result, Run
+from tautolog.campaign.swarm.drills.turns import FEATURE_DRILLS
 from tautolog.campaign.swarm.features import Feature, Focus, Mix, draw_mix
 from tautolog.core.broker import Broker
 from tautolog.core.configs.broker import BrokerConfig
@@ -32,7 +33,7 @@ from tautolog.sim.shrinking import STREAMS
 KNOWN_BUGS: Final = Path(__file__).with_name("known_bugs")
 """The folder with the plans of known bugs. The name of each file is the protection that the plan switches off."""
 SETTINGS: Final = ("fsync", "constant", "tautolog", "configs", "models", "members", "checksums")
-WORKLOAD: Final = ("profile", "brokers", "seconds", "clients", "focus", "features")
+WORKLOAD: Final = ("profile", "brokers", "seconds", "clients", "focus", "features", "drill")
 MOST_BROKERS: Final = 99
 MODELS: Final = ("quorum", "replication-elr", "groups")
 """The models that a plan can name."""
@@ -87,6 +88,8 @@ def run_plan(plan: Plan, watch: Watch | None = None, *, all_clients: bool = Fals
         raise PlanError(f"has a workload with {work['brokers']} brokers, but the limit is {MOST_BROKERS}")
     if not isinstance(work.get("clients"), list) or any(type(name) is not str for name in work["clients"]):
         raise PlanError("has a workload without a list of 'clients'")
+    if "drill" in work and (work["drill"] not in list(FEATURE_DRILLS) or not PROFILES[work["profile"]].swarm):
+        raise PlanError(f"has a workload with a wrong 'drill': {work['drill']}")
     for fault in plan.faults:
         needs_broker = fault.kind == "wipe" or FAULTS[fault.kind].layer in _OF_BROKERS
         if needs_broker and fault.target[0] in work["clients"]:
@@ -105,6 +108,7 @@ def run_plan(plan: Plan, watch: Watch | None = None, *, all_clients: bool = Fals
         models=models,
         members=members,
         mix=_mix(plan, choices),
+        drill=work.get("drill"),
         make_broker=Broker if watch is None else watch.make_broker,
     )
     if watch is not None:

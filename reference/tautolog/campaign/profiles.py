@@ -60,6 +60,8 @@ class Profile:
     """Whether each seed draws its brokers, features, settings and faults (`tautolog.campaign.swarm`). Then the fields above do not apply."""
     healing_ppm: int = 0
     """How many of a million seeds of `swarm` have faults beyond the guarantees (`tautolog.campaign.healing`)."""
+    all_features: bool = False
+    """Whether some seeds have planned pairs of features (`swarm.pairs`), and each has the drills of the features (`swarm.drills.turns`)."""
 
 
 _ALL = NETWORK + PROCESS + CLIENT + DISK + CLOCK

@@ -28,10 +28,13 @@ from tautolog.campaign.participants import Participants
 from tautolog.campaign.profiles import Profile
 from tautolog.campaign.swarm import settings
 from tautolog.campaign.swarm.clients import Swarm, rules_of
-from tautolog.campaign.swarm.drills.choice import DrillFailed, run_drills
+from tautolog.campaign.swarm.drills.choice import run_drills, run_feature_drill
+from tautolog.campaign.swarm.drills.expecting import DrillFailed
+from tautolog.campaign.swarm.drills.turns import FEATURE_DRILLS
 from tautolog.campaign.swarm.ending import SwarmEnding
 from tautolog.campaign.swarm.faults import prepare_world
 from tautolog.campaign.swarm.features import Focus, Mix, draw_mix
+from tautolog.campaign.swarm.pairs import planned_mix
 from tautolog.campaign.swarm.tolerance import Tolerance
 from tautolog.campaign.workload import Workload
 from tautolog.core.broker import Broker
@@ -110,6 +113,8 @@ class Result(OldResult):
     """The faults that have begun, each with its real time and its machines."""
     handlers: Collection[str] = ()
     """The handlers of requests that have run. Only `tautolog.campaign.coverage` measures them."""
+    preconditions: Mapping[str, int] = attrs.field(factory=dict)
+    """In the same way, how often the precondition of each check was true."""
     lines: Mapping[str, Collection[int]] = attrs.field(factory=dict)
     """In the same way, the lines that have run in each loaded file of the core."""
 
@@ -136,6 +141,7 @@ class Run:
     By default, the faults and the clients come from `choices`. `plan` gives other faults, and `clients` the names of the only clients
     that run. `configs` replace configs of the brokers, and the traces must conform to `models`. Tests can pass another
     `make_broker` for a broker with a defect. The profile `swarm` draws its `mix`, unless it gets one, and also `fsync` if that is None.
+    Only a seed that draws its mix and its faults, and has all protections, runs the drills of the features. Any other runs at most `drill`.
     """
 
     def __init__(
@@ -154,9 +160,17 @@ class Run:
         models: Collection[str] = (),
         members: Mapping[str, Mapping[str, Any]] | None = None,
         mix: Mix | None = None,
+        drill: str | None = None,
     ) -> None:
+        self.without = tuple(sorted(without))
+        self._feature_drills = [] if drill is None else [drill]
+        if profile.all_features and mix is None and plan is None and not self.without:
+            self._feature_drills = list(FEATURE_DRILLS)
+        self._failed_drill: dict[str, str] = {}
         if profile.swarm:
             healing = choices.stream("mix/healing").happens(profile.healing_ppm)
+            if mix is None and profile.all_features:
+                mix = planned_mix(choices, seed, fsync)
             mix = mix or draw_mix(choices, fsync, focus=Focus.HEALING if healing else None)
             mix = attrs.evolve(mix, settings={**settings.broker_settings(choices, mix), **(configs or {})})
             profile, fsync = attrs.evolve(profile, brokers=mix.brokers, seconds=mix.seconds), mix.fsync
@@ -164,7 +178,6 @@ class Run:
         self.seed = seed
         self.profile = profile
         self.fsync = fsync or Fsync.ALWAYS
-        self.without = tuple(sorted(without))
         self.reached: set[Situation] = set()
         make_broker = partial(make_broker, without=frozenset(map(Protection, self.without)), reached=self.reached)
         self.world = World(choices, SHIPPED if mix is None else settings.limits(choices, mix))
@@ -259,7 +272,7 @@ class Run:
             self._check_records()
             for model in self._models:
                 self._conform(model)
-            if self.mix is not None and not self._healing:
+            if self.mix is not None:
                 self._drill()
         except NodeFailed as failure:
             if not isinstance(self.world.processes.get(failure.process), ServerProcess):
@@ -354,7 +367,12 @@ class Run:
     def _drill(self) -> None:
         """The nodes of a drill are not in the history, so the first broker stands for them."""
         try:
-            run_drills(self.world.choices, frozenset(map(Protection, self.without)))
+            if not self._healing:
+                run_drills(self.world.choices, frozenset(map(Protection, self.without)))
+            for name in self._feature_drills:
+                self._failed_drill = {"drill": name}
+                run_feature_drill(name, self.world.choices, self.seed)
+            self._failed_drill = {}
         except (BrokenInvariant, DrillFailed) as error:
             raise NodeFailed(self.brokers[0], error) from error
 
@@ -410,6 +428,7 @@ class Run:
                     "seconds": self.profile.seconds,
                     "clients": [process.host for process in self.participants.clients],
                     **({} if self.mix is None else self.mix.as_json()),
+                    **self._failed_drill,
                 },
                 digest=digest,
             ).with_checksums(),

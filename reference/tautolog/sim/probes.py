@@ -69,6 +69,8 @@ from tautolog.core.quorum.reader import Reader
 from tautolog.core.quorum.voters import VoterHistory
 from tautolog.core.remote.port import ObjectStore
 from tautolog.core.remote.restarting import Restarts
+from tautolog.core.remote.tiering import Tiering
+from tautolog.core.repair.repairs import Repairs
 from tautolog.core.runtime.runtime import Runtime
 from tautolog.core.runtime.slices import Slices
 from tautolog.core.services import Services
@@ -184,6 +186,10 @@ spreading_timer_of = Field(Spreading, lambda it: it._timer)
 
 # logs
 
+tiered_of = Field(Tiering, lambda it: it._tiered)
+round_timer_of = Field(Tiering, lambda it: it._round)
+repair_cases_of = Field(Repairs, lambda it: it._cases)
+due_cases_of = Field(Repairs, lambda it: it._due)
 LOG_APPEND = Probe(Log, Log.append)
 LOG_TRUNCATE = Probe(Log, Log.truncate)
 LOG_CLEANING = Probe(Log, Log.cleaning)

@@ -7,11 +7,13 @@ import attrs
 import pytest
 from click.testing import CliRunner
 
-from tautolog.campaign import coverage
+from tautolog.campaign import coverage, preconditions
 from tautolog.campaign.profiles import PROFILES
 from tautolog.campaign.run import run_seed
+from tautolog.campaign.swarm.drills.parts import backlogs
 from tautolog.cli.evidence.simulate import simulate
 from tautolog.core import api
+from tautolog.sim.choices import Seeded
 
 
 @pytest.fixture
@@ -45,3 +47,14 @@ def test_statements_are_counted_in_the_same_run(short):
     assert not any(file.startswith("messages/") for file in missing)
     source = (coverage.CORE / "api" / "sasl_handshake.py").read_text("utf-8").splitlines()
     assert [source[line - 1].split()[0] for line in missing["api/sasl_handshake.py"]] == ["return"]
+
+
+@pytest.mark.slow
+def test_preconditions_are_counted_for_the_checks_that_run():
+    shipped = backlogs.drill_outages.__code__
+    with preconditions.counting() as counts:
+        backlogs.drill_outages(Seeded(1).stream("drill"))
+    assert sorted(counts.values()) == [1, 1, 40, 40]
+    assert all(name.startswith("campaign/swarm/drills/parts/backlogs.py:") for name in counts)
+    assert len(set(preconditions.all_checks()) - counts.keys()) > 500
+    assert backlogs.drill_outages.__code__ is shipped

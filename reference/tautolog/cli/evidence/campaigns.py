@@ -310,7 +310,7 @@ def _coverage_as_json(coverage: Coverage) -> dict[str, Any]:
     if files is not None:
         run, total = _statements(files)
         statements = {"run": run, "total": total, "files": [one._asdict() for one in files if one.missing]}
-    return {"not_reached": coverage.missed(), "statements": statements}
+    return {"not_reached": coverage.missed(), "preconditions": dict(coverage.preconditions), "statements": statements}
 
 
 def _print_coverage(coverage: Coverage) -> None:

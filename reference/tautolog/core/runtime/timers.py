@@ -24,6 +24,8 @@ class TimerName(Enum):
     REVOCATION = "the removal of a member that does not revoke its partitions"
     BACKLOG = "the next attempt of a backlog"
     SHARE_WRITE = "the next write of a share-partition"
+    REPAIR = "the next attempt of a repair"
+    SCRUBBING = "the background check of logs"
 
 
 class Timer:

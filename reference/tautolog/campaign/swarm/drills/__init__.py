@@ -2,4 +2,6 @@
 
 A cluster with clients has time for a few elections and a few changes of each partition. Some decisions are wrong only after ten of them in
 the right order. A drill leaves out everything else, so it makes a hundred such changes in a tenth of the time of a seed.
+
+`choice` draws the drills in this folder. Those in its folders check single features, and `turns` lists them.
 """

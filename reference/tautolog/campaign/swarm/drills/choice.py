@@ -2,23 +2,22 @@
 
 from __future__ import annotations
 
-from collections.abc import Callable, Mapping
+from collections.abc import Callable, Iterator, Mapping
+from contextlib import contextmanager
 from typing import Final, NamedTuple
 
 from tautolog.campaign.swarm.drills.acls import drill_acls
 from tautolog.campaign.swarm.drills.connections import ConnectionDrill
 from tautolog.campaign.swarm.drills.controller import ControllerDrill
+from tautolog.campaign.swarm.drills.expecting import DrillFailed
 from tautolog.campaign.swarm.drills.quorum import QuorumDrill
 from tautolog.campaign.swarm.drills.storage import run_storage_drills
 from tautolog.campaign.swarm.drills.store import StoreDrill
+from tautolog.campaign.swarm.drills.turns import FEATURE_DRILLS, turns
 from tautolog.core.runtime.limits import NodeLimits
 from tautolog.core.runtime.protections import Protection
 from tautolog.sim.choices import Choices, Stream
 from tautolog.sim.steps import BrokenInvariant, guarantee_of
-
-
-class DrillFailed(Exception):  # noqa: N818  # it is a result of the run, not an error of the caller
-    """A node of a drill has stopped because of a bug."""
 
 
 class Drill(NamedTuple):
@@ -66,17 +65,33 @@ def run_drills(choices: Choices, without: frozenset[Protection]) -> None:
     """Run the drills that a seed draws. Raises `BrokenInvariant`, or `DrillFailed` if a node stops with an ordinary exception."""
     for name, drill in DRILLS.items():
         stream = choices.stream(f"drill/{name}")
-        try:
-            if stream.below(drill.every) == 1:
+        if stream.below(drill.every) == 1:
+            with _named(name):
                 run_drill(name, stream, without)
-        except Exception as error:
-            if (guarantee := guarantee_of(error)) is None:
-                raise DrillFailed(f"in the drill of the {name}: {type(error).__name__}: {error}") from error
-            raise BrokenInvariant(1, f"in the drill of the {name}: {error}", guarantee) from error
     run_storage_drills(choices)
+
+
+def run_feature_drill(name: str, choices: Choices, seed: int) -> None:
+    """Run a drill of a feature as often as it is its turn in this seed. Raises like `run_drills`."""
+    with _named(name):
+        for stream in turns(name, choices.stream(f"drill/{name}"), seed):
+            FEATURE_DRILLS[name].run(stream)
+
+
+@contextmanager
+def _named(name: str) -> Iterator[None]:
+    try:
+        yield
+    except Exception as error:
+        if (guarantee := guarantee_of(error)) is None:
+            raise DrillFailed(f"in the drill of the {name}: {type(error).__name__}: {error}") from error
+        raise BrokenInvariant(1, f"in the drill of the {name}: {error}", guarantee) from error
 
 
 def run_drill(name: str, stream: Stream, without: frozenset[Protection] = frozenset()) -> None:
     """Run one drill, with some tiny limits. Raises `BrokenInvariant`, or the error that stops a node."""
+    if name in FEATURE_DRILLS:
+        FEATURE_DRILLS[name].run(stream)
+        return
     drill = DRILLS[name]
     drill.run(stream, without, {field: drill.limits[field] for field in stream.some(list(drill.limits), 600_000)})

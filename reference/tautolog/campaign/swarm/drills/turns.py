@@ -1,0 +1,100 @@
+"""The drills of single features. Each has a few variants, which take turns by the number of the seed, so a short campaign has them all."""
+
+from __future__ import annotations
+
+from collections.abc import Callable, Iterator, Mapping
+from importlib import import_module
+from importlib.util import find_spec
+from operator import attrgetter
+from typing import Final, NamedTuple
+
+from tautolog.campaign.swarm.drills.clusters.healing import HealingDrill
+from tautolog.campaign.swarm.drills.clusters.observed import ObservedCluster
+from tautolog.campaign.swarm.drills.clusters.repair import RepairDrill
+from tautolog.campaign.swarm.drills.clusters.spreading import SpreadingDrill
+from tautolog.campaign.swarm.drills.clusters.throttles import ThrottleDrill
+from tautolog.campaign.swarm.drills.clusters.tiering import TieringDrill
+from tautolog.campaign.swarm.drills.parts.backlogs import BacklogDrill, drill_outages
+from tautolog.campaign.swarm.drills.parts.cache import CacheDrill
+from tautolog.campaign.swarm.drills.parts.frames import drill_frames
+from tautolog.campaign.swarm.drills.parts.queues import drill_queues
+from tautolog.campaign.swarm.drills.parts.rates import QuotaDrill, drill_connection_limits, drill_rates
+from tautolog.campaign.swarm.drills.parts.slots import SlotDrill
+from tautolog.campaign.swarm.drills.servers.hand_over import HandOverDrill
+from tautolog.campaign.swarm.drills.servers.pipelines import drill_pipelines
+from tautolog.core.runtime.limits import SHIPPED, NodeLimits
+from tautolog.sim.choices import Stream
+
+
+class FeatureDrill(NamedTuple):
+    """The first decision of `run` is its variant. It runs so many `times` in one of `every` seeds."""
+
+    run: Callable[[Stream], None]
+    times: int = 1
+    every: int = 1
+    needs: str = "tautolog"
+    """Without this module, it is left out."""
+
+
+def _of_cluster(make: Callable[[Stream], ObservedCluster]) -> Callable[[Stream], None]:
+    def run(stream: Stream) -> None:
+        cluster = make(stream)
+        cluster.limits = stream.pick([SHIPPED, NodeLimits(slice_cost=150), NodeLimits(slice_cost=60, timers_at_once=4)])
+        cluster.drill()
+
+    return run
+
+
+def _of_worker(module: str, function: str, times: int = 1, every: int = 2) -> FeatureDrill:
+    def run(stream: Stream) -> None:
+        attrgetter(function)(import_module(f"{__package__}.workers.{module}"))(stream)
+
+    return FeatureDrill(run, times, every, needs="aiokafka")
+
+
+FEATURE_DRILLS: Final[Mapping[str, FeatureDrill]] = {
+    "frames": FeatureDrill(drill_frames, 4),
+    "queues": FeatureDrill(drill_queues, 4),
+    "quotas": FeatureDrill(lambda stream: QuotaDrill(stream).run(), 4),
+    "rates": FeatureDrill(drill_rates, 4),
+    "connection limits": FeatureDrill(drill_connection_limits, 4),
+    "slots": FeatureDrill(lambda stream: SlotDrill(stream).run(), 4),
+    "cache": FeatureDrill(lambda stream: CacheDrill(stream).run(), 4),
+    "backlogs": FeatureDrill(lambda stream: BacklogDrill(stream).run(), 4),
+    "outages": FeatureDrill(drill_outages, 4),
+    "pipelines": FeatureDrill(drill_pipelines, 2),
+    "throttles": FeatureDrill(_of_cluster(ThrottleDrill), every=2),
+    "hand-over": FeatureDrill(lambda stream: HandOverDrill(stream).run()),
+    "spreading": FeatureDrill(_of_cluster(SpreadingDrill)),
+    "repair": FeatureDrill(_of_cluster(RepairDrill)),
+    "healing": FeatureDrill(_of_cluster(HealingDrill), every=2),
+    "tiering": FeatureDrill(_of_cluster(TieringDrill)),
+    "schedule": _of_worker("schedule", "drill_schedule", 2, 1),
+    "rules of routes": _of_worker("routes", "drill_route_rules", 2, 1),
+    "delays": _of_worker("delays", "DelayDrill.drill"),
+    "routes": _of_worker("routes", "RouteDrill.drill", every=3),
+    "outbox": _of_worker("outbox", "OutboxDrill.drill"),
+}
+
+
+class _InTurn(Stream):
+    """The decisions of another stream, except for the first one."""
+
+    __slots__ = ("_source", "_turn")
+
+    def __init__(self, source: Stream, turn: int) -> None:
+        self._source = source
+        self._turn: int | None = turn
+
+    def below(self, bound: int) -> int:
+        turn, self._turn = self._turn, None
+        return self._source.below(bound) if turn is None else turn % bound
+
+
+def turns(name: str, stream: Stream, seed: int) -> Iterator[Stream]:
+    """Yield the decisions of each run that a drill has in this seed."""
+    drill = FEATURE_DRILLS[name]
+    rounds, place = divmod(seed + list(FEATURE_DRILLS).index(name), drill.every)
+    if not place and find_spec(drill.needs) is not None:
+        for number in range(drill.times):
+            yield _InTurn(stream, rounds * drill.times + number)
