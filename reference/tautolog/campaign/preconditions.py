@@ -55,6 +55,9 @@ class _Counters(ast.NodeTransformer):
             return self._file.startswith("invariants") and isinstance(value.value, ast.JoinedStr)
         return _called(value) in _REPORTS
 
+    def visit_FunctionDef(self, node: ast.FunctionDef) -> ast.AST:
+        return node if node.name in _COMPARISONS else self.generic_visit(node)  # its callers are the checks
+
     def visit_If(self, node: ast.If) -> ast.AST:
         if any(map(self._reports, node.body)):
             if isinstance(node.test, ast.BoolOp) and isinstance(node.test.op, ast.And):
