@@ -2,7 +2,6 @@
 
 import json
 import sqlite3
-import time
 from contextlib import closing
 from pathlib import Path
 
@@ -23,9 +22,8 @@ def test_each_order_is_shipped_and_announced(world):
     kafka = world.kafka(topics={"orders": 2, "shipments": 1})
     world.host("warehouse").run(MANAGE, "ship_orders", env={"KAFKA_BOOTSTRAP_SERVERS": kafka.bootstrap})
     producer = Producer({"bootstrap.servers": kafka.bootstrap, "enable.idempotence": True})
-    for number in range(30):
-        producer.produce("orders", json.dumps({"id": number}), key=f"customer-{number % 4}")
-        time.sleep(1)
+    for number in range(60):
+        producer.produce("orders", json.dumps({"id": number}), key=f"customer-{number % 8}")
     producer.flush()
     world.healed()
     kafka.assert_processed("orders", stored, id="id")

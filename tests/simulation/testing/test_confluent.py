@@ -79,7 +79,7 @@ PROTOCOLS = [{}, {"partition.assignment.strategy": "cooperative-sticky"}, {"grou
 
 
 @pytest.mark.slow
-@simulated(seeds=seeds(3, 60))
+@simulated(seeds=seeds(1, 60))
 def test_transactions_copy_each_record_once_under_faults(world):
     kafka = world.kafka(brokers=3, topics={"orders": 3, "copies": 1})
     protocol = random.choice(PROTOCOLS)

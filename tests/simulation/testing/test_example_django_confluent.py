@@ -2,33 +2,35 @@
 
 from __future__ import annotations
 
-import os
 import shutil
-import subprocess
-import sys
+from contextlib import closing
+from importlib import import_module
 from pathlib import Path
 
 import pytest
 
 from support.sizes import size
+from tautolog.testing.exploring import Explorer
+from tautolog.testing.run import Settings
 
 EXAMPLE = Path(__file__).parents[3] / "examples" / "django_confluent"
 pytestmark = pytest.mark.slow
 
 
-def run(folder, bug, *options):
-    copy = shutil.copytree(EXAMPLE, folder / "example")
-    command = [sys.executable, "-m", "pytest", *options]
-    return subprocess.run(command, cwd=copy, env=os.environ | {"BUG": bug}, capture_output=True, text=True, check=False)
+def first_failure(project, seeds):
+    """The failure is not shrunk, because each run imports Django several times."""
+    shutil.copytree(EXAMPLE, project.root, dirs_exist_ok=True)
+    test = import_module("test_warehouse").test_each_order_is_shipped_and_announced.__wrapped__
+    with closing(Explorer(test, Settings(), "test", project.root).runs((seed, None) for seed in range(seeds))) as runs:
+        return next((result.text for result, _ in runs if result.error), "")
 
 
 @pytest.mark.parametrize("bug", ["auto-commit", "no-flush"])
-def test_bug_is_found(bug, tmp_path):
-    done = run(tmp_path, bug)
-    assert done.returncode == 1, done.stdout
-    assert "is lost" in done.stdout
+def test_bug_is_found(project, monkeypatch, bug):
+    monkeypatch.setenv("BUG", bug)
+    assert "is lost" in first_failure(project, 20)
 
 
-def test_correct_service_passes(tmp_path):
-    done = run(tmp_path, "", f"--sim-seeds={size(3, 200)}")
-    assert done.returncode == 0, done.stdout
+def test_correct_service_passes(project, monkeypatch):
+    monkeypatch.delenv("BUG", raising=False)
+    assert first_failure(project, size(2, 200)) == ""

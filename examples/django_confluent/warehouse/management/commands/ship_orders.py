@@ -34,7 +34,7 @@ class Command(BaseCommand):
         consumer.subscribe(["orders"])
         try:
             while not stopping.is_set():
-                if messages := consumer.consume(10, timeout=2):
+                if messages := consumer.consume(25, timeout=1):
                     process(messages, consumer, producer)
         finally:
             consumer.close()
