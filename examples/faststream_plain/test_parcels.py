@@ -2,14 +2,14 @@
 
 from contextlib import closing
 
-import shipping
+import parcels
 from aiokafka import AIOKafkaProducer
 
 from tautolog.testing import simulated
 
 
 def shipped():
-    with closing(shipping.connect()) as database:
+    with closing(parcels.connect()) as database:
         return database.execute("SELECT id FROM parcels ORDER BY rowid").fetchall()
 
 
@@ -19,6 +19,6 @@ async def test_each_order_is_shipped_once(world):
     async with AIOKafkaProducer(bootstrap_servers=cluster.bootstrap) as producer:
         for number in range(16):
             await producer.send("orders", b"%d" % number, key=b"customer-%d" % (number % 4))
-    world.host("shipping").run(shipping.app.run, env={"KAFKA_BOOTSTRAP_SERVERS": cluster.bootstrap})
+    world.host("shipping").run(parcels.app.run, env={"KAFKA_BOOTSTRAP_SERVERS": cluster.bootstrap})
     await world.healed()
     await cluster.assert_processed("orders", shipped)

@@ -1,6 +1,6 @@
 """Ships orders: a FastStream application whose handler is a plain function, so it runs in a thread.
 
-    KAFKA_BOOTSTRAP_SERVERS=127.0.0.1:9092 python shipping.py
+    KAFKA_BOOTSTRAP_SERVERS=127.0.0.1:9092 python parcels.py
 
 The environment variable `BUG` turns on a classic bug:
 

@@ -1,0 +1,54 @@
+"""The example services with threads pass their tests, and the tests find each of their bugs."""
+
+from __future__ import annotations
+
+import shutil
+from contextlib import closing
+from importlib import import_module
+from pathlib import Path
+
+import pytest
+
+from support.sizes import seeds
+from tautolog.sim.programs.injector import DEFAULT
+from tautolog.testing.exploring import Explorer
+from tautolog.testing.run import Settings
+
+EXAMPLES = Path(__file__).parents[3] / "examples"
+TESTS = {
+    "kafka_python_threads": ("test_billing_threads", "test_each_order_is_charged_once"),
+    "faststream_plain": ("test_parcels", "test_each_order_is_shipped_once"),
+}
+pytestmark = pytest.mark.slow
+
+
+def load(project, example):
+    shutil.copytree(EXAMPLES / example, project.root, dirs_exist_ok=True)
+    module, name = TESTS[example]
+    return getattr(import_module(module), name).__wrapped__
+
+
+@pytest.mark.parametrize("example", TESTS)
+def test_correct_service_passes_and_a_seed_repeats_its_run(project, example):
+    test = load(project, example)
+    first = project.explore(test, seeds=seeds(3, 100), faults=DEFAULT, fault_seconds=10)
+    assert not first.failure
+    last = max(map(int, first.digests))
+    again = project.explore(test, seeds=range(last, last + 1), faults=DEFAULT, fault_seconds=10)
+    assert again.digests[str(last)] == first.digests[str(last)]
+
+
+@pytest.mark.parametrize(
+    ("example", "bug", "found"),
+    [
+        ("kafka_python_threads", "auto-commit", "is lost"),
+        ("kafka_python_threads", "key-before-effect", "is lost"),
+        ("faststream_plain", "ack-first", "is lost"),
+        ("faststream_plain", "effect-before-key", "2 times"),
+    ],
+)
+def test_bug_is_found(project, monkeypatch, example, bug, found):
+    monkeypatch.setenv("BUG", bug)
+    explorer = Explorer(load(project, example), Settings(fault_seconds=10), "test", project.root)
+    with closing(explorer.runs((seed, None) for seed in range(20))) as runs:  # without the time to shrink the plan
+        assert found in next(result.text for result, _ in runs if result.error)
