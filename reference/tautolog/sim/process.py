@@ -168,7 +168,10 @@ class Process:
         """The process ended by itself."""
         error = self._error(main)
         if error is not None:
-            self.report("error", f"ended with {type(error).__name__}: {error}")
+            self.report("error", f"ended with {self._describe(error)}")
+
+    def _describe(self, error: BaseException) -> str:
+        return f"{type(error).__name__}: {error}"
 
     def _error(self, main: asyncio.Task[Any]) -> BaseException | None:
         """The error that ended the process. The exit code 0 is no error."""

@@ -14,6 +14,7 @@ import runpy
 import sys
 from collections.abc import Callable, Iterator, Mapping, Sequence
 from functools import partial
+from operator import attrgetter
 from pathlib import Path
 from types import CellType, CodeType, FunctionType, MethodType, ModuleType
 from typing import Any
@@ -151,13 +152,14 @@ class _Copier:
         if isinstance(value, FunctionType | type) and value.__module__ in self._of_test:
             if "<" in value.__qualname__:
                 return value
-            found: Any = self._module(value.__module__)
-            for name in value.__qualname__.split("."):
-                found = getattr(found, name)
-            return found
+            module = self._module(value.__module__)
+            try:
+                return attrgetter(value.__qualname__)(module)
+            except AttributeError:  # the module does not keep it under its name
+                return value
         if id(value) in self._places:
-            module, name = self._places[id(value)]
-            return getattr(self._module(module), name, value)
+            owner, name = self._places[id(value)]
+            return getattr(self._module(owner), name, value)
         if isinstance(value, MethodType):
             owner = self.copy(value.__self__)
             return value if owner is value.__self__ else getattr(owner, value.__name__)

@@ -26,7 +26,7 @@ from tautolog.sim.faults import FAULTS, Fault
 from tautolog.sim.process import NodeFailed
 from tautolog.sim.programs.application import Application, Launch
 from tautolog.sim.programs.folder import Folder
-from tautolog.sim.programs.injector import DEFAULT, Injector
+from tautolog.sim.programs.injector import DEFAULT, KILLED, Injector
 from tautolog.sim.programs.modules import Modules
 from tautolog.sim.programs.pinning import pinned, replace_everywhere, running_loop
 from tautolog.sim.programs.stdlib import files, locks, selecting, signals, sockets, sqlite, threads
@@ -107,7 +107,12 @@ class _Log(logging.Handler):
     def __init__(self, world: World) -> None:
         super().__init__(logging.WARNING)
         self.lines: deque[str] = deque(maxlen=LOG_LINES)
+        self._kills: list[str] = []
         self._world = world
+
+    def last_lines(self) -> list[str]:
+        """The last lines, and each earlier one that says where a program was killed."""
+        return [*(line for line in self._kills if line not in self.lines), *self.lines]
 
     def emit(self, record: logging.LogRecord) -> None:
         """Keep one line of a program."""
@@ -121,6 +126,8 @@ class _Log(logging.Handler):
     def add(self, process: str, level: str, text: str) -> None:
         """Keep one line."""
         self.lines.append(f"{self._world.now_ns / SECOND:9.3f} s  {process} {level}: {text}")
+        if text.startswith(KILLED):
+            self._kills.append(self.lines[-1])
 
 
 def files_of(test: Test) -> list[tuple[str, str]]:
@@ -199,7 +206,7 @@ def run(
         faults=[fault.as_json() for fault in injector.struck],
         error="" if error is None else _name(error),
         text="" if error is None else _describe(error, launcher.notes(restarted=restarted)),
-        log=list(log.lines) if error is not None else [],
+        log=log.last_lines() if error is not None else [],
         codecs=compiled(),
         picture=picture,
     )

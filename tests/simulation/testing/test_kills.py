@@ -7,6 +7,7 @@ import os
 import queue
 import sqlite3
 import threading
+from concurrent.futures import ThreadPoolExecutor
 from contextlib import closing
 from pathlib import Path
 
@@ -144,6 +145,24 @@ def test_kill_releases_everything_and_runs_nothing(project):
     assert not project.failure(test)
 
 
+def test_pool_that_hosts_share_works_after_a_kill_and_an_exit(project):
+    pool = ThreadPoolExecutor(1)
+
+    def test(world):
+        host = world.host("service").run(lambda: (pool.submit(wait, 2).result(), os.getpid())[1])
+        wait(1)
+        host.restart()
+        assert host.result() != pool.submit(os.getpid).result()
+
+    assert not project.failure(test)
+
+
+def test_log_names_the_line_at_which_a_program_failed(project):
+    project.write(billing="def main():\n    int('x')")
+    found = project.failure(lambda world: world.host("billing").run("billing:main").result(), limit_seconds=1)
+    assert "'x', in billing.py:2: int('x')" in found
+
+
 @pytest.mark.parametrize("journal", ["delete", "wal"])
 def test_locked_database_is_awaited_in_simulated_time(project, journal):
     def hold():
@@ -190,11 +209,13 @@ def test_each_seed_has_its_own_files_and_databases(project):
             file.write(" new")
         assert (world.folder / "data/orders").read_text() == "old new"
         sqlite3.connect(project.root / "shop.db").execute("DROP TABLE old")
+        sqlite3.connect(project.root / "new.db").execute("CREATE TABLE new (id)")
+        assert (project.root / "new.db").exists()
         Path("new").mkdir()
 
     assert not project.failure(test, seeds=3)
     assert (project.root / "data/orders").read_text(encoding="utf-8") == "old"
-    assert not (project.root / "new").exists()
+    assert not list(project.root.glob("new*"))
 
 
 def in_sqlite(table, number):

@@ -55,12 +55,16 @@ def test_waits_take_simulated_time(project):
             futures = {pool.submit(sleep, seconds): seconds for seconds in (30, 10, 5)}
             assert [futures[one] for one in as_completed(futures)] == [10, 5, 30]
         assert time.monotonic() - began == pytest.approx(90, abs=0.1)
+        assert time.strftime("%Y") == str(time.gmtime().tm_year) == "2023"
         assert threading.enumerate() == [threading.main_thread()]
 
     assert not project.failure(test)
 
 
 def test_objects_that_are_older_than_the_run_work(project):
+    def now(clock=time.monotonic):
+        return clock()
+
     def count():
         OLD_LOCAL.value += OLD_LOCAL.step
         assert OLD_QUEUE.get() == "go"
@@ -75,6 +79,7 @@ def test_objects_that_are_older_than_the_run_work(project):
         with OLD_CONDITION:
             OLD_QUEUE.put("go")
             assert OLD_CONDITION.wait(5)
+        assert now() == pytest.approx(1001, abs=0.1)
         assert (OLD_QUEUE.get(), OLD_LOCAL.value) == (12, 0)
 
     assert not project.failure(test)

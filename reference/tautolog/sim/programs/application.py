@@ -28,6 +28,7 @@ from tautolog.sim.programs.stdlib.locks import release_at_end
 from tautolog.sim.programs.stdlib.signals import Handlers
 from tautolog.sim.programs.stdlib.threads import Exit
 from tautolog.sim.programs.threads import Threads, running, without_running_loop
+from tautolog.sim.programs.unsupported import place_of_error
 
 EXECUTOR_THREADS: Final = 8
 """The threads of `asyncio.to_thread`. Python's own number depends on the processors of the real machine."""
@@ -181,6 +182,10 @@ class Application(Program):
         """The ports on which this process accepts connections."""
         loops = self.loop, self.loop.background
         return [number for number, server in self.machine.ports.items() if server.get_loop() in loops]
+
+    def _describe(self, error: BaseException) -> str:
+        line = place_of_error(error) if self._launch.modules is not None else ""
+        return f"{super()._describe(error)}, in {line}" if line else super()._describe(error)
 
     def _deliver(self, number: int) -> None:
         threads = self.loop.threads

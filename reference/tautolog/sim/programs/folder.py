@@ -52,6 +52,12 @@ class Folder:
                         shutil.copy2(original, step)
         return path.is_relative_to(self._place)
 
+    def copy_of(self, name: Any) -> Any:
+        """This seed's copy, if the file is a database outside of the folder. Otherwise the name itself."""
+        if not self._databases or not isinstance(name, str | os.PathLike):
+            return name
+        return self._databases.get(Path(os.path.abspath(name)), name)  # noqa: PTH100  # as above
+
     def database(self, name: Any) -> Path:
         """The file that this seed uses for a database. One outside of the folder is copied, because seeds run at the same time."""
         path = Path(os.path.abspath(os.fsdecode(name)))  # noqa: PTH100  # as above
@@ -59,11 +65,12 @@ class Folder:
             self.prepare_change(f"{path}-wal")
             self.prepare_change(f"{path}-shm")
             return path
-        path = path.resolve()
-        if path not in self._databases:
-            own = self._databases[path] = self._place / f"{len(self._databases)}-{path.name}"
+        real = path.resolve()
+        if real not in self._databases:
+            own = self._place / f"{len(self._databases)}-{real.name}"
             with interruptions(allowed=False):
                 for suffix in ("", "-wal"):
-                    if Path(f"{path}{suffix}").is_file():
-                        shutil.copy(f"{path}{suffix}", f"{own}{suffix}")
-        return self._databases[path]
+                    if Path(f"{real}{suffix}").is_file():
+                        shutil.copy(f"{real}{suffix}", f"{own}{suffix}")
+            self._databases[real] = own
+        return self._databases.setdefault(path, self._databases[real])

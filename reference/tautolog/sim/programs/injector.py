@@ -18,6 +18,8 @@ DEFAULT: Final = (
 )  # fmt: skip
 """The kinds of faults that a correct application survives. `tautolog.sim.faults` describes them."""
 MOST_AIMED_KILLS: Final = 3
+KILLED: Final = "is killed"
+"""The start of the line that says at which effect a kill has fallen."""
 
 
 class Injector:
@@ -113,5 +115,5 @@ class Injector:
         if fault.kind == "kill" and fault.target[0] in self._last_effects:
             at_ns, text, thread = self._last_effects.pop(fault.target[0])
             if self._world.now_ns - at_ns < EFFECT_SECONDS * SECOND:
-                self._world.on_report(fault.target[0], "warning", f"is killed {text}, in {place_of(thread.frame)[0]}")
+                self._world.on_report(fault.target[0], "warning", f"{KILLED} {text}, in {place_of(thread.frame)[0]}")
         apply(self._world, fault)

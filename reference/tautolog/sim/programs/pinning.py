@@ -6,12 +6,12 @@ real ones. The programs end with the block.
 | what a library reads | what it gets |
 |---|---|
 | `time.time`, `time.monotonic`, `time.perf_counter`, and the same in nanoseconds | the clocks of the process's machine |
-| `datetime.now`, `datetime.utcnow` | the same |
+| `datetime.now`, `datetime.utcnow`, `time.localtime`, `time.gmtime`, `time.ctime`, `time.strftime` | the same |
 | the timestamps that aiokafka's compiled code adds to records | the same |
 | `os.urandom`, modules that use it (`uuid`, `secrets`), unseeded `random.Random` | numbers that follow from the seed |
 | the functions of `random` | a generator seeded by the world |
 | `socket.gethostname` | the name of the machine |
-| `os.getpid` | the number of the process's run |
+| `os.getpid` | a number from 1 on, which no other run of any process has |
 | `threading.Thread.start` | an error, because a seed cannot repeat the order of real threads; `stdlib` has simulated ones |
 
 The garbage collector runs before and after the block, not in it. Otherwise a library's `__del__` could run at any time. Set
@@ -70,7 +70,6 @@ _SUBSTITUTES: Final[tuple[tuple[Any, str, Callable[[SimLoop], Any]], ...]] = (
     (time, "perf_counter", SimLoop.time),
     (time, "perf_counter_ns", _monotonic_ns),
     (socket, "gethostname", lambda loop: loop.machine.host),
-    (os, "getpid", lambda loop: loop.process.runs),
 )
 
 
@@ -78,9 +77,14 @@ _SUBSTITUTES: Final[tuple[tuple[Any, str, Callable[[SimLoop], Any]], ...]] = (
 def pinned(world: World) -> Iterator[None]:
     """Pin clocks, chance, threads and the garbage collector while this world runs."""
     chance = world.choices.stream("programs")
+    pids: dict[tuple[str, int], int] = {}
 
     def urandom(real: Callable[[int], bytes], size: int) -> bytes:
         return bytes(chance.below(256) for _ in range(size)) if running_loop() else real(size)
+
+    def pid(loop: SimLoop) -> int:
+        """Libraries that all hosts share keep threads and connections by this number, as they do for forks."""
+        return pids.setdefault((loop.process.name, loop.process.runs), len(pids) + 1)
 
     def seed(self: random.Random, a: Any = None, version: int = 2) -> None:
         real_seed(self, chance.below(1 << 62) if a is None and running_loop() else a, version)
@@ -97,8 +101,9 @@ def pinned(world: World) -> Iterator[None]:
     with ExitStack() as undo:
         undo.callback(random.setstate, state)
         random.seed(chance.below(1 << 62))
-        for module, name, read in _SUBSTITUTES:
+        for module, name, read in (*_SUBSTITUTES, (os, "getpid", pid)):
             undo.callback(redirect(getattr(module, name), partial(_in_programs, read)))
+        _pin_calendar(undo)
         _pin_datetime(undo)
         _pin_aiokafka(undo)
         undo.callback(redirect(os.urandom, urandom))
@@ -141,6 +146,17 @@ def replace_everywhere(undo: ExitStack, substitutes: dict[int, Any]) -> None:
         for name, value in list(names.items()):
             if id(value) in substitutes:
                 _replace(undo, module, name, substitutes[id(value)])
+
+
+def _pin_calendar(undo: ExitStack) -> None:
+    """Pass the time to the functions that read the real clock without it."""
+
+    def of_seconds(real: Callable[..., Any], seconds: float | None = None) -> Any:
+        return real(time.time() if seconds is None else seconds)
+
+    for function in (time.localtime, time.gmtime, time.ctime):
+        undo.callback(redirect(function, of_seconds))
+    undo.callback(redirect(time.strftime, lambda real, form, *moment: real(form, *(moment or [time.localtime()]))))
 
 
 def _pin_datetime(undo: ExitStack) -> None:

@@ -12,7 +12,7 @@ import ssl
 import subprocess
 import sys
 import traceback
-from collections.abc import Callable
+from collections.abc import Callable, Iterable
 from functools import reduce
 from importlib.util import find_spec
 from pathlib import Path
@@ -96,8 +96,18 @@ def place_of(frame: FrameType | None) -> tuple[str, str, bool]:
 
     If there is none, the line is the first one of a library.
     """
+    return _place(traceback.walk_stack(frame) if frame else ())
+
+
+def place_of_error(error: BaseException) -> str:
+    """The last line of the user's own code in a traceback. Empty if there is none."""
+    line, _, is_own = _place(reversed(list(traceback.walk_tb(error.__traceback__))))
+    return line if is_own else ""
+
+
+def _place(frames: Iterable[tuple[FrameType, int]]) -> tuple[str, str, bool]:
     library = last = ""
-    for caller, number in traceback.walk_stack(frame):
+    for caller, number in frames:
         package, path = str(caller.f_globals.get("__name__")).partition(".")[0], caller.f_code.co_filename
         if caller.f_code is World.run_for.__code__:  # the frames outside it belong to the test runner
             break

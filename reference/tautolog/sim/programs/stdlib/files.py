@@ -16,7 +16,7 @@ from typing import Any, Final
 from weakref import WeakKeyDictionary
 
 from tautolog.sim.programs.folder import Folder
-from tautolog.sim.programs.stdlib.patching import put, replaces
+from tautolog.sim.programs.stdlib.patching import put, redirect, replaces
 from tautolog.sim.programs.threads import Threads, effect, running, sleep
 from tautolog.sim.programs.unsupported import stop
 
@@ -119,6 +119,7 @@ def install(folder: Folder) -> None:
         def change(*arguments: Any, **options: Any) -> Any:
             if _files() is None or not arguments:
                 return real(*arguments, **options)
+            arguments = (*map(folder.copy_of, arguments[:paths]), *arguments[paths:])
             for path in arguments[:paths]:
                 prepare(path, options)
             effect(f"before os.{name} of {_name(arguments[0])}")
@@ -130,6 +131,7 @@ def install(folder: Folder) -> None:
         changing(name, 1)
     for name in ("rename", "replace", "link"):
         changing(name, 2)
+    redirect(os.stat, lambda real, path, **options: real(folder.copy_of(path), **options))  # for `exists`
     _install_writes()
     _install_locks()
 

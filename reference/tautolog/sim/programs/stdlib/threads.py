@@ -43,6 +43,9 @@ class Exit:
     def __init__(self, threads: Threads) -> None:
         self._threads = threads
         self.executors: WeakKeyDictionary[futures.Executor, None] = WeakKeyDictionary()
+        """The pools of threads that this process has created."""
+        self.copies: dict[futures.Executor, futures.ThreadPoolExecutor] = {}
+        """Its own pool in the place of each one that belongs to a library or to another process."""
         self.functions: list[partial[Any]] = []
         """Those of `atexit`."""
 
@@ -71,6 +74,7 @@ def install() -> dict[int, Any]:
     """Replace the methods. Return the substitutes for functions that modules may have imported, by the ids of the originals."""
     _install_thread()
     _install_local()
+    _install_pools()
     _install_exit()
     _install_hashes()
 
@@ -229,14 +233,33 @@ def _arguments_of(local: Any) -> tuple[tuple[Any, ...], dict[str, Any]]:
     return parts[at], following if are_options else {}  # type: ignore[return-value]  # it is a dict then
 
 
+def _install_pools() -> None:
+    """A pool's threads end with their process. So a process that uses the pool of another one gets its own with the same settings."""
+    kind: Any = futures.ThreadPoolExecutor
+    create, real_submit, real_shutdown = kind.__init__, kind.submit, kind.shutdown
+
+    @replaces(kind, "__init__")
+    def create_pool(self: Any, *arguments: Any, **options: Any) -> None:
+        create(self, *arguments, **options)
+        if running.thread is not None and not running.thread.uninterrupted:
+            running.thread.threads.part(Exit).executors[self] = None
+
+    def own(pool: Any) -> Any:
+        process = current_thread().threads.part(Exit)
+        if pool in process.executors or pool._shutdown:  # noqa: SLF001  # it has no public state
+            return pool
+        if pool not in process.copies:
+            copy = process.copies[pool] = kind()
+            process.executors[copy] = None
+            state = {"_work_queue", "_idle_semaphore", "_threads", "_shutdown_lock"}
+            vars(copy).update({name: value for name, value in vars(pool).items() if name not in state})
+        return process.copies[pool]
+
+    put(kind, "submit", lambda self, /, *arguments, **options: real_submit(own(self), *arguments, **options))
+    put(kind, "shutdown", lambda self, *arguments, **options: real_shutdown(own(self), *arguments, **options))
+
+
 def _install_exit() -> None:
-    submit = futures.ThreadPoolExecutor.submit
-
-    @replaces(futures.ThreadPoolExecutor, "submit")
-    def submit_and_remember(self: Any, function: Any, /, *arguments: Any, **options: Any) -> Any:
-        current_thread().threads.part(Exit).executors[self] = None
-        return submit(self, function, *arguments, **options)
-
     @replaces(atexit)
     def register(function: Any, /, *arguments: Any, **options: Any) -> Any:
         thread = running.thread
