@@ -22,7 +22,7 @@ from typing import Any
 from tautolog.sim.programs.application import Launch
 from tautolog.sim.programs.folder import Folder
 from tautolog.sim.programs.modules import Modules
-from tautolog.testing.sharing import used_modules
+from tautolog.testing.sharing import may_collect_results, used_modules
 
 
 class Launcher:
@@ -59,7 +59,9 @@ class Launcher:
     def notes(self, *, restarted: bool) -> list[str]:
         """What may explain a failure that is no bug of the application."""
         notes = []
-        if copied := [name for name in self._used or () if name not in self._modules.shared]:
+        if copied := [
+            name for name in self._used or () if name not in self._modules.shared and may_collect_results(name)
+        ]:
             notes.append(
                 f"The test and each run of a host have their own copy of {', '.join(copied)}. "
                 f"To give them one copy, write @simulated(shared=[{copied[0]!r}])."

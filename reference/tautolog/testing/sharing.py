@@ -65,6 +65,15 @@ def _collects_results(value: Any) -> bool:
     return isinstance(value, list | set | dict | deque | int) and value is not False and not value
 
 
+def may_collect_results(name: str) -> bool:
+    """Whether a loaded module has such a variable, also inside one of its own objects. A test may read it through a function."""
+    values = [value for key, value in getattr(sys.modules.get(name), "__dict__", {}).items() if key[:2] != "__"]
+    inner = [
+        one for value in values if type(value).__module__ == name for one in getattr(value, "__dict__", {}).values()
+    ]
+    return any(map(_collects_results, values + inner))
+
+
 def used_modules(file: str, package: str) -> dict[str, bool]:
     """The loaded modules that a file uses, each with whether the file needs the same copy as the hosts."""
     found: dict[str, bool] = {}

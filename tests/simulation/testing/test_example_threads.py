@@ -44,7 +44,7 @@ def test_correct_service_passes_and_a_seed_repeats_its_run(project, example):
         ("kafka_python_threads", "auto-commit", "is lost"),
         ("kafka_python_threads", "key-before-effect", "is lost"),
         ("faststream_plain", "ack-first", "is lost"),
-        ("faststream_plain", "effect-before-key", "2 times"),
+        ("faststream_plain", "effect-before-key", "twice"),
     ],
 )
 def test_bug_is_found(project, monkeypatch, example, bug, found):

@@ -104,7 +104,9 @@ def _run(connection: sqlite3.Connection, sql: Any, action: Callable[[], Any]) ->
     word = _FIRST_WORD.match(sql)[1].upper()  # type: ignore[index]  # it matches any text
     if word == "WITH":
         word = "UPDATE" if _CHANGES.intersection(re.findall(r"\w+", sql.upper())) else "SELECT"
-    writes, ends = word in _CHANGES or word in _DEFINITIONS, word in {"COMMIT", "END"}
+    # Programs repeat `CREATE TABLE IF NOT EXISTS` often, and it would use up the aimed kills.
+    writes = word in _CHANGES or (word in _DEFINITIONS and "IF NOT EXISTS" not in sql.upper())
+    ends = word in {"COMMIT", "END"}
     if not _get(connection, "in_transaction"):
         use.has_read = use.has_written = False
     begins = word in _CHANGES and _get(connection, "isolation_level") is not None

@@ -245,7 +245,9 @@ def _install_pools() -> None:
             running.thread.threads.part(Exit).executors[self] = None
 
     def own(pool: Any) -> Any:
-        process = current_thread().threads.part(Exit)
+        if running.thread is None:  # a broker
+            return pool
+        process = running.thread.threads.part(Exit)
         if pool in process.executors or pool._shutdown:  # noqa: SLF001  # it has no public state
             return pool
         if pool not in process.copies:
