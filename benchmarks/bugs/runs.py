@@ -14,6 +14,7 @@ from tautolog.campaign.run import Result, Run
 from tautolog.campaign.swarm.drills import choice, storage
 from tautolog.campaign.swarm.features import Feature, Focus, draw_mix
 from tautolog.core.runtime.protections import Protection
+from tautolog.invariants.choice import Checks
 from tautolog.net.server.node import Fsync
 from tautolog.sim.choices import Seeded
 from tautolog.sim.faults import Fault
@@ -38,7 +39,8 @@ def prepare(runs: Runs, seed: int, **options: Any) -> Run:
         mix = draw_mix(Seeded(seed), focus=focus, features=features, brokers=runs.brokers, seconds=runs.seconds)
     if runs.faults is not None:
         plan = [Fault(**{**fault, "target": tuple(fault["target"])}) for fault in runs.faults]
-    options = {"mix": mix, "plan": plan, "clients": runs.clients, "configs": runs.configs} | options
+    checks = None if runs.checks is None else Checks(runs.checks)
+    options = {"checks": checks, "mix": mix, "plan": plan, "clients": runs.clients, "configs": runs.configs} | options
     profile = PROFILES[runs.profile]
     return Run(Seeded(seed), profile, None if profile.fsync is None else Fsync(profile.fsync), seed=seed, **options)
 

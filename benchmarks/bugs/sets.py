@@ -48,6 +48,8 @@ class Runs(NamedTuple):
     clients: Sequence[str] | None = None
     faults: Sequence[Mapping[str, Any]] | None = None
     configs: Mapping[str, str] | None = None
+    checks: str | None = None
+    """With `damage`, the run does not end at the first wrong step, so the checkers of its history must find the bug."""
     drill: str | None = None
     """Only this drill runs, instead of a profile."""
     workers: bool = False

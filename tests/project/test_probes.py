@@ -22,6 +22,7 @@ EXCEPTIONS = {
     "sim/probe.py": "it does the patching",
     "sim/probes.py": "the table",
     "sim/loop.py": "an event loop needs private names of asyncio",
+    "campaign/preconditions.py": "it counts inside the checks, and changes no broker",
 }
 FORBIDDEN = re.compile(
     r"noqa:.*SLF001|ignore\[.*method-assign|unittest\.mock|vars\([^()]*\)(\.update|\[)|\.__(dict|closure|qualname|self)__"

@@ -22,7 +22,7 @@ from tautolog_files import read_text
 
 _ROOT: Final = Path(tautolog.__file__).parent
 _FOLDERS: Final = ("invariants", "campaign/swarm", "campaign/healing")
-_REPORTS: Final = ("fail", "broken", "CheckFailed", "BrokenInvariant")
+_REPORTS: Final = ("fail", "broken", "CheckFailed")
 _COMPARISONS: Final = ("expect", "expect_near", "expect_within", "same", "near")
 _COUNT: Final = "_count_precondition"
 _counts: Counter[str] = Counter()

@@ -25,7 +25,7 @@ from tautolog.campaign.healing.ending import HealingEnding
 from tautolog.campaign.healing.workload import HEALING_RULES, Healing
 from tautolog.campaign.old_names import OldResult
 from tautolog.campaign.participants import Participants
-from tautolog.campaign.profiles import Profile
+from tautolog.campaign.profiles import POWER, Profile
 from tautolog.campaign.swarm import settings
 from tautolog.campaign.swarm.clients import Swarm, rules_of
 from tautolog.campaign.swarm.drills.choice import run_drills, run_feature_drill
@@ -46,6 +46,7 @@ from tautolog.core.runtime.situations import Situation
 from tautolog.history.recorder import Recorder
 from tautolog.invariants import Check, Heard, Running, loading, steps
 from tautolog.invariants.basic import BasicChecks
+from tautolog.invariants.choice import Checks, Seldom
 from tautolog.invariants.log.tiering import RemoteObjects
 from tautolog.invariants.refinement.lines import why_shortened
 from tautolog.invariants.refinement.remote_storage import RemoteStorageTrace
@@ -59,12 +60,11 @@ from tautolog.sim.clients.link import Destination
 from tautolog.sim.clients.process import ClientProcess
 from tautolog.sim.disk import SimDisk
 from tautolog.sim.faults import Fault
-from tautolog.sim.guarantees import OF_MODELS
+from tautolog.sim.guarantees import OF_MODELS, CheckFailed, guarantee_of
 from tautolog.sim.plan import Plan, PlanError
 from tautolog.sim.process import NodeFailed, State
 from tautolog.sim.scheduler import MILLISECOND
 from tautolog.sim.server_process import ServerProcess
-from tautolog.sim.steps import BrokenInvariant, guarantee_of
 from tautolog.sim.world import World
 from tautolog_checkers import Outcome, Verdict, check_history
 from tautolog_checkers.history.jsonl import read_lines
@@ -141,6 +141,7 @@ class Run:
     By default, the faults and the clients come from `choices`. `plan` gives other faults, and `clients` the names of the only clients
     that run. `configs` replace configs of the brokers, and the traces must conform to `models`. Tests can pass another
     `make_broker` for a broker with a defect. The profile `swarm` draws its `mix`, unless it gets one, and also `fsync` if that is None.
+    `checks` replaces the usual choice of `Checks`.
     Only a seed that draws its mix and its faults, and has all protections, runs the drills of the features. Any other runs at most `drill`.
     """
 
@@ -160,6 +161,7 @@ class Run:
         models: Collection[str] = (),
         members: Mapping[str, Mapping[str, Any]] | None = None,
         mix: Mix | None = None,
+        checks: Checks | None = None,
         drill: str | None = None,
     ) -> None:
         self.without = tuple(sorted(without))
@@ -189,20 +191,18 @@ class Run:
         self._traces = Traces(lambda: self.world.now_ns, make_broker, next(iter(TOPICS))) if traced or models else None
         if self._traces is not None:
             make_broker = self._traces.make_broker
-        self._checks: list[Check] = [BasicChecks()]
         self.participants: Participants
         make_broker = partial(self._watched, make_broker)
         if mix is None:
             self.participants = Workload(self.world, self.shared, profile, self.fsync, make_broker, configs, members)
         elif mix.focus is Focus.HEALING:
-            self.participants = healing_cluster = Healing(self.world, self.shared, mix, make_broker)
-            self._checks = [healing_cluster.observer]
+            self.participants = Healing(self.world, self.shared, mix, make_broker)
         else:
-            self._checks = [*steps.checks(mix.fsync), *loading.checks(), RemoteObjects(self.world.store)]
             self.participants = Swarm(self.world, self.shared, mix, make_broker)
-            self._checks.append(Connections(self.participants.brokers))
-            self.participants.on_answer = self._heard
             prepare_world(self.world, [broker.name for broker in self.participants.brokers])
+        self.checks = checks or self._usual_checks()
+        self._checks = self._make_checks()
+        self.participants.on_answer = self._heard
         self.participants.wanted = clients
         self.brokers = [broker.name for broker in self.participants.brokers]
         self.world.on_report = self._reported
@@ -216,6 +216,23 @@ class Run:
     def _healing(self) -> bool:
         return isinstance(self.participants, Healing)
 
+    def _usual_checks(self) -> Checks:
+        """With a mistake on purpose, a fixed workload must reach the damage. Stored plans and the controls exist to show it."""
+        loses_data = self.fsync is not Fsync.ALWAYS and not set(POWER).isdisjoint(self.profile.faults)
+        mistaken = self.without or self.profile.control or loses_data
+        return Checks.DAMAGE if self.mix is None and mistaken else Checks.ALL
+
+    def _make_checks(self) -> list[Check]:
+        if isinstance(self.participants, Healing):
+            return [self.participants.observer]  # its faults go beyond the guarantees
+        if self.checks is Checks.DAMAGE:
+            return [BasicChecks()]
+        loads = loading.checks()
+        if self.mix is None:  # such a run is many times longer, and would spend most of its time in loads
+            loads = [Seldom(check, max(self.profile.seconds // 5, 1)) for check in loads]
+        servers = Connections(self.participants.brokers)
+        return [*steps.checks(self.fsync), *loads, RemoteObjects(self.world.store), servers]
+
     def _watched(self, make_broker: Callable[..., Broker], disk: SimDisk, *arguments: Any, **options: Any) -> Broker:
         broker = make_broker(disk, *arguments, **options)
         for check in self._checks:
@@ -227,7 +244,7 @@ class Run:
         try:
             for check in self._checks:
                 check.heard(heard)
-        except BrokenInvariant as error:
+        except CheckFailed as error:
             self.world.fail(NodeFailed(sender.host, error))
 
     def _reported(self, process: str, level: str, text: str) -> None:
@@ -265,7 +282,7 @@ class Run:
         self.recorder.note("cluster", "rules", rules)
         try:
             self._set_up()
-            if len(self.brokers) > 1 or self.mix is not None:
+            if len(self.brokers) > 1 or self.checks is Checks.ALL:
                 self._check_invariants()
             self._safety_phase()
             self._quiet_phase()
@@ -342,7 +359,7 @@ class Run:
         try:
             for check in checks:
                 check(running)
-        except BrokenInvariant as error:
+        except CheckFailed as error:
             raise NodeFailed(self.brokers[error.node_id - 1], error) from error
 
     def _check_records(self) -> None:
@@ -351,7 +368,7 @@ class Run:
             read = {index: offsets for (topic, index), offsets in self.shared.read.items() if topic == sharing.TOPIC}
             self._share.check(read if self.mix is not None and self.mix.transactions else None)
             self._remote.check()
-        except BrokenInvariant as error:
+        except CheckFailed as error:
             raise NodeFailed(self.brokers[error.node_id - 1], error) from error
 
     def _conform(self, model: str) -> None:
@@ -362,7 +379,7 @@ class Run:
         if found.verdict == "violated":
             node = next(event.node for event in recording.events if event.line == found.line)
             text = f"model {model}: {found.reason}"
-            raise NodeFailed(node, BrokenInvariant(self.brokers.index(node) + 1, text, OF_MODELS[model]))
+            raise NodeFailed(node, CheckFailed(self.brokers.index(node) + 1, text, OF_MODELS[model]))
 
     def _drill(self) -> None:
         """The nodes of a drill are not in the history, so the first broker stands for them."""
@@ -373,7 +390,7 @@ class Run:
                 self._failed_drill = {"drill": name}
                 run_feature_drill(name, self.world.choices, self.seed)
             self._failed_drill = {}
-        except (BrokenInvariant, DrillFailed) as error:
+        except (CheckFailed, DrillFailed) as error:
             raise NodeFailed(self.brokers[0], error) from error
 
     def _quiet_phase(self) -> None:
@@ -446,12 +463,18 @@ class RunFailed(Exception):  # noqa: N818  # it is a bug, not an error of the ca
 
 
 def run_seed(
-    seed: int, profile: Profile, fsync: Fsync | None = None, without: Iterable[str] = (), *, traced: bool = False
+    seed: int,
+    profile: Profile,
+    fsync: Fsync | None = None,
+    without: Iterable[str] = (),
+    *,
+    traced: bool = False,
+    checks: Checks | None = None,
 ) -> Result:
     """Run one seed of a profile. Without `fsync`, the brokers sync always, unless the profile chooses otherwise."""
     policy = fsync if profile.fsync is None else Fsync(profile.fsync)
     try:
-        result = Run(Seeded(seed), profile, policy, seed=seed, without=without, traced=traced).execute()
+        result = Run(Seeded(seed), profile, policy, seed=seed, without=without, traced=traced, checks=checks).execute()
     except Exception as error:
         raise RunFailed(f"seed {seed}, profile {profile.name}, fsync {policy or 'default'}: {error}") from error
     if result.outcome is Outcome.HOLDS and (reason := why_shortened(result.traces)):

@@ -1,11 +1,10 @@
-"""The checks of all profiles but `swarm`: the invariants of `samples`, and a few that are checked in the step that can break them.
+"""The checks of a run that must show the damage of a mistake: the invariants of `samples`, and a few that are checked in the step that can break them.
 
 * A group accepts a commit only from a current member (`owners`).
 * A coordinator confirms a commit of offsets only when its records are below the high watermark.
 * The active controller commits metadata only when a majority of the voters has synced it.
 
-The stored plans of known bugs use these profiles. They show the damage of a bug and not only its first wrong step, so most checks of steps
-are off while a protection is off.
+The stored plans of known bugs show more than the first wrong step, so the last two checks are off while a protection is off.
 """
 
 from __future__ import annotations

@@ -5,7 +5,7 @@ from __future__ import annotations
 from collections.abc import Callable
 from typing import Any
 
-from tautolog.sim import guarantees, probes
+from tautolog.sim import probes
 
 
 def after_each_step(broker: Any, observe: Callable[[Any], None]) -> None:
@@ -31,6 +31,3 @@ def after_each_step(broker: Any, observe: Callable[[Any], None]) -> None:
 
     for step in probes.STEPS:
         step.replace(broker, observed(step.of(broker)))
-
-
-BrokenInvariant, guarantee_of = guarantees.CheckFailed, guarantees.guarantee_of

@@ -15,9 +15,9 @@ from support.cluster_world import ClusterWorld
 from support.sizes import size
 from tautolog.core.errors import InvariantBroken
 from tautolog.core.runtime.protections import Protection
-from tautolog.sim.steps import BrokenInvariant
+from tautolog.sim.guarantees import CheckFailed
 
-BUG = (AssertionError, BrokenInvariant, InvariantBroken)
+BUG = (AssertionError, CheckFailed, InvariantBroken)
 
 
 class Scenario(ClusterWorld):

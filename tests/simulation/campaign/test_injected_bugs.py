@@ -7,6 +7,7 @@ from support.sizes import size
 from tautolog.campaign.profiles import PROFILES
 from tautolog.campaign.run import Run, run_seed
 from tautolog.core.broker import Broker
+from tautolog.invariants.choice import Checks
 from tautolog.net.server.node import Fsync
 from tautolog.protocol.messages.produce import ProduceRequest
 from tautolog.sim.choices import Seeded
@@ -39,7 +40,7 @@ def test_simulation_runs_the_broker_class_that_it_is_given():
             else:
                 super().receive(now, sender, message)
 
-    run = Run(Seeded(1), PROFILES["calm"], Fsync.ALWAYS, make_broker=DeafToProduce)
+    run = Run(Seeded(1), PROFILES["calm"], Fsync.ALWAYS, make_broker=DeafToProduce, checks=Checks.DAMAGE)
     result = run.execute()
     assert ignored
     assert set(run.shared.ends.values()) == {0}, "no record has reached a log"

@@ -24,8 +24,6 @@ def run_with_checks(runs, seed):
     """Run a seed with only these checks, so that no other one reports the bug first."""
     run = prepare(runs, seed)
     run._checks = loading.checks()
-    if len(run.brokers) == 1 and run.mix is None:  # such a profile does not look at its broker
-        run.world.scheduler.after(0, run._check_invariants)
     return run.execute()
 
 

@@ -9,10 +9,13 @@ from support.bugs import each_bug, find
 from support.sizes import size
 from tautolog.campaign import run as runs
 from tautolog.campaign.plans import known_bug, run_plan
+from tautolog.campaign.profiles import PROFILES
+from tautolog.core.log.producers import ProducerStates
 from tautolog.core.runtime.protections import Protection
 from tautolog.invariants import loading, steps
 from tautolog.invariants.observer import Observer
 from tautolog.net.server.node import Fsync
+from tautolog.sim.choices import Seeded
 from tautolog_checkers import Outcome
 from tautolog_checkers.guarantees import GUARANTEES, broken_guarantee
 
@@ -44,3 +47,15 @@ def test_checks_change_nothing_in_a_run(monkeypatch):
     monkeypatch.setattr(steps, "checks", lambda mix: [])
     assert checked.outcome is Outcome.HOLDS
     assert checked.digest == prepare(two, 1).execute().digest
+
+
+def test_fixed_profile_reports_the_wrong_step_unless_it_must_show_the_damage(monkeypatch):
+    monkeypatch.setattr(ProducerStates, "expiring", lambda states, *_: iter(states.producers.clear() or ()))
+    configs = {"log.initial.task.delay.ms": "0", "log.retention.check.interval.ms": "500"}
+    profile = attrs.evolve(PROFILES["calm"], seconds=2, small=True)
+
+    def reason(profile):
+        return runs.Run(Seeded(1), profile, Fsync.ALWAYS, configs=configs).execute().verdict.reason
+
+    assert "is forgotten before" in reason(profile)
+    assert "is forgotten before" not in reason(attrs.evolve(profile, control=True))

@@ -13,6 +13,7 @@ from tautolog.campaign.profiles import PROFILES
 from tautolog.campaign.run import run_seed
 from tautolog.core.runtime.protections import Protection
 from tautolog.core.share.dead_letters import DeadLetters
+from tautolog.invariants.choice import Checks
 from tautolog_checkers import Outcome
 
 FULL = PROFILES["share-groups"]
@@ -49,7 +50,7 @@ def test_missing_dead_letter_is_found(monkeypatch):
     monkeypatch.setattr(sharing, "group_configs", with_dead_letters)
     monkeypatch.setattr(Ending, "finish_ms", 5000)
     monkeypatch.setattr(DeadLetters, "_letters", lambda *arguments: ([], arguments[-1][-1].last_offset))
-    assert any("has no dead letter" in run_seed(seed, SHORT).verdict.reason for seed in range(10))
+    assert any("has no dead letter" in run_seed(seed, SHORT, checks=Checks.DAMAGE).verdict.reason for seed in range(10))
 
 
 @pytest.mark.slow

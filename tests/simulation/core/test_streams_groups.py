@@ -12,6 +12,7 @@ from tautolog.campaign.run import run_seed
 from tautolog.core.groups.exclusive_group import ExclusiveGroup
 from tautolog.core.groups.streams.group import StreamsGroup
 from tautolog.core.runtime.protections import Protection
+from tautolog.invariants.choice import Checks
 
 FULL = PROFILES["streams-groups"]
 SHORT = attrs.evolve(FULL, seconds=8, faults=(), durable_faults=())
@@ -34,7 +35,7 @@ def test_same_task_in_two_threads_of_a_process_is_found(monkeypatch):
         return place[0].startswith(b"S") or ExclusiveGroup._free(group, place, member_id)
 
     monkeypatch.setattr(StreamsGroup, "_free", free)
-    assert any(" in process-" in run_seed(seed, SHORT).verdict.reason for seed in range(40))
+    assert any(" in process-" in run_seed(seed, SHORT, checks=Checks.DAMAGE).verdict.reason for seed in range(40))
 
 
 @pytest.mark.slow

@@ -14,6 +14,7 @@ from tautolog.campaign.run import run_seed
 from tautolog.cli.evidence.conform import conform
 from tautolog.cli.evidence.simulate import simulate
 from tautolog.core.log.producers import ProducerStates
+from tautolog.invariants.choice import Checks
 from tautolog.invariants.refinement import groups
 from tautolog.protocol.errors import ErrorCode
 
@@ -54,7 +55,9 @@ def test_second_copy_of_a_batch_is_rejected(monkeypatch):
     faults = {"faults": ("cut-answers",), "certain": ("cut-answers",) * 4, "most_faults": 4, "victims": "producer-"}
     profile = attrs.evolve(PROFILES["network"], seconds=10, **faults)
     monkeypatch.setattr(ProducerStates, "check", lambda *_: ErrorCode.NONE)
-    found = validated(run_seed(1, profile, traced=True).traces["idempotence"].decode().splitlines())
+    found = validated(
+        run_seed(1, profile, traced=True, checks=Checks.DAMAGE).traces["idempotence"].decode().splitlines()
+    )
     assert found.verdict == "violated"
     assert found.reason.startswith("append_next(")
     assert "previous < batch" in found.reason

@@ -17,7 +17,7 @@ from tautolog.campaign.swarm.drills.turns import FEATURE_DRILLS, turns
 from tautolog.core.runtime.limits import NodeLimits
 from tautolog.core.runtime.protections import Protection
 from tautolog.sim.choices import Choices, Stream
-from tautolog.sim.steps import BrokenInvariant, guarantee_of
+from tautolog.sim.guarantees import CheckFailed, guarantee_of
 
 
 class Drill(NamedTuple):
@@ -62,7 +62,7 @@ DRILLS: Final = {
 
 
 def run_drills(choices: Choices, without: frozenset[Protection]) -> None:
-    """Run the drills that a seed draws. Raises `BrokenInvariant`, or `DrillFailed` if a node stops with an ordinary exception."""
+    """Run the drills that a seed draws. Raises `CheckFailed`, or `DrillFailed` if a node stops with an ordinary exception."""
     for name, drill in DRILLS.items():
         stream = choices.stream(f"drill/{name}")
         if stream.below(drill.every) == 1:
@@ -85,11 +85,11 @@ def _named(name: str) -> Iterator[None]:
     except Exception as error:
         if (guarantee := guarantee_of(error)) is None:
             raise DrillFailed(f"in the drill of the {name}: {type(error).__name__}: {error}") from error
-        raise BrokenInvariant(1, f"in the drill of the {name}: {error}", guarantee) from error
+        raise CheckFailed(1, f"in the drill of the {name}: {error}", guarantee) from error
 
 
 def run_drill(name: str, stream: Stream, without: frozenset[Protection] = frozenset()) -> None:
-    """Run one drill, with some tiny limits. Raises `BrokenInvariant`, or the error that stops a node."""
+    """Run one drill, with some tiny limits. Raises `CheckFailed`, or the error that stops a node."""
     if name in FEATURE_DRILLS:
         FEATURE_DRILLS[name].run(stream)
         return
