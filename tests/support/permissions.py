@@ -2,7 +2,7 @@
 
 from __future__ import annotations
 
-from support.whole_broker import KEYS, WholeBroker, round_trip
+from support.whole_broker import WholeBroker, round_trip
 from tautolog.core.configs.definitions import STANDARD_AUTHORIZER
 from tautolog.core.metadata.acls import CLUSTER_NAME, Acl, Operation, PatternType, Permission, ResourceType
 from tautolog.core.runtime.node import Disconnect, Peer, Reply, Request
@@ -10,6 +10,7 @@ from tautolog.protocol import codec
 from tautolog.protocol.errors import ErrorCode
 from tautolog.protocol.messages.create_acls import AclCreation, CreateAclsRequest
 from tautolog.protocol.messages.delete_acls import DeleteAclsFilter, DeleteAclsRequest
+from tautolog.sim.clients.scripts import key_of
 
 AUTHORIZER = {"authorizer.class.name": STANDARD_AUTHORIZER, "super.users": "User:ANONYMOUS"}
 
@@ -61,7 +62,7 @@ class GuardedBroker(WholeBroker):
         return others
 
     def send(self, peer, body, version):
-        key = KEYS[type(body).__module__.rpartition(".")[2]]
+        key = key_of(type(body))
         body = round_trip(codec.request_codec(key, version), body)
         self.broker.receive(self.now(), peer, Request(key, version, "tests", body, codec.response_codec(key, version)))
         self.settle()

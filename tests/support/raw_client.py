@@ -9,8 +9,7 @@ from typing import Any, Self
 from support.served import TIMEOUT_S
 from tautolog.protocol.codec import decode_response, encode_request
 from tautolog.protocol.messages._base import Message
-from tautolog.protocol.messages.create_topics import CreatableTopic, CreateTopicsRequest
-from tautolog.protocol.messages.fetch import FetchPartition, FetchRequest, FetchTopic
+from tautolog.protocol.messages.fetch import FetchRequest
 from tautolog.protocol.messages.produce import ProduceRequest
 from tautolog.protocol.records.record import build
 from tautolog.sim import requests
@@ -68,15 +67,9 @@ class RawClient:
 
     def create(self, topic: str, partitions: int = 1, configs: dict[str, str] | None = None) -> int:
         """Create a topic and return the error code."""
-        from tautolog.protocol.messages.create_topics import CreatableTopicConfig
 
-        wanted = CreatableTopic(
-            name=topic,
-            num_partitions=partitions,
-            replication_factor=1,
-            configs=[CreatableTopicConfig(name, value) for name, value in (configs or {}).items()],
-        )
-        answer = self.ask(CREATE_TOPICS, 5, CreateTopicsRequest(topics=[wanted], timeout_ms=10_000))
+        body = requests.create_topic(topic, partitions, configs, replication_factor=1, timeout_ms=10_000)
+        answer = self.ask(CREATE_TOPICS, 5, body)
         code: int = answer.topics[0].error_code
         return code
 
@@ -112,6 +105,6 @@ def fetch_request(
     topic: str, offset: int, partition: int = 0, max_bytes: int = 1_000_000, wait_ms: int = 0
 ) -> FetchRequest:
     """A Fetch request for one partition, without a session."""
-    wanted = FetchPartition(partition=partition, fetch_offset=offset, partition_max_bytes=max_bytes)
-    topics = [FetchTopic(topic=topic, partitions=[wanted])]
-    return FetchRequest(max_wait_ms=wait_ms, min_bytes=1, max_bytes=max_bytes, session_epoch=-1, topics=topics)
+    return requests.fetch(
+        topic, offset, partition, limit=max_bytes, max_wait_ms=wait_ms, min_bytes=1, max_bytes=max_bytes
+    )

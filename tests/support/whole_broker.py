@@ -13,13 +13,12 @@ from tautolog.core.runtime.node import Disconnect, Peer, Ready, Reply, Report, R
 from tautolog.core.runtime.ports import Instant, StorageError, StorageFull
 from tautolog.protocol import codec
 from tautolog.protocol.errors import ErrorCode
-from tautolog.protocol.messages.api_keys import NAMES
 from tautolog.protocol.messages.create_topics import CreatableTopic, CreatableTopicConfig
+from tautolog.sim.clients.scripts import key_of
 from tautolog.sim.disk import SimDisk
 from tautolog.sim.stepper import Stepper
 
 PEER = Peer(1, "/127.0.0.1")
-KEYS = {name: key for key, name in NAMES.items()}
 
 
 class FailingDisk:
@@ -86,7 +85,7 @@ class WholeBroker:
 
         Time passes only while long work runs in slices.
         """
-        key = KEYS[type(body).__module__.rpartition(".")[2]]
+        key = key_of(type(body))
         body = round_trip(codec.request_codec(key, version), body)
         self.broker.receive(self.now(), PEER, Request(key, version, "tests", body, "token"))
         while not (answers := [effect for effect in self.settle() if isinstance(effect, Reply | Disconnect)]):

@@ -15,7 +15,7 @@ NAME, ORDER_ID = "name", "order-id"
 ONCE = {"inbox", "transactional"}
 
 
-class Log(NamedTuple):
+class PartitionLife(NamedTuple):
     """A partition. `life` counts how often its topic was deleted before."""
 
     topic: str
@@ -36,7 +36,7 @@ class Sent:
     """
 
     name: str
-    log: Log
+    log: PartitionLife
     key: bytes | None
     value: bytes | None
     headers: list[tuple[str, bytes | None]]
@@ -68,7 +68,7 @@ class OwedEffects:
         self.lives = defaultdict(int)
         self.starts = defaultdict(int)
         """The offset of each log below which retention has deleted the messages."""
-        self.resets: list[tuple[Log, int]] = []
+        self.resets: list[tuple[PartitionLife, int]] = []
 
     def exists(self, log, offset):
         """Whether Kafka still has this offset."""

@@ -8,7 +8,7 @@ from collections import Counter
 from aiokafka import AIOKafkaProducer
 from aiokafka.errors import KafkaError
 
-from .ledger import NAME, ORDER_ID, Log, Sent
+from .ledger import NAME, ORDER_ID, PartitionLife, Sent
 from .shop import CRASHES, LASTING, PASSING, TOPICS
 
 LONGEST_LETTER = 2000
@@ -78,7 +78,7 @@ class Customers:
 
     def _draw(self, topic):
         choose, ledger = self._choose, self._shop.ledger
-        log = Log(topic, ledger.lives[topic], choose.randrange(self.partitions[topic]))
+        log = PartitionLife(topic, ledger.lives[topic], choose.randrange(self.partitions[topic]))
         name, key, value = f"message {len(ledger.sent)}", choose.choice(KEYS), choose.choice(VALUES)
         self._ids[log[:2]] += 1
         number = choose.choice([b"%d" % self._ids[log[:2]]] * 3 + [b"", None])

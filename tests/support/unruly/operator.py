@@ -12,7 +12,7 @@ from support.admin import Admin
 from tautolog.client import redriving
 from tautolog.client.dead_letter import DeadLetter
 
-from .ledger import Log
+from .ledger import PartitionLife
 from .messages import again
 from .shop import HOSTS, TOPICS
 
@@ -33,7 +33,7 @@ class Sources(redriving.Sources):
         return self._ledger.of(letter.record)
 
 
-class Operator:
+class WorkerOperator:
     """Has a method for each of `ACTIONS`."""
 
     def __init__(self, world, choose, shop, customers, bootstrap):
@@ -159,7 +159,7 @@ class Operator:
 
     def _any_log(self):
         topic, partition = self._choose.choice(self.places())
-        return Log(topic, self._ledger.lives[topic], partition)
+        return PartitionLife(topic, self._ledger.lives[topic], partition)
 
     async def _as_admin(self, action):
         async def connected():

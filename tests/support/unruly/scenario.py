@@ -12,7 +12,7 @@ from tautolog_checkers import check_history
 
 from .ledger import Effect, OwedEffects
 from .messages import LONGEST_LETTER, Customers
-from .operator import ACTIONS, Operator
+from .operator import ACTIONS, WorkerOperator
 from .shop import TOPICS, Shop
 
 GUARANTEES = ("inbox", "transactional", "at-least-once", "lease")
@@ -30,7 +30,7 @@ async def play(world, seed, patience=240):
     url = (await world.redis()).url
     shop = Shop(world, choose, ledger, cluster.bootstrap, url)
     customers = Customers(choose, shop, cluster.bootstrap)
-    operator = Operator(world, choose, shop, customers, cluster.bootstrap)
+    operator = WorkerOperator(world, choose, shop, customers, cluster.bootstrap)
     running = asyncio.create_task(shop.run())
     if shop.latest and not await _caught_up(world, operator, patience):  # only later messages are owed
         return {"stuck": ["the first positions are not committed"]}

@@ -10,7 +10,7 @@ from tautolog.core.metadata.image import Partition
 from tautolog.core.metadata.records import FeatureLevelRecord, ProducerIdsRecord
 from tautolog.core.quorum import snapshots
 from tautolog.core.quorum.member import TOPIC as METADATA
-from tautolog.core.runtime.node import CONTROLLERS, Left, Peer
+from tautolog.core.runtime.node import CONTROLLERS, Peer
 from tautolog.core.runtime.ports import StorageError, StorageFull
 from tautolog.protocol.errors import ErrorCode
 from tautolog.protocol.messages.broker_heartbeat import BrokerHeartbeatRequest, BrokerHeartbeatResponse
@@ -106,18 +106,10 @@ def test_leader_knows_its_replicas_after_a_reassignment():
         assert (partition.leader, partition.leader_epoch) == (leader, 1)  # fences the fetches of the removed replica
 
 
-def leave(process):
-    """Begin a controlled shutdown. The returned list gets an item when the broker may stop."""
-    left = []
-    process.on_step = lambda: left.extend(effect for effect in process.broker.outbox if isinstance(effect, Left))
-    process.step(process.broker.leave)
-    return left
-
-
 def test_broker_with_an_only_replica_can_shut_down():
     world = ClusterWorld(1, min_insync_replicas=1).start()
     world.create("orders", factor=1)
-    left = leave(world.processes[world.leader("orders", 0)])
+    left = world.leave(world.leader("orders", 0))
     assert world.run(500, lambda: left)
 
 
@@ -135,7 +127,7 @@ def test_leader_that_shuts_down_waits_for_a_follower_that_catches_up():
     world.cut = {(follower, leader)}
     world.processes[follower].start()
     assert world.run(5000, lambda: world.processes[follower].ready)
-    left = leave(world.processes[leader])
+    left = world.leave(leader)
     world.run(1000)
     assert not left
     world.cut.clear()
