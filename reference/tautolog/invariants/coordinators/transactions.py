@@ -240,7 +240,8 @@ class Transactions(Rule):
         if isinstance(body, AddPartitionsToTxnRequest):
             asked.notes[self] = [(one, self._current(node, one.transactional_id)) for one in body.transactions]
         elif isinstance(body, AddOffsetsToTxnRequest):
-            asked.notes[self] = [(body, self._current(node, body.transactional_id))]
+            waits = OFFSETS_TOPIC not in node.broker.image.topics  # for the topic, so it takes effect in a later step
+            asked.notes[self] = [] if waits else [(body, self._current(node, body.transactional_id))]
         elif isinstance(body, WriteTxnMarkersRequest):
             asked.notes[self] = {
                 (marker.producer_id, topic.name, index): (replica, replica.last_of.get(marker.producer_id), marker)
