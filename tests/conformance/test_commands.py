@@ -257,7 +257,7 @@ def test_throttle_of_an_operator_stays(operator):
     with operator.topic("kept", [1]):
         operator.run(f"cluster config --broker 1 {rate}=5000000")
         operator.run(f"topic alter kept --config {listed}=0:3")
-        before = {1: throttles.Rates({}, [rate])}, "0:3"
+        before = {1: throttles.ThrottleRates({}, [rate])}, "0:3"
         wait_for(lambda: state() == before)
         with operator.link() as link:
             assert moves.run(link, moves.Resize("kept", 2), lambda _: None, throttle=9 << 20).throttle_removed

@@ -21,9 +21,9 @@ from tautolog.client.cluster import Cluster
 from tautolog.client.errors import ClientError, Failed, InvalidInput
 from tautolog.client.link import CHANGE_MS, Link, connect
 from tautolog.client.positions import by_index
-from tautolog.client.reading.fetching import Fetcher
-from tautolog.client.records import Outgoing
-from tautolog.client.sending import FLUSH_SECONDS, Sender
+from tautolog.client.reading.fetching import TopicReader
+from tautolog.client.records import NewRecord
+from tautolog.client.sending import FLUSH_SECONDS, CountingSender
 from tautolog.common.durable import full_sync, sync_name
 from tautolog.protocol.topic_partition import TopicPartition
 
@@ -55,7 +55,7 @@ def save(cluster: Cluster, topic: str, out: IO[bytes]) -> int:
     """Write the configs of a topic, and all records that are committed now. Return the number of records."""
     with connect(cluster, CHANGE_MS) as link:
         header, starts, ends = _describe(link, topic)
-        fetcher = Fetcher(link, topic, by_index(ends), committed=True, unreadable=_damaged, deleted=_deleted)
+        fetcher = TopicReader(link, topic, by_index(ends), committed=True, unreadable=_damaged, deleted=_deleted)
         return backup_file.write(out, header, fetcher.read(by_index(starts)))
 
 
@@ -137,7 +137,7 @@ def _temporary_configs(effective: dict[str, str], content: Content) -> dict[str,
     return configs
 
 
-def _produce(cluster: Cluster, topic: str, content: Content, records: Iterator[Outgoing]) -> None:
+def _produce(cluster: Cluster, topic: str, content: Content, records: Iterator[NewRecord]) -> None:
     config = {
         "enable_idempotence": True,
         "linger_ms": 50,
@@ -146,7 +146,7 @@ def _produce(cluster: Cluster, topic: str, content: Content, records: Iterator[O
         "max_request_size": max(1 << 20, content.largest_bytes + OVERHEAD_BYTES),
         "delivery_timeout_ms": int(FLUSH_SECONDS * 1000),
     }
-    with cluster.producer(**config) as producer, Sender(producer, cluster, topic).watched() as sender:
+    with cluster.producer(**config) as producer, CountingSender(producer, cluster, topic).watched() as sender:
         for record in records:
             sender.send(record)
         sender.finish()

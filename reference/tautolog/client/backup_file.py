@@ -82,12 +82,12 @@ def verify(file: IO[bytes], name: str) -> Content:
     return Content(header, count, largest, min(times, default=None), max(times, default=None), keys)
 
 
-def read(file: IO[bytes], name: str) -> Iterator[records.Outgoing]:
+def read(file: IO[bytes], name: str) -> Iterator[records.NewRecord]:
     """Yield the records. Damage may raise `InvalidInput` only after the last one, so call `verify` first."""
     return (record for _, record in _records(file, name))
 
 
-def _records(file: IO[bytes], name: str) -> Iterator[tuple[int, records.Outgoing]]:
+def _records(file: IO[bytes], name: str) -> Iterator[tuple[int, records.NewRecord]]:
     rest = islice(_lines(file, name), 1, None)
     for count, (number, line) in enumerate(rest):
         if end := _END.fullmatch(line):

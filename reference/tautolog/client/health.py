@@ -21,7 +21,7 @@ from tautolog.client.errors import Failed
 from tautolog.client.link import Link, Unanswered, Unsupported, connect
 from tautolog.client.protocol import METADATA
 from tautolog.client.reading import own_problems, partitions, quorum
-from tautolog.client.reading.partitions import NOBODY, Partition, View
+from tautolog.client.reading.partitions import NOBODY, PartitionState, View
 from tautolog.common.text import count
 from tautolog.core.metadata import names as topic_names
 from tautolog.core.metadata.acls import ResourceType
@@ -48,7 +48,7 @@ class Severity(StrEnum):
 
 
 @attrs.frozen
-class Problem:
+class HealthProblem:
     """One problem. `kind` is a stable name for programs. `text` and `advice` are for people."""
 
     severity: Severity
@@ -59,7 +59,7 @@ class Problem:
     partitions: tuple[TopicPartition, ...] = ()
 
 
-NO_CONTROLLER: Final = Problem(
+NO_CONTROLLER: Final = HealthProblem(
     Severity.ERROR,
     "no-controller",
     "there is no active controller, so no leader can be elected and no topic can change",
@@ -68,12 +68,12 @@ NO_CONTROLLER: Final = Problem(
 )
 
 
-def is_healthy(found: Iterable[Problem]) -> bool:
+def is_healthy(found: Iterable[HealthProblem]) -> bool:
     """Whether these are only warnings."""
     return all(problem.severity is Severity.WARNING for problem in found)
 
 
-def problems(link: Link, view: View | None = None) -> list[Problem]:
+def problems(link: Link, view: View | None = None) -> list[HealthProblem]:
     """Return the problems of a cluster, the worst first. Raises `Failed` if no broker answers.
 
     A caller that has just read a `view` over this link can pass it.
@@ -101,11 +101,15 @@ def problems(link: Link, view: View | None = None) -> list[Problem]:
         found.insert(0, NO_CONTROLLER)  # the advice for the other problems needs a controller
     except Failed as error:
         advice = "use a user with the permission Describe on the cluster"
-        found.append(Problem(Severity.UNKNOWN, "not-checked", f"voters and moves are not checked: {error}", advice))
+        found.append(
+            HealthProblem(Severity.UNKNOWN, "not-checked", f"voters and moves are not checked: {error}", advice)
+        )
     with suppress(Unanswered):  # the next check shows this broker as down
         if hidden := visibility.hidden(link, ResourceType.TOPIC, by_acls=False):
             advice = "use a user with the permission Describe on all topics"
-            found.append(Problem(Severity.UNKNOWN, "not-checked", f"some partitions are not checked: {hidden}", advice))
+            found.append(
+                HealthProblem(Severity.UNKNOWN, "not-checked", f"some partitions are not checked: {hidden}", advice)
+            )
     found += of_brokers(view, moves)
     found += of_internal_topics(view)
     troubled = confirmed(link, view.partitions, moves)
@@ -116,7 +120,9 @@ def problems(link: Link, view: View | None = None) -> list[Problem]:
     return sorted(found, key=lambda problem: list(Severity).index(problem.severity))
 
 
-def confirmed(link: Link, found: Sequence[Partition], moves: Mapping[TopicPartition, Move]) -> list[Partition]:
+def confirmed(
+    link: Link, found: Sequence[PartitionState], moves: Mapping[TopicPartition, Move]
+) -> list[PartitionState]:
     """Return the partitions that lack a leader or a replica, and still do in a second look.
 
     The metadata and the list of moves are not of the same moment. A move that ends between them is not in the list, so its new
@@ -145,7 +151,7 @@ def confirmed(link: Link, found: Sequence[Partition], moves: Mapping[TopicPartit
     ]
 
 
-def wait(cluster: Cluster, seconds: float, seen: Callable[[list[Problem]], None]) -> list[Problem]:
+def wait(cluster: Cluster, seconds: float, seen: Callable[[list[HealthProblem]], None]) -> list[HealthProblem]:
     """Check until the cluster is healthy or the time is over, and return the last problems. `seen` gets the earlier ones."""
     deadline = time.monotonic() + seconds
     while True:
@@ -160,14 +166,14 @@ def wait(cluster: Cluster, seconds: float, seen: Callable[[list[Problem]], None]
         time.sleep(PAUSE_SECONDS)
 
 
-def unreachable(error: Failed) -> Problem:
+def unreachable(error: Failed) -> HealthProblem:
     """The only problem of a cluster that cannot be asked."""
     advice = "start the brokers, or check --bootstrap and the client configs"
-    return Problem(Severity.ERROR, "unreachable", error.message, advice)
+    return HealthProblem(Severity.ERROR, "unreachable", error.message, advice)
 
 
-def _throttled(link: Link, running: Iterable[int]) -> dict[int, throttles.Rates]:
-    found: dict[int, throttles.Rates] = {}
+def _throttled(link: Link, running: Iterable[int]) -> dict[int, throttles.ThrottleRates]:
+    found: dict[int, throttles.ThrottleRates] = {}
     for node_id in running:
         with suppress(Failed):  # this gives only a warning, so a user who may not read configs can check the health
             found |= throttles.rates(link, [node_id])
@@ -181,26 +187,26 @@ def _hanging(link: Link, view: View) -> list[transactions.OpenInPartition]:
     return []
 
 
-def of_transactions(hanging: Sequence[transactions.OpenInPartition]) -> Iterator[Problem]:
+def of_transactions(hanging: Sequence[transactions.OpenInPartition]) -> Iterator[HealthProblem]:
     """The transactions that nothing will end. An unclean election leaves one if the new leader lacks its marker."""
     for one in hanging:
         text = f"the transaction at offset {one.offset} of {one.topic}:{one.partition} hangs, "
         text += "so consumers with read_committed get no later record"
         advice = "its producer may have committed it, so first read its records with read_uncommitted if you need them; then run: "
         advice += f"tautolog transaction abort --topic {one.topic} --partition {one.partition} --offset {one.offset}"
-        yield Problem(Severity.ERROR, "hanging-transaction", text, advice, (), ((one.topic, one.partition),))
+        yield HealthProblem(Severity.ERROR, "hanging-transaction", text, advice, (), ((one.topic, one.partition),))
 
 
-def of_reported(found: Iterable[own_problems.Reported]) -> Iterator[Problem]:
+def of_reported(found: Iterable[own_problems.Reported]) -> Iterator[HealthProblem]:
     """The problems that brokers report about themselves."""
     for one in found:
         severity = Severity(one.severity) if one.severity in list(Severity) else Severity.ERROR
-        yield Problem(
+        yield HealthProblem(
             severity, one.kind, f"broker {one.node_id} {one.text}", one.advice, (one.node_id,), one.partitions
         )
 
 
-def of_quorum(found: Quorum) -> Iterator[Problem]:
+def of_quorum(found: Quorum) -> Iterator[HealthProblem]:
     """The voters that do not count."""
     spare = "; the cluster has no spare voter" if found.spare <= 0 else ""
     for node_id, voter in found.voters.items():
@@ -217,14 +223,14 @@ def of_quorum(found: Quorum) -> Iterator[Problem]:
             advice = f"wait; if this stays, look at the disk and the log of node {node_id}"
         else:
             continue
-        yield Problem(Severity.ERROR, kind, f"voter {node_id} {text}{spare}", advice, (node_id,))
+        yield HealthProblem(Severity.ERROR, kind, f"voter {node_id} {text}{spare}", advice, (node_id,))
     if len(found.voters) == 2:
         text = "the quorum has 2 voters, so the cluster has no controller if one of them fails"
         advice = "add a third one: tautolog cluster voters add ID"
-        yield Problem(Severity.WARNING, "two-voters", text, advice, tuple(found.voters))
+        yield HealthProblem(Severity.WARNING, "two-voters", text, advice, tuple(found.voters))
 
 
-def of_brokers(view: View, moves: Mapping[TopicPartition, Move]) -> Iterator[Problem]:
+def of_brokers(view: View, moves: Mapping[TopicPartition, Move]) -> Iterator[HealthProblem]:
     """The brokers that are registered or have replicas, and do not serve."""
     known = set(view.brokers).union(*(partition.replicas for partition in view.partitions))
     for node_id in sorted(known):
@@ -233,7 +239,7 @@ def of_brokers(view: View, moves: Mapping[TopicPartition, Move]) -> Iterator[Pro
             waiting = sum(node_id in move.added for move in moves.values())
             text = f"broker {node_id} is down or does not answer"
             text += f", and it holds up {count(waiting, 'move')}" if waiting else ""
-            yield Problem(Severity.ERROR, "broker-down", text, advice, (node_id,))
+            yield HealthProblem(Severity.ERROR, "broker-down", text, advice, (node_id,))
 
 
 def _retirement(view: View, node_id: int) -> str:
@@ -248,8 +254,8 @@ def _retirement(view: View, node_id: int) -> str:
 
 
 def of_partitions(
-    found: Sequence[Partition], moves: Mapping[TopicPartition, Move], minimums: Mapping[str, int]
-) -> Iterator[Problem]:
+    found: Sequence[PartitionState], moves: Mapping[TopicPartition, Move], minimums: Mapping[str, int]
+) -> Iterator[HealthProblem]:
     """The partitions without a leader, and those that lack a replica. `minimums` has `min.insync.replicas` by topic."""
     if offline := [partition for partition in found if partition.leader < 0]:
         nodes = sorted({node_id for partition in offline for node_id in partition.replicas})
@@ -258,8 +264,8 @@ def of_partitions(
         advice += f"records with: tautolog cluster give-up {' '.join(f'--broker {node_id}' for node_id in nodes)}"
         yield about(offline, nodes, "no-leader", text, advice)
     missing: dict[TopicPartition, set[int]] = {}
-    refusing: list[Partition] = []
-    behind: list[Partition] = []
+    refusing: list[PartitionState] = []
+    behind: list[PartitionState] = []
     for partition in found:
         move = moves.get(partition.topic_partition)
         needed = [node_id for node_id in partition.replicas if move is None or node_id not in move.added]
@@ -278,7 +284,7 @@ def of_partitions(
             yield about(group, nodes, kind, text, advice)
 
 
-def of_internal_topics(view: View) -> Iterator[Problem]:
+def of_internal_topics(view: View) -> Iterator[HealthProblem]:
     """The topics for offsets, transactions and share groups that were created while the cluster was smaller."""
     possible = min(topic_names.INTERNAL_REPLICAS, len(view.running))
     few = [one for one in view.partitions if one.topic in topic_names.INTERNAL and len(one.replicas) < possible]
@@ -290,8 +296,8 @@ def of_internal_topics(view: View) -> Iterator[Problem]:
 
 
 def of_moves(
-    moves: Collection[Move], obstacles: Sequence[str], throttled: Mapping[int, throttles.Rates]
-) -> Iterator[Problem]:
+    moves: Collection[Move], obstacles: Sequence[str], throttled: Mapping[int, throttles.ThrottleRates]
+) -> Iterator[HealthProblem]:
     """The moves that have not ended, and a throttle that has outlived its moves."""
     if moves:
         text = f"{count(len(moves), 'partition')} being moved{', with a throttle' if throttled else ''}: {names(moves)}"
@@ -301,7 +307,7 @@ def of_moves(
             if obstacles
             else "tautolog cluster moves --wait follows them"
         )
-        yield Problem(Severity.WARNING, "moving", text, advice, (), tuple(move.topic_partition for move in moves))
+        yield HealthProblem(Severity.WARNING, "moving", text, advice, (), tuple(move.topic_partition for move in moves))
     elif throttled:
         text = f"no partition is being moved, but replication is still throttled on these brokers: {ids(throttled)}"
         steps = ["tautolog cluster moves --wait"] * any(found.own for found in throttled.values())
@@ -311,12 +317,12 @@ def of_moves(
             if found.others
         )
         advice = f"remove the throttle, because it slows a recovery: {', then '.join(steps)}"
-        yield Problem(Severity.WARNING, "throttle-left", text, advice, tuple(throttled))
+        yield HealthProblem(Severity.WARNING, "throttle-left", text, advice, tuple(throttled))
 
 
-def about(found: Sequence[Partition], nodes: Iterable[int], kind: str, text: str, advice: str) -> Problem:
+def about(found: Sequence[PartitionState], nodes: Iterable[int], kind: str, text: str, advice: str) -> HealthProblem:
     """An error of these partitions."""
-    return Problem(Severity.ERROR, kind, text, advice, tuple(nodes), tuple(one.topic_partition for one in found))
+    return HealthProblem(Severity.ERROR, kind, text, advice, tuple(nodes), tuple(one.topic_partition for one in found))
 
 
 def ids(nodes: Iterable[int]) -> str:
@@ -324,7 +330,7 @@ def ids(nodes: Iterable[int]) -> str:
     return ", ".join(map(str, nodes))
 
 
-def names(found: Collection[Partition] | Collection[Move]) -> str:
+def names(found: Collection[PartitionState] | Collection[Move]) -> str:
     """Name the first partitions. Internal topics come last, because their many partitions would hide the others."""
     ordered = sorted((one.topic_partition for one in found), key=lambda one: (one[0].startswith("__"), one))
     more = f" and {len(ordered) - NAMED} more" if len(ordered) > NAMED else ""

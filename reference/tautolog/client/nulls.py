@@ -10,7 +10,7 @@ from functools import cache
 from typing import TYPE_CHECKING, Any, Final
 
 from tautolog.client import library as client_library
-from tautolog.client.records import Outgoing
+from tautolog.client.records import NewRecord
 
 if TYPE_CHECKING:
     from kafka import KafkaProducer
@@ -44,7 +44,7 @@ def serializer() -> Any:
     return Nulls()
 
 
-def send(producer: KafkaProducer, topic: str, record: Outgoing) -> Any:
+def send(producer: KafkaProducer, topic: str, record: NewRecord) -> Any:
     """Send any record, and return the future of the library. The producer must have the `serializer`."""
     headers = _Headers((name, _NULL if data is None else data) for name, data in record.headers)
     value = _NULL if record.value is None else record.value

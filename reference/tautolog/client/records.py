@@ -20,7 +20,7 @@ Printer = Callable[[Any], bytes]
 """Takes a record and returns the bytes to print."""
 
 
-class Outgoing(NamedTuple):
+class NewRecord(NamedTuple):
     """One record to send, as read from a line of input."""
 
     key: bytes | None
@@ -166,11 +166,11 @@ MAX_DEPTH: Final = 500
 """The levels of nesting in a key or a value."""
 
 
-def from_json(line: str | bytes, where: str) -> Outgoing:
+def from_json(line: str | bytes, where: str) -> NewRecord:
     """Read one line of JSON. Error messages begin with `where`.
 
     >>> from_json(b'{"key": "k", "value": {"id": 1}, "headers": {"a": "b"}, "partition": 2}', "line 1")
-    Outgoing(key=b'k', value=b'{"id":1}', headers=[('a', b'b')], partition=2, timestamp=None)
+    NewRecord(key=b'k', value=b'{"id":1}', headers=[('a', b'b')], partition=2, timestamp=None)
     """
     try:
         members = _DECODER.decode(line if isinstance(line, str) else line.decode())
@@ -204,7 +204,7 @@ def from_json(line: str | bytes, where: str) -> Outgoing:
     key, value = _sent(document.get("key"), where), _sent(document.get("value"), where)
     if "key" not in document and "value" not in document:
         raise InvalidInput(f"{where} has neither a key nor a value")
-    return Outgoing(key, value, sent, partition, timestamp)
+    return NewRecord(key, value, sent, partition, timestamp)
 
 
 def _whole(value: Any) -> Any:

@@ -27,9 +27,9 @@ from tautolog.client.errors import ClientError, Failed
 from tautolog.client.link import Link
 from tautolog.client.protocol import LATEST, Api
 from tautolog.client.reading import groups, partitions
-from tautolog.client.reading.fetching import PARTITION_BYTES, Fetched, Fetcher
-from tautolog.client.records import Outgoing
-from tautolog.client.sending import Sender
+from tautolog.client.reading.fetching import PARTITION_BYTES, Fetched, TopicReader
+from tautolog.client.records import NewRecord
+from tautolog.client.sending import CountingSender
 from tautolog.protocol.messages import api_keys
 from tautolog.protocol.messages.describe_configs import DescribeConfigsRequest, DescribeConfigsResource
 from tautolog.protocol.records.codecs import MOST_BYTES
@@ -54,7 +54,7 @@ MOST_WINDOWS: Final = 16
 _TOPIC: Final = re.compile(r"[a-zA-Z0-9._-]{1,249}")
 
 
-class Refused(Failed):
+class NotRedrivable(Failed):
     """One dead letter cannot be redriven."""
 
 
@@ -62,7 +62,7 @@ class Redrive(NamedTuple):
     """A dead letter that was checked, and the record for its source topic."""
 
     letter: DeadLetter
-    message: Outgoing
+    message: NewRecord
 
 
 class _Topic(NamedTuple):
@@ -90,10 +90,10 @@ class Sources:
         self._windows: dict[TopicPartition, tuple[range, dict[int, Fetched]]] = {}
 
     def check(self, letter: DeadLetter) -> Redrive:
-        """Return what must be sent for a dead letter. Raises `Refused`."""
+        """Return what must be sent for a dead letter. Raises `NotRedrivable`."""
         topic = self._topic(letter.source)
         if topic.error:
-            raise Refused(f"{letter.place} is not sent, because {topic.error}")
+            raise NotRedrivable(f"{letter.place} is not sent, because {topic.error}")
         named = letter.source in self._allowed or letter.record.topic == f"{letter.source}.dead"
         message = letter.record if letter.omitted is None else self._of_stub(letter, topic)
         if not named:
@@ -109,21 +109,21 @@ class Sources:
         dropped = {*ours, ONLY_GROUP, OMITTED, ORIGINAL}
         own = [(name, value) for name, value in message.headers if name not in dropped and not name.startswith(ABOUT)]
         partition = letter.partition if (letter.source, letter.partition) in topic.leaders else None  # or by its key
-        return Redrive(letter, Outgoing(message.key, message.value, [*own, *ours.items()], partition))
+        return Redrive(letter, NewRecord(message.key, message.value, [*own, *ours.items()], partition))
 
     def _of_stub(self, letter: DeadLetter, topic: _Topic) -> Fetched:
         stub = f"{letter.place} is not sent, because it is a stub, and"
         partitions = {f"{name}:{letter.partition}:{letter.offset}".encode() for name in (topic.id, letter.source)}
         if letter.header(ORIGINAL) not in partitions:
-            raise Refused(f"{stub} its message was in another topic than today's {letter.source}")
+            raise NotRedrivable(f"{stub} its message was in another topic than today's {letter.source}")
         try:
             original = self._original(letter)
         except Failed as error:
-            raise Refused(f"{stub} its message cannot be read: {error.message}") from None
+            raise NotRedrivable(f"{stub} its message cannot be read: {error.message}") from None
         if original is None:
-            raise Refused(f"{stub} the cluster no longer has its message at {letter.origin}")
+            raise NotRedrivable(f"{stub} the cluster no longer has its message at {letter.origin}")
         if letter.header(DIGEST) not in {None, _digest(original)}:
-            raise Refused(f"{stub} {letter.origin} is another message")
+            raise NotRedrivable(f"{stub} {letter.origin} is another message")
         return original
 
     def _confirmed(self, letter: DeadLetter) -> Fetched:
@@ -144,7 +144,7 @@ class Sources:
                 doubt = f"no group {letter.group!r} is known to read that topic"
             else:
                 return original or letter.record
-        raise Refused(
+        raise NotRedrivable(
             f"{letter.place} is not sent, because only its header names the topic {letter.source} ({doubt}); "
             f"if you trust it, run dead-letters redrive with --allow-topic {letter.source}"
         )
@@ -181,11 +181,11 @@ class Sources:
         """Return some offsets from `first` on, and the records that exist at them."""
         (topic, index), damage = partition, list[ClientError]()
         ends = {index: min(first + WINDOW, self._end(partition))}
-        fetcher = Fetcher(self._link, topic, ends, committed=True, unreadable=damage.append, deleted=lambda _: None)
+        fetcher = TopicReader(self._link, topic, ends, committed=True, unreadable=damage.append, deleted=lambda _: None)
         found: dict[int, Fetched] = {}
         size = 0
         for record in fetcher.read({index: first}):
-            size += Outgoing(record.key, record.value, record.headers).size
+            size += NewRecord(record.key, record.value, record.headers).size
             if damage or (found and size > PARTITION_BYTES):
                 break
             found[record.offset] = record
@@ -221,7 +221,7 @@ def send_back(
     cluster: Cluster, redrives: Iterable[Redrive], each: Callable[[DeadLetter], None] | None = None
 ) -> dict[str, int]:
     """Send the messages, and call `each` for them. Return the number of acknowledged messages for each source topic."""
-    senders: dict[str, Sender] = {}
+    senders: dict[str, CountingSender] = {}
     config = {
         "acks": "all",
         "enable_idempotence": True,
@@ -234,7 +234,7 @@ def send_back(
     with cluster.producer(**config) as producer:
         for letter, message in redrives:
             if letter.source not in senders:
-                senders[letter.source] = Sender(producer, cluster, letter.source)
+                senders[letter.source] = CountingSender(producer, cluster, letter.source)
             senders[letter.source].send(message)
             if each is not None:
                 each(letter)

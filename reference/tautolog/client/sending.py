@@ -29,7 +29,7 @@ HINT: Final = (
 )
 
 
-class Sender:
+class CountingSender:
     """Sends records, counts the acknowledged ones and keeps the first error. The producer needs `nulls.serializer`."""
 
     def __init__(self, producer: KafkaProducer, cluster: Cluster, topic: str) -> None:
@@ -44,7 +44,7 @@ class Sender:
         self._partitions: set[int] | None = None
 
     @contextmanager
-    def watched(self) -> Iterator[Sender]:
+    def watched(self) -> Iterator[CountingSender]:
         """Say once that acknowledgements are late. The client library retries silently, also while the command waits for input."""
         ended = threading.Event()
 
@@ -62,7 +62,7 @@ class Sender:
         finally:
             ended.set()
 
-    def send(self, record: records.Outgoing) -> None:
+    def send(self, record: records.NewRecord) -> None:
         """Send one record. Raise the error of an earlier one, if there is any."""
         self._raise_failure()
         if record.partition is not None:

@@ -33,7 +33,7 @@ from tautolog.protocol.records.record import batch_records
 SUFFIX: Final = ".backup"
 
 
-class Entry(NamedTuple):
+class SetAsideEntry(NamedTuple):
     """The records of one cut on one broker. `end_offset` is -1 if it is unknown."""
 
     broker: int
@@ -81,24 +81,27 @@ class SetAside:
         self._holders = sorted({one.node_id for one in own_problems.of(answers) if one.kind in SET_ASIDE.values()})
         self.unasked = [node_id for node_id in sorted(view.brokers) if answers.get(node_id) is None]
 
-    def entries(self) -> list[Entry]:
+    def entries(self) -> list[SetAsideEntry]:
         """Return the entries of all topics that the user may describe."""
-        found: list[Entry] = []
+        found: list[SetAsideEntry] = []
         for node_id in self._holders:
             after = ""
             while True:
                 answer = self._ask(node_id, api_keys.LIST_SET_ASIDE, ListSetAsideRequest(after), "the list")
-                found += (Entry(node_id, *(getattr(one, name) for name in Entry._fields[1:])) for one in answer.entries)
+                found += (
+                    SetAsideEntry(node_id, *(getattr(one, name) for name in SetAsideEntry._fields[1:]))
+                    for one in answer.entries
+                )
                 if not (after := answer.last):
                     break
         return sorted(found, key=lambda entry: (entry.topic, entry.partition, entry.first_offset, entry.broker))
 
-    def discard(self, entry: Entry) -> None:
+    def discard(self, entry: SetAsideEntry) -> None:
         """Delete an entry for ever."""
         body = DiscardSetAsideRequest(entry.topic, entry.folder, entry.first_offset, entry.end_offset)
         self._ask(entry.broker, api_keys.DISCARD_SET_ASIDE, body, f"topic {entry.topic}")
 
-    def save(self, entry: Entry, directory: Path) -> Saved:
+    def save(self, entry: SetAsideEntry, directory: Path) -> Saved:
         """Write an entry to a new file in `directory`. When this returns, the file is durable and has been read again."""
         try:
             directory.mkdir(parents=True, exist_ok=True)
@@ -116,7 +119,7 @@ class SetAside:
             backup_file.verify(written, str(file))
         return Saved(file, count, reading.undecided, reading.complete)
 
-    def _batches(self, entry: Entry, reading: _Reading) -> Iterator[tuple[Batch, bytes]]:
+    def _batches(self, entry: SetAsideEntry, reading: _Reading) -> Iterator[tuple[Batch, bytes]]:
         file = position = 0
         while file >= 0:
             body = ReadSetAsideRequest(entry.topic, entry.folder, file, position)
@@ -145,7 +148,7 @@ class SetAside:
 class _Reading:
     """Turns the batches of an entry into records. It needs two passes, because a marker comes after its records."""
 
-    def __init__(self, entry: Entry, cluster: Cluster) -> None:
+    def __init__(self, entry: SetAsideEntry, cluster: Cluster) -> None:
         self.complete = True
         self.undecided = 0
         self._entry = entry
@@ -179,7 +182,7 @@ class _Reading:
                 self._warn(f"the batch at offset {batch.base_offset} of {entry.topic}:{entry.partition}: {error}")
 
 
-def _free_name(directory: Path, entry: Entry) -> Path:
+def _free_name(directory: Path, entry: SetAsideEntry) -> Path:
     """The name has only characters of a topic name, whatever the broker has sent."""
     topic = "".join(one if one.isascii() and (one.isalnum() or one in "._-") else "_" for one in entry.topic[:180])
     stem = f"{topic}-{entry.partition}-offset-{entry.first_offset}-broker-{entry.broker}"

@@ -19,7 +19,7 @@ from tautolog.client.errors import Failed, InvalidInput
 from tautolog.client.link import CHANGE_MS, connect
 from tautolog.client.reading.overview import Row
 from tautolog.client.reading.search import whole
-from tautolog.client.sending import FLUSH_SECONDS, Sender
+from tautolog.client.sending import FLUSH_SECONDS, CountingSender
 from tautolog.common import values
 from tautolog.console import fields
 
@@ -43,7 +43,7 @@ def redrive(cluster: Cluster, asked: Row) -> Row:
         sources = redriving.Sources(link)
         try:
             checked = [sources.check(letter) for letter in letters]
-        except redriving.Refused as error:
+        except redriving.NotRedrivable as error:
             raise Failed(f"nothing was sent: {error.message}") from None
         return {"sent": redriving.send_back(cluster, checked)}
 
@@ -63,7 +63,7 @@ def send(cluster: Cluster, asked: Row) -> Row:
         "max_request_size": 2 * MOST_BYTES,  # the topic decides
     }
     with cluster.producer(**config) as producer:
-        sender = Sender(producer, cluster, topic)
+        sender = CountingSender(producer, cluster, topic)
         sender.send(record)
         sender.finish()
     return {"topic": topic, "partition": sender.last.partition, "offset": sender.last.offset}

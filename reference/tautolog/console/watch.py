@@ -13,7 +13,7 @@ from collections import deque
 from typing import Final
 
 from tautolog.client.errors import ClientError
-from tautolog.client.reading.overview import Overview, Reader, total
+from tautolog.client.reading.overview import Overview, OverviewReader, total
 from tautolog.console import health
 
 _log = logging.getLogger("tautolog.console")
@@ -32,7 +32,7 @@ Point = tuple[int, float | None]
 class Watch:
     """`latest` is the last successful reading. `failure` is the reason why it is old."""
 
-    def __init__(self, reader: Reader) -> None:
+    def __init__(self, reader: OverviewReader) -> None:
         self.latest: Overview | None = None
         self.failure: str | None = None
         self.visited = threading.Event()

@@ -18,7 +18,7 @@ from tautolog.worker.group.assigned import Assigned, Job
 from tautolog.worker.group.leases import Leases
 from tautolog.worker.guarantees import guarantee_named
 from tautolog.worker.handling import times
-from tautolog.worker.handling.calls import Failed
+from tautolog.worker.handling.calls import RunFailed
 from tautolog.worker.handling.chain import composed
 from tautolog.worker.handling.dead_letters import PREFIX, DeadLetters, reason
 from tautolog.worker.handling.ids import Ids
@@ -302,7 +302,7 @@ class WithoutKafka:
     async def _watch(self, _messages: list[Message], proceed: Proceed) -> None:
         try:
             await proceed()
-        except Failed as failed:
+        except RunFailed as failed:
             self.errors.append(failed.error)
             self._last_problem = reason(failed.error)
             raise

@@ -15,7 +15,7 @@ from tautolog.cli.main import tautolog
 from tautolog.client.cluster import Cluster
 from tautolog.client.connection import receive
 from tautolog.client.link import connect
-from tautolog.client.reading.fetching import Fetcher
+from tautolog.client.reading.fetching import TopicReader
 
 
 @pytest.mark.parametrize("library", [SimpleNamespace(__version__="2.2.15"), None])
@@ -88,7 +88,7 @@ def test_read_continues_after_a_restart_of_the_broker(serve):
         client.create("orders")
         client.produce("orders", [b"first"])
     with connect(Cluster(broker.bootstrap, {})) as link:
-        found = Fetcher(link, "orders", {0: 2}, committed=False, unreadable=pytest.fail).read({0: 0})
+        found = TopicReader(link, "orders", {0: 2}, committed=False, unreadable=pytest.fail).read({0: 0})
         assert next(found).value == b"first"
         broker.stop()
         with RawClient(broker.restart().address) as client:

@@ -5,7 +5,7 @@ import pytest
 from support.observed import ask, commit, get, write
 from support.raw_client import RawClient
 from tautolog.client.cluster import Cluster
-from tautolog.client.reading.overview import Reader
+from tautolog.client.reading.overview import OverviewReader
 from tautolog.common.web import WebServer
 from tautolog.console.access import Access
 from tautolog.console.application import Application
@@ -29,7 +29,7 @@ def own_configs(url, topic):
 def test_nothing_changes_without_the_flag(served, client):
     cluster = Cluster(served.bootstrap, {})
     access = Access("127.0.0.1", None, has_login=False)
-    application = Application(cluster, Watch(Reader(cluster)), access, None, write=False)
+    application = Application(cluster, Watch(OverviewReader(cluster)), access, None, write=False)
     with WebServer("127.0.0.1", 0) as server, server.serving(application):
         for method in CHANGES:
             status, answer = ask(f"{server.url}/", method, topic="refused")

@@ -19,7 +19,7 @@ from tautolog.cli.operating import top
 from tautolog.client.cluster import Cluster
 from tautolog.client.errors import Failed
 from tautolog.client.protocol import Api
-from tautolog.client.reading.overview import Reader
+from tautolog.client.reading.overview import OverviewReader
 from tautolog.common.web import WebServer
 from tautolog.console.access import Access
 from tautolog.console.application import Application
@@ -120,7 +120,7 @@ def test_other_sites_are_refused(url, method, headers):
 @pytest.mark.parametrize(("host", "has_login"), [("0.0.0.0", False), ("127.0.0.1", True)])
 def test_token_is_needed_and_does_not_allow_writes(served, host, has_login):
     cluster, access = Cluster(served.bootstrap, {}), Access(host, None, has_login=has_login)
-    application = Application(cluster, Watch(Reader(cluster)), access, None, write=False)
+    application = Application(cluster, Watch(OverviewReader(cluster)), access, None, write=False)
     with WebServer("127.0.0.1", 0) as server, server.serving(application):
         link = access.link(server.url)
         assert [ask(one, "state")[0] for one in (f"{server.url}/", f"{server.url}/#token=é", link)] == [401, 401, 200]
@@ -200,7 +200,7 @@ def test_console_has_only_the_permissions_of_its_login(serve, tmp_path, monkeypa
     threads = set(threading.enumerate())
     monkeypatch.setattr("tautolog.client.cluster.ANSWER_SECONDS", 1)
     with pytest.raises(Failed):
-        Reader(Cluster(broker.bootstrap, {})).read()
+        OverviewReader(Cluster(broker.bootstrap, {})).read()
     assert set(threading.enumerate()) <= threads
 
 

@@ -10,7 +10,7 @@ import pytest
 
 from tautolog.worker import Reject, TestClient, Worker
 from tautolog.worker.store import IdsTaken, Partition, Progress, RolledBack, StoreError, open_store
-from tautolog.worker.store.postgresql_pool import Link
+from tautolog.worker.store.postgresql_pool import PooledConnection
 
 
 @pytest.fixture
@@ -89,9 +89,16 @@ def test_redis_transaction_of_another_run_raises(empty_redis):
 
 
 def test_id_costs_no_transaction_and_at_most_one_round_trip_in_postgresql(postgresql, monkeypatch):
-    schema, worker, asked, exchange = postgresql.schema(), Worker("shop", guarantee="inbox"), [], Link.exchange
+    schema, worker, asked, exchange = (
+        postgresql.schema(),
+        Worker("shop", guarantee="inbox"),
+        [],
+        PooledConnection.exchange,
+    )
     schema.ask("CREATE TABLE booked (value integer)")
-    monkeypatch.setattr(Link, "exchange", lambda link, *given: asked.append(given[0]) or exchange(link, *given))
+    monkeypatch.setattr(
+        PooledConnection, "exchange", lambda link, *given: asked.append(given[0]) or exchange(link, *given)
+    )
 
     def book(message):
         message.transaction.execute("INSERT INTO booked VALUES (%s)", [message.data])

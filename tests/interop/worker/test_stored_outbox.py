@@ -19,7 +19,7 @@ from support.workers import Environment, running, until
 from tautolog.cli.workers.work_status import show
 from tautolog.local.ports import free_port
 from tautolog.worker import Reject, SendError, TestClient, Worker, settings
-from tautolog.worker.connections.cluster import Cluster
+from tautolog.worker.connections.cluster import ClusterView
 from tautolog.worker.sending import relay, relay_writer
 from tautolog.worker.store import Partition, Progress, open_store, outbox
 from tautolog.worker.store import redis as redis_store
@@ -67,7 +67,7 @@ async def commit(store, *entries):
 
 def relay_of(env, store):
     all_settings = settings.of(options_of(env.worker()), "test")
-    return relay.Relay(store, store.outbox, lambda topic: Cluster(env.bootstrap, all_settings, [topic]))
+    return relay.Relay(store, store.outbox, lambda topic: ClusterView(env.bootstrap, all_settings, [topic]))
 
 
 async def is_empty(store):
@@ -458,7 +458,7 @@ def test_row_that_cannot_be_read_is_refused_like_any_other(broker, tmp_path):
 def test_paused_relay_sends_nothing_after_its_lease(broker, url, monkeypatch):
     env = Environment(broker.bootstrap)
     monkeypatch.setattr(relay, "LEASE_SECONDS", 1.0)
-    paused, resumed, leaders = asyncio.Event(), asyncio.Event(), relay_writer.Writer._leaders
+    paused, resumed, leaders = asyncio.Event(), asyncio.Event(), relay_writer.RelayWriter._leaders
 
     async def pausing(self):
         if not paused.is_set():
@@ -466,7 +466,7 @@ def test_paused_relay_sends_nothing_after_its_lease(broker, url, monkeypatch):
             await resumed.wait()
         return await leaders(self)
 
-    monkeypatch.setattr(relay_writer.Writer, "_leaders", pausing)
+    monkeypatch.setattr(relay_writer.RelayWriter, "_leaders", pausing)
 
     async def scenario():
         await env.create()
@@ -488,8 +488,8 @@ def test_paused_relay_sends_nothing_after_its_lease(broker, url, monkeypatch):
 def test_relay_closes_the_connections_of_a_topic_without_records(broker, tmp_path, monkeypatch):
     monkeypatch.setattr(relay, "IDLE_SECONDS", 0)
     env = Environment(broker.bootstrap)
-    closed, close = [], Cluster.close
-    monkeypatch.setattr(Cluster, "close", lambda cluster: (closed.extend(cluster.topics), close(cluster)))
+    closed, close = [], ClusterView.close
+    monkeypatch.setattr(ClusterView, "close", lambda cluster: (closed.extend(cluster.topics), close(cluster)))
 
     async def scenario():
         await env.create()

@@ -17,7 +17,7 @@ def test_record_survives_json(key, value, headers):
     record = SimpleNamespace(topic="t", partition=3, offset=4, timestamp=5, key=key, value=value, headers=headers)
     line = records.to_json(record)
     assert line.count(b"\n") == 1
-    assert records.from_json(line, "line 1") == records.Outgoing(key, value, headers, 3, 5)
+    assert records.from_json(line, "line 1") == records.NewRecord(key, value, headers, 3, 5)
 
 
 @given(st.binary(max_size=60))

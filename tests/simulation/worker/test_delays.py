@@ -264,12 +264,12 @@ async def test_waiting_messages_cost_almost_no_requests(world):
     shop = await started(world)
     await shop.send([DAY, YEAR])
     await asyncio.sleep(70)
-    ask, asked = connection.Connection.ask, []
+    ask, asked = connection.BrokerConnection.ask, []
 
     def counted(self, api, request, seconds):
         asked.append(repr(request))
         return ask(self, api, request, seconds)
 
-    pytest.MonkeyPatch().setattr(connection.Connection, "ask", counted)
+    pytest.MonkeyPatch().setattr(connection.BrokerConnection, "ask", counted)
     await asyncio.sleep(60)
     assert 0 < sum(WAIT in request for request in asked) <= 20

@@ -14,10 +14,10 @@ from support.unruly.scenario import BROKER
 from support.unruly.shop import KAFKA
 from tautolog.testing import simulated
 from tautolog.worker import Worker
-from tautolog.worker.sending.relay_writer import Writer
+from tautolog.worker.sending.relay_writer import RelayWriter
 
 ORDERS, KEYS = 40, 4
-WRITE = Writer.write
+WRITE = RelayWriter.write
 
 
 async def bill(world, monkeypatch):
@@ -34,7 +34,7 @@ async def bill(world, monkeypatch):
             await asyncio.sleep(8)
         return await write(self, rows, lambda: True, most)
 
-    monkeypatch.setattr(Writer, "write", slow_write)
+    monkeypatch.setattr(RelayWriter, "write", slow_write)
 
     async def billing():
         settings = {"bootstrap": cluster.bootstrap, "store": url, "kafka": KAFKA, "concurrency": 3, "stop_seconds": 1}

@@ -14,7 +14,7 @@ from tautolog.protocol.messages.metadata import MetadataRequest
 from tautolog.sim import requests
 from tautolog.testing import simulated
 from tautolog.worker import settings
-from tautolog.worker.connections.connection import Address, Connection
+from tautolog.worker.connections.connection import Address, BrokerConnection
 
 TIMEOUT = 2
 
@@ -27,7 +27,9 @@ async def test_requests_wait_for_the_end_of_the_throttling(world):
     async with AIOKafkaProducer(bootstrap_servers=cluster.bootstrap) as producer:
         await producer.send_and_wait("orders", bytes(3000))
     host, _, port = cluster.bootstrap.rpartition(":")
-    with contextlib.closing(Connection(Address(host, int(port)), settings.DEFAULTS | {"client_id": "team"})) as one:
+    with contextlib.closing(
+        BrokerConnection(Address(host, int(port)), settings.DEFAULTS | {"client_id": "team"})
+    ) as one:
 
         async def fetch():
             _, answer = await one.ask(FETCH_BY_NAME, requests.fetch("orders", 0, limit=10_000), TIMEOUT)

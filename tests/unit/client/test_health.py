@@ -8,7 +8,7 @@ from tautolog.client import health
 from tautolog.client.admin import stopping, voters
 from tautolog.client.admin.placement import Move
 from tautolog.client.errors import Failed
-from tautolog.client.reading.partitions import Partition, View
+from tautolog.client.reading.partitions import PartitionState, View
 from tautolog.core.quorum import standing
 from tautolog.protocol.messages import describe_quorum as messages
 
@@ -79,7 +79,7 @@ MOVE = Move("t", 0, (1, 2), (1, 3))
     ],
 )
 def test_partition_needs_a_leader_and_all_replicas_but_new_ones(leader, in_sync, moves, expected):
-    partition = Partition("t", 0, leader, [1, 2, 3], in_sync, {})
+    partition = PartitionState("t", 0, leader, [1, 2, 3], in_sync, {})
     found = health.of_partitions([partition], {move.topic_partition: move for move in moves}, {"t": 2})
     assert [(problem.kind, problem.nodes) for problem in found] == expected
 
@@ -94,12 +94,12 @@ def test_replica_counts_as_missing_only_if_a_second_look_agrees(monkeypatch, rep
     state = SimpleNamespace(partition_index=0, leader_id=1, replica_nodes=replicas, isr_nodes=in_sync)
     answer = SimpleNamespace(topics=[SimpleNamespace(name="t", partitions=[state] if replicas else [])])
     link = SimpleNamespace(to_controller=lambda: 1, ask=lambda *_: answer)
-    troubled = health.confirmed(link, [Partition("t", 0, 1, [1, 3, 2], [1, 2], {})], {})
+    troubled = health.confirmed(link, [PartitionState("t", 0, 1, [1, 3, 2], [1, 2], {})], {})
     assert [problem.kind for problem in health.of_partitions(troubled, {}, {})] == kinds
 
 
 def test_broker_is_down_also_if_only_a_replica_names_it():
-    view = View("id", 1, {1: object(), 4: None}, [Partition("t", 0, 1, [1, 2], [1], {})])
+    view = View("id", 1, {1: object(), 4: None}, [PartitionState("t", 0, 1, [1, 2], [1], {})])
     unregistered, empty = health.of_brokers(view, {})
     assert unregistered.advice.endswith("tautolog cluster drain 2, then tautolog cluster remove 2")
     assert empty.advice.endswith("run: tautolog cluster remove 4")
@@ -110,8 +110,8 @@ def test_advice_for_a_dead_broker_names_what_its_drain_needs():
         (problem,) = health.of_brokers(View("id", 1, {1: object(), 2: object(), 3: None}, list(held)), {})
         return problem.advice.partition("return, ")[2]
 
-    assert advice(Partition("t", 0, -1, [3], [], {})).startswith("run: tautolog cluster give-up --broker 3, then")
-    assert advice(Partition("t", 0, 1, [1, 2, 3], [1, 2], {})).startswith("add another broker")
+    assert advice(PartitionState("t", 0, -1, [3], [], {})).startswith("run: tautolog cluster give-up --broker 3, then")
+    assert advice(PartitionState("t", 0, 1, [1, 2, 3], [1, 2], {})).startswith("add another broker")
 
 
 @pytest.mark.parametrize(
@@ -126,5 +126,5 @@ def test_advice_for_a_dead_broker_names_what_its_drain_needs():
     ],
 )
 def test_objections_to_the_stop_of_a_replica(replicas, in_sync, running, expected):
-    found = stopping.of_partitions([Partition("t", 0, 1, replicas, in_sync, {})], [1], running, {"t": 2})
+    found = stopping.of_partitions([PartitionState("t", 0, 1, replicas, in_sync, {})], [1], running, {"t": 2})
     assert [(problem.kind, problem.severity, problem.nodes) for problem in found] == expected

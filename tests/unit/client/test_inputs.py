@@ -301,7 +301,7 @@ def test_key_separator_does_not_make_a_text_binary():
 
 def test_line_of_kcat():
     line = '{"topic":"t","partition":0,"offset":1,"tstype":"create","ts":5,"broker":1,"headers":["a","1"],"key":null,"payload":"v"}'
-    assert records.from_json(line, "line 1") == records.Outgoing(None, b"v", [("a", b"1")], 0, 5)
+    assert records.from_json(line, "line 1") == records.NewRecord(None, b"v", [("a", b"1")], 0, 5)
 
 
 @pytest.mark.parametrize(

@@ -81,4 +81,4 @@ class TestJson:
 
     def test_values_that_are_not_strings_are_sent_as_json(self):
         found = records.from_json(b'{"key": 5, "value": [1, {"a": "\\u00e4"}], "headers": {"n": 1}}', "line 1")
-        assert found == records.Outgoing(b"5", '[1,{"a":"ä"}]'.encode(), [("n", b"1")])
+        assert found == records.NewRecord(b"5", '[1,{"a":"ä"}]'.encode(), [("n", b"1")])

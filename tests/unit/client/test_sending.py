@@ -7,7 +7,7 @@ from kafka.errors import KafkaTimeoutError
 from kafka.producer.producer_batch import ProducerBatch
 
 from tautolog.client.errors import Failed
-from tautolog.client.sending import FLUSH_SECONDS, Sender
+from tautolog.client.sending import FLUSH_SECONDS, CountingSender
 
 
 def test_timeout_of_a_sender_does_not_begin_again_for_each_batch():
@@ -21,7 +21,7 @@ def test_timeout_of_a_sender_does_not_begin_again_for_each_batch():
         raise KafkaTimeoutError
 
     with pytest.raises(Failed, match="did not acknowledge all records"):
-        Sender(Mock(flush=flush), Mock(), "orders").finish()
+        CountingSender(Mock(flush=flush), Mock(), "orders").finish()
     assert waited == FLUSH_SECONDS
 
 

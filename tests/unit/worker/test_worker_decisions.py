@@ -6,7 +6,7 @@ import pytest
 
 from tautolog.client.watchdog import Watchdog
 from tautolog.worker import Reject, Retry
-from tautolog.worker.handling.retries import RetryPolicy, Run
+from tautolog.worker.handling.retries import NextRun, RetryPolicy
 
 POLICY = RetryPolicy(retries=5, first_delay=1.0, longest_delay=10.0)
 
@@ -31,7 +31,7 @@ def test_rejected_message_is_not_retried():
 
 
 def test_failed_batch_is_retried_message_by_message_before_dead_lettering():
-    assert POLICY.next_run(1, Reject("one of them"), 500, 0.3) == Run(0.0, together=False)
+    assert POLICY.next_run(1, Reject("one of them"), 500, 0.3) == NextRun(0.0, together=False)
     together = [run and run.together for run in (POLICY.next_run(n, ValueError(), 500, 0.3) for n in range(1, 7))]
     assert together == [True, True, True, True, False, False]
 

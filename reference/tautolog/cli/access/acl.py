@@ -43,7 +43,7 @@ _OF_RESOURCE: Final[dict[int, str]] = {
 
 
 @attrs.frozen
-class Selection:
+class AclOptions:
     """The values of the options."""
 
     principal: str | None
@@ -105,7 +105,7 @@ def _options(command: Callable[..., None]) -> Callable[..., Any]:
     @cluster_options
     @functools.wraps(command)
     def wrapped(*, cluster: Cluster, as_json: bool, **options: Any) -> None:
-        command(cluster, Selection(**options), as_json=as_json)
+        command(cluster, AclOptions(**options), as_json=as_json)
 
     return wrapped
 
@@ -120,7 +120,7 @@ def acl() -> None:
 
 @acl.command()
 @_options
-def add(cluster: Cluster, selection: Selection, *, as_json: bool) -> None:
+def add(cluster: Cluster, selection: AclOptions, *, as_json: bool) -> None:
     """Allow or deny operations, and print the ACLs.
 
     \b
@@ -133,7 +133,7 @@ def add(cluster: Cluster, selection: Selection, *, as_json: bool) -> None:
     _show(new, as_json=as_json)
 
 
-def _check_new(selection: Selection) -> None:
+def _check_new(selection: AclOptions) -> None:
     """Refuse ACLs that a broker would store, but that would have no effect."""
     if not selection.principal or not selection.operations or not selection.resources():
         raise Usage("give a user, --operation, and one of --topic, --group, --transactional-id and --cluster")
@@ -155,7 +155,7 @@ def _check_new(selection: Selection) -> None:
 
 @acl.command("list")
 @_options
-def list_(cluster: Cluster, selection: Selection, *, as_json: bool) -> None:
+def list_(cluster: Cluster, selection: AclOptions, *, as_json: bool) -> None:
     """List the ACLs that match the options.
 
     For a resource, the list also has the prefixes and wildcards that apply to it.
@@ -166,7 +166,7 @@ def list_(cluster: Cluster, selection: Selection, *, as_json: bool) -> None:
 
 @acl.command()
 @_options
-def delete(cluster: Cluster, selection: Selection, *, as_json: bool) -> None:
+def delete(cluster: Cluster, selection: AclOptions, *, as_json: bool) -> None:
     """Delete the ACLs that match the options, and print them.
 
     Without a resource, an operation or a host, the ACLs for all of them match. ACLs that deny match only with --deny.

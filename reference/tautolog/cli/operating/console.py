@@ -61,7 +61,7 @@ def console(
     Each visitor has the permissions of this command. So the page needs a token if the command has client configs or a login for the
     registry, or if other machines can reach it. The printed address contains a random token. TAUTOLOG_CONSOLE_TOKEN sets your own.
     """
-    from tautolog.client.reading.overview import Reader
+    from tautolog.client.reading.overview import OverviewReader
     from tautolog.common.web import WebServer
     from tautolog.console import workers
     from tautolog.console.access import Access
@@ -81,7 +81,7 @@ def console(
             cluster.security is not None or bool(cluster.properties) or bool(decoder and decoder.registry.has_login)
         )
         access = Access(server.server_name, os.environ.get("TAUTOLOG_CONSOLE_TOKEN"), has_login=has_login)
-        watch = Watch(Reader(cluster, metrics))
+        watch = Watch(OverviewReader(cluster, metrics))
         if not of_serve:
             watch.read()  # a wrong address or login ends the command
         threading.Thread(target=watch.run, name="watch", daemon=True).start()

@@ -10,7 +10,7 @@ from tautolog.cli.remote import cluster_options
 from tautolog.client import health as client_health
 from tautolog.client.admin import stopping
 from tautolog.client.cluster import Cluster
-from tautolog.client.health import Problem, Severity
+from tautolog.client.health import HealthProblem, Severity
 
 
 @click.command()
@@ -59,7 +59,7 @@ def ok_to_stop(ids: tuple[int, ...], *, cluster: Cluster, seconds: float, as_jso
     return _show(found, "ok", f"{nodes} can stop now", as_json=as_json)
 
 
-def _show(found: list[Problem], key: str, if_healthy: str, *, as_json: bool) -> int:
+def _show(found: list[HealthProblem], key: str, if_healthy: str, *, as_json: bool) -> int:
     healthy = client_health.is_healthy(found)
     if as_json:
         printing.show_json({key: healthy, "problems": [_document(problem) for problem in found]})
@@ -72,7 +72,7 @@ def _show(found: list[Problem], key: str, if_healthy: str, *, as_json: bool) -> 
     return DONE if healthy else VIOLATED if found[0].severity is Severity.ERROR else UNKNOWN
 
 
-def _document(problem: Problem) -> dict[str, object]:
+def _document(problem: HealthProblem) -> dict[str, object]:
     return {
         "severity": problem.severity.value,
         "kind": problem.kind,

@@ -14,14 +14,14 @@ from tautolog.cli.errors import Usage
 from tautolog.cli.remote import cluster_options
 from tautolog.client.admin import brokers, reassignments
 from tautolog.client.admin import moves as client_moves
-from tautolog.client.admin.moves import Goal, Outcome, Progress, Report
+from tautolog.client.admin.moves import Goal, MoveProgress, Outcome, Report
 from tautolog.client.admin.placement import Move
 from tautolog.client.cluster import Cluster
 from tautolog.client.link import CHANGE_MS, Link, connect
 from tautolog.common import text
 
 
-class Options(NamedTuple):
+class MoveOptions(NamedTuple):
     """The values of `move_options`."""
 
     dry_run: bool = False
@@ -51,7 +51,7 @@ def move_options(command: Callable[..., None]) -> Callable[..., None]:
     @click.option("--json", "as_json", is_flag=True, help="Print one JSON document.")
     @functools.wraps(command)
     def wrapped(**values: Any) -> None:
-        options = Options(*(values.pop(name) for name in Options._fields))
+        options = MoveOptions(*(values.pop(name) for name in MoveOptions._fields))
         command(options=options, **values)
 
     return wrapped
@@ -60,7 +60,7 @@ def move_options(command: Callable[..., None]) -> Callable[..., None]:
 @click.command()
 @move_options
 @cluster_options
-def balance(*, cluster: Cluster, options: Options) -> None:
+def balance(*, cluster: Cluster, options: MoveOptions) -> None:
     """Even out replicas and leaders, with few moves.
 
     The replicas of each partition are spread over the racks. After Ctrl-C, run the command again to continue.
@@ -73,7 +73,7 @@ def balance(*, cluster: Cluster, options: Options) -> None:
 @click.argument("ids", nargs=-1, required=True, type=click.IntRange(0, 2**31 - 1), metavar="ID…")
 @move_options
 @cluster_options
-def drain(ids: tuple[int, ...], *, cluster: Cluster, options: Options) -> None:
+def drain(ids: tuple[int, ...], *, cluster: Cluster, options: MoveOptions) -> None:
     """Move all replicas away from these brokers.
 
     The brokers may be down. Running ones are cordoned, so that new topics avoid them. Each partition keeps its number of replicas. After
@@ -89,7 +89,7 @@ def drain(ids: tuple[int, ...], *, cluster: Cluster, options: Options) -> None:
 @click.argument("factor", type=click.IntRange(1, 2**15 - 1), metavar="N")
 @move_options
 @cluster_options
-def replicate(factor: int, *, cluster: Cluster, options: Options) -> None:
+def replicate(factor: int, *, cluster: Cluster, options: MoveOptions) -> None:
     """Give each partition at least N replicas.
 
     Run it after a cluster has grown. It includes the internal topics for offsets, transactions and share groups, and removes no replica.
@@ -128,7 +128,7 @@ def moves(*, cluster: Cluster, wait: bool, cancel: bool, as_json: bool) -> None:
         printing.say("no partition is being moved")
 
 
-def reach(link: Link, goal: Goal, options: Options, reached: str | None) -> None:
+def reach(link: Link, goal: Goal, options: MoveOptions, reached: str | None) -> None:
     """Reach a goal or preview it, and print the outcome. `reached` is the last line after a real run."""
     size = None
     if options.dry_run:
@@ -170,10 +170,10 @@ def _progress() -> Iterator[Report]:
         yield lambda progress: status(_progress_text(progress))
 
 
-def _progress_text(progress: Progress) -> str:
+def _progress_text(progress: MoveProgress) -> str:
     """Describe a run.
 
-    >>> _progress_text(Progress(3, 40, 5 << 20, [4]))
+    >>> _progress_text(MoveProgress(3, 40, 5 << 20, [4]))
     'moved 3 of 40 partitions; the current moves lack 5.0 MB; waiting for broker 4, which is down'
     """
     parts = [f"moved {progress.done} of {printing.count(progress.total, 'partition')}"]

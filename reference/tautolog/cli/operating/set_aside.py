@@ -13,7 +13,7 @@ from tautolog.cli.remote import cluster_options
 from tautolog.client.cluster import Cluster
 
 if TYPE_CHECKING:
-    from tautolog.client.set_aside import Entry, SetAside
+    from tautolog.client.set_aside import SetAside, SetAsideEntry
 
 COLUMNS: Final = ("broker", "topic", "partition", "first_offset", "last_offset", "acknowledged", "why")
 
@@ -62,12 +62,14 @@ def set_aside(
     return VIOLATED if acts and not all(row["discarded"] for row in rows) else UNKNOWN if unasked else DONE
 
 
-def _row(entry: Entry) -> tuple[object, ...]:
+def _row(entry: SetAsideEntry) -> tuple[object, ...]:
     last_offset = None if entry.end_offset < 0 else entry.end_offset - 1
     return entry.broker, entry.topic, entry.partition, entry.first_offset, last_offset, entry.acknowledged, entry.why
 
 
-def _act(aside: SetAside, entry: Entry, directory: Path | None, *, discard: bool, quiet: bool) -> dict[str, Any]:
+def _act(
+    aside: SetAside, entry: SetAsideEntry, directory: Path | None, *, discard: bool, quiet: bool
+) -> dict[str, Any]:
     what = f"{entry.topic}:{entry.partition} from offset {entry.first_offset} on broker {entry.broker}"
     result: dict[str, Any] = {}
     if directory is not None:

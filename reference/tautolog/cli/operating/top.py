@@ -22,7 +22,7 @@ if TYPE_CHECKING:
     from rich.console import Group, RenderableType
     from rich.table import Table
 
-    from tautolog.client.reading.overview import Reader, Row
+    from tautolog.client.reading.overview import OverviewReader, Row
 
 TABLES: Final = {
     "brokers": ("broker", "address", "state", "leads", "replicas", "in_sync", "bytes", "rate"),
@@ -66,9 +66,9 @@ def top(*, cluster: Cluster, interval: float, metrics: list[tuple[str, int]], as
 
     A terminal is updated until Ctrl-C. A pipe gets the rows once, and each row begins with its kind.
     """
-    from tautolog.client.reading.overview import Reader
+    from tautolog.client.reading.overview import OverviewReader
 
-    with contextlib.closing(Reader(cluster, metrics)) as reader:
+    with contextlib.closing(OverviewReader(cluster, metrics)) as reader:
         summary = reader.read().summary
         if sys.stdout.isatty() and not as_json:
             _follow(reader, summary, interval)
@@ -84,7 +84,7 @@ def top(*, cluster: Cluster, interval: float, metrics: list[tuple[str, int]], as
         printing.problem(problem)
 
 
-def _follow(reader: Reader, summary: Row, interval: float) -> None:
+def _follow(reader: OverviewReader, summary: Row, interval: float) -> None:
     from rich.live import Live
 
     pause = min(1.0, interval)  # the first rates come early

@@ -71,8 +71,8 @@ def observing_options(command: Callable[..., Any]) -> Callable[..., Any]:
     )
     @functools.wraps(command)
     def wrapped(**options: Any) -> Any:
-        observing = Observing(
-            **{field.name: options.pop(field.name) for field in attrs.fields(Observing) if field.init}
+        observing = ObservingOptions(
+            **{field.name: options.pop(field.name) for field in attrs.fields(ObservingOptions) if field.init}
         )
         try:
             return command(observing=observing, **options)
@@ -83,7 +83,7 @@ def observing_options(command: Callable[..., Any]) -> Callable[..., Any]:
 
 
 @attrs.define
-class Observing:
+class ObservingOptions:
     """The values of the options."""
 
     log_level: str

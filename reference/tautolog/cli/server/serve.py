@@ -13,7 +13,7 @@ import click
 from tautolog.cli import errors, option_types, printing
 from tautolog.cli.addresses import parse_address
 from tautolog.cli.errors import BUG, DISK_FAILED, DONE, Usage
-from tautolog.cli.server.observing import Observing, observing_options
+from tautolog.cli.server.observing import ObservingOptions, observing_options
 from tautolog.client.config_files import read_settings
 from tautolog.common import values
 from tautolog.net.disk.directory import Refused
@@ -81,7 +81,7 @@ def serve(
     brokers: int | None,
     racks: str | None,
     remote_storage: str | None,
-    observing: Observing,
+    observing: ObservingOptions,
 ) -> int:
     """Run a broker for any Kafka client.
 
@@ -177,7 +177,7 @@ def store_url(text: str) -> str:
         raise Usage(f"--remote-storage: {error}") from None
 
 
-def ready(observing: Observing, place: Path, address: str) -> None:
+def ready(observing: ObservingOptions, place: Path, address: str) -> None:
     """Start the console, and print the address for clients."""
     observing.start_console(address)
     printing.line(f"tautolog: ready on {address} (data in {place})")

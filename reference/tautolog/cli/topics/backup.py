@@ -114,7 +114,7 @@ def restore(
         from tautolog.cli.topics import remote_restore
 
         assert remote_storage is not None
-        options = remote_restore.Options(
+        options = remote_restore.RestoreOptions(
             remote_storage, file, source, offsets, check, topic, replication_factor, configs_from, foreign
         )
         remote_restore.restore(cluster, options)

@@ -21,7 +21,7 @@ from tautolog.client.admin.groups import committed_offsets
 from tautolog.client.cluster import Cluster
 from tautolog.client.errors import ClientError, Failed, InvalidInput, Warn
 from tautolog.client.link import CHANGE_MS, connect
-from tautolog.client.reading.fetching import Fetched, Fetcher, Gaps
+from tautolog.client.reading.fetching import Fetched, Gaps, TopicReader
 from tautolog.client.reading.member import Member
 from tautolog.client.schemas.decoder import Decoder
 from tautolog.client.schemas.registry import RegistryFailed, Undecodable
@@ -109,7 +109,7 @@ def consume(
             last = None if follow else positions.by_index(ends)
             gaps = Gaps(cluster.warn)
             unreadable = gaps.report if group is None else _stop  # a commit would hide the batch from the group
-            fetcher = Fetcher(link, topic, last, committed=committed, unreadable=unreadable)
+            fetcher = TopicReader(link, topic, last, committed=committed, unreadable=unreadable)
             member = (
                 None
                 if group is None
@@ -200,7 +200,7 @@ class _Writer:
         self._out.flush()
 
 
-def _print(fetcher: Fetcher, member: Member | None, out: _Writer, warn: Warn, *, follow: bool) -> None:
+def _print(fetcher: TopicReader, member: Member | None, out: _Writer, warn: Warn, *, follow: bool) -> None:
     """Print until the end or the limit. A member commits each position, because control records are not printed."""
     waits_for = None
     while not out.full:
@@ -229,7 +229,7 @@ def _print(fetcher: Fetcher, member: Member | None, out: _Writer, warn: Warn, *,
             return
 
 
-def _finish(fetcher: Fetcher, member: Member | None, out: _Writer) -> None:
+def _finish(fetcher: TopicReader, member: Member | None, out: _Writer) -> None:
     out.flush()
     if member is not None:
         member.commit(fetcher.positions)

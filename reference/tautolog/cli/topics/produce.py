@@ -14,7 +14,7 @@ from tautolog.cli.remote import cluster_options, option_or_config, pair
 from tautolog.client import lines, nulls, positions, records
 from tautolog.client.cluster import Cluster
 from tautolog.client.errors import ClientError, InvalidInput, Warn
-from tautolog.client.sending import FLUSH_SECONDS, Sender
+from tautolog.client.sending import FLUSH_SECONDS, CountingSender
 
 ACKS: Final[dict[str, int]] = {"all": -1, "1": 1, "0": 0}
 
@@ -91,7 +91,7 @@ def produce(
         "max_block_ms": 10_000,
         "delivery_timeout_ms": int(FLUSH_SECONDS * 1000),
     }
-    with cluster.producer(**config) as producer, Sender(producer, cluster, topic).watched() as sender:
+    with cluster.producer(**config) as producer, CountingSender(producer, cluster, topic).watched() as sender:
         try:
             for record in outgoing:
                 place = record.partition if record.partition is not None else partition
@@ -107,7 +107,7 @@ def produce(
     printing.line(f"produced {printing.count(sender.done, 'record')} to {topic}")
 
 
-def _json_records(found: Iterator[tuple[int, str]], warn: Warn) -> Iterator[records.Outgoing]:
+def _json_records(found: Iterator[tuple[int, str]], warn: Warn) -> Iterator[records.NewRecord]:
     """Yield one record for each line. A doubtful timestamp gets a warning, because a copy of a topic must keep it."""
     warned = False
     for number, line in found:
@@ -119,16 +119,16 @@ def _json_records(found: Iterator[tuple[int, str]], warn: Warn) -> Iterator[reco
         yield record
 
 
-def _records(found: Iterator[tuple[int, bytes]], written: str | None) -> Iterator[records.Outgoing]:
+def _records(found: Iterator[tuple[int, bytes]], written: str | None) -> Iterator[records.NewRecord]:
     """Yield one record for each line. `written` is the key separator. With it, a blank line is no record."""
     if written is None:
-        yield from (records.Outgoing(None, line, []) for _, line in found)
+        yield from (records.NewRecord(None, line, []) for _, line in found)
         return
     separators = [records.unescaped(written), written.encode()]  # the first record tells if the backslash is meant
     for number, line in found:
         if separator := next((one for one in separators if one in line), None):
             separators = [separator]
             key, _, value = line.partition(separator)
-            yield records.Outgoing(key, value, [])
+            yield records.NewRecord(key, value, [])
         elif line.strip():
             raise InvalidInput(f"line {number}: the key separator '{written}' is missing")

@@ -17,13 +17,13 @@ from tautolog.client.errors import Failed
 from tautolog.client.link import connect
 from tautolog.client.remote_restore import copying, description, restoring
 from tautolog.client.remote_restore.bucket import Bucket
-from tautolog.client.remote_restore.description import NO_END, Description, Offsets
+from tautolog.client.remote_restore.description import NO_END, Description, OffsetRange
 from tautolog.core.metadata import names
 
 _NAMED: Final = 20
 
 
-class Options(NamedTuple):
+class RestoreOptions(NamedTuple):
     """The options of the command. `configs_from` gets the saved configs, and returns those of the new topic."""
 
     url: str
@@ -37,7 +37,7 @@ class Options(NamedTuple):
     foreign: bool = False
 
 
-def restore(cluster: Cluster, options: Options) -> None:
+def restore(cluster: Cluster, options: RestoreOptions) -> None:
     """Restore the topic, or only check its objects."""
     for name in filter(None, (options.topic, options.new_name)):
         if problem := names.problem(name):
@@ -75,7 +75,9 @@ def restore(cluster: Cluster, options: Options) -> None:
         _warn_of_retention(cluster, name, found)
 
 
-async def _run(cluster: Cluster, options: Options, bucket: Bucket, limits: dict[int, Offsets]) -> Description:
+async def _run(
+    cluster: Cluster, options: RestoreOptions, bucket: Bucket, limits: dict[int, OffsetRange]
+) -> Description:
     with printing.status() as show:
 
         def progress(done: int, total: int) -> None:
@@ -86,7 +88,7 @@ async def _run(cluster: Cluster, options: Options, bucket: Bucket, limits: dict[
                 await copying.copy(bucket, found, None, "", progress)
                 return
             factor = options.replication_factor or found.state.replication_factor
-            wanted = restoring.Wanted(
+            wanted = restoring.RestoredTopic(
                 options.new_name or options.topic, factor, options.configs_from(found.state.configs)
             )
             await restoring.restore(cluster, bucket, found, wanted, progress)
@@ -99,16 +101,16 @@ def _some(texts: list[str], separator: str) -> str:
     return separator.join(texts[:_NAMED]) + (f" and {len(texts) - _NAMED} more" if len(texts) > _NAMED else "")
 
 
-def _offsets(text: str) -> tuple[int, Offsets]:
+def _offsets(text: str) -> tuple[int, OffsetRange]:
     """Read a value of `--offsets`.
 
     >>> _offsets("2:100:500")
-    (2, Offsets(start=100, end=500))
+    (2, OffsetRange(start=100, end=500))
     """
     found = re.fullmatch("([0-9]{1,9}):([0-9]{0,18}):([0-9]{0,18})", text)
     if found is None or int(found[2] or 0) > int(found[3] or NO_END):
         raise Usage(f"--offsets {text}: write PARTITION:START:END, such as 0:5000: or 0::5000")
-    return int(found[1]), Offsets(int(found[2] or 0), int(found[3] or NO_END))
+    return int(found[1]), OffsetRange(int(found[2] or 0), int(found[3] or NO_END))
 
 
 def _warn_of_retention(cluster: Cluster, name: str, found: Description) -> None:

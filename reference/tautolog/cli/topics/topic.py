@@ -6,7 +6,7 @@ import click
 
 from tautolog.cli import printing
 from tautolog.cli.errors import Usage
-from tautolog.cli.operating.moves import Options, move_options, reach
+from tautolog.cli.operating.moves import MoveOptions, move_options, reach
 from tautolog.cli.remote import cluster_options, pairs
 from tautolog.client import positions
 from tautolog.client.admin import moves, topics
@@ -120,7 +120,7 @@ def alter(
     configs: tuple[str, ...],
     dropped: tuple[str, ...],
     factor: int | None,
-    options: Options,
+    options: MoveOptions,
 ) -> None:
     """Change the configs, the partitions or the replicas of NAME.
 
@@ -137,7 +137,7 @@ def alter(
         return
     if not others:
         raise Usage("topic alter changes nothing: give --partitions, --config, --delete-config or --replication-factor")
-    if options != Options():
+    if options != MoveOptions():
         raise Usage("--dry-run, --throttle, --at-once and --json need --replication-factor")
     with connect(cluster, CHANGE_MS) as link:
         positions.partitions_of(link, name)

@@ -13,7 +13,7 @@ from tautolog.cli import option_types, printing
 from tautolog.cli.errors import Usage
 from tautolog.cli.remote import cluster_options
 from tautolog.client.admin import transactions
-from tautolog.client.admin.transactions import OpenInPartition, Transaction
+from tautolog.client.admin.transactions import DescribedTransaction, OpenInPartition
 from tautolog.client.cluster import Cluster
 from tautolog.client.link import CHANGE_MS, connect
 
@@ -113,7 +113,7 @@ def _seconds_since(time_ms: int | None) -> int | None:
     return None if time_ms is None or time_ms < 0 else max(0, int(time.time() - time_ms / 1000))
 
 
-def _document(one: Transaction) -> dict[str, object]:
+def _document(one: DescribedTransaction) -> dict[str, object]:
     return {
         "transactional_id": one.transactional_id,
         "state": one.state,
@@ -126,7 +126,7 @@ def _document(one: Transaction) -> dict[str, object]:
     }
 
 
-def _show(found: Sequence[Transaction], *, as_json: bool) -> None:
+def _show(found: Sequence[DescribedTransaction], *, as_json: bool) -> None:
     if as_json:
         printing.show_json([_document(one) for one in found])
     else:

@@ -21,9 +21,9 @@ from tautolog.client.cluster import Cluster
 from tautolog.client.dead_letter import DeadLetter
 from tautolog.client.errors import Failed
 from tautolog.client.link import CHANGE_MS, connect
-from tautolog.client.reading.dead_letters import Selection
+from tautolog.client.reading.dead_letters import LetterSelection
 from tautolog.client.reading.fetching import Gaps
-from tautolog.client.redriving import Redrive, Refused, Sources, send_back
+from tautolog.client.redriving import NotRedrivable, Redrive, Sources, send_back
 
 COLUMNS: Final = ("partition", "offset", "source", "group", "attempts", "key", "reason")
 
@@ -38,7 +38,7 @@ def selection(command: Callable[..., Any]) -> Callable[..., Any]:
             if not equals:
                 raise Usage(f"--filter {text!r} is not FIELD=PATTERN")
             wanted[name] = pattern
-        selected = Selection(offset, partition, wanted, Gaps(printing.problem))
+        selected = LetterSelection(offset, partition, wanted, Gaps(printing.problem))
         command(*args, selected=selected, **kwargs)
         selected.gaps.fail_if_any()
 
@@ -70,7 +70,7 @@ def dead_letters() -> None:
 @click.argument("topic")
 @selection
 @cluster_options
-def list_(topic: str, *, cluster: Cluster, selected: Selection, as_json: bool) -> None:
+def list_(topic: str, *, cluster: Cluster, selected: LetterSelection, as_json: bool) -> None:
     """List the dead letters in TOPIC.
 
     The columns are partition, offset, source, group, attempts, key and reason.
@@ -87,7 +87,7 @@ def list_(topic: str, *, cluster: Cluster, selected: Selection, as_json: bool) -
 @click.argument("topic")
 @selection
 @cluster_options
-def show(topic: str, *, cluster: Cluster, selected: Selection, as_json: bool) -> None:
+def show(topic: str, *, cluster: Cluster, selected: LetterSelection, as_json: bool) -> None:
     """Show dead letters of TOPIC with value and headers."""
     for letter in selected.read(cluster, topic):
         if as_json:
@@ -120,7 +120,7 @@ def redrive(
     topic: str,
     *,
     cluster: Cluster,
-    selected: Selection,
+    selected: LetterSelection,
     as_json: bool,
     everything: bool,
     rate: float | None,
@@ -167,7 +167,7 @@ def _checked(letters: Iterator[DeadLetter], sources: Sources, refused: list[str]
             continue
         try:
             yield sources.check(letter)
-        except Refused as error:
+        except NotRedrivable as error:
             printing.problem(error.message)
             refused.append(letter.place)
 

@@ -16,7 +16,7 @@ from tautolog.client.admin.placement import Move
 from tautolog.client.errors import Failed
 from tautolog.client.link import Link
 from tautolog.client.reading import own_problems, partitions
-from tautolog.client.reading.partitions import Partition, View
+from tautolog.client.reading.partitions import PartitionState, View
 from tautolog.core.runtime.problems import LOST
 from tautolog.protocol.topic_partition import TopicPartition
 
@@ -63,7 +63,7 @@ def _with_losses(link: Link, view: View) -> set[TopicPartition]:
     return {at for one in own_problems.read(link, view) if one.kind in LOST.values() for at in one.partitions}
 
 
-def _move(partition: Partition, view: View, takers: list[int], load: Counter[int]) -> Move | None:
+def _move(partition: PartitionState, view: View, takers: list[int], load: Counter[int]) -> Move | None:
     """Put the one of `takers` with the fewest replicas in the place of the first replica."""
     if any(node_id in view.running for node_id in partition.replicas):
         return None

@@ -159,7 +159,7 @@ class Replicate:
         return len(move.before) < self.factor
 
 
-class Progress(NamedTuple):
+class MoveProgress(NamedTuple):
     """The partitions of a run, the bytes that its current moves still lack, and the brokers that they wait for."""
 
     done: int
@@ -168,7 +168,7 @@ class Progress(NamedTuple):
     down: list[int]
 
 
-Report = Callable[[Progress], None]
+Report = Callable[[MoveProgress], None]
 
 
 class Outcome(NamedTuple):
@@ -355,7 +355,7 @@ class _Mover:
             down = sorted({node_id for move in left for node_id in move.after} - set(running))
             done = len(self.done) + len(batch) - len(left)
             lacking = len(left), _bytes_left(space, left)
-            self._report(Progress(done, self.total, lacking[1], down))
+            self._report(MoveProgress(done, self.total, lacking[1], down))
             if least is None or lacking < least:
                 least, since = lacking, time.monotonic()
             elif time.monotonic() - since >= STALL_SECONDS:
@@ -367,7 +367,7 @@ class _Mover:
             time.sleep(pause)
             pause = min(2 * pause, longest)
         self.done += batch
-        self._report(Progress(len(self.done), self.total, 0, []))
+        self._report(MoveProgress(len(self.done), self.total, 0, []))
 
     def _confirm(self, batch: Sequence[Move]) -> None:
         """Wait until the metadata shows the targets, because the next plan reads it. A cancelled move must not start again."""
@@ -414,7 +414,7 @@ def _cleaning_up(link: Link, mover: _Mover) -> Iterator[None]:
 
 def _remove_throttle(link: Link) -> bool:
     """Remove the throttle of the commands if no partition is moving. A broker that is down keeps its rate."""
-    throttled: dict[int, throttles.Rates] = {}
+    throttled: dict[int, throttles.ThrottleRates] = {}
     for node_id in _running(link):
         with suppress(Unanswered):  # the metadata lists a dead broker until its session ends
             throttled |= throttles.rates(link, [node_id])

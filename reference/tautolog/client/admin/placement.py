@@ -220,7 +220,7 @@ class _Layout:
             return keeps_racks and self._fits(partition, taker)
 
         partitions = [move.topic_partition for move in self.moves()] if only_new else list(self.replicas)
-        _Evening(self._load, self._brokers, partitions, allowed, self._replace).run()
+        _LoadBalancer(self._load, self._brokers, partitions, allowed, self._replace).run()
 
     def even_out_leaders(self, partitions: Collection[TopicPartition]) -> None:
         """Change which replica of these partitions is the first."""
@@ -235,7 +235,7 @@ class _Layout:
             replicas = self.replicas[partition]
             replicas[replicas.index(taker)], replicas[0] = giver, taker
 
-        _Evening(load, self._brokers, list(partitions), allowed, move).run()
+        _LoadBalancer(load, self._brokers, list(partitions), allowed, move).run()
 
 
 class _Load:
@@ -261,7 +261,7 @@ class _Load:
         self.count(partition, taker, 1)
 
 
-class _Evening:
+class _LoadBalancer:
     """Shifts load until no broker can pass any to one that has at least two less.
 
     If the fullest broker has nothing that an empty one may take, a chain can help: it gives to a third broker, which gives another
@@ -282,7 +282,7 @@ class _Evening:
         self._partitions = partitions
         self._allowed = allowed
         self._move = move
-        self._offers: dict[tuple[int, int], _Offers] = {}
+        self._offers: dict[tuple[int, int], _MovablePartitions] = {}
 
     def run(self) -> None:
         """Take all steps."""
@@ -314,10 +314,10 @@ class _Evening:
                     givers.append(taker)
                     yield taker, found[taker]
 
-    def _offers_of(self, giver: int, taker: int) -> _Offers:
+    def _offers_of(self, giver: int, taker: int) -> _MovablePartitions:
         if (giver, taker) not in self._offers:
             by_topic = self._load.by_topic
-            offers = self._offers[giver, taker] = _Offers(
+            offers = self._offers[giver, taker] = _MovablePartitions(
                 lambda partition: self._allowed(partition, giver, taker),
                 lambda topic: by_topic[topic, taker] - by_topic[topic, giver],
             )
@@ -332,7 +332,7 @@ class _Evening:
             offers.add(step[0])
 
 
-class _Offers:
+class _MovablePartitions:
     """The partitions that one broker may give to another. A search through all of them for each step would take quadratic time.
 
     The topic with the lowest `rank` comes first. Entries get out of date, so `best` checks them again.

@@ -15,10 +15,10 @@ from tautolog.client import health
 from tautolog.client.admin import configs, visibility
 from tautolog.client.cluster import Cluster
 from tautolog.client.errors import Failed, InvalidInput
-from tautolog.client.health import Problem, Severity
+from tautolog.client.health import HealthProblem, Severity
 from tautolog.client.link import Link, Unanswered, Unsupported, connect
 from tautolog.client.reading import partitions, quorum
-from tautolog.client.reading.partitions import NOBODY, Partition
+from tautolog.client.reading.partitions import NOBODY, PartitionState
 from tautolog.common.text import count
 from tautolog.core.metadata.acls import ResourceType
 from tautolog.core.quorum.standing import Quorum, majority
@@ -27,11 +27,11 @@ LASTING = frozenset({"only-replicas", "too-few-voters", "not-checked"})
 """These kinds do not end by themselves, so waiting for them is useless."""
 
 
-def objections(link: Link, leaving: Collection[int]) -> list[Problem]:
+def objections(link: Link, leaving: Collection[int]) -> list[HealthProblem]:
     """Return what speaks against a stop of all these nodes, the worst first. With only warnings, they can stop."""
     view = partitions.look(link)
     known = set(view.brokers).union(*(one.replicas for one in view.partitions))
-    found: list[Problem] = []
+    found: list[HealthProblem] = []
     try:
         if view.controller == NOBODY:
             raise Unanswered("no controller")  # noqa: TRY301  # the same as a controller that ends meanwhile
@@ -45,21 +45,23 @@ def objections(link: Link, leaving: Collection[int]) -> list[Problem]:
         found.append(health.NO_CONTROLLER)
     except Failed as error:
         advice = "use a user with the permission Describe on the cluster"
-        found.append(Problem(Severity.UNKNOWN, "not-checked", f"the voters are not checked: {error}", advice))
+        found.append(HealthProblem(Severity.UNKNOWN, "not-checked", f"the voters are not checked: {error}", advice))
     if hidden := visibility.hidden(link, ResourceType.TOPIC):
         advice = "use a user with the permission Describe on all topics"
-        found.append(Problem(Severity.UNKNOWN, "not-checked", f"some partitions are not checked: {hidden}", advice))
+        found.append(
+            HealthProblem(Severity.UNKNOWN, "not-checked", f"some partitions are not checked: {hidden}", advice)
+        )
     affected = [one for one in view.partitions if not set(leaving).isdisjoint(one.in_sync)]
     topics = sorted({one.topic for one in affected})
     minimums = configs.min_insync_replicas(link, topics)
     if topics and not minimums:
         text, advice = f"{configs.MIN_INSYNC} is not checked", "use a user with the permission DescribeConfigs"
-        found.append(Problem(Severity.UNKNOWN, "not-checked", text, advice))
+        found.append(HealthProblem(Severity.UNKNOWN, "not-checked", text, advice))
     found += of_partitions(affected, leaving, set(view.running) - link.silent, minimums)
     return sorted(found, key=lambda problem: list(Severity).index(problem.severity))
 
 
-def of_quorum(found: Quorum, leaving: Collection[int]) -> Iterator[Problem]:
+def of_quorum(found: Quorum, leaving: Collection[int]) -> Iterator[HealthProblem]:
     """The loss of the majority. A voter that does not count now can always stop."""
     counting = {node_id for node_id, voter in found.voters.items() if voter.follows}
     left, needed = counting.difference(leaving), majority(len(found.voters))
@@ -67,18 +69,18 @@ def of_quorum(found: Quorum, leaving: Collection[int]) -> Iterator[Problem]:
         text = f"only {len(left)} of {count(len(found.voters), 'voter')} would count, so there would be no controller"
         if len(found.voters.keys() - leaving) < needed:
             advice = "stop fewer nodes, or first add voters: tautolog cluster voters add ID"
-            yield Problem(Severity.ERROR, "too-few-voters", text, advice, tuple(sorted(counting - left)))
+            yield HealthProblem(Severity.ERROR, "too-few-voters", text, advice, tuple(sorted(counting - left)))
         else:
             awaited = tuple(sorted(found.voters.keys() - counting - set(leaving)))
             advice = f"wait until these voters run and count: {health.ids(awaited)}"
-            yield Problem(Severity.ERROR, "lost-majority", text, advice, awaited)
+            yield HealthProblem(Severity.ERROR, "lost-majority", text, advice, awaited)
 
 
 def of_partitions(
-    found: Sequence[Partition], leaving: Collection[int], running: Collection[int], minimums: Mapping[str, int]
-) -> Iterator[Problem]:
+    found: Sequence[PartitionState], leaving: Collection[int], running: Collection[int], minimums: Mapping[str, int]
+) -> Iterator[HealthProblem]:
     """The partitions that would go offline or refuse writes. A topic that needs all its replicas for a write gives only a warning."""
-    groups: dict[str, list[Partition]] = {}
+    groups: dict[str, list[PartitionState]] = {}
     for one in found:
         staying = set(one.replicas).difference(leaving)
         left = staying.intersection(one.in_sync, running)
@@ -100,8 +102,8 @@ def of_partitions(
 
 
 def wait(
-    cluster: Cluster, leaving: Collection[int], seconds: float, seen: Callable[[list[Problem]], None]
-) -> list[Problem]:
+    cluster: Cluster, leaving: Collection[int], seconds: float, seen: Callable[[list[HealthProblem]], None]
+) -> list[HealthProblem]:
     """Check until nothing is left that time can mend, or until the time is over. `seen` gets the earlier objections."""
     deadline = time.monotonic() + seconds
     while True:

@@ -24,7 +24,7 @@ OWN_ENTRIES: Final = "2147483647:0"
 """In a list, the entries of a command follow this one."""
 
 
-class Rates(NamedTuple):
+class ThrottleRates(NamedTuple):
     """The rates that are set on one broker, by their names. A rate is None if the broker does not show it."""
 
     own: dict[str, int | None]
@@ -32,7 +32,7 @@ class Rates(NamedTuple):
     others: list[str]
 
 
-def rates(link: Link, running: Iterable[int]) -> dict[int, Rates]:
+def rates(link: Link, running: Iterable[int]) -> dict[int, ThrottleRates]:
     """Return the rates of each throttled broker, in bytes a second."""
     found = {}
     for node_id in running:
@@ -45,7 +45,7 @@ def rates(link: Link, running: Iterable[int]) -> dict[int, Rates]:
         }
         others = [name for name in RATES if name in given and name not in own]
         if own or others:
-            found[node_id] = Rates(own, others)
+            found[node_id] = ThrottleRates(own, others)
     return found
 
 
@@ -71,7 +71,7 @@ def apply(link: Link, moves: Collection[Move], rate: int | None, running: Collec
     configs.change_topics(link, changes)
 
 
-def remove(link: Link, throttled: Mapping[int, Rates]) -> bool:
+def remove(link: Link, throttled: Mapping[int, ThrottleRates]) -> bool:
     """Remove what commands have added to the lists of all topics, and then their rates. Return whether there was any."""
     topics = [topic.name for topic in link.metadata().topics if topic.name]
     changes: dict[str, dict[str, str | None]] = {}

@@ -42,7 +42,7 @@ OPEN: Final = ONGOING, "PrepareCommit", "PrepareAbort", "PrepareEpochFence"
 """The states in which a transaction holds up `read_committed` consumers."""
 
 
-class Transaction(NamedTuple):
+class DescribedTransaction(NamedTuple):
     """The current or last transaction of a transactional id. `started_ms` is None unless it is open."""
 
     transactional_id: str
@@ -67,7 +67,7 @@ class OpenInPartition(NamedTuple):
     last_timestamp_ms: int
 
 
-def listed(link: Link, *, only_open: bool) -> list[Transaction]:
+def listed(link: Link, *, only_open: bool) -> list[DescribedTransaction]:
     """Return the transactions of all coordinators, ordered by id. Fails if one is missing, because the list would be incomplete."""
     metadata = link.metadata([TRANSACTIONS_TOPIC])
     if NOBODY in partitions.leaders(metadata).values():
@@ -88,7 +88,7 @@ def listed(link: Link, *, only_open: bool) -> list[Transaction]:
     return sorted({one.transactional_id: one for one in found if one.state in OPEN or not only_open}.values())
 
 
-def describe(link: Link, name: str) -> Transaction:
+def describe(link: Link, name: str) -> DescribedTransaction:
     """Return the transaction of a transactional id."""
     # FindCoordinator would create the internal topic, and a question should change nothing.
     if link.metadata([TRANSACTIONS_TOPIC]).topics[0].error_code == ErrorCode.UNKNOWN_TOPIC_OR_PARTITION:
@@ -107,7 +107,7 @@ def describe(link: Link, name: str) -> Transaction:
     return _transaction(_patiently(link, f"transactional id {name}", ask), node_id)
 
 
-def abort(link: Link, name: str) -> Transaction:
+def abort(link: Link, name: str) -> DescribedTransaction:
     """Abort the open transaction of this id, fence its producer, and wait for the end. Return the transaction as it was."""
     found = describe(link, name)
     if found.state != ONGOING:
@@ -212,8 +212,8 @@ def _open_in(link: Link, leaders: dict[TopicPartition, int]) -> list[OpenInParti
     return sorted(found)
 
 
-def _transaction(one: Any, coordinator: int) -> Transaction:
-    return Transaction(
+def _transaction(one: Any, coordinator: int) -> DescribedTransaction:
+    return DescribedTransaction(
         one.transactional_id,
         one.transaction_state,
         one.producer_id,

@@ -12,12 +12,12 @@ from tautolog.client.cluster import Cluster
 from tautolog.client.dead_letter import DeadLetter
 from tautolog.client.errors import Failed, InvalidInput
 from tautolog.client.link import CHANGE_MS, connect
-from tautolog.client.reading.fetching import Fetcher, Gaps
+from tautolog.client.reading.fetching import Gaps, TopicReader
 from tautolog.common.text import count
 
 
 @frozen
-class Selection:
+class LetterSelection:
     """The selected dead letters of a topic. `filters` has a pattern for each field."""
 
     offset: int | None
@@ -47,7 +47,7 @@ class Selection:
     ) -> Iterator[DeadLetter]:
         foreign = 0
         with connect(cluster, CHANGE_MS) as link:
-            fetcher = Fetcher(link, topic, ends, committed=True, unreadable=self.gaps.report)
+            fetcher = TopicReader(link, topic, ends, committed=True, unreadable=self.gaps.report)
             for record in fetcher.read(starts):
                 letter = DeadLetter.of(record)
                 if letter is None:

@@ -63,7 +63,7 @@ class Gaps:
             raise self._kind(f"the result is incomplete, because {self._count} of the batches cannot be read")
 
 
-class Fetcher:
+class TopicReader:
     """Reads the partitions in `positions`, up to `ends` or without end. It follows a change of the leader.
 
     A position is always the offset after the last record that was yielded, so a caller can stop at any record and commit it.

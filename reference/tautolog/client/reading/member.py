@@ -1,4 +1,4 @@
-"""Reads as a member of a consumer group: kafka-python takes part in the group, and a `Fetcher` reads the records."""
+"""Reads as a member of a consumer group: kafka-python takes part in the group, and a `TopicReader` reads the records."""
 
 from __future__ import annotations
 

@@ -64,7 +64,7 @@ class Rates:
         return {key: (now - before[key]) / passed for key, now in counters.items() if before.get(key, now + 1) <= now}
 
 
-class Reader:
+class OverviewReader:
     """Reads one cluster. `metrics` are the addresses of `serve --metrics`."""
 
     def __init__(self, cluster: Cluster, metrics: Sequence[tuple[str, int]] = ()) -> None:

@@ -35,7 +35,7 @@ AT_ONCE: Final = 1000
 
 
 @attrs.frozen
-class Partition:
+class PartitionState:
     """One partition. `lag` has the number of missing records of each follower."""
 
     topic: str
@@ -63,7 +63,7 @@ class View:
     cluster_id: str | None
     controller: int
     brokers: dict[int, Any]
-    partitions: list[Partition]
+    partitions: list[PartitionState]
     fenced: dict[int, tuple[str, int]] = attrs.field(factory=dict)
     """The addresses of the brokers that are registered, but get no clients."""
 
@@ -119,7 +119,7 @@ def look(link: Link) -> View:
             if node_id != state.leader_id:
                 own = ends.get(node_id, {}).get(partition)
                 lag[node_id] = None if own is None or end is None else max(0, end - own)
-        partitions.append(Partition(*partition, state.leader_id, state.replica_nodes, state.isr_nodes, lag))
+        partitions.append(PartitionState(*partition, state.leader_id, state.replica_nodes, state.isr_nodes, lag))
     return View(metadata.cluster_id, _controller(link, metadata), brokers, partitions, fenced)
 
 

@@ -58,7 +58,7 @@ class Query(NamedTuple):
     after: dict[int, int] | None = None
 
 
-class Decoding(NamedTuple):
+class DecodedField(NamedTuple):
     """A key or a value that names a schema: its JSON in `text`, or an `error`. `registry_failed` says that the record is not to blame."""
 
     text: str = ""
@@ -81,7 +81,7 @@ class Found(NamedTuple):
     headers: list[tuple[str, bytes | None]]
     size: int
     cut: bool
-    decoded: tuple[tuple[str, Decoding], ...] = ()
+    decoded: tuple[tuple[str, DecodedField], ...] = ()
     """For "key" and "value", if they name a schema."""
 
 
@@ -239,15 +239,15 @@ class Search:
                 decoded.append((part, one._replace(text=one.text[:SHOWN_BYTES], cut=len(one.text) > SHOWN_BYTES)))
         return _found(self._query.topic, index, record)._replace(decoded=tuple(decoded))
 
-    def _decode(self, decode: Callable[..., Decoded | None], data: bytes | None, record: Record) -> Decoding | None:
+    def _decode(self, decode: Callable[..., Decoded | None], data: bytes | None, record: Record) -> DecodedField | None:
         try:
             found = decode(data, record.headers)
         except Undecodable as error:
-            return Decoding(error=error.message)
+            return DecodedField(error=error.message)
         except RegistryFailed as error:
             self._problems[f"some records are not decoded, and a filter may miss them: {error.message}"] = None
-            return Decoding(error=error.message, registry_failed=True)
-        return found and Decoding(found.json, schema=found.schema_id, format=found.format)
+            return DecodedField(error=error.message, registry_failed=True)
+        return found and DecodedField(found.json, schema=found.schema_id, format=found.format)
 
     def _merge(self, scan: _Scan) -> None:
         """Add the matches to the page. A match that does not fit is left for the next page, with all that follows it."""

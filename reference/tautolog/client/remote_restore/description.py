@@ -46,14 +46,14 @@ class Loss(Failed):
         self.start = start
 
 
-class Offsets(NamedTuple):
+class OffsetRange(NamedTuple):
     """Restore only the records from `start` on, in the segments that end at `end` or before."""
 
     start: int = 0
     end: int = NO_END
 
 
-class Source(NamedTuple):
+class SourceTopic(NamedTuple):
     """One topic of one cluster. `name` is `CLUSTER/TOPIC_ID`, as in the keys."""
 
     name: str
@@ -77,7 +77,7 @@ class Description(NamedTuple):
     foreign: int
 
 
-async def find(bucket: Bucket, topic: str, wanted: str | None) -> Source:
+async def find(bucket: Bucket, topic: str, wanted: str | None) -> SourceTopic:
     """Return the only topic with this name, or the one of the cluster or the `CLUSTER/TOPIC_ID` in `wanted`."""
     found, undescribed = [], []
     for cluster in await bucket.folders(""):
@@ -85,9 +85,9 @@ async def find(bucket: Bucket, topic: str, wanted: str | None) -> Source:
             folder = f"{cluster}/{topic}/{topic_id}"
             objects = await bucket.objects(folder) if re.fullmatch("[0-9a-f]{32}", topic_id) else []
             if any(keys.state_of(one.key) is not None for one in objects):
-                found.append(Source(f"{cluster}/{topic_id}", folder, objects))
+                found.append(SourceTopic(f"{cluster}/{topic_id}", folder, objects))
             elif any(keys.upload_of(one.key) for one in objects):
-                undescribed.append(Source(f"{cluster}/{topic_id}", folder, objects))
+                undescribed.append(SourceTopic(f"{cluster}/{topic_id}", folder, objects))
     # An unfinished restore has no states either, so such a folder counts only if it is named, or there is no other one.
     found += [one for one in undescribed if not found or wanted == one.name]
     if not found:
@@ -100,7 +100,7 @@ async def find(bucket: Bucket, topic: str, wanted: str | None) -> Source:
     return chosen[0]
 
 
-def _summary(source: Source) -> str:
+def _summary(source: SourceTopic) -> str:
     written = time.gmtime(max(one.modified_ms for one in source.objects) // 1000)
     size = sum(one.size for one in source.objects)
     return f"{size / 1e6:.1f} MB, last written at {time.strftime('%Y-%m-%d %H:%M:%S', written)} UTC"
@@ -110,7 +110,7 @@ async def follow(
     bucket: Bucket,
     topic: str,
     wanted: str | None,
-    limits: Mapping[int, Offsets],
+    limits: Mapping[int, OffsetRange],
     use: Callable[[Description], Awaitable[None]],
     *,
     foreign: bool = False,
@@ -138,7 +138,7 @@ async def follow(
 
 
 async def describe(
-    bucket: Bucket, source: Source, limits: Mapping[int, Offsets], *, foreign: bool = False
+    bucket: Bucket, source: SourceTopic, limits: Mapping[int, OffsetRange], *, foreign: bool = False
 ) -> Description:
     """Read the description of a topic. Raises `Failed` if a part of it is missing or damaged.
 
@@ -202,9 +202,9 @@ async def describe(
     for index in range(count):
         state = states.get(index)
         chosen = _of_one_cluster(marks[index], disowned[index], foreign=foreign)
-        log = await _log(bucket, index, state, chosen, limits.get(index, Offsets()))
+        log = await _log(bucket, index, state, chosen, limits.get(index, OffsetRange()))
         logs.append(log)
-        if state is not None and not (foreign and disowned[index]) and limits.get(index, Offsets()).end == NO_END:
+        if state is not None and not (foreign and disowned[index]) and limits.get(index, OffsetRange()).end == NO_END:
             _require_end(index, state, log)
             later = [name for name in uploads[index] - disowned[index] if name.base_offset >= log.end_offset]
             if bases := [name.base_offset for name in later if name.leader_epoch >= state.removed_below_epoch]:
@@ -223,7 +223,7 @@ def _of_one_cluster(marks: list[str], disowned: set[keys.UploadName], *, foreign
     return [key for key, name in names.items() if (foreign if name in disowned else name.base_offset < fork)]
 
 
-def _require_states(source: Source, count: int, described: set[int], beyond: list[int]) -> None:
+def _require_states(source: SourceTopic, count: int, described: set[int], beyond: list[int]) -> None:
     """`count` is from the store, so nothing here grows with it."""
     missing = [*islice((index for index in range(count) if index not in described), _NAMED), *beyond][:_NAMED]
     if missing:
@@ -261,7 +261,7 @@ async def still_unmarked(bucket: Bucket, description: Description) -> dict[int, 
     return left
 
 
-async def _log(bucket: Bucket, index: int, state: State | None, marks: list[str], limits: Offsets) -> RemoteLog:
+async def _log(bucket: Bucket, index: int, state: State | None, marks: list[str], limits: OffsetRange) -> RemoteLog:
     """Until a partition has described its start, it begins with its first segment."""
     start = -1 if state is None else state.start_offset
     removed_below_epoch = 0 if state is None else state.removed_below_epoch

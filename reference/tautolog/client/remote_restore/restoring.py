@@ -32,7 +32,7 @@ from tautolog.protocol.messages.create_topics import (
 CREATE_TOPICS: Final = Api(api_keys.CREATE_TOPICS, 7, 7)
 
 
-class Wanted(NamedTuple):
+class RestoredTopic(NamedTuple):
     """The new topic."""
 
     name: str
@@ -41,7 +41,7 @@ class Wanted(NamedTuple):
 
 
 async def restore(
-    cluster: Cluster, source: Bucket, description: Description, wanted: Wanted, progress: copying.Progress
+    cluster: Cluster, source: Bucket, description: Description, wanted: RestoredTopic, progress: copying.Progress
 ) -> None:
     """Create the topic with the segments of the description. Raises `ClientError`."""
     logs = copying.copied_logs(description)

@@ -21,7 +21,7 @@ from tautolog.protocol.errors import ErrorCode
 from tautolog.protocol.messages._base import ZERO_UUID, Message
 from tautolog.protocol.messages.list_offsets import ListOffsetsPartition, ListOffsetsRequest, ListOffsetsTopic
 from tautolog.protocol.messages.metadata import MetadataRequest, MetadataRequestTopic, MetadataResponseTopic
-from tautolog.worker.connections.connection import Address, Connection
+from tautolog.worker.connections.connection import Address, BrokerConnection
 from tautolog.worker.connections.refusals import AnswerError, NoAnswerError, RefusedError, describe, topic_error
 
 log = logging.getLogger("tautolog.worker")
@@ -50,7 +50,7 @@ class Topic(NamedTuple):
     leaders: dict[int, Leader]
 
 
-class Cluster:
+class ClusterView:
     """The connections of a worker, and the answers about the topics `names`.
 
     Attributes:
@@ -77,7 +77,7 @@ class Cluster:
         self._bootstrap = [Address(host.strip("[]"), int(port)) for host, _, port in parts]
         self._answering: list[Address] = []
         self._deleted: set[bytes] = set()
-        self._connections: dict[tuple[Address, int], Connection] = {}
+        self._connections: dict[tuple[Address, int], BrokerConnection] = {}
         self._occupied: set[tuple[Address, int]] = set()  # by a request that waits at the broker
         self._warned: dict[str, float] = {}
 
@@ -156,7 +156,7 @@ class Cluster:
     async def _ask(self, address: Address, api: Api, request: Message, wait: float | None = None) -> tuple[int, Any]:
         key = address, next(n for n in itertools.count(1) if (address, n) not in self._occupied) if wait else 0
         if key not in self._connections:
-            self._connections[key] = Connection(address, self.settings)
+            self._connections[key] = BrokerConnection(address, self.settings)
         seconds = self.settings["request_timeout_ms"] / 1000
         if wait:
             self._occupied.add(key)

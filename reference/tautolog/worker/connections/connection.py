@@ -36,7 +36,7 @@ class UnsupportedError(AnswerError):
     """The broker has none of these versions of a request."""
 
 
-class Connection:
+class BrokerConnection:
     """Sends requests to the broker at `address`. `settings` has the names of aiokafka."""
 
     def __init__(self, address: Address, settings: Mapping[str, Any]) -> None:

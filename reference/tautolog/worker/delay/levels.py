@@ -16,7 +16,7 @@ from typing import NamedTuple
 
 from aiokafka import TopicPartition
 
-from tautolog.worker.connections.cluster import Cluster, Topic
+from tautolog.worker.connections.cluster import ClusterView, Topic
 from tautolog.worker.delay import envelope
 from tautolog.worker.message import Message
 from tautolog.worker.reading.backlog import Backlog
@@ -34,7 +34,7 @@ LOOK_SECONDS = 0.2
 """The time until the next look at a level that cannot be fetched."""
 
 
-class Position(NamedTuple):
+class LevelOffsets(NamedTuple):
     """The offsets of the head and the tail of a level, and the number of messages between them."""
 
     head: int = 0
@@ -59,7 +59,7 @@ def source_at(partition: TopicPartition, topic: Topic, offset: int) -> Source[Pl
     return Source(Place(partition), topic.uuid, Known(), Backlog(partition, "", offset))
 
 
-async def fetch(cluster: Cluster, fetcher: Fetcher[Place], source: Source[Place]) -> bool:
+async def fetch(cluster: ClusterView, fetcher: Fetcher[Place], source: Source[Place]) -> bool:
     """Fetch once without waiting for records. Return whether the backlog has grown."""
     if asyncio.get_running_loop().time() >= source.not_before:
         await fetcher.fetch(cluster.leader(source.topic_partition).node, {source: FETCH_BYTES}, FETCH_BYTES, 0)
@@ -69,7 +69,7 @@ async def fetch(cluster: Cluster, fetcher: Fetcher[Place], source: Source[Place]
 class Level:
     """One level from a stored position on."""
 
-    def __init__(self, partition: TopicPartition, topic: Topic, position: Position) -> None:
+    def __init__(self, partition: TopicPartition, topic: Topic, position: LevelOffsets) -> None:
         self.number: int = partition.partition
         self.partition = partition
         self.head = source_at(partition, topic, position.head)
@@ -81,12 +81,12 @@ class Level:
         self._count = position.messages
 
     @property
-    def position(self) -> Position:
+    def position(self) -> LevelOffsets:
         """The position after the messages that were taken."""
         head, tail = self.first[0].offset if self.first else self.head.backlog.taken, self.tail.backlog.taken
         if head >= tail:
             self._count = 0  # it was too high if somebody has deleted records
-        return Position(head, tail, max(0, self._count))
+        return LevelOffsets(head, tail, max(0, self._count))
 
     @property
     def waiting(self) -> int:
@@ -107,7 +107,7 @@ class Level:
         """Whether the level may have a first message that is not decoded."""
         return not self.first and self.head.backlog.taken < self.tail.backlog.taken
 
-    async def read(self, cluster: Cluster, fetcher: Fetcher[Place]) -> None:
+    async def read(self, cluster: ClusterView, fetcher: Fetcher[Place]) -> None:
         """Decode the next messages, if there are none. After a failed fetch the level is still `unread`."""
         while self.unread and (self.head.backlog or await fetch(cluster, fetcher, self.head)):
             messages, _, unreadable = self.head.backlog.take(DECODED, DECODED_BYTES, DECODED_BYTES)
@@ -130,7 +130,7 @@ class Level:
 
 
 async def follow_tails(
-    cluster: Cluster, fetcher: Fetcher[Place], levels: Sequence[Level], grown: Callable[[], None]
+    cluster: ClusterView, fetcher: Fetcher[Place], levels: Sequence[Level], grown: Callable[[], None]
 ) -> None:
     """Keep one long fetch open at each leader, and call `grown` when a level has new records."""
     busy: set[int] = set()

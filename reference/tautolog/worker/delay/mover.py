@@ -21,15 +21,15 @@ from aiokafka.errors import KafkaError
 from tautolog.client.protocol import EARLIEST
 from tautolog.client.watchdog import Watchdog
 from tautolog.worker.connections import kafka
-from tautolog.worker.connections.cluster import Cluster, Topic
+from tautolog.worker.connections.cluster import ClusterView, Topic
 from tautolog.worker.connections.refusals import DENIED, AnswerError, describe
 from tautolog.worker.delay import envelope, topics
 from tautolog.worker.delay.levels import (
     FETCH_BYTES,
     LOOK_SECONDS,
     Level,
+    LevelOffsets,
     Place,
-    Position,
     fetch,
     follow_tails,
     source_at,
@@ -74,7 +74,7 @@ class Mover:
     def __init__(
         self,
         names: topics.Names,
-        cluster: Cluster,
+        cluster: ClusterView,
         start_producer: Callable[[], Awaitable[AIOKafkaProducer]],
         counters: Counters,
         fail: Callable[[WorkerError], None],
@@ -135,10 +135,10 @@ class Mover:
             topic = self._topic(self._names.wait)
             positions = await self._load(producer, topic)
         for number, end in self._ends.items():
-            head = min(positions.get(number, Position()).head, end)
-            positions[number] = Position(head, head)
+            head = min(positions.get(number, LevelOffsets()).head, end)
+            positions[number] = LevelOffsets(head, head)
         levels = self._levels = [
-            Level(TopicPartition(self._names.wait, n), topic, positions.get(n, Position())) for n in LEVELS
+            Level(TopicPartition(self._names.wait, n), topic, positions.get(n, LevelOffsets())) for n in LEVELS
         ]
         self._saved_tails = sum(position.tail for position in positions.values())
         async with asyncio.TaskGroup() as tasks:
@@ -156,13 +156,13 @@ class Mover:
             for task in started:
                 task.cancel()
 
-    async def _load(self, producer: AIOKafkaProducer, topic: Topic) -> dict[int, Position]:
+    async def _load(self, producer: AIOKafkaProducer, topic: Topic) -> dict[int, LevelOffsets]:
         """Read the last positions. A record of its own tells the mover where they end: a deposed leader would name an old end."""
         end = (await _commit(producer, {self._positions: [(BEGUN, None)]}))[self._positions][0].stop
         if not (start := await self._cluster.offsets([self._positions], EARLIEST)):
             raise AnswerError(f"the leader of {self._names.wait}-{POSITIONS} does not answer")
         source = source_at(self._positions, topic, start[self._positions])
-        positions: dict[int, Position] = {}
+        positions: dict[int, LevelOffsets] = {}
         while source.backlog.taken < end:
             if not source.backlog and not await fetch(self._cluster, self._tails, source):
                 await asyncio.sleep(LOOK_SECONDS / 4)
@@ -259,7 +259,7 @@ async def _commit(
     return written
 
 
-def _parsed(value: bytes | None, topic_id: str) -> dict[int, Position] | None:
+def _parsed(value: bytes | None, topic_id: str) -> dict[int, LevelOffsets] | None:
     """Read stored positions. Those of another topic, from a mirror or a backup, have no meaning here."""
     try:
         stored = json.loads(value or b"")
@@ -270,7 +270,7 @@ def _parsed(value: bytes | None, topic_id: str) -> dict[int, Position] | None:
                 f"but this worker reads versions up to {VERSION}: use a newer Tautolog"
             )
         if stored["topic"] == topic_id:
-            return {int(number): Position(*map(int, its)) for number, its in stored["levels"].items()}
+            return {int(number): LevelOffsets(*map(int, its)) for number, its in stored["levels"].items()}
     except (ValueError, LookupError, TypeError, AttributeError, ArithmeticError, RecursionError):
         pass  # no mover has written it
     return None

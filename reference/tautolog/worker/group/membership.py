@@ -22,7 +22,7 @@ from tautolog.history.operations import Operations
 from tautolog.worker import settings
 from tautolog.worker.connections import kafka
 from tautolog.worker.connections.admin import Admin
-from tautolog.worker.connections.cluster import Cluster
+from tautolog.worker.connections.cluster import ClusterView
 from tautolog.worker.connections.refusals import DENIED, describe
 from tautolog.worker.delay.delays import Delays
 from tautolog.worker.delay.topics import Names
@@ -31,7 +31,7 @@ from tautolog.worker.group.assigned import Assigned
 from tautolog.worker.group.fencing import Fencing
 from tautolog.worker.group.leases import RENEW_SECONDS, Leases
 from tautolog.worker.group.opening import Opener
-from tautolog.worker.group.pauses import Evidence
+from tautolog.worker.group.pauses import PauseChecks
 from tautolog.worker.group.saving import Saver
 from tautolog.worker.group.topics import Topics
 from tautolog.worker.handling.dead_letters import DeadLetters
@@ -84,7 +84,7 @@ class Membership(ConsumerRebalanceListener):  # type: ignore[misc]  # aiokafka h
         self._admin = Admin(options.bootstrap, all_settings)
         self._delays = Delays(options, delayed, all_settings, self._admin, counters, history, self.leave)
         subscriptions = self._delays.subscriptions
-        self._cluster = Cluster(options.bootstrap, all_settings, subscriptions)
+        self._cluster = ClusterView(options.bootstrap, all_settings, subscriptions)
         self._fencing = Fencing(options.group)
         fences = options.guarantee.in_kafka or any(one.delayed for one in subscriptions.values())
         self._consumer = kafka.consumer(
@@ -104,7 +104,7 @@ class Membership(ConsumerRebalanceListener):  # type: ignore[misc]  # aiokafka h
                 self._fail,
                 self._refused,
                 unbatched,
-                Evidence(options.group, options.bootstrap, all_settings, self._admin),
+                PauseChecks(options.group, options.bootstrap, all_settings, self._admin),
                 self._cluster.warn,
             )
             if options.guarantee.in_kafka

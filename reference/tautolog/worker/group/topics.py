@@ -17,7 +17,7 @@ from aiokafka import AIOKafkaConsumer, ConsumerRebalanceListener
 from aiokafka.errors import KafkaError
 
 from tautolog.protocol.errors import ErrorCode
-from tautolog.worker.connections.cluster import Cluster
+from tautolog.worker.connections.cluster import ClusterView
 from tautolog.worker.connections.refusals import describe, topic_error
 from tautolog.worker.errors import UsageError, WorkerError
 
@@ -32,7 +32,11 @@ class Topics:
     """Subscribes the consumer to the topics `names`, for `listener`."""
 
     def __init__(
-        self, names: Collection[str], cluster: Cluster, consumer: AIOKafkaConsumer, listener: ConsumerRebalanceListener
+        self,
+        names: Collection[str],
+        cluster: ClusterView,
+        consumer: AIOKafkaConsumer,
+        listener: ConsumerRebalanceListener,
     ) -> None:
         self._names = names
         self._cluster = cluster
@@ -76,7 +80,7 @@ class Topics:
         return theirs == {name: len(topic.leaders) for name, topic in self._cluster.topics.items()}
 
 
-def check(cluster: Cluster, names: Collection[str]) -> None:
+def check(cluster: ClusterView, names: Collection[str]) -> None:
     """Raise `WorkerError` if the last answer says that one of these topics can never be read."""
     for name in names:
         code = cluster.errors.get(name)

@@ -1,4 +1,4 @@
-"""Calls a handler. Whatever the handler does, the caller gets one of two results: the call returns, or it raises `Failed`.
+"""Calls a handler. Whatever the handler does, the caller gets one of two results: the call returns, or it raises `RunFailed`.
 
 Each run has a `contextvars` context of its own. A task for each run would give it one, too, but a task costs more than all the rest
 of the worker's work for a message. So `call` runs the handler's coroutine step by step in the current task.
@@ -25,7 +25,7 @@ from tautolog.worker.store.base import RUNNING, Revocable
 from tautolog.worker.subscription import Subscription
 
 
-class Failed(Exception):  # noqa: N818  # the result of a run
+class RunFailed(Exception):  # noqa: N818  # the result of a run
     """A run has failed with `error`.
 
     The error is wrapped, because the worker must not take a handler's `SystemExit`, `CancelledError` or `StoreError` for its own.
@@ -35,7 +35,7 @@ class Failed(Exception):  # noqa: N818  # the result of a run
         self.error = meant(error)
 
 
-class Overdue(Failed):
+class Overdue(RunFailed):
     """A run has failed after its timeout. Its thread may still be running."""
 
     def __init__(self, error: BaseException, limit: Limit) -> None:
@@ -66,7 +66,7 @@ def call(
             coroutine = _in_thread(threads, subscription.handler, argument)
         step = coroutine.send
     except Exception as error:  # noqa: BLE001  # a wrapper of the handler has failed
-        raise Failed(error) from None
+        raise RunFailed(error) from None
     value = None
     while True:
         try:
@@ -76,10 +76,10 @@ def call(
                 return
             step, value = coroutine.send, None
             continue
-        except Failed:
+        except RunFailed:
             raise
-        except BaseException as error:  # noqa: BLE001  # see `Failed`
-            raise Failed(error) from None
+        except BaseException as error:  # noqa: BLE001  # see `RunFailed`
+            raise RunFailed(error) from None
         try:
             step, value = coroutine.send, (yield awaited)
         except GeneratorExit:
@@ -121,7 +121,7 @@ async def _innermost(subscription: Subscription, argument: object, threads: Exec
         result: Any = handler(argument) if subscription.is_async else _in_thread(threads, handler, argument, limit)
         while (rest := _rest(result)) is not None:
             result = await rest
-    except Failed as failed:
+    except RunFailed as failed:
         error = failed.error
     else:
         return
@@ -135,7 +135,7 @@ async def _in_thread(
         try:
             return call_and_tidy(handler, argument)
         except BaseException as error:  # noqa: BLE001  # a future never ends with `StopIteration`, for example
-            raise Failed(error) from None
+            raise RunFailed(error) from None
 
     thread = asyncio.get_running_loop().run_in_executor(threads, copy_context().run, guarded)
     if limit is not None:  # a cancelled future would not tell when its thread ends
@@ -150,7 +150,7 @@ def _rest(result: object) -> Any:
     if inspect.isawaitable(result) or isinstance(result, Future):
         return _wait(result)
     if inspect.isgenerator(result) or inspect.isasyncgen(result):
-        raise Failed(TypeError("the handler returned a generator, so its body was not executed"))
+        raise RunFailed(TypeError("the handler returned a generator, so its body was not executed"))
     return None
 
 

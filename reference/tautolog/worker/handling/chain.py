@@ -14,7 +14,7 @@ import attrs
 from tautolog.worker.delay.delays import with_original_offsets
 from tautolog.worker.handling.django_connections import async_step
 from tautolog.worker.handling.lifespan import living
-from tautolog.worker.handling.pool import Pool
+from tautolog.worker.handling.pool import HandlerPool
 from tautolog.worker.handling.steps import Step
 from tautolog.worker.monitoring.spans import span_step
 from tautolog.worker.options import Options
@@ -51,7 +51,7 @@ async def _compose(
     ]
     outer += subscription.outer  # that of a route
     if subscription.processes:
-        pool = Pool(subscription, options.group)
+        pool = HandlerPool(subscription, options.group)
         await resources.enter_async_context(pool.running())
         outer.append(pool.reserve)
         subscription = attrs.evolve(subscription, handler=pool.handle)

@@ -53,7 +53,7 @@ class Crashes:
         seconds = ALONE_SECONDS * 2 ** min(max(pending.crashes - 2, 0), 10)
         alone = await self._wait_for_turn(seconds if pending.crashes else None)
         self.running += 1
-        ended, keeper = asyncio.Event(), None
+        ended, staying_alone = asyncio.Event(), None
         marked = watched or pending.crashes or (partition.marks.crashed and pending.attempt > 1)
         try:
             mark = Note(crashes=pending.crashes, running=Running.ALONE if alone else Running.WITH_OTHERS)
@@ -64,18 +64,18 @@ class Crashes:
             await self.save(partition, marks)
             partition.marks.careful = watched
             if alone:
-                keeper = asyncio.create_task(self._stay_alone(partition, marks, ended, seconds))
-                keeper.add_done_callback(lambda _: self.turn.release())
+                staying_alone = asyncio.create_task(self._stay_alone(partition, marks, ended, seconds))
+                staying_alone.add_done_callback(lambda _: self.turn.release())
             try:
                 yield
             except Exception:
-                await self._end(partition, offsets, ended, keeper)
+                await self._end(partition, offsets, ended, staying_alone)
                 raise
-            await self._end(partition, offsets, ended, keeper)
+            await self._end(partition, offsets, ended, staying_alone)
         finally:
             self.running -= 1
-            if keeper:
-                keeper.cancel()
+            if staying_alone:
+                staying_alone.cancel()
             elif alone:
                 self.turn.release()
 
@@ -118,12 +118,16 @@ class Crashes:
         await self.save(partition, dict.fromkeys(marks, Note()) if ended.is_set() else shared)
 
     async def _end(
-        self, partition: Assigned, offsets: Sequence[int], ended: asyncio.Event, keeper: asyncio.Task[None] | None
+        self,
+        partition: Assigned,
+        offsets: Sequence[int],
+        ended: asyncio.Event,
+        staying_alone: asyncio.Task[None] | None,
     ) -> None:
         """The process has survived the run, so its messages are no suspects."""
         ended.set()
-        if keeper:
-            await keeper
+        if staying_alone:
+            await staying_alone
         for offset in offsets:
             if partition.marks.marked.pop(offset, None):
                 partition.unsaved.notes[offset] = Note()

@@ -20,7 +20,7 @@ from contextvars import Context
 from tautolog.worker.errors import Reject, SendError
 from tautolog.worker.group.assigned import Assigned, Job
 from tautolog.worker.group.offsets import to_ranges
-from tautolog.worker.handling.calls import Failed, Overdue, call
+from tautolog.worker.handling.calls import Overdue, RunFailed, call
 from tautolog.worker.handling.dead_letters import DeadLetters, reason
 from tautolog.worker.handling.django_connections import call_and_tidy
 from tautolog.worker.handling.ids import Claim, Identity, Ids
@@ -103,7 +103,7 @@ class Effects:
         runner.in_handler, runner.seen_at = True, None
         try:
             await call(subscription, messages, self._threads, outbox, transaction)
-        except Failed as failed:
+        except RunFailed as failed:
             outbox.open = False
             if runner.task.cancelling():
                 await runner.end_if_dismissed()
@@ -125,9 +125,9 @@ class Effects:
             with job.runner.writing(pause=True):
                 await self._outgoing.deliver(records)
         except Refused as error:
-            raise Failed(Reject(str(error))) from None
+            raise RunFailed(Reject(str(error))) from None
         except SendError as error:
-            raise Failed(error) from None
+            raise RunFailed(error) from None
 
     async def _run_with_ids(self, job: Job, messages: list[Message], found: Mapping[Message, Identity]) -> None:
         async with self._ids.claim(found, messages) as claim:
@@ -212,7 +212,7 @@ class EffectsInStore(Effects):
             raise PartlyCommitted(claim, progress, refusal) from None
         except Exception as error:
             if called and not isinstance(error, LeaseLost | RolledBack):
-                raise Failed(error) from None  # the store refuses what the handler has written
+                raise RunFailed(error) from None  # the store refuses what the handler has written
             raise
         if progress.sent and self._store.outbox:
             self._store.outbox.added()

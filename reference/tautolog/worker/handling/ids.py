@@ -28,7 +28,7 @@ import attrs
 from tautolog.worker.errors import Reject
 from tautolog.worker.group.assigned import Assigned
 from tautolog.worker.group.leases import Leases
-from tautolog.worker.handling.calls import Failed
+from tautolog.worker.handling.calls import RunFailed
 from tautolog.worker.handling.dead_letters import (
     ID_HEADER,
     ID_TOPIC_HEADER,
@@ -173,7 +173,7 @@ def identify(partition: Assigned, messages: Sequence[Message]) -> dict[Message, 
             one.keys.append(key_of_copy(partition, message, text))
         try:
             text = _id_from_user(partition, message)
-        except Failed:
+        except RunFailed:
             if not one.ids:
                 raise
         else:
@@ -228,7 +228,7 @@ def _id_from_user(partition: Assigned, message: Message) -> str | None:
     try:
         return _as_text(copy_context().run(function, message))
     except BaseException as error:  # noqa: BLE001  # the code of the user, like a handler
-        raise Failed(Reject(f"the id function failed: {reason(error)}")) from None
+        raise RunFailed(Reject(f"the id function failed: {reason(error)}")) from None
 
 
 def _as_text(given: object) -> str | None:

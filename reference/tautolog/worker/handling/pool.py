@@ -25,7 +25,7 @@ from typing import Any
 
 from tautolog.worker.errors import SendError, UsageError
 from tautolog.worker.handling import pool_child
-from tautolog.worker.handling.calls import Failed
+from tautolog.worker.handling.calls import RunFailed
 from tautolog.worker.handling.dead_letters import reason
 from tautolog.worker.handling.pool_child import LENGTH, Answer, Request
 from tautolog.worker.handling.steps import Proceed
@@ -132,7 +132,7 @@ class _Child:
 _CHILD: ContextVar[_Child] = ContextVar("tautolog.worker.child")
 
 
-class Pool:
+class HandlerPool:
     """The processes of one handler. `reserve` is an outer step, and `handle` takes the place of the handler."""
 
     def __init__(self, subscription: Subscription, group: str) -> None:
@@ -148,16 +148,16 @@ class Pool:
     async def running(self) -> AsyncIterator[None]:
         """Keep the processes running in this block. Raises `UsageError` if they cannot load the handler."""
         first: list[asyncio.Future[str | None]] = [asyncio.Future() for _ in range(self._count)]
-        keepers = [asyncio.create_task(self._keep(started)) for started in first]
+        restarting = [asyncio.create_task(self._keep(started)) for started in first]
         try:
             for started in first:
                 if problem := await started:
                     raise self._refusal(problem)
             yield
         finally:
-            for keeper in keepers:
-                keeper.cancel()
-            await asyncio.wait(keepers)
+            for task in restarting:
+                task.cancel()
+            await asyncio.wait(restarting)
 
     async def reserve(self, _: list[Message], proceed: Proceed) -> None:
         """Wait for a process. This is outside of `timeout=`, because the start of a process is not the fault of a message."""
@@ -189,7 +189,7 @@ class Pool:
             raise TypeError(f"the message cannot be pickled for the process of its handler: {reason(error)}") from None
         answer: Answer = pickle.loads(await _CHILD.get().ask(data))  # noqa: S301  # from our own child
         if answer.failure is not None:
-            raise Failed(answer.failure.error())
+            raise RunFailed(answer.failure.error())
         for record in answer.records:
             if not outbox.add(record):
                 raise SendError(OUTLIVED)

@@ -21,7 +21,7 @@ from tautolog.history.operations import Operations
 from tautolog.worker.errors import Reject, Retry, SendError
 from tautolog.worker.group.assigned import Assigned, Job
 from tautolog.worker.guarantees import Guarantee
-from tautolog.worker.handling.calls import Failed
+from tautolog.worker.handling.calls import RunFailed
 from tautolog.worker.handling.crashes import Crashes
 from tautolog.worker.handling.dead_letters import ID_HEADER, DeadLetters, is_for_another_group, one_line, reason
 from tautolog.worker.handling.effects import NotCommitted, PartlyCommitted, Revoked, restored
@@ -167,7 +167,7 @@ class Processor:
         except LeaseLost:
             await self._store.save(Progress(), partition.held)  # raises it again if the partition's lease is lost
             return restored(messages)  # only the lease on an id is lost: another worker has a copy of the message
-        except Failed as failed:
+        except RunFailed as failed:
             return await self._fail(job, restored(messages), pending.attempt, failed.error)
         except PartlyCommitted as committed:
             return await self._give_up_refused(job, restored(messages), pending.attempt, committed)
@@ -268,7 +268,7 @@ class Processor:
                 restored(messages)
             except RolledBack as rolled_back:
                 if (repeats := repeats + 1) > REPEATS:
-                    raise Failed(rolled_back.error) from None
+                    raise RunFailed(rolled_back.error) from None
                 restored(messages)
                 log.info("%s runs again: %s", names(messages), reason(rolled_back.error))
                 await asyncio.sleep(random.random() * REPEAT_SECONDS * 2**repeats)  # noqa: S311  # jitter

@@ -12,7 +12,7 @@ from tautolog.worker.store.base import DeadLetter, Note, Running
 ENDED_PROCESS = "the process ended while this message was the only one that ran: a crash, a lack of memory, or a kill"
 
 
-class Run(NamedTuple):
+class NextRun(NamedTuple):
     """The next run: its delay in seconds, and whether the handler gets the batch as a whole."""
 
     delay: float
@@ -29,28 +29,28 @@ class RetryPolicy:
     >>> policy = RetryPolicy(retries=2, first_delay=1.0, longest_delay=60.0)
     >>> for attempt in (1, 2, 3):
     ...     print(policy.next_run(attempt, ValueError(), messages=500, chance=1.0))
-    Run(delay=1.0, together=True)
-    Run(delay=2.0, together=False)
-    Run(delay=0.0, together=False)
+    NextRun(delay=1.0, together=True)
+    NextRun(delay=2.0, together=False)
+    NextRun(delay=0.0, together=False)
     """
 
     retries: int = 5
     first_delay: float = 1.0
     longest_delay: float = 60.0
 
-    def next_run(self, attempt: int, error: BaseException, messages: int, chance: float) -> Run | None:
+    def next_run(self, attempt: int, error: BaseException, messages: int, chance: float) -> NextRun | None:
         """Return the delay after the failed run number `attempt`, or None for the dead-letter topic.
 
         `chance` is a random number from 0 to 1. It shortens the delay by up to half, so that messages that failed at the same time
         are not retried at the same time.
         """
         if attempt > self.retries or isinstance(error, Reject):
-            return Run(0.0, together=False) if messages > 1 else None
+            return NextRun(0.0, together=False) if messages > 1 else None
         if isinstance(error, Retry) and error.after is not None:
             delay = error.after
         else:
             delay = min(self.longest_delay, self.first_delay * 2.0 ** min(attempt - 1, 100)) * (1 + chance) / 2
-        return Run(delay, together=attempt < self.retries)
+        return NextRun(delay, together=attempt < self.retries)
 
 
 @attrs.frozen

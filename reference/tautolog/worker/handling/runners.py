@@ -25,11 +25,11 @@ class Runner(HandlerTask):
     def __init__(
         self,
         task: asyncio.Task[None],
-        witness: asyncio.Task[object],
+        private_task: asyncio.Task[object],
         start_another: Callable[[], None],
         put: Callable[[Job], None],
     ) -> None:
-        super().__init__(task, witness)
+        super().__init__(task, private_task)
         self.job: Job | None = None
         self.retired = False  # another task has its place, and this one ends after its job
         self._start_another = start_another
@@ -72,7 +72,7 @@ class Runners:
         self._jobs = deque[Job]() if self._ordered is None else self._ordered
         self._idle: deque[asyncio.Future[None]] = deque()
         self._runners: dict[asyncio.Task[None], Runner] = {}
-        self._witness: asyncio.Task[object]
+        self._private_task: asyncio.Task[object]
         self._busy_tasks = count
         self._busy_share = 1.0
         self._busy_seconds = 0.0
@@ -84,7 +84,7 @@ class Runners:
         """Start the tasks in the group `tasks`. They call `process` for each job."""
         self._tasks = tasks
         self._process = process
-        self._witness = tasks.create_task(asyncio.Event().wait())
+        self._private_task = tasks.create_task(asyncio.Event().wait())
         self._counted_until = asyncio.get_running_loop().time()
         for _ in range(self.count):
             self._start_one()
@@ -152,12 +152,12 @@ class Runners:
 
     def stop(self) -> None:
         """End the tasks."""
-        for task in (self._witness, *self._runners):
+        for task in (self._private_task, *self._runners):
             task.cancel()
 
     def _start_one(self) -> None:
         task = self._tasks.create_task(self._run())
-        self._runners[task] = Runner(task, self._witness, self._start_one, self.put)
+        self._runners[task] = Runner(task, self._private_task, self._start_one, self.put)
         task.add_done_callback(self._runners.pop)
 
     async def _run(self) -> None:

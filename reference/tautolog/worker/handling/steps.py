@@ -4,7 +4,7 @@ A step is `async def step(messages, proceed)`. It calls `await proceed()` for th
 
 | kind | surrounds | `proceed` raises | the step fails the run with |
 |---|---|---|---|
-| outer | the ids, the transaction, the inner steps and the commit | `Failed`, or an error of the worker | `Failed`, `Unfit`, `NotNow` |
+| outer | the ids, the transaction, the inner steps and the commit | `RunFailed`, or an error of the worker | `RunFailed`, `Unfit`, `NotNow` |
 | inner | the handler, in its `contextvars` context | the handler's error | any error, like a handler |
 """
 

@@ -22,7 +22,7 @@ from tautolog.common.web import WebServer, health
 from tautolog.worker.errors import UsageError
 from tautolog.worker.handling.hangs import HANGS
 from tautolog.worker.store import Store, StoreError, WorkerStatus
-from tautolog.worker.store.outbox import Backlog, StoredOutbox
+from tautolog.worker.store.outbox import OutboxQueue, StoredOutbox
 
 log = logging.getLogger("tautolog.worker")
 
@@ -38,7 +38,7 @@ class Metrics(Collector):
     """The latest reports, as metrics. `backlog` is that of the group's outbox."""
 
     def __init__(self, group: str) -> None:
-        self.backlog: list[Backlog] = []
+        self.backlog: list[OutboxQueue] = []
         self._group = group
         self._reports: list[WorkerStatus] = []
         self._missing: Collection[str] = ()

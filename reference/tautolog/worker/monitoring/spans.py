@@ -6,7 +6,7 @@ import contextlib
 from collections.abc import Sequence
 from typing import Any
 
-from tautolog.worker.handling.calls import Failed
+from tautolog.worker.handling.calls import RunFailed
 from tautolog.worker.handling.dead_letters import reason
 from tautolog.worker.handling.steps import Proceed, Step
 from tautolog.worker.message import Message
@@ -37,9 +37,9 @@ def span_step(subscription: Subscription, group: str) -> Step | None:
         try:
             await proceed()
         except BaseException as raised:
-            error = raised.error if isinstance(raised, Failed) else raised
+            error = raised.error if isinstance(raised, RunFailed) else raised
             tracing.mark_failed(span, error, reason(error))
-            if isinstance(raised, Failed):
+            if isinstance(raised, RunFailed):
                 with contextlib.suppress(Exception):  # the text of an error is code of the user
                     span.record_exception(error)
             headers = tracing.headers_of(inside)

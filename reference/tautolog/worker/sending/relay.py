@@ -16,10 +16,10 @@ from collections.abc import AsyncIterator, Callable, Collection
 
 from aiokafka.errors import KafkaError
 
-from tautolog.worker.connections.cluster import Cluster
+from tautolog.worker.connections.cluster import ClusterView
 from tautolog.worker.errors import WorkerError
 from tautolog.worker.monitoring.status import name_of
-from tautolog.worker.sending.relay_writer import TopicRefused, Writer
+from tautolog.worker.sending.relay_writer import RelayWriter, TopicRefused
 from tautolog.worker.store import Store, StoreError, StoreUnavailable
 from tautolog.worker.store.outbox import PAGE_RECORDS, Row, StoredOutbox
 
@@ -40,12 +40,12 @@ STOP_SECONDS = 5.0
 class Relay:
     """The relay of one worker. `new_cluster` returns a view of the cluster with one topic."""
 
-    def __init__(self, store: Store, outbox: StoredOutbox, new_cluster: Callable[[str], Cluster]) -> None:
+    def __init__(self, store: Store, outbox: StoredOutbox, new_cluster: Callable[[str], ClusterView]) -> None:
         self._store = store
         self._outbox = outbox
         self._new_cluster = new_cluster
         self._owner = f"{name_of()}-{uuid.uuid4().hex[:8]}"
-        self._lanes: dict[str, _Lane] = {}
+        self._lanes: dict[str, _TopicRelay] = {}
         self._tasks: dict[str, asyncio.Task[None]] = {}
         self._woken = asyncio.Event()
         self._stopping = False
@@ -107,15 +107,17 @@ class Relay:
                 return
             task.result()
         else:
-            self._lanes[topic] = _Lane(self._store, self._outbox, Writer(self._new_cluster(topic), topic), self._owner)
+            self._lanes[topic] = _TopicRelay(
+                self._store, self._outbox, RelayWriter(self._new_cluster(topic), topic), self._owner
+            )
         self._lanes[topic].begun = asyncio.get_running_loop().time()
         self._tasks[topic] = asyncio.create_task(self._lanes[topic].drain())
 
 
-class _Lane:
+class _TopicRelay:
     """The work for one topic. `begun` is the time of its last `drain`."""
 
-    def __init__(self, store: Store, outbox: StoredOutbox, writer: Writer, owner: str) -> None:
+    def __init__(self, store: Store, outbox: StoredOutbox, writer: RelayWriter, owner: str) -> None:
         self.writer = writer
         self._store = store
         self._outbox = outbox

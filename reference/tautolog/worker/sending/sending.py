@@ -211,7 +211,7 @@ class _InLoop:
     def __init__(self, sender: Sender) -> None:
         self.sender = sender
         self.writing: set[asyncio.Task[None]] = set()
-        self.keeper: asyncio.Task[None]
+        self.closing_task: asyncio.Task[None]
         self._bursts: dict[str, _Burst] = {}
         self._open: dict[_Burst, None] = {}  # those with unanswered records, in the order of the calls
         self._turns: WeakValueDictionary[str, asyncio.Lock] = WeakValueDictionary()
@@ -320,7 +320,7 @@ class Outgoing:
                 try:
                     await here.end(self._new_sender)
                 finally:
-                    here.keeper.cancel()
+                    here.closing_task.cancel()
 
     async def _write(self, record: Record) -> None:
         await self._here().start(record, self._timeout())
@@ -333,7 +333,7 @@ class Outgoing:
             here = self._loops[loop] = _InLoop(self._new_sender())
             keeping = self._keep(loop, here)
             keeping.send(None)  # into its `try`, because `sys.exit` cancels a new task before its first step
-            here.keeper = loop.create_task(keeping, context=Context())
+            here.closing_task = loop.create_task(keeping, context=Context())
         return here
 
     async def _keep(self, loop: asyncio.AbstractEventLoop, here: _InLoop) -> None:

@@ -35,7 +35,7 @@ from tautolog.common import descriptors
 from tautolog.worker.connections import kafka
 from tautolog.worker.connections.refusals import DENIED, describe
 from tautolog.worker.group.assigned import Assigned
-from tautolog.worker.group.pauses import FIRST_DELAY, LONGEST_DELAY, Evidence, Pause
+from tautolog.worker.group.pauses import FIRST_DELAY, LONGEST_DELAY, Pause, PauseChecks
 from tautolog.worker.handling.dead_letters import UNKNOWN_SECONDS, UNKNOWN_TRIES, may_be_refusal, one_line
 from tautolog.worker.message import Record
 from tautolog.worker.store import DeadLetter, Form, Progress
@@ -78,7 +78,7 @@ class Transactions:
         failed: Callable[[Assigned, str], None],
         refused: Callable[[Assigned], None],
         unbatched: set[str],
-        evidence: Evidence,
+        evidence: PauseChecks,
         warn: Callable[[str], None],
     ) -> None:
         self.paused: dict[Assigned, Pause] = {}

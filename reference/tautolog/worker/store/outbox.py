@@ -38,7 +38,7 @@ class Row(NamedTuple):
     headers: str
 
 
-class Backlog(NamedTuple):
+class OutboxQueue(NamedTuple):
     """The queue of one topic.
 
     Attributes:
@@ -59,7 +59,7 @@ class Backlog(NamedTuple):
     def __str__(self) -> str:
         """One line for the operator.
 
-        >>> print(Backlog("mails", 3, 61.2, 1, "topic mails does not exist"))
+        >>> print(OutboxQueue("mails", 3, 61.2, 1, "topic mails does not exist"))
         outbox: 3 for mails, the oldest for 61 s; 1 refused: topic mails does not exist
         """
         refusal = f"; {self.refused} refused: {self.reason}" if self.refused else ""
@@ -92,7 +92,7 @@ class StoredOutbox(ABC):
         """Note why Kafka has refused this row."""
 
     @abstractmethod
-    async def backlog(self) -> list[Backlog]:
+    async def backlog(self) -> list[OutboxQueue]:
         """Count the records of each topic."""
 
 

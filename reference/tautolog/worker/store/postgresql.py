@@ -49,7 +49,7 @@ from tautolog.worker.store.base import (
 )
 from tautolog.worker.store.postgresql_connection import ENDED, UNMARKED, WAS_RESET, Run
 from tautolog.worker.store.postgresql_outbox import PostgresqlOutbox
-from tautolog.worker.store.postgresql_pool import Link, Pool, checked, conninfo_of, described
+from tautolog.worker.store.postgresql_pool import ConnectionPool, PooledConnection, checked, conninfo_of, described
 from tautolog.worker.store.postgresql_spares import Spare, Spares
 from tautolog.worker.store.postgresql_text import literal, numbers, stored, texts
 
@@ -116,8 +116,8 @@ class PostgresqlStore(Store):
         self._group = literal(stored(group))
         self._schema = ""
         self._fenced = ""  # the first arguments of the functions that lock the group
-        self._own: Pool
-        self._handlers: Pool
+        self._own: ConnectionPool
+        self._handlers: ConnectionPool
         self._spares: Spares
         self._committed: dict[str, Committed] = {}
         self._last_begun: Committed | None = None
@@ -127,8 +127,8 @@ class PostgresqlStore(Store):
 
     async def open(self) -> None:
         """Connect, and create or complete the tables in the `search_path`."""
-        self._own = Pool(self._conninfo, self._name, OWN_CONNECTIONS)
-        self._handlers = Pool(self._conninfo, self._name, math.inf)  # the worker limits the number of runs
+        self._own = ConnectionPool(self._conninfo, self._name, OWN_CONNECTIONS)
+        self._handlers = ConnectionPool(self._conninfo, self._name, math.inf)  # the worker limits the number of runs
         self._spares = Spares(self._handlers, ANSWER_SECONDS)
         try:
             await self._find_tables()
@@ -368,7 +368,7 @@ class PostgresqlStore(Store):
 
     async def _begin(
         self, beginning: Callable[[], str], spare: Spare | None, ready: float, ids: Mapping[int, str]
-    ) -> Link:
+    ) -> PooledConnection:
         """Return a connection in a new transaction, which has added the ids. Raises `IdsTaken`."""
         fits = spare is not None and ready <= spare.sent and spare.statements == beginning()
         if spare and fits and not ids:
@@ -406,8 +406,12 @@ class PostgresqlStore(Store):
         ]
 
     async def _ask(
-        self, pool: Pool, statements: Callable[[], str], begun: Link | None = None, rest: str | None = None
-    ) -> tuple[Link, PGresult]:
+        self,
+        pool: ConnectionPool,
+        statements: Callable[[], str],
+        begun: PooledConnection | None = None,
+        rest: str | None = None,
+    ) -> tuple[PooledConnection, PGresult]:
         """Take a connection, and send statements that may be repeated. The caller gives the connection back.
 
         The first attempt uses `begun`, if there is one, and rolls its transaction back. With `rest`, it only adds this to it.
@@ -442,7 +446,7 @@ class PostgresqlStore(Store):
             log.warning("%s: %s; their messages are processed again", self._name, described(error))
         return LeaseLost(described(error)) if error.sqlstate in {LEASE_LOST, WRITES_LOST} else None
 
-    async def _commit(self, link: Link, statements: str, ticket: int, progress: Progress) -> None:
+    async def _commit(self, link: PooledConnection, statements: str, ticket: int, progress: Progress) -> None:
         """Return if the transaction is committed. An error after its `COMMIT` only concerns the spare transaction."""
         try:
             results = await link.exchange(statements, COMMIT_SECONDS)

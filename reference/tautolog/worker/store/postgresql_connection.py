@@ -25,7 +25,7 @@ from psycopg.rows import tuple_row
 
 from tautolog.worker.store.base import OF_ANOTHER_RUN, REVOKED, RUNNING, Revocable, StoreError
 from tautolog.worker.store.outbox import Journal, Section
-from tautolog.worker.store.postgresql_pool import Link, checked
+from tautolog.worker.store.postgresql_pool import PooledConnection, checked
 
 ENDED = "the handler has ended the worker's transaction with SQL: call rollback(), or raise an exception"
 BORROWED = (
@@ -66,7 +66,7 @@ class Run(Revocable):
     """
 
     def __init__(
-        self, link: Link, begin: list[str], on_revoke: Callable[[Run], None], *, has_written: bool = False
+        self, link: PooledConnection, begin: list[str], on_revoke: Callable[[Run], None], *, has_written: bool = False
     ) -> None:
         self.journal = Journal()
         self.link = link

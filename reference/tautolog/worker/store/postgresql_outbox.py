@@ -5,7 +5,7 @@ from __future__ import annotations
 
 from collections.abc import Awaitable, Callable, Collection, Iterable, Sequence
 
-from tautolog.worker.store.outbox import PAGE_BYTES, PAGE_RECORDS, Backlog, Entry, Row, StoredOutbox
+from tautolog.worker.store.outbox import PAGE_BYTES, PAGE_RECORDS, Entry, OutboxQueue, Row, StoredOutbox
 from tautolog.worker.store.postgresql_text import binary, literal, numbers, stored
 
 BY_INDEX = "SET LOCAL enable_seqscan = off; SET LOCAL enable_bitmapscan = off; SET LOCAL jit = off;"
@@ -73,7 +73,7 @@ class PostgresqlOutbox(StoredOutbox):
             WHERE {self._of(topic)} AND place = {row.place:d} AND refused IS DISTINCT FROM {text}
         """)
 
-    async def backlog(self) -> list[Backlog]:
+    async def backlog(self) -> list[OutboxQueue]:
         """Count the rows."""
         rows = await self._rows(f"""
             SELECT topic, count(*), extract(epoch FROM clock_timestamp()) - min(written) / 1e6, count(refused),
@@ -81,7 +81,9 @@ class PostgresqlOutbox(StoredOutbox):
             FROM (SELECT topic, place, written, refused FROM {self._table} WHERE grp = {self._group}) AS waiting
             GROUP BY topic ORDER BY topic
         """)
-        return [Backlog(topic, int(count), float(age), int(refused), why) for topic, count, age, refused, why in rows]
+        return [
+            OutboxQueue(topic, int(count), float(age), int(refused), why) for topic, count, age, refused, why in rows
+        ]
 
     def _of(self, topic: str) -> str:
         return f"grp = {self._group} AND topic = {literal(stored(topic))}"

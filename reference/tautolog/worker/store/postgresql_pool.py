@@ -74,7 +74,7 @@ def checked(results: list[PGresult]) -> PGresult:
     return results[-1]
 
 
-class Link:
+class PooledConnection:
     """One connection. `last_used` is None until it returns to its pool."""
 
     def __init__(self, connection: psycopg.AsyncConnection) -> None:
@@ -142,7 +142,7 @@ class Link:
         self.pgconn.finish()
 
 
-class Pool:
+class ConnectionPool:
     """Opens connections when they are needed, up to `most`. If the server allows fewer, callers wait for the open ones.
 
     `opened` counts the connections that it has opened.
@@ -153,8 +153,8 @@ class Pool:
         self._conninfo = conninfo
         self._name = name
         self._most = most
-        self._idle: deque[Link] = deque()
-        self._waiting: deque[asyncio.Future[Link | None]] = deque()
+        self._idle: deque[PooledConnection] = deque()
+        self._waiting: deque[asyncio.Future[PooledConnection | None]] = deque()
         self._lent = 0
         self._connecting = False
         self._refusal: tuple[float, str] = (0.0, "")
@@ -166,7 +166,7 @@ class Pool:
         """Whether a returned connection would not become idle: callers wait for one, or the pool is closed."""
         return bool(self._waiting) or self._closed
 
-    async def take(self) -> Link:
+    async def take(self) -> PooledConnection:
         """Return a connection, which may have broken while it was idle. Raises `psycopg.Error` if there can be none."""
         loop = asyncio.get_running_loop()
         while True:
@@ -184,7 +184,7 @@ class Pool:
             elif link := await self._wait():
                 return link
 
-    def give_back(self, link: Link | None) -> None:
+    def give_back(self, link: PooledConnection | None) -> None:
         """Return a connection. None stands for one that its user closes."""
         if link is not None and (self._closed or link.pgconn.transaction_status != pq.TransactionStatus.IDLE):
             link.close()
@@ -219,11 +219,11 @@ class Pool:
         while self._idle:
             self._idle.pop().close()
 
-    async def _connect(self) -> Link | None:
+    async def _connect(self) -> PooledConnection | None:
         """Open one connection at a time, so that a server that refuses gets one attempt, not one for each handler."""
         self._connecting = True
         try:
-            link = Link(await psycopg.AsyncConnection.connect(self._conninfo))
+            link = PooledConnection(await psycopg.AsyncConnection.connect(self._conninfo))
         except psycopg.Error as error:
             self._refusal = asyncio.get_running_loop().time() + REFUSED_SECONDS, described(error)
             if not self._lent and not self._idle:
@@ -236,10 +236,10 @@ class Pool:
         self._lent += 1
         return link
 
-    async def _wait(self) -> Link | None:
+    async def _wait(self) -> PooledConnection | None:
         """Wait for a returned connection, or until it may be possible to open one."""
         loop = asyncio.get_running_loop()
-        waiting: asyncio.Future[Link | None] = loop.create_future()
+        waiting: asyncio.Future[PooledConnection | None] = loop.create_future()
         self._waiting.append(waiting)
         until = self._refusal[0]
         timer = loop.call_at(until, self._wake_all) if until > loop.time() else None

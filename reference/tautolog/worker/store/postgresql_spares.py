@@ -12,7 +12,7 @@ from typing import NamedTuple
 
 import psycopg
 
-from tautolog.worker.store.postgresql_pool import Link, Pool
+from tautolog.worker.store.postgresql_pool import ConnectionPool, PooledConnection
 
 KEEP_SECONDS = 0.005
 """A transaction that no run takes within this time is rolled back."""
@@ -23,7 +23,7 @@ CHAIN_SECONDS = 0.1
 class Spare(NamedTuple):
     """An open transaction without a run. `statements` have begun it, not before the `time.monotonic()` in `sent`."""
 
-    link: Link
+    link: PooledConnection
     ticket: int
     statements: str
     sent: float
@@ -32,14 +32,14 @@ class Spare(NamedTuple):
 class Spares:
     """The spare transactions on the connections of `pool`. A rollback gets `seconds` for its answer."""
 
-    def __init__(self, pool: Pool, seconds: float) -> None:
+    def __init__(self, pool: ConnectionPool, seconds: float) -> None:
         self._pool = pool
         self._seconds = seconds
         self._spares: list[Spare] = []
-        self._ending: dict[asyncio.Task[None], Link] = {}
+        self._ending: dict[asyncio.Task[None], PooledConnection] = {}
         self._timer: asyncio.TimerHandle | None = None
 
-    def allowed(self, link: Link) -> bool:
+    def allowed(self, link: PooledConnection) -> bool:
         """Whether this connection may stay out of the pool for a further transaction."""
         if link.last_used is None or self._pool.wanted:
             return False
@@ -74,6 +74,6 @@ class Spares:
             self._ending[task] = link
             task.add_done_callback(lambda done: self._pool.give_back(self._ending.pop(done)))
 
-    async def _roll_back(self, link: Link) -> None:
+    async def _roll_back(self, link: PooledConnection) -> None:
         with contextlib.suppress(psycopg.Error):
             await link.ask("ROLLBACK", self._seconds)

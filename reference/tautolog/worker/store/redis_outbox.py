@@ -7,7 +7,7 @@ from base64 import b64decode, b64encode
 from collections.abc import Awaitable, Callable, Collection, Sequence
 from typing import Any
 
-from tautolog.worker.store.outbox import PAGE_BYTES, PAGE_RECORDS, Backlog, Entry, Row, StoredOutbox
+from tautolog.worker.store.outbox import PAGE_BYTES, PAGE_RECORDS, Entry, OutboxQueue, Row, StoredOutbox
 
 
 class RedisOutbox(StoredOutbox):
@@ -39,13 +39,13 @@ class RedisOutbox(StoredOutbox):
         """Write the reason to a hash."""
         await self._run("refuse", topic, row.place, reason)
 
-    async def backlog(self) -> list[Backlog]:
+    async def backlog(self) -> list[OutboxQueue]:
         """Count the members."""
         found = []
         for topic in await self.topics():
             records, seconds, refused, reason = await self._run("count", topic)
             if records:
-                found.append(Backlog(topic, records, seconds, refused, reason))
+                found.append(OutboxQueue(topic, records, seconds, refused, reason))
         return found
 
 

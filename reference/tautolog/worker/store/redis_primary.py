@@ -40,7 +40,9 @@ def primary_of(url: str, prefix: str) -> Primary:
     """Return the primary for the keys that begin with `prefix`. This does not connect."""
     kind = url.partition("://")[0].partition("+")[2]
     try:
-        return Sentinels(url) if kind == "sentinel" else Cluster(url, prefix) if kind == "cluster" else Primary(url)
+        return (
+            Sentinels(url) if kind == "sentinel" else ClusterPrimary(url, prefix) if kind == "cluster" else Primary(url)
+        )
     except (ValueError, TypeError, exceptions.RedisError) as error:
         # Other texts of these errors are left out, because they may quote a part of the password.
         option = re.search(r"(?:keyword argument|Invalid value for) [`'](\w+)", str(error))
@@ -97,7 +99,7 @@ class Primary:
         await self.latest.aclose()
 
 
-class Announced(Primary, ABC):
+class AnnouncedPrimary(Primary, ABC):
     """A primary whose address other servers tell: the guides."""
 
     def __init__(self, url: str, port: int, database: str) -> None:
@@ -168,7 +170,7 @@ class Announced(Primary, ABC):
         return self._clients[url]
 
 
-class Sentinels(Announced):
+class Sentinels(AnnouncedPrimary):
     """The primary of a service of Redis Sentinel."""
 
     def __init__(self, url: str) -> None:
@@ -214,7 +216,7 @@ class Sentinels(Announced):
         return Address(found[0], int(found[1]))
 
 
-class Cluster(Announced):
+class ClusterPrimary(AnnouncedPrimary):
     """The node of a Redis Cluster that has the slot of the store."""
 
     slot: int

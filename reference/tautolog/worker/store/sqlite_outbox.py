@@ -7,7 +7,7 @@ from contextlib import closing
 from sqlite3 import Cursor
 from typing import Any
 
-from tautolog.worker.store.outbox import PAGE_BYTES, PAGE_RECORDS, Backlog, Entry, Row, StoredOutbox
+from tautolog.worker.store.outbox import PAGE_BYTES, PAGE_RECORDS, Entry, OutboxQueue, Row, StoredOutbox
 
 SCHEMA = """
 CREATE TABLE IF NOT EXISTS tautolog_outbox (
@@ -79,7 +79,7 @@ class SqliteOutbox(StoredOutbox):
         update = "UPDATE tautolog_outbox SET refused = ?1 WHERE place = ?2 AND refused IS NOT ?1"
         await self._do(lambda: self._cursor().execute(update, (reason, row.place)).close(), "IMMEDIATE")
 
-    async def backlog(self) -> list[Backlog]:
+    async def backlog(self) -> list[OutboxQueue]:
         """Count the rows."""
         select = """
             SELECT topic, total, oldest, refusals, coalesce((SELECT refused FROM tautolog_outbox WHERE place = first), '')
@@ -90,7 +90,7 @@ class SqliteOutbox(StoredOutbox):
             ) ORDER BY topic
         """
         return [
-            Backlog(topic, total, max(0.0, self._clock() - oldest / 1e6), refused, reason)
+            OutboxQueue(topic, total, max(0.0, self._clock() - oldest / 1e6), refused, reason)
             for topic, total, oldest, refused, reason in await self._select(select)
         ]
 
