@@ -19,7 +19,7 @@ def automatic_commit(o):
     o.see("poll", consumer.poll(PATIENCE_S))
     time.sleep(1.5)
     o.committed()
-    o.see("poll", consumer.poll(PATIENCE_S), consumer.poll(PATIENCE_S), consumer.poll(PATIENCE_S))
+    o.see("consume", consumer.consume(3, PATIENCE_S))
     o.until(o.has_seen("on_commit", 2), consumer)
     o.see("nothing new", consumer.poll(0.6))
     consumer.close()
@@ -120,6 +120,7 @@ def seek_and_pause(o):
     o.see("times", consumer.offsets_for_times([o.at(1)], PATIENCE_S), consumer.offsets_for_times([o.at(10**14)], 30))
     consumer.pause([o.at()])
     consumer.unassign()
+    time.sleep(0.5)
     o.see("unassigned", consumer.position([o.at()]), consumer.assignment())
     consumer.assign([o.at(3)])
     o.see("paused before", consumer.poll(2))
@@ -173,7 +174,7 @@ def subscriptions(o):
 def callback_raises(o):
     consumer = o.consumer()
     consumer.subscribe([o.topic()], on_assign=fail)
-    o.call("poll", consumer.poll, PATIENCE_S)
+    o.call("poll", o.until, bool, consumer)
     o.see("has", consumer.assignment())
     consumer.close()
 

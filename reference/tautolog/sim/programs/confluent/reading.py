@@ -95,7 +95,6 @@ class Reading(Node):
         for partition, offset in offsets.items():
             state = self.partition(partition)
             state.start = self.assigned[partition] = OFFSET_STORED if offset == OFFSET_INVALID else _checked(offset)
-            state.stored, state.position = Offset(OFFSET_INVALID), OFFSET_INVALID
             self.want(partition[0])
 
     def remove(self, partitions: Iterable[TopicPartition]) -> None:
@@ -106,7 +105,8 @@ class Reading(Node):
         self.interrupt(stored)
         for partition in stored:
             del self.assigned[partition]
-            self.partitions[partition].stored = Offset(OFFSET_INVALID)
+            state = self.partitions[partition]
+            state.stored, state.position = Offset(OFFSET_INVALID), OFFSET_INVALID
         if self.settings["enable.auto.commit"] and not self.group.is_lost:
             self._commit_automatically(stored)
 
@@ -138,7 +138,7 @@ class Reading(Node):
 
     def hand_over(self, fetched: Fetched) -> None:
         """Note that `poll` has taken this event from the queue."""
-        if fetched.next_offset is not None:
+        if fetched.next_offset is not None and fetched.partition in self.assigned:
             state = self.partitions[fetched.partition]
             state.position = fetched.next_offset
             if self.settings["enable.auto.offset.store"]:

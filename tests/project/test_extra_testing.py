@@ -1,0 +1,28 @@
+"""The extra `testing` installs what `tautolog.testing` imports."""
+
+import ast
+import sys
+import tomllib
+from pathlib import Path
+
+from packaging.requirements import Requirement
+
+ROOT = Path(__file__).parents[2]
+OF_OTHERS = {"confluent_kafka", "redis"}
+"""Only an application that has confluent-kafka needs its simulated form, and fakeredis brings redis."""
+
+
+def test_each_imported_library_is_a_dependency():
+    project = tomllib.loads((ROOT / "pyproject.toml").read_text(encoding="utf-8"))["project"]
+    installed = {Requirement(one).name for one in project["dependencies"] + project["optional-dependencies"]["testing"]}
+    imported = set()
+    for folder in ("testing", "local", "sim/programs"):
+        for path in (ROOT / "reference" / "tautolog" / folder).rglob("*.py"):
+            for node in ast.walk(ast.parse(path.read_text(encoding="utf-8"))):
+                if isinstance(node, ast.Import):
+                    imported |= {one.name for one in node.names}
+                elif isinstance(node, ast.ImportFrom):
+                    imported.add(node.module)
+    libraries = {name.partition(".")[0] for name in imported if not name.startswith("tautolog")}
+    libraries = {"kafka-python" if name == "kafka" else name for name in libraries - sys.stdlib_module_names}
+    assert libraries - OF_OTHERS - installed == set()
