@@ -168,9 +168,10 @@ def run(
     watch = Watch()
     if drawn:
         watch.attach(world)
-    folder, modules = Folder(place, Path.cwd()), Modules(Path.cwd())
+    test_files = files_of(test)
+    folder, modules = Folder(place, Path.cwd()), Modules(Path.cwd(), dict(test_files))
     modules.share(settings.shared)
-    launcher = Launcher(modules, folder, files_of(test), injector.at_effect)
+    launcher = Launcher(modules, folder, test_files, injector.at_effect)
     simulated = SimulatedWorld(world, injector, watch.make_broker if drawn else Broker, launcher)
     main = Application(world.machine(TEST), TEST, Launch(lambda: test(simulated)))
     world.add(main)

@@ -10,7 +10,7 @@ import importlib
 import importlib.machinery
 import sys
 import sysconfig
-from collections.abc import Callable, Iterable
+from collections.abc import Callable, Collection, Iterable
 from fnmatch import fnmatch
 from pathlib import Path
 from types import FunctionType, ModuleType
@@ -47,9 +47,10 @@ def _uses_django(module: ModuleType) -> bool:
 
 
 class Modules:
-    """Knows which modules each process has for itself. `root` is the folder of the project."""
+    """Knows which modules each process has for itself. `root` is the folder of the project, and `tests` are the files of the test."""
 
-    def __init__(self, root: Path) -> None:
+    def __init__(self, root: Path, tests: Collection[str]) -> None:
+        self._tests = tests
         self._root = root
         self._libraries = _library_folders()
         self._packages: set[str] = set()
@@ -69,7 +70,7 @@ class Modules:
     def is_application(self, name: str, spec: Any) -> bool:
         """Whether this module is neither a library nor a part of the tests."""
         package, file = name.partition(".")[0], _file_of(spec)
-        if not file or package.startswith("tautolog") or name == "__main__":
+        if not file or file in self._tests or package.startswith("tautolog") or name == "__main__":
             return False
         if file.startswith(self._libraries):
             return package in self._packages
