@@ -11,6 +11,8 @@ from pathlib import Path
 
 import pytest
 
+from support.sizes import every
+
 ROOT = Path(__file__).parents[2]
 FORBIDDEN = re.compile(r"\b(TODO|FIXME|XXX|HACK)\b|raise NotImplementedError|pragma: no cover")
 IGNORES = re.compile(r"#\s*(?:noqa|type: ignore)\b(?!(?:: [A-Z0-9, ]+|\[[a-z, -]+\])  # \S)")
@@ -184,7 +186,8 @@ def test_ruff_refuses_clocks_and_random_numbers_in_the_core(line, code):
 
 @pytest.mark.slow
 @pytest.mark.parametrize(
-    "line", ["import tautolog.net\n", "import time\n", "from tautolog.protocol import codec\n", "import asyncio\n"]
+    "line",
+    every(4, ["import tautolog.net\n", "import time\n", "from tautolog.protocol import codec\n", "import asyncio\n"]),
 )
 def test_import_contracts_refuse_wrong_imports(line, tmp_path):
     import shutil

@@ -18,6 +18,11 @@ def size(small, full):
     return full if VARIABLE in os.environ else small
 
 
+def every(step, cases):
+    """Every `step`-th case by default, and all cases at night."""
+    return list(cases)[:: size(step, 1)]
+
+
 def seeds(small, full=None):
     """`range(small)` by default. At night, `full` fresh seeds; choose as many as run in about a minute."""
     return range(FIRST_SEED, FIRST_SEED + size(small, full or small))

@@ -15,6 +15,8 @@ from tautolog_spec.models.requests import REQUESTS
 from tools.markdown import table
 from tools.models.stored import stored_analyses
 
+FEW_STATES = 25_000
+"""Each test run explores the instances with fewer states. `make nightly` explores all."""
 OVERVIEW = """# Proved, explored, simulated
 
 *Generated from the models in `spec/tautolog_spec/models/`. `make docs` adds a page for each model, with the text and the source of each
@@ -130,7 +132,7 @@ def _claims(model: Model) -> list[str]:
             ", ".join(f"{name} = {number}" for name, number in one.bounds.items()),
             f"{one.distinct:,}{', with symmetry reduction' if one.symmetric else ''}",
             one.depth,
-            "nightly" if one.nightly else "in every test run",
+            "in every test run" if one.distinct < FEW_STATES else "nightly",
             "safety and liveness" if one.live else "safety",
         )
         for one in model.configurations

@@ -8,20 +8,25 @@ from functools import partial
 
 import pytest
 
+from support.sizes import every
+
 CAP = 600 << 20
 pytestmark = [pytest.mark.slow, pytest.mark.skipif(sys.platform != "linux", reason="only Linux enforces the cap")]
 
 
 @pytest.mark.parametrize(
     ("arguments", "filler", "words"),
-    [
-        (["check"], b"x", "limit of"),
-        (["check"], b"\n", "200 times its size"),
-        (["convert", "out.edn"], b"x", "limit of"),
-        (["conform"], b"x", "longer than the limit of 64 MiB"),
-        (["replay"], b" ", "larger than the limit of 16 MiB"),
-        (["restore", "--check"], b"x", "longer than the limit of 256 MiB"),
-    ],
+    every(
+        3,
+        [
+            (["check"], b"x", "limit of"),
+            (["check"], b"\n", "200 times its size"),
+            (["convert", "out.edn"], b"x", "limit of"),
+            (["conform"], b"x", "longer than the limit of 64 MiB"),
+            (["replay"], b" ", "larger than the limit of 16 MiB"),
+            (["restore", "--check"], b"x", "longer than the limit of 256 MiB"),
+        ],
+    ),
 )
 def test_huge_file_is_refused(tmp_path, arguments, filler, words):
     (tmp_path / "huge").write_bytes(gzip.compress(filler * (1 << 20)) * 1500)

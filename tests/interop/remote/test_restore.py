@@ -7,7 +7,7 @@ import pytest
 
 from support.command import command
 from support.served import TIMEOUT_S, wait_for
-from support.sizes import size
+from support.sizes import every, size
 from support.tiered_topics import (
     SETTINGS,
     TOPIC,
@@ -100,7 +100,7 @@ def test_topic_comes_back_with_its_offsets_and_configs_and_needs_the_old_store_n
     assert "already exists" in restore(new, new.folder / "store")[1]
 
 
-@pytest.mark.parametrize("step", ["put", "delete"])
+@pytest.mark.parametrize("step", every(2, ["put", "delete"]))
 def test_interrupted_restore_continues(new, lost, monkeypatch, step):
     """It ends during the copy, or after the topic is created."""
     name, puts, real = f"again-{step}", [], Bucket.put

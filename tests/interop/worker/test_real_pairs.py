@@ -17,6 +17,7 @@ from click.testing import CliRunner
 from support.logins import ports_in
 from support.pairs.cases import draw
 from support.pairs.scenario import play
+from support.sizes import every
 from tautolog.cli.main import tautolog
 
 _, REAL = draw()
@@ -112,7 +113,7 @@ def store_of(case, folder, request):
 
 
 @pytest.mark.slow
-@pytest.mark.parametrize("case", REAL, ids=str)
+@pytest.mark.parametrize("case", every(4, REAL), ids=str)
 def test_effects_are_right_after_a_kill(case, ports, tmp_path, request):
     site = Real(case, tmp_path, ports, *store_of(case, tmp_path, request))
     try:

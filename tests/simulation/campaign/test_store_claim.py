@@ -4,6 +4,7 @@ from contextlib import closing
 
 import pytest
 
+from support.sizes import every
 from tautolog.campaign.swarm.drills.choice import run_drill
 from tautolog.campaign.swarm.drills.sites import INTERVAL_MS, Sites
 from tautolog.core.controller.claims import WATCHED_INTERVALS
@@ -258,6 +259,6 @@ def test_idle_cluster_writes_one_record_in_an_interval_and_none_without_tiered_t
 
 
 @pytest.mark.slow
-@pytest.mark.parametrize("seed", range(4))
+@pytest.mark.parametrize("seed", every(4, range(4)))
 def test_drill_of_the_store_holds(seed):
     run_drill("store", Seeded(seed).stream("drill/store"))

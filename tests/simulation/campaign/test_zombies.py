@@ -5,7 +5,7 @@ from benchmarks.bugs.runs import prepare
 from benchmarks.bugs.sets import Runs
 
 from support.bugs import each_bug, find
-from support.sizes import size
+from support.sizes import every, size
 
 pytestmark = pytest.mark.slow
 
@@ -15,7 +15,7 @@ def test_a_bug_is_found(monkeypatch, bug):
     assert find(bug, monkeypatch, seeds=120)
 
 
-@pytest.mark.parametrize("seed", range(2))
+@pytest.mark.parametrize("seed", every(2, range(2)))
 @pytest.mark.parametrize("operator", ["crowd", "sharers", "transactors"])
 def test_checks_raise_no_alarm_without_a_bug(operator, seed):
     result = prepare(Runs(focus="groups", features=[], brokers=1, clients=[f"operator-{operator}"]), seed).execute()

@@ -11,7 +11,7 @@ from types import SimpleNamespace
 import pytest
 
 from support.sim_lab import Lab
-from support.sizes import seeds
+from support.sizes import every, seeds
 from tautolog.campaign.ending import Ending
 from tautolog.campaign.profiles import PROFILES
 from tautolog.campaign.run import Run
@@ -98,7 +98,9 @@ class Bugs:
 
 @pytest.mark.slow
 @pytest.mark.parametrize("seed", seeds(1, 3))
-@pytest.mark.parametrize("profile", ["cluster", "transactions", "consumer-groups", "share-groups", "streams-groups"])
+@pytest.mark.parametrize(
+    "profile", every(3, ["cluster", "transactions", "consumer-groups", "share-groups", "streams-groups"])
+)
 def test_guarantees_hold_with_exceptions_at_random_places(profile, seed, monkeypatch, contained):
     monkeypatch.setattr(Driver, "contain", lambda *_: None)
     # Only a run without faults must have no timeout. An exception is a fault: the request that it interrupts may get no answer.

@@ -14,7 +14,7 @@ from conformance.talk import CONVERSATIONS
 from support.extremes import values
 from support.extremes.lab import SETTINGS, Lab
 from support.raw_client import fetch_request, produce_request
-from support.sizes import needs_minutes, seeds
+from support.sizes import every, needs_minutes, seeds
 from tautolog.core import api
 from tautolog.core.configs import definitions
 from tautolog.core.configs.broker import BrokerConfig
@@ -51,7 +51,9 @@ def assert_serves(lab):
 
 
 @pytest.mark.parametrize("seed", seeds(1))
-@pytest.mark.parametrize(("handler", "port"), APIS, ids=[f"{handler.name}-{port}" for handler, port in APIS])
+@pytest.mark.parametrize(
+    ("handler", "port"), every(3, APIS), ids=every(3, [f"{handler.name}-{port}" for handler, port in APIS])
+)
 @needs_minutes(20)
 def test_each_field_of_each_api(handler, port, seed):
     """The first seed has one extreme value for each field, the others have all values in each version."""
@@ -74,7 +76,7 @@ def test_each_field_of_each_api(handler, port, seed):
 
 
 @pytest.mark.parametrize("seed", seeds(1))
-@pytest.mark.parametrize("name", CONVERSATIONS)
+@pytest.mark.parametrize("name", every(5, CONVERSATIONS))
 def test_conversation_with_extreme_values(name, seed):
     """Some requests get an extreme value, so that it meets real members, producers and offsets. The later requests then use it."""
     with Lab(f"{name} {seed}") as lab:
@@ -104,7 +106,7 @@ STORING = [
 
 
 @pytest.mark.parametrize("seed", seeds(1))
-@pytest.mark.parametrize("name", STORING)
+@pytest.mark.parametrize("name", every(5, STORING))
 def test_impossible_values_in_internal_topics(name, seed):
     """The coordinators find their own records again, with extreme numbers at random places. Then the same clients come back."""
     with Lab(f"{name} {seed}") as lab:
@@ -163,7 +165,7 @@ def rounds(lab, names, odd_batches):
 
 
 @pytest.mark.parametrize("seed", seeds(1))
-@pytest.mark.parametrize("policy", ["compact", "delete", "compact,delete"])
+@pytest.mark.parametrize("policy", every(3, ["compact", "delete", "compact,delete"]))
 def test_topic_configs_at_their_limits(policy, seed):
     """The first seed has one topic for each limit. The others combine limits and odd batches, on three brokers."""
     choices = [(name, text) for name, one in definitions.topic().items() for text in values.limits(one)]
@@ -201,7 +203,7 @@ def broker_limits():
 
 
 @pytest.mark.parametrize("seed", seeds(1))
-@pytest.mark.parametrize("part", range(16))
+@pytest.mark.parametrize("part", every(4, range(16)))
 def test_broker_and_group_configs_at_their_limits(part, seed):
     """The parts of a seed have each limit once. With such configs, a broker may be unable to serve. It must not fail."""
     choices = broker_limits()

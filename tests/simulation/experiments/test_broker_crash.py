@@ -4,7 +4,7 @@ from functools import partial
 
 import pytest
 
-from support.sizes import seeds
+from support.sizes import every, seeds
 from tautolog.core.broker import Broker
 from tautolog.core.runtime.protections import Protection
 from tautolog.experiments import cluster
@@ -45,12 +45,15 @@ def test_each_weaker_setting_loses_records():
 @pytest.mark.slow
 @pytest.mark.parametrize(
     "changes",
-    [
-        {"failure": "leader", "acks": "1"},
-        {"failure": "leader", "replication_factor": 1},
-        {"min_insync_replicas": 1, "unclean_leader_election_enable": True},
-        {"acks": "1"},
-    ],
+    every(
+        2,
+        [
+            {"failure": "leader", "acks": "1"},
+            {"failure": "leader", "replication_factor": 1},
+            {"min_insync_replicas": 1, "unclean_leader_election_enable": True},
+            {"acks": "1"},
+        ],
+    ),
 )
 def test_brakes_that_kafka_lacks_hide_no_loss(monkeypatch, changes):
     with_brakes = lost(0, **changes)

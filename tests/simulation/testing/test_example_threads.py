@@ -9,7 +9,7 @@ from pathlib import Path
 
 import pytest
 
-from support.sizes import seeds
+from support.sizes import every, seeds
 from tautolog.sim.programs.injector import DEFAULT
 from tautolog.testing.exploring import Explorer
 from tautolog.testing.run import Settings
@@ -40,12 +40,15 @@ def test_correct_service_passes_and_a_seed_repeats_its_run(project, example):
 
 @pytest.mark.parametrize(
     ("example", "bug", "found"),
-    [
-        ("kafka_python_threads", "auto-commit", "is lost"),
-        ("kafka_python_threads", "key-before-effect", "is lost"),
-        ("faststream_plain", "ack-first", "is lost"),
-        ("faststream_plain", "effect-before-key", "twice"),
-    ],
+    every(
+        2,
+        [
+            ("kafka_python_threads", "auto-commit", "is lost"),
+            ("kafka_python_threads", "key-before-effect", "is lost"),
+            ("faststream_plain", "ack-first", "is lost"),
+            ("faststream_plain", "effect-before-key", "twice"),
+        ],
+    ),
 )
 def test_bug_is_found(project, monkeypatch, example, bug, found):
     monkeypatch.setenv("BUG", bug)

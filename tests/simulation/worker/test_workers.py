@@ -14,7 +14,7 @@ from aiokafka.consumer import fetcher, group_coordinator, subscription_state
 from aiokafka.producer import message_accumulator
 
 from support.sim_lab import BROKER, Lab
-from support.sizes import seeds
+from support.sizes import every, seeds
 from tautolog.worker import Worker
 from tautolog.worker import running as worker_running
 from tautolog.worker.store.memory import MemoryStore
@@ -126,7 +126,7 @@ def play(seed, guarantee):
 
 
 @pytest.mark.slow
-@pytest.mark.parametrize("guarantee", ["at-least-once", "lease", "inbox"])
+@pytest.mark.parametrize("guarantee", every(2, ["at-least-once", "lease", "inbox"]))
 @pytest.mark.parametrize("seed", seeds(1, 10))
 def test_orders_are_processed_in_order_despite_crashes(seed, guarantee):
     effects = play(seed, guarantee)

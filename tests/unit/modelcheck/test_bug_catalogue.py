@@ -3,7 +3,7 @@
 import attrs
 import pytest
 
-from support.sizes import needs_minutes, size
+from support.sizes import every, needs_minutes, size
 from support.small_models import LONG_MS
 from tautolog_modelcheck.explore.liveness import check_liveness
 from tautolog_modelcheck.explore.search import explore
@@ -11,7 +11,7 @@ from tautolog_modelcheck.prove.obligations import Prover, obligations
 from tautolog_spec.bugs import BUGS, Fix, find_bug
 from tautolog_spec.models import MODULES, load
 
-CASES = size([one for one in BUGS if not one.nightly], BUGS)
+CASES = size([one for one in BUGS if not one.nightly][::5], BUGS)
 PROVED = [one for one in BUGS if one.obligation]
 
 
@@ -46,7 +46,7 @@ OTHER_INSTANCES = ("QUORUM_NO_EPOCH_RESUME", "QUORUM_CHANGE_AFTER_OWN_COMMIT")
 
 
 @pytest.mark.slow
-@pytest.mark.parametrize("name", OTHER_INSTANCES)
+@pytest.mark.parametrize("name", every(2, OTHER_INSTANCES))
 def test_with_the_fix_the_same_instance_holds(name):
     entry = find_bug(name)
     assert explore(load(entry.model), entry.bounds).verdict == "holds"

@@ -6,6 +6,7 @@ import attrs
 import pytest
 from tools.models.delivery_page import DesignError, check_design, delivery_page
 
+from support.sizes import every
 from tautolog_modelcheck.explore.search import explore
 from tautolog_spec.bugs import BUGS
 from tautolog_spec.models.delivery import MODEL
@@ -37,7 +38,7 @@ def test_each_design_lacks_one_protection_more():
     assert [one.name for one in DESIGNS] == list(TABLE)
 
 
-@pytest.mark.parametrize("design", DESIGNS, ids=lambda one: one.name)
+@pytest.mark.parametrize("design", every(3, DESIGNS), ids=lambda one: one.name)
 @pytest.mark.slow
 def test_proved_guarantees_hold_in_the_explored_instance(design):
     assert explore(design.model(), BOUNDS).verdict == "holds"
@@ -57,7 +58,7 @@ def test_a_design_that_declares_too_little_is_refused():
         check_design(wrong)
 
 
-@pytest.mark.parametrize("first", range(len(PROTECTIONS)))
+@pytest.mark.parametrize("first", every(3, range(len(PROTECTIONS))))
 @pytest.mark.slow
 def test_without_a_protection_the_later_ones_change_nothing(first):
     one, without_later = MODEL.without(PROTECTIONS[first]), MODEL.without(*PROTECTIONS[first:])

@@ -11,7 +11,7 @@ from tautolog_spec.fixes import Fix
 from tautolog_spec.language.lint import cycles
 from tautolog_spec.models import load
 
-CASES = size([one for one in BUGS if not one.nightly], BUGS)
+CASES = size([one for one in BUGS if not one.nightly][::4], BUGS)
 
 
 @pytest.mark.slow

@@ -1,8 +1,9 @@
 """The explorer: exact counts, shortest traces, symmetry reduction, liveness."""
 
 import pytest
+from tools.models.model_page import FEW_STATES
 
-from support.sizes import needs_minutes, one_of, size
+from support.sizes import every, needs_minutes, one_of, size
 from support.small_models import TOKEN
 from tautolog_modelcheck.explore.liveness import check_liveness
 from tautolog_modelcheck.explore.random_walk import random_walk
@@ -15,7 +16,9 @@ from tautolog_spec.models import MODULES, load
 KIP_320 = {"Replica": 3, "LogSize": 2, "MaxRecords": 2, "MaxLeaderEpoch": 1}
 
 EACH = [(name, one) for name in MODULES for one in load(name).configurations]
-CONFIGURATIONS = size([case for case in EACH if not case[1].nightly], one_of(case for case in EACH if case[1].nightly))
+SMALL = [case for case in EACH if case[1].distinct < FEW_STATES]
+MEDIUM = [case for case in EACH if not case[1].nightly]
+CONFIGURATIONS = size(SMALL, MEDIUM + one_of(case for case in EACH if case[1].nightly))
 
 
 @pytest.mark.slow
@@ -57,7 +60,7 @@ OTHER_MODELS = [
 
 
 @pytest.mark.slow
-@pytest.mark.parametrize(("name", "fix", "bounds", "length", "last"), OTHER_MODELS)
+@pytest.mark.parametrize(("name", "fix", "bounds", "length", "last"), every(4, OTHER_MODELS))
 def test_other_models_show_the_bug_too(name, fix, bounds, length, last):
     found = explore(load(name).without(fix), bounds)
     assert found.verdict == "violated"

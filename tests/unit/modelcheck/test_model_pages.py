@@ -35,9 +35,10 @@ def test_the_page_lists_the_instances_and_their_checks():
     assert (daily.live, nightly.nightly, nightly.symmetric) == (True, True, True)
     rows = [line for line in model_page(load("groups")).splitlines() if line.startswith("| Member = ")]
     assert [row.split(" | ")[-2:] for row in rows] == [
-        ["in every test run", "safety and liveness |"],
+        ["nightly", "safety and liveness |"],
         ["nightly", "safety |"],
     ]
+    assert "| in every test run |" in model_page(load(SMALL))
     assert [row.split(" | ")[1] for row in rows] == [
         f"{daily.distinct:,}",
         f"{nightly.distinct:,}, with symmetry reduction",
