@@ -12,7 +12,7 @@ import pytest
 from aiokafka import AIOKafkaClient, AIOKafkaConsumer, AIOKafkaProducer, TopicPartition
 from aiokafka.admin import NewTopic
 from aiokafka.admin.config_resource import ConfigResource, ConfigResourceType
-from aiokafka.errors import PolicyViolationError, ProducerFenced, TransactionalIdAuthorizationFailed
+from aiokafka.errors import KafkaError, PolicyViolationError, ProducerFenced, TransactionalIdAuthorizationFailed
 
 from support.admin import Admin
 from tautolog.testing import simulated
@@ -171,7 +171,7 @@ async def test_group_keeps_the_old_ids_while_it_has_an_old_member_and_then_fence
             await zombie.send_and_wait("out", b"-1")
         await asyncio.sleep(10)
         assert sorted(used[-2:]) == ["shop-eu-orders-0:4", "shop-eu-orders-1:4"]
-        with pytest.raises((ProducerFenced, kafka.KafkaError)):
+        with pytest.raises((ProducerFenced, KafkaError)):
             await zombie.commit_transaction()
         await zombie.stop()
     await send(cluster, "eu-orders", range(4))
