@@ -24,7 +24,7 @@ from tautolog.protocol.errors import ErrorCode
 from tautolog.worker import settings
 from tautolog.worker.connections import kafka
 from tautolog.worker.connections.admin import Admin
-from tautolog.worker.connections.cluster import ClusterView
+from tautolog.worker.connections.cluster import KnownCluster
 from tautolog.worker.connections.creation import Wanted, provide
 from tautolog.worker.connections.refusals import AnswerError, RefusedError, ThrottledError, describe, topic_error
 from tautolog.worker.delay import topics as delay_topics
@@ -105,7 +105,7 @@ async def relaying(options: Options, store: Store, stopping: asyncio.Event) -> A
         yield
         return
     all_settings = settings.of(options, name_of())
-    relay = Relay(store, store.outbox, lambda topic: ClusterView(options.bootstrap, all_settings, [topic]))
+    relay = Relay(store, store.outbox, lambda topic: KnownCluster(options.bootstrap, all_settings, [topic]))
     async with relay.running(stopping.set):
         yield
 
@@ -143,7 +143,7 @@ def new_sender(options: Options) -> Sender:
         with kafka.refused_settings():
             return kafka.producer(bootstrap, options.kafka)
 
-    return Sender(new_producer, lambda topic: ClusterView(bootstrap, all_settings, [topic]))
+    return Sender(new_producer, lambda topic: KnownCluster(bootstrap, all_settings, [topic]))
 
 
 def _plain_bootstrap(options: Options) -> str:
@@ -193,7 +193,7 @@ async def prepare_topics(options: Options) -> list[delay_topics.Names]:
     written |= {one.dead_letter: ("dead-letter topic", one.topic) for one in subscriptions.values()}
     kafka.check_security(options.bootstrap, options.kafka)
     all_settings = settings.of(options, name_of())
-    new_cluster = partial(ClusterView, options.bootstrap, all_settings)
+    new_cluster = partial(KnownCluster, options.bootstrap, all_settings)
     delayed = [
         await delay_topics.names_in_use(options.group, name, new_cluster)
         for name, one in subscriptions.items()

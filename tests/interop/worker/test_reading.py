@@ -19,7 +19,7 @@ from tautolog.protocol.errors import ErrorCode
 from tautolog.protocol.messages.offset_fetch import OffsetFetchResponse
 from tautolog.protocol.records import codecs
 from tautolog.worker import running as worker_running
-from tautolog.worker.connections.cluster import ClusterView
+from tautolog.worker.connections.cluster import KnownCluster
 from tautolog.worker.reading import reading
 from tautolog.worker.store.memory import MemoryStore
 
@@ -167,7 +167,7 @@ async def commit(env, offsets):
 
 def test_error_instead_of_the_committed_offsets_is_not_read_as_no_offset(env, monkeypatch):
     worker, seen = collecting(env)
-    real, loading = ClusterView.ask, [(7, OffsetFetchResponse(error_code=ErrorCode.COORDINATOR_LOAD_IN_PROGRESS))]
+    real, loading = KnownCluster.ask, [(7, OffsetFetchResponse(error_code=ErrorCode.COORDINATOR_LOAD_IN_PROGRESS))]
 
     async def answer(cluster, node, api, *rest):
         return loading.pop() if loading and api.name == "OffsetFetch" else await real(cluster, node, api, *rest)
@@ -176,7 +176,7 @@ def test_error_instead_of_the_committed_offsets_is_not_read_as_no_offset(env, mo
         await env.create()
         await env.send(*values(b"a", b"b"))
         await commit(env, {TopicPartition(env.topic, 0): OffsetAndMetadata(1, "")})
-        monkeypatch.setattr(ClusterView, "ask", answer)
+        monkeypatch.setattr(KnownCluster, "ask", answer)
         async with running(worker):
             await until(lambda: b"b" in seen)
 

@@ -19,7 +19,7 @@ from support.workers import Environment, running, until
 from tautolog.cli.workers.work_status import show
 from tautolog.local.ports import free_port
 from tautolog.worker import Reject, SendError, TestClient, Worker, settings
-from tautolog.worker.connections.cluster import ClusterView
+from tautolog.worker.connections.cluster import KnownCluster
 from tautolog.worker.sending import relay, relay_writer
 from tautolog.worker.store import Partition, Progress, open_store, outbox
 from tautolog.worker.store import redis as redis_store
@@ -67,7 +67,7 @@ async def commit(store, *entries):
 
 def relay_of(env, store):
     all_settings = settings.of(options_of(env.worker()), "test")
-    return relay.Relay(store, store.outbox, lambda topic: ClusterView(env.bootstrap, all_settings, [topic]))
+    return relay.Relay(store, store.outbox, lambda topic: KnownCluster(env.bootstrap, all_settings, [topic]))
 
 
 async def is_empty(store):
@@ -488,8 +488,8 @@ def test_paused_relay_sends_nothing_after_its_lease(broker, url, monkeypatch):
 def test_relay_closes_the_connections_of_a_topic_without_records(broker, tmp_path, monkeypatch):
     monkeypatch.setattr(relay, "IDLE_SECONDS", 0)
     env = Environment(broker.bootstrap)
-    closed, close = [], ClusterView.close
-    monkeypatch.setattr(ClusterView, "close", lambda cluster: (closed.extend(cluster.topics), close(cluster)))
+    closed, close = [], KnownCluster.close
+    monkeypatch.setattr(KnownCluster, "close", lambda cluster: (closed.extend(cluster.topics), close(cluster)))
 
     async def scenario():
         await env.create()

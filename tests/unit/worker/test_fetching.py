@@ -16,7 +16,7 @@ from tautolog.protocol.messages.offset_for_leader_epoch import (
     OffsetForLeaderTopicResult,
 )
 from tautolog.worker import Worker, settings
-from tautolog.worker.connections.cluster import ClusterView, Leader, Topic
+from tautolog.worker.connections.cluster import KnownCluster, Leader, Topic
 from tautolog.worker.monitoring.counters import Counters
 from tautolog.worker.reading.backlog import Backlog
 from tautolog.worker.reading.fetching import Fetcher, Reactions, Source
@@ -38,7 +38,7 @@ def test_position_is_checked_before_a_new_leader_is_fetched_from(code, end, rest
         ends = [OffsetForLeaderTopicResult("orders", [EpochEndOffset(code, 0, 3, end)])]
         return api.highest, FetchResponse() if api.name == "Fetch" else OffsetForLeaderEpochResponse(0, ends)
 
-    cluster = ClusterView("broker:1", settings.of(options_of(Worker("shop")), "worker"), ["orders"])
+    cluster = KnownCluster("broker:1", settings.of(options_of(Worker("shop")), "worker"), ["orders"])
     cluster.topics, cluster.ask = {"orders": Topic("id", UUID, {0: Leader(2, 4)})}, ask
     source = Source(SimpleNamespace(topic_partition=PLACE, revoked=False), UUID, Known(), Backlog(PLACE, "id:0", 10))
     source.backlog.epoch = source.checked_epoch = 3

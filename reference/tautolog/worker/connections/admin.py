@@ -21,7 +21,7 @@ from tautolog.protocol.messages.create_topics import CreatableTopic, CreatableTo
 from tautolog.protocol.messages.find_coordinator import FindCoordinatorRequest
 from tautolog.protocol.messages.offset_fetch import OffsetFetchRequest, OffsetFetchRequestTopic
 from tautolog.protocol.topic_partition import by_topic_name
-from tautolog.worker.connections.cluster import ClusterView
+from tautolog.worker.connections.cluster import KnownCluster
 from tautolog.worker.connections.connection import Address
 from tautolog.worker.connections.refusals import AnswerError, NoAnswerError, ThrottledError
 
@@ -35,7 +35,7 @@ class Admin:
     """Sends admin requests. `settings` has all settings of the worker."""
 
     def __init__(self, bootstrap: str, settings: Mapping[str, Any]) -> None:
-        self._cluster = ClusterView(bootstrap, settings, ())
+        self._cluster = KnownCluster(bootstrap, settings, ())
         self._throttled_until = 0.0
 
     def close(self) -> None:

@@ -50,7 +50,7 @@ class Topic(NamedTuple):
     leaders: dict[int, Leader]
 
 
-class ClusterView:
+class KnownCluster:
     """The connections of a worker, and the answers about the topics `names`.
 
     Attributes:

@@ -14,7 +14,7 @@ from aiokafka.errors import KafkaError
 from tautolog.history.operations import Operations
 from tautolog.worker.connections import kafka
 from tautolog.worker.connections.admin import Admin
-from tautolog.worker.connections.cluster import ClusterView
+from tautolog.worker.connections.cluster import KnownCluster
 from tautolog.worker.delay import envelope, topics
 from tautolog.worker.delay.intake import Intake
 from tautolog.worker.delay.mover import Mover
@@ -58,7 +58,7 @@ class Delays:
             **{one.due: options.subscriptions[one.source] for one in self._all},
         }
         self._options = options
-        self._cluster = ClusterView(
+        self._cluster = KnownCluster(
             options.bootstrap, {**settings, **OWN_SETTINGS}, [n for one in self._all for n in one]
         )
         self._admin = admin

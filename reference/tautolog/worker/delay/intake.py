@@ -15,7 +15,7 @@ from aiokafka import AIOKafkaProducer, TopicPartition
 
 from tautolog.history.operations import Operations
 from tautolog.worker.connections import kafka
-from tautolog.worker.connections.cluster import ClusterView
+from tautolog.worker.connections.cluster import KnownCluster
 from tautolog.worker.connections.refusals import DENIED, describe
 from tautolog.worker.delay import envelope
 from tautolog.worker.delay.schedule import next_wait
@@ -46,7 +46,7 @@ class Intake:
         group: str,
         names: Names,
         most_bytes: int,
-        cluster: ClusterView,
+        cluster: KnownCluster,
         new_producer: Callable[[], AIOKafkaProducer] | None,
         history: Operations | None,
     ) -> None:

@@ -16,7 +16,7 @@ from typing import NamedTuple
 
 from aiokafka import TopicPartition
 
-from tautolog.worker.connections.cluster import ClusterView, Topic
+from tautolog.worker.connections.cluster import KnownCluster, Topic
 from tautolog.worker.delay import envelope
 from tautolog.worker.message import Message
 from tautolog.worker.reading.backlog import Backlog
@@ -59,7 +59,7 @@ def source_at(partition: TopicPartition, topic: Topic, offset: int) -> Source[Pl
     return Source(Place(partition), topic.uuid, Known(), Backlog(partition, "", offset))
 
 
-async def fetch(cluster: ClusterView, fetcher: Fetcher[Place], source: Source[Place]) -> bool:
+async def fetch(cluster: KnownCluster, fetcher: Fetcher[Place], source: Source[Place]) -> bool:
     """Fetch once without waiting for records. Return whether the backlog has grown."""
     if asyncio.get_running_loop().time() >= source.not_before:
         await fetcher.fetch(cluster.leader(source.topic_partition).node, {source: FETCH_BYTES}, FETCH_BYTES, 0)
@@ -107,7 +107,7 @@ class Level:
         """Whether the level may have a first message that is not decoded."""
         return not self.first and self.head.backlog.taken < self.tail.backlog.taken
 
-    async def read(self, cluster: ClusterView, fetcher: Fetcher[Place]) -> None:
+    async def read(self, cluster: KnownCluster, fetcher: Fetcher[Place]) -> None:
         """Decode the next messages, if there are none. After a failed fetch the level is still `unread`."""
         while self.unread and (self.head.backlog or await fetch(cluster, fetcher, self.head)):
             messages, _, unreadable = self.head.backlog.take(DECODED, DECODED_BYTES, DECODED_BYTES)
@@ -130,7 +130,7 @@ class Level:
 
 
 async def follow_tails(
-    cluster: ClusterView, fetcher: Fetcher[Place], levels: Sequence[Level], grown: Callable[[], None]
+    cluster: KnownCluster, fetcher: Fetcher[Place], levels: Sequence[Level], grown: Callable[[], None]
 ) -> None:
     """Keep one long fetch open at each leader, and call `grown` when a level has new records."""
     busy: set[int] = set()

@@ -21,7 +21,7 @@ from aiokafka.errors import KafkaError
 from tautolog.client.protocol import EARLIEST
 from tautolog.client.watchdog import Watchdog
 from tautolog.worker.connections import kafka
-from tautolog.worker.connections.cluster import ClusterView, Topic
+from tautolog.worker.connections.cluster import KnownCluster, Topic
 from tautolog.worker.connections.refusals import DENIED, AnswerError, describe
 from tautolog.worker.delay import envelope, topics
 from tautolog.worker.delay.levels import (
@@ -74,7 +74,7 @@ class Mover:
     def __init__(
         self,
         names: topics.Names,
-        cluster: ClusterView,
+        cluster: KnownCluster,
         start_producer: Callable[[], Awaitable[AIOKafkaProducer]],
         counters: Counters,
         fail: Callable[[WorkerError], None],

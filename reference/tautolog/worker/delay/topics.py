@@ -22,7 +22,7 @@ from tautolog.protocol.messages.delete_records import DeleteRecordsPartition, De
 from tautolog.protocol.messages.describe_configs import DescribeConfigsRequest, DescribeConfigsResource
 from tautolog.worker.connections import kafka
 from tautolog.worker.connections.admin import Admin
-from tautolog.worker.connections.cluster import ASK_SECONDS, ClusterView
+from tautolog.worker.connections.cluster import ASK_SECONDS, KnownCluster
 from tautolog.worker.connections.creation import Wanted, provide
 from tautolog.worker.connections.refusals import AnswerError, topic_error
 from tautolog.worker.delay.schedule import LEVELS
@@ -69,7 +69,7 @@ def names_of(group: str, topic: str) -> Names:
     return hashed_names(group, topic)
 
 
-async def names_in_use(group: str, topic: str, new_cluster: Callable[[Iterable[str]], ClusterView]) -> Names:
+async def names_in_use(group: str, topic: str, new_cluster: Callable[[Iterable[str]], KnownCluster]) -> Names:
     """Like `names_of`, but a topic that was created with its hashed name keeps it, even if the usual one has become free.
 
     This happens to the second of the groups `a.b` and `a_b`, because Kafka refuses names that differ only in `.` and `_`.
@@ -83,7 +83,7 @@ async def names_in_use(group: str, topic: str, new_cluster: Callable[[Iterable[s
     return Names(topic, *(other if name in missing and other in existing else name for name, other in both))
 
 
-async def _looked_up(names: Names, new_cluster: Callable[[Iterable[str]], ClusterView]) -> ClusterView:
+async def _looked_up(names: Names, new_cluster: Callable[[Iterable[str]], KnownCluster]) -> KnownCluster:
     """Raise `KafkaError` if it stays open whether a topic exists. Later steps explain a missing permission and a wrong name."""
     with contextlib.closing(new_cluster([names.wait, names.due])) as cluster:
         await cluster.refresh()
@@ -103,7 +103,7 @@ def hashed_names(group: str, topic: str) -> Names:
     return Names(topic, *(f"{topic[:180]}.{kind}.{_plain(group)[:50]}-{digest}" for kind in ("wait", "due")))
 
 
-async def prepare(names: Names, cluster: ClusterView, admin: Admin) -> int:
+async def prepare(names: Names, cluster: KnownCluster, admin: Admin) -> int:
     """Create the missing topics, and check both. Return the size of the largest batch that both accept."""
     await cluster.refresh()
     _check_permissions(names, cluster)
@@ -125,7 +125,7 @@ async def prepare(names: Names, cluster: ClusterView, admin: Admin) -> int:
     return min(_check_configs(cluster, name, configs or {}) for name, configs in found.items())
 
 
-def _check_permissions(names: Names, cluster: ClusterView) -> None:
+def _check_permissions(names: Names, cluster: KnownCluster) -> None:
     for name in (names.wait, names.due):
         if cluster.errors.get(name) == ErrorCode.TOPIC_AUTHORIZATION_FAILED:
             raise UsageError(
@@ -134,7 +134,7 @@ def _check_permissions(names: Names, cluster: ClusterView) -> None:
             )
 
 
-async def missing(names: Names, cluster: ClusterView) -> list[Wanted]:
+async def missing(names: Names, cluster: KnownCluster) -> list[Wanted]:
     """Those of the two topics that the cluster lacks."""
     if not cluster.missing & {names.wait, names.due}:
         return []
@@ -147,7 +147,7 @@ async def missing(names: Names, cluster: ClusterView) -> list[Wanted]:
     return [Wanted(kind, name, count, NEEDED, wished) for kind, name, count in both if name in cluster.missing]
 
 
-async def configs_of(cluster: ClusterView, name: str) -> dict[str, str] | None:
+async def configs_of(cluster: KnownCluster, name: str) -> dict[str, str] | None:
     """The configs of a topic. They are empty if this worker may not read them, and None if the broker does not know it yet."""
     request = DescribeConfigsRequest([DescribeConfigsResource(TOPIC, name, [*NEEDED, SIZE])])
     node = cluster.leader(TopicPartition(name, 0)).node
@@ -160,7 +160,7 @@ async def configs_of(cluster: ClusterView, name: str) -> dict[str, str] | None:
     return None
 
 
-def _check_configs(cluster: ClusterView, name: str, configs: Mapping[str, str]) -> int:
+def _check_configs(cluster: KnownCluster, name: str, configs: Mapping[str, str]) -> int:
     needed = ", ".join(f"{config}={value}" for config, value in NEEDED.items())
     if not configs:
         cluster.warn(f"the configs of topic {name} cannot be checked without DescribeConfigs: it needs {needed}")
@@ -172,7 +172,7 @@ def _check_configs(cluster: ClusterView, name: str, configs: Mapping[str, str]) 
     return int(configs.get(SIZE, DEFAULT_BYTES))
 
 
-async def trim(cluster: ClusterView, offsets: Mapping[TopicPartition, int], done: dict[TopicPartition, int]) -> None:
+async def trim(cluster: KnownCluster, offsets: Mapping[TopicPartition, int], done: dict[TopicPartition, int]) -> None:
     """Delete the records below these offsets. `done` has those of earlier calls. A later call repeats what fails."""
     for partition, offset in offsets.items():
         if offset <= done.get(partition, 0):

@@ -22,7 +22,7 @@ from tautolog.history.operations import Operations
 from tautolog.worker import settings
 from tautolog.worker.connections import kafka
 from tautolog.worker.connections.admin import Admin
-from tautolog.worker.connections.cluster import ClusterView
+from tautolog.worker.connections.cluster import KnownCluster
 from tautolog.worker.connections.refusals import DENIED, describe
 from tautolog.worker.delay.delays import Delays
 from tautolog.worker.delay.topics import Names
@@ -84,7 +84,7 @@ class Membership(ConsumerRebalanceListener):  # type: ignore[misc]  # aiokafka h
         self._admin = Admin(options.bootstrap, all_settings)
         self._delays = Delays(options, delayed, all_settings, self._admin, counters, history, self.leave)
         subscriptions = self._delays.subscriptions
-        self._cluster = ClusterView(options.bootstrap, all_settings, subscriptions)
+        self._cluster = KnownCluster(options.bootstrap, all_settings, subscriptions)
         self._fencing = Fencing(options.group)
         fences = options.guarantee.in_kafka or any(one.delayed for one in subscriptions.values())
         self._consumer = kafka.consumer(

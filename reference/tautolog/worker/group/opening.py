@@ -23,7 +23,7 @@ from aiokafka.structs import OffsetAndMetadata
 from tautolog.client.protocol import EARLIEST, LATEST
 from tautolog.protocol.messages._base import ZERO_UUID
 from tautolog.worker.connections.admin import Admin
-from tautolog.worker.connections.cluster import ClusterView, Topic
+from tautolog.worker.connections.cluster import KnownCluster, Topic
 from tautolog.worker.errors import WorkerError
 from tautolog.worker.group.assigned import Assigned
 from tautolog.worker.group.leases import Leases
@@ -59,7 +59,7 @@ class Opener:
         group: str,
         guarantee: Guarantee,
         subscriptions: Mapping[str, Subscription],
-        cluster: ClusterView,
+        cluster: KnownCluster,
         admin: Admin,
         consumer: AIOKafkaConsumer,
         store: RetryingStore,

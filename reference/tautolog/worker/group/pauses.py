@@ -13,7 +13,7 @@ from typing import Any, NamedTuple
 from aiokafka.partitioner import DefaultPartitioner
 
 from tautolog.worker.connections.admin import Admin
-from tautolog.worker.connections.cluster import ClusterView
+from tautolog.worker.connections.cluster import KnownCluster
 from tautolog.worker.connections.refusals import AnswerError
 from tautolog.worker.group.assigned import Assigned
 from tautolog.worker.message import Record
@@ -42,7 +42,7 @@ class PauseChecks:
 
     async def reach_leaders(self, topics: Collection[str]) -> None:
         """Ask each leader of these topics."""
-        with contextlib.closing(ClusterView(self._bootstrap, self._settings, topics)) as cluster:
+        with contextlib.closing(KnownCluster(self._bootstrap, self._settings, topics)) as cluster:
             await cluster.refresh(await self._admin.find_coordinator(self._group))
             leaders = {one.node for topic in cluster.topics.values() for one in topic.leaders.values()}
             for node in sorted(leaders & cluster.brokers.keys()):
@@ -51,7 +51,7 @@ class PauseChecks:
     async def check_leaders(self, records: Collection[Record]) -> None:
         """Raise `KafkaError` if a record needs a partition without a leader. aiokafka would ask for one without a pause."""
         with contextlib.closing(
-            ClusterView(self._bootstrap, self._settings, sorted({one.topic for one in records}))
+            KnownCluster(self._bootstrap, self._settings, sorted({one.topic for one in records}))
         ) as cluster:
             await cluster.refresh()
         for record in records:

@@ -17,7 +17,7 @@ from aiokafka import AIOKafkaConsumer, ConsumerRebalanceListener
 from aiokafka.errors import KafkaError
 
 from tautolog.protocol.errors import ErrorCode
-from tautolog.worker.connections.cluster import ClusterView
+from tautolog.worker.connections.cluster import KnownCluster
 from tautolog.worker.connections.refusals import describe, topic_error
 from tautolog.worker.errors import UsageError, WorkerError
 
@@ -34,7 +34,7 @@ class Topics:
     def __init__(
         self,
         names: Collection[str],
-        cluster: ClusterView,
+        cluster: KnownCluster,
         consumer: AIOKafkaConsumer,
         listener: ConsumerRebalanceListener,
     ) -> None:
@@ -80,7 +80,7 @@ class Topics:
         return theirs == {name: len(topic.leaders) for name, topic in self._cluster.topics.items()}
 
 
-def check(cluster: ClusterView, names: Collection[str]) -> None:
+def check(cluster: KnownCluster, names: Collection[str]) -> None:
     """Raise `WorkerError` if the last answer says that one of these topics can never be read."""
     for name in names:
         code = cluster.errors.get(name)

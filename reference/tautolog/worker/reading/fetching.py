@@ -30,7 +30,7 @@ from tautolog.protocol.messages.offset_for_leader_epoch import (
     OffsetForLeaderPartition,
     OffsetForLeaderTopic,
 )
-from tautolog.worker.connections.cluster import ClusterView, by_topic
+from tautolog.worker.connections.cluster import KnownCluster, by_topic
 from tautolog.worker.connections.connection import UnsupportedError
 from tautolog.worker.connections.refusals import describe, topic_error
 from tautolog.worker.errors import WorkerError
@@ -117,7 +117,7 @@ class Reactions(NamedTuple, Generic[Place]):
 class Fetcher(Generic[Place]):
     """Sends the fetches of a worker."""
 
-    def __init__(self, cluster: ClusterView, counters: Counters, reactions: Reactions[Place]) -> None:
+    def __init__(self, cluster: KnownCluster, counters: Counters, reactions: Reactions[Place]) -> None:
         self._cluster = cluster
         self._settings = cluster.settings
         self._counters = counters

@@ -15,7 +15,7 @@ from collections.abc import Callable
 from aiokafka import TopicPartition
 
 from tautolog.client.protocol import LATEST
-from tautolog.worker.connections.cluster import ClusterView
+from tautolog.worker.connections.cluster import KnownCluster
 from tautolog.worker.group.assigned import Assigned, Job
 from tautolog.worker.reading import fetching
 from tautolog.worker.reading.backlog import Backlog
@@ -44,7 +44,7 @@ class Reader:
 
     def __init__(
         self,
-        cluster: ClusterView,
+        cluster: KnownCluster,
         fetcher: fetching.Fetcher[Assigned],
         start: Callable[[Job], None],
         in_flight: int,

@@ -4,13 +4,13 @@ from __future__ import annotations
 
 from collections.abc import Mapping
 
-from tautolog.worker.connections.cluster import ClusterView
+from tautolog.worker.connections.cluster import KnownCluster
 from tautolog.worker.delay.topics import DEFAULT_BYTES, SIZE, configs_of
 from tautolog.worker.subscription import Subscription
 
 
 async def shape_of(
-    target: str, subscriptions: Mapping[str, Subscription], cluster: ClusterView
+    target: str, subscriptions: Mapping[str, Subscription], cluster: KnownCluster
 ) -> tuple[int, dict[str, str]]:
     """The partitions and the configs for a target. A source that is a missing target, too, stands for its own sources."""
     reached = [target]

@@ -22,7 +22,7 @@ from aiokafka import AIOKafkaProducer
 from aiokafka.errors import KafkaError, MessageSizeTooLargeError, UnknownError
 
 from tautolog.worker.connections import kafka
-from tautolog.worker.connections.cluster import WARN_SECONDS, ClusterView
+from tautolog.worker.connections.cluster import WARN_SECONDS, KnownCluster
 from tautolog.worker.connections.refusals import DENIED, describe
 from tautolog.worker.errors import SendError
 from tautolog.worker.handling.dead_letters import UNKNOWN_SECONDS, UNKNOWN_TRIES, may_be_refusal
@@ -104,7 +104,9 @@ class Sender:
 
     """
 
-    def __init__(self, new_producer: Callable[[], AIOKafkaProducer], new_cluster: Callable[[str], ClusterView]) -> None:
+    def __init__(
+        self, new_producer: Callable[[], AIOKafkaProducer], new_cluster: Callable[[str], KnownCluster]
+    ) -> None:
         self.problem = "no answer"
         self._new_cluster = new_cluster
         self._shared = _Producers(new_producer)

@@ -16,7 +16,7 @@ from collections.abc import AsyncIterator, Callable, Collection
 
 from aiokafka.errors import KafkaError
 
-from tautolog.worker.connections.cluster import ClusterView
+from tautolog.worker.connections.cluster import KnownCluster
 from tautolog.worker.errors import WorkerError
 from tautolog.worker.monitoring.status import name_of
 from tautolog.worker.sending.relay_writer import RelayWriter, TopicRefused
@@ -40,7 +40,7 @@ STOP_SECONDS = 5.0
 class Relay:
     """The relay of one worker. `new_cluster` returns a view of the cluster with one topic."""
 
-    def __init__(self, store: Store, outbox: StoredOutbox, new_cluster: Callable[[str], ClusterView]) -> None:
+    def __init__(self, store: Store, outbox: StoredOutbox, new_cluster: Callable[[str], KnownCluster]) -> None:
         self._store = store
         self._outbox = outbox
         self._new_cluster = new_cluster

@@ -21,7 +21,7 @@ from tautolog.protocol.messages import api_keys
 from tautolog.protocol.messages.metadata import MetadataRequest, MetadataRequestTopic
 from tautolog.protocol.messages.produce import PartitionProduceData, ProduceRequest, TopicProduceData
 from tautolog.protocol.records import batch, codecs, record
-from tautolog.worker.connections.cluster import ASK_SECONDS, ClusterView
+from tautolog.worker.connections.cluster import ASK_SECONDS, KnownCluster
 from tautolog.worker.connections.refusals import AnswerError, describe, topic_error
 from tautolog.worker.handling.times import now_ms
 from tautolog.worker.store.outbox import Row, headers_of
@@ -88,7 +88,7 @@ class _Queue:
 class RelayWriter:
     """Writes to one topic, which `cluster` knows."""
 
-    def __init__(self, cluster: ClusterView, topic: str) -> None:
+    def __init__(self, cluster: KnownCluster, topic: str) -> None:
         self.topic = topic
         self.close, self.warn = cluster.close, cluster.warn
         self._cluster = cluster
