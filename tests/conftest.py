@@ -9,6 +9,7 @@ from hypothesis import HealthCheck, settings
 
 from support import reports
 from support.sizes import FIRST_SEED, size
+from tautolog.core.errors import IllegalChange
 from tautolog.core.runtime.runtime import Runtime
 from tautolog.local.served import Served
 
@@ -73,7 +74,7 @@ def _small_heap():
 
 
 @pytest.fixture(autouse=True)
-def contained(monkeypatch):
+def contained(monkeypatch, request):
     """The exceptions that nodes in this process have contained. A test that expects some must take them out of the list."""
     found = []
     contain = Runtime.contain
@@ -84,6 +85,8 @@ def contained(monkeypatch):
 
     monkeypatch.setattr(Runtime, "contain", recording)
     yield found
+    if "bug" in request.fixturenames:  # an invariant of the core may be the first to find an injected bug
+        found = [error for error in found if not isinstance(error, IllegalChange)]
     if found:
         raise AssertionError("a node has contained an exception") from found[0]
 

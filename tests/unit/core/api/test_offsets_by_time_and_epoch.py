@@ -97,7 +97,7 @@ def test_list_offsets_error_codes(broker, monkeypatch):
     assert look_up(broker, -1, epoch=1)[0] == ErrorCode.FENCED_LEADER_EPOCH
     assert look_up(broker, -1, epoch=3)[0] == ErrorCode.UNKNOWN_LEADER_EPOCH
 
-    def fails(_):
+    def fails(*_):
         raise StorageError("no such luck")
 
     monkeypatch.setattr(broker.replicas.get("orders", 0).log, "searching", fails)
