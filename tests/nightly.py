@@ -26,12 +26,12 @@ TESTS = Path(__file__).parent
 OPTIONS = ("-m", "not apache_kafka", "--failures-at-once", "--tb=short", "--force-reruns=0", "-rs")
 """No test runs a second time, because a failure of real processes that does not repeat can be a find."""
 STOP_S = 10
-"""How long a test has for stopping its servers when the time is over."""
+"""The turns end this long before the time is over, so that their tests can stop their servers."""
 PASSED, FAILED, SKIPPED, STOPPED = "passed", "FAILED", "skipped", "stopped"
 
 
 class Night:
-    """Hands out turns to several threads. Only the first one takes long tests, so that they cannot use up the budget."""
+    """Hands out turns to several threads. Only the first one takes long tests, so that the others give many tests a turn."""
 
     def __init__(self, tests, root, seconds):
         self._tests, self._root = tests, root
@@ -102,7 +102,7 @@ class Night:
                 if code is None:
                     process.send_signal(signal.SIGINT)
                     with suppress(subprocess.TimeoutExpired):
-                        process.wait(STOP_S)
+                        process.wait(STOP_S / 2)
                 with suppress(ProcessLookupError):  # also the processes that a test has left behind
                     os.killpg(process.pid, signal.SIGKILL)
             output.seek(0)

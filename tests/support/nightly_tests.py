@@ -26,19 +26,24 @@ def definitions(tree):
             yield from ((name, node) for name in names)
 
 
-def names_in(node):
-    """The names that a statement uses. An argument can be the name of a fixture."""
-    variables = {one.id for one in ast.walk(node) if isinstance(one, ast.Name)}
-    return variables | {one.arg for one in ast.walk(node) if isinstance(one, ast.arg)}
+def names_in(node, imported):
+    """The names that a statement uses. A variable or an argument can have the name of an imported function, so only a call counts."""
+    parts = list(ast.walk(node))
+    names = {one.id for one in parts if isinstance(one, ast.Name)} | {
+        one.arg for one in parts if isinstance(one, ast.arg)
+    }
+    calls = [one.func for one in parts if isinstance(one, ast.Call)] + getattr(node, "bases", [])
+    return (names - imported) | {one.id for one in calls if isinstance(one, ast.Name)}
 
 
 def varying(tree, fixtures=()):
     """The names of a module that depend on the sources or on these fixtures, directly or through its other names."""
-    found = set(fixtures)
-    for node in tree.body:
-        if isinstance(node, ast.ImportFrom) and (node.module or "").startswith(SOURCES):
-            found.update(alias.asname or alias.name for alias in node.names)
-    uses = [(name, names_in(node)) for name, node in definitions(tree)] if found else []
+    imports = (
+        node for node in tree.body if isinstance(node, ast.ImportFrom) and (node.module or "").startswith(SOURCES)
+    )
+    imported = {alias.asname or alias.name for node in imports for alias in node.names}
+    found = {*fixtures, *imported}
+    uses = [(name, names_in(node, imported)) for name, node in definitions(tree)]
     while more := {name for name, used in uses if used & found} - found:
         found |= more
     return found

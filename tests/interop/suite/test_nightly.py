@@ -20,8 +20,8 @@ LIMIT = size(1, 2)
 def limit():
     return LIMIT
 
-def test_same_at_night():
-    pytest.skip("no server")
+def test_same_at_night(size="no server"):
+    pytest.skip(size)
 
 @pytest.mark.parametrize("seed", seeds(1, 2))
 def test_fails_at_night(seed):
