@@ -52,6 +52,10 @@ class Node(ClusterClient):
         if (interval_ms := self.settings["topic.metadata.refresh.interval.ms"]) > 0:
             self.after(interval_ms, self._refresh_regularly)
 
+    def renew_metadata(self) -> None:
+        """Ask for metadata now."""
+        self._refresh()
+
     def perform(self, now: Instant, action: Callable[[], object]) -> None:
         """Run a call of the application as a step."""
         self.now = now

@@ -7,7 +7,7 @@ from __future__ import annotations
 
 from collections.abc import Callable
 from itertools import takewhile
-from typing import TYPE_CHECKING, Any, Final, NamedTuple
+from typing import Any, Final, NamedTuple
 
 import attrs
 from confluent_kafka import OFFSET_INVALID, KafkaError
@@ -23,9 +23,8 @@ from tautolog.protocol.messages.offset_commit import (
 from tautolog.protocol.messages.offset_fetch import OffsetFetchRequest, OffsetFetchRequestTopic
 from tautolog.protocol.topic_partition import TopicPartition, by_topic_name
 from tautolog.sim.clients.link import Destination, Outcome
-
-if TYPE_CHECKING:
-    from tautolog.sim.programs.confluent.reading import Reading
+from tautolog.sim.programs.confluent.background import Node
+from tautolog.sim.programs.confluent.group import Group
 
 ATTEMPTS: Final = 3
 MOVED: Final = (
@@ -64,13 +63,13 @@ class Commit:
 
 
 class Commits:
-    """The commits of one consumer."""
+    """The commits of one consumer. `confirmed` gets each offset that the group has stored."""
 
-    def __init__(self, node: Reading) -> None:
+    def __init__(self, node: Node, group: Group, confirmed: Callable[[TopicPartition, int], None]) -> None:
         self.open = 0
         """How many commits have not ended."""
-        self._node = node
-        self._member = node.group.member
+        self._node, self._group, self._confirmed = node, group, confirmed
+        self._member = group.member
         self._waiting: list[Commit] = []
 
     def begin(self, commit: Commit, error: int = 0) -> None:
@@ -91,7 +90,7 @@ class Commits:
         """Send the commits that wait, if the coordinator is known."""
         waiting, self._waiting = self._waiting, []
         for commit in waiting:
-            if coordinator := self._node.group.coordinator():
+            if coordinator := self._group.coordinator():
                 self._send(commit, coordinator)
             elif self._node.now.monotonic_ms >= commit.deadline_ms:
                 self._end(commit, KafkaError._WAIT_COORD)
@@ -129,7 +128,7 @@ class Commits:
         }
         for partition, error in commit.errors.items():
             if not error:
-                self._node.partition(partition).committed = commit.offsets[partition].offset
+                self._confirmed(partition, commit.offsets[partition].offset)
         return min(commit.errors.values(), key=bool)
 
     def _end(self, commit: Commit, error: int) -> None:
@@ -162,8 +161,9 @@ class Commits:
             return True
 
         topics = [OffsetFetchRequestTopic(*item) for item in by_topic_name(partitions).items()]
-        body = OffsetFetchRequest(self._member.group_id, topics, require_stable=self._node.committed_only)
-        self._node.ask(self._node.group.coordinator, OFFSET_FETCH, body, accept, is_wanted=is_wanted, highest=7)
+        is_stable = self._node.settings["isolation.level"] == "read_committed"
+        body = OffsetFetchRequest(self._member.group_id, topics, require_stable=is_stable)
+        self._node.ask(self._group.coordinator, OFFSET_FETCH, body, accept, is_wanted=is_wanted, highest=7)
 
 
 def _entry(index: int, offset: Offset) -> OffsetCommitRequestPartition:

@@ -10,7 +10,8 @@ application has not polled for `max.poll.interval.ms`. Their stored offsets are 
 from __future__ import annotations
 
 import re
-from typing import TYPE_CHECKING, Final, NamedTuple
+from collections.abc import Callable, Collection
+from typing import Final, NamedTuple
 
 from confluent_kafka import KafkaError
 
@@ -18,11 +19,9 @@ from tautolog.protocol.errors import ErrorCode
 from tautolog.protocol.topic_partition import TopicPartition
 from tautolog.sim.clients.group import Phase
 from tautolog.sim.clients.link import Destination
+from tautolog.sim.programs.confluent.background import Node
 from tautolog.sim.programs.confluent.members import ClassicMember, ConsumerMember
 from tautolog.sim.programs.confluent.message import error_message
-
-if TYPE_CHECKING:
-    from tautolog.sim.programs.confluent.reading import Reading
 
 CHECK_MS: Final = 500
 """How often the timeouts are checked, as in librdkafka."""
@@ -36,9 +35,14 @@ class Rebalance(NamedTuple):
 
 
 class Group:
-    """The subscription of one consumer, and the `Owner` of its membership."""
+    """The subscription of one consumer, and the `Owner` of its membership.
 
-    def __init__(self, node: Reading) -> None:
+    `assigned` always has the consumer's partitions. `interrupt` stops fetching some of them, and drops their fetched records.
+    """
+
+    def __init__(
+        self, node: Node, assigned: Collection[TopicPartition], interrupt: Callable[[Collection[TopicPartition]], None]
+    ) -> None:
         settings = node.settings
         self.member = (ConsumerMember if settings["group.protocol"] == "consumer" else ClassicMember)(
             node,
@@ -59,7 +63,7 @@ class Group:
         """Whether the assigned partitions are lost, and the application has not given them up yet."""
         self.is_leaving = False
         """Whether the member must leave, or waits for the answer to that."""
-        self._node = node
+        self._node, self._assigned, self._interrupt = node, assigned, interrupt
         self._owned: list[TopicPartition] | None = None
         """The partitions that the member has after these events. None: it has no assignment, not even an empty one."""
         self._must_report_loss = False
@@ -132,13 +136,13 @@ class Group:
         node.after(CHECK_MS, self.check_regularly)
         self.member.check_session()
         excess_ms = node.now.monotonic_ms - self._polled_ms - limit_ms
-        if excess_ms > 0 and self.subscription and node.assigned and not self._polling and not self._is_too_slow:
+        if excess_ms > 0 and self.subscription and self._assigned and not self._polling and not self._is_too_slow:
             self._is_too_slow = True
             reason = f"Application maximum poll interval ({limit_ms}ms) exceeded by {excess_ms}ms"
             node.events.append(error_message(KafkaError._MAX_POLL_EXCEEDED, reason))
             self.member.drop_out()
 
-    def advance(self) -> None:
+    def advance(self, open_commits: int) -> None:
         """Take the next step of a rebalance, if the application and the commits have finished the last one."""
         node, member = self._node, self.member
         if member.phase is Phase.FENCED and not node.fatal:
@@ -154,7 +158,7 @@ class Group:
                 self.is_lost = is_lost
                 self._announce("on_lost" if is_lost else "on_revoke", owned)
                 return
-        if node.commits.open and (self._owned is None or member.has_revoked):
+        if open_commits and (self._owned is None or member.has_revoked):
             return
         if self.is_leaving:
             member.leave_once(lambda: setattr(self, "is_leaving", False))
@@ -162,7 +166,7 @@ class Group:
             member.poll()
 
     def _announce(self, callback: str, partitions: list[TopicPartition]) -> None:
-        self._node.interrupt(self._node.assigned)
+        self._interrupt(self._assigned)
         self._node.events.append(Rebalance(callback, sorted(partitions)))
         self.awaited += 1
 

@@ -73,8 +73,8 @@ class Reading(Node):
         self.partitions: dict[TopicPartition, Partition] = {}
         self.assigned: dict[TopicPartition, int] = {}
         """The assigned partitions, with the offsets that `assign` got."""
-        self.group = Group(self)
-        self.commits = Commits(self)
+        self.group = Group(self, self.assigned, self.interrupt)
+        self.commits = Commits(self, self.group, self._confirmed)
         self._fetcher = _Fetcher(self)
 
     def _begin(self) -> None:
@@ -154,6 +154,9 @@ class Reading(Node):
             for partition, state in states.items()
         }
 
+    def _confirmed(self, partition: TopicPartition, offset: int) -> None:
+        self.partition(partition).committed = offset
+
     def _commit_later(self) -> None:
         def commit() -> None:
             if self.group.is_steady:
@@ -170,7 +173,7 @@ class Reading(Node):
     # fetching
 
     def _advance(self) -> None:
-        self.group.advance()
+        self.group.advance(self.commits.open)
         self.commits.advance()
         out_of_range, self._fetcher.out_of_range = self._fetcher.out_of_range, []
         for partition in out_of_range:
@@ -246,10 +249,6 @@ class Reading(Node):
 
     def _metadata_changed(self) -> None:
         self.group.match_topics()
-
-    def renew_metadata(self) -> None:
-        """Ask for metadata now."""
-        self._refresh()
 
     def _refresh_regularly(self) -> None:
         if self.group.has_patterns and not self._wanted:
