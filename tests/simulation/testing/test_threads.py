@@ -152,6 +152,15 @@ def test_busy_loop_lets_time_pass(project, step):
     assert not project.failure(test)
 
 
+def test_loop_of_tiny_timeouts_needs_few_steps(project):
+    def test(world):
+        for _ in range(100):
+            select.select([], [], [], 1e-6)
+        assert world.now > 1
+
+    assert not project.failure(test)
+
+
 def test_coroutine_that_blocks_stops_its_loop_but_not_the_threads(project):
     async def test(world):
         steps = []

@@ -54,6 +54,8 @@ class SimThread:
         """The handlers of the signals that have arrived. They run when it waits."""
         self.uninterrupted = False
         """Whether it passes switch points and effects without a stop."""
+        self.short_waits = 0
+        """How many of its last waits for sockets were shorter than the kernel allows, and ended without an event."""
         self.is_waiting = False
         self.job: Callable[[], object] | None = None
         self.runner: greenlet | None = None

@@ -13,9 +13,13 @@ from typing import Any, Final
 
 from tautolog.sim.programs.stdlib.patching import put
 from tautolog.sim.programs.stdlib.sockets import FIRST_DESCRIPTOR, endpoints
-from tautolog.sim.programs.threads import switch_point, wait_until
+from tautolog.sim.programs.threads import current_thread, switch_point, wait_until
 from tautolog.sim.programs.unsupported import may_use_real_system, stop
 
+SHORTEST_SECONDS: Final = 0.001
+"""The resolution of epoll and poll."""
+LONGEST_STRETCH: Final = 20
+"""A loop of shorter waits is a busy loop, as in kafka-python while a broker is down. Its waits grow up to so many milliseconds."""
 _real_select: Final = partial(select.select)  # the name alone would be replaced, too
 
 
@@ -41,7 +45,13 @@ def _wait(wanted: Mapping[int, int], seconds: float | None) -> dict[int, int]:
         return bool(found)
 
     switch_point()
+    thread = current_thread()
+    is_short = seconds is not None and 0 < seconds < 0.9 * SHORTEST_SECONDS
+    if is_short:
+        seconds = SHORTEST_SECONDS * min(1 + thread.short_waits, LONGEST_STRETCH)
     wait_until(look, [endpoint.changes for endpoint, _ in watched], seconds)
+    if seconds != 0:
+        thread.short_waits = thread.short_waits + 1 if is_short and not found else 0
     return found
 
 
