@@ -32,7 +32,7 @@ def _names(_context: click.Context, _option: click.Parameter, texts: tuple[str, 
 
 
 @click.command(context_settings={"show_default": True, "allow_interspersed_args": False})
-@click.argument("command", nargs=-1, required=True)
+@click.argument("command", nargs=-1, required=True, metavar="COMMAND [ARGUMENT]…")
 @click.option("--topic", required=True, help="The topic that the program reads.")
 @click.option(
     "--results",

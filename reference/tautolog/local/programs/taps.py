@@ -115,10 +115,9 @@ class Programs:
         self, log: str, name: str, command: list[str], environment: dict[str, str], folder: str, instances: int
     ) -> None:
         """Start a program."""
-        # They need psutil, which the brokers alone do not.
-        from tautolog.local.programs.process_tree import ProcessTree  # noqa: PLC0415
-        from tautolog.local.programs.program import Program  # noqa: PLC0415
-        from tautolog.local.programs.run import Run  # noqa: PLC0415
+        from tautolog.local.programs.process_tree import ProcessTree  # noqa: PLC0415  # only programs need psutil
+        from tautolog.local.programs.program import Program  # noqa: PLC0415  # same
+        from tautolog.local.programs.run import Run  # noqa: PLC0415  # same
 
         numbers = count(1)
 

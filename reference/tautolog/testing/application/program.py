@@ -7,7 +7,7 @@ from collections.abc import Callable, Iterable, Mapping, Sequence
 from contextlib import suppress
 from importlib.util import find_spec
 from pathlib import Path
-from typing import TYPE_CHECKING, Any, Final, Self
+from typing import TYPE_CHECKING, Any, Final, Protocol, Self
 
 from tautolog.common.extras import how_to_install
 from tautolog.local.programs.names import FAULTS, MOMENTS
@@ -18,7 +18,7 @@ from tautolog.testing.application.real import Results, Watcher, add_lines
 
 if TYPE_CHECKING:
     from tautolog.testing.application.load import Part
-    from tautolog.testing.brokers import Kafka
+    from tautolog.testing.last_read import Record
 
 Command = str | Sequence[str | os.PathLike[str]]
 OUTPUT_LINES: Final = 40
@@ -40,12 +40,27 @@ def name_of(words: Sequence[str]) -> str:
     return Path((named or words)[0]).stem
 
 
+class Topics(Protocol):
+    """What a program needs of the fixture."""
+
+    bootstrap: str
+
+    def topic(self, name: str, *, exact: bool) -> str:
+        """Create a topic."""
+
+    def real_name(self, topic: str) -> str:
+        """Return the name that a topic has in Kafka."""
+
+    def records(self, topic: str) -> list[Record]:
+        """Read a topic."""
+
+
 class Program:
     """A running program. Each fault strikes all its instances, with the processes that they have started."""
 
     def __init__(
         self,
-        kafka: Kafka,
+        kafka: Topics,
         ask: Callable[..., Any],
         log: Path,
         folder: Path | None,
