@@ -22,7 +22,7 @@ NUMBER: Final = re.compile(r"\d{1,19}")
 
 
 @frozen
-class DeadLetter:
+class DeadLetterRecord:
     """A record of a dead-letter topic, with the data from its headers."""
 
     record: Any
@@ -37,7 +37,7 @@ class DeadLetter:
     """The parts of the message that a stub lacks, or None if this is no stub."""
 
     @classmethod
-    def of(cls, record: Any) -> DeadLetter | None:
+    def of(cls, record: Any) -> DeadLetterRecord | None:
         """Read the headers. Return None if they do not name the source of the record."""
         found = {name: (value or b"").decode(errors="replace") for name, value in record.headers}
         partition, offset = found.get(f"{ABOUT}partition", ""), found.get(f"{ABOUT}offset", "")

@@ -22,7 +22,7 @@ from typing import Final, NamedTuple
 
 from tautolog.client import nulls
 from tautolog.client.cluster import Cluster
-from tautolog.client.dead_letter import ABOUT, ID, OMITTED, ORIGINAL, DeadLetter
+from tautolog.client.dead_letter import ABOUT, ID, OMITTED, ORIGINAL, DeadLetterRecord
 from tautolog.client.errors import ClientError, Failed
 from tautolog.client.link import Link
 from tautolog.client.protocol import LATEST, Api
@@ -61,7 +61,7 @@ class NotRedrivable(Failed):
 class Redrive(NamedTuple):
     """A dead letter that was checked, and the record for its source topic."""
 
-    letter: DeadLetter
+    letter: DeadLetterRecord
     message: NewRecord
 
 
@@ -89,7 +89,7 @@ class Sources:
         self._group = cache(self._read_group)
         self._windows: dict[TopicPartition, tuple[range, dict[int, Fetched]]] = {}
 
-    def check(self, letter: DeadLetter) -> Redrive:
+    def check(self, letter: DeadLetterRecord) -> Redrive:
         """Return what must be sent for a dead letter. Raises `NotRedrivable`."""
         topic = self._topic(letter.source)
         if topic.error:
@@ -111,7 +111,7 @@ class Sources:
         partition = letter.partition if (letter.source, letter.partition) in topic.leaders else None  # or by its key
         return Redrive(letter, NewRecord(message.key, message.value, [*own, *ours.items()], partition))
 
-    def _of_stub(self, letter: DeadLetter, topic: _Topic) -> Fetched:
+    def _of_stub(self, letter: DeadLetterRecord, topic: _Topic) -> Fetched:
         stub = f"{letter.place} is not sent, because it is a stub, and"
         partitions = {f"{name}:{letter.partition}:{letter.offset}".encode() for name in (topic.id, letter.source)}
         if letter.header(ORIGINAL) not in partitions:
@@ -126,7 +126,7 @@ class Sources:
             raise NotRedrivable(f"{stub} {letter.origin} is another message")
         return original
 
-    def _confirmed(self, letter: DeadLetter) -> Fetched:
+    def _confirmed(self, letter: DeadLetterRecord) -> Fetched:
         """Return the message of a dead letter whose source is not confirmed by its name."""
         try:
             original = self._original(letter)
@@ -166,7 +166,7 @@ class Sources:
             raise Failed(f"the leader of {partition[0]}:{partition[1]} does not answer")
         return end
 
-    def _original(self, letter: DeadLetter) -> Fetched | None:
+    def _original(self, letter: DeadLetterRecord) -> Fetched | None:
         """Return the record at the place that a dead letter names, or None if there is none. Raises `Failed`."""
         partition = letter.source, letter.partition
         if partition not in self._topic(letter.source).leaders or letter.offset >= self._end(partition):
@@ -218,7 +218,7 @@ def _digest(record: Fetched) -> bytes:
 
 
 def send_back(
-    cluster: Cluster, redrives: Iterable[Redrive], each: Callable[[DeadLetter], None] | None = None
+    cluster: Cluster, redrives: Iterable[Redrive], each: Callable[[DeadLetterRecord], None] | None = None
 ) -> dict[str, int]:
     """Send the messages, and call `each` for them. Return the number of acknowledged messages for each source topic."""
     senders: dict[str, CountingSender] = {}

@@ -14,7 +14,7 @@ from tautolog.client import nulls, positions, records, redriving
 from tautolog.client.admin import groups, topics
 from tautolog.client.admin.configs import change_topic
 from tautolog.client.cluster import Cluster
-from tautolog.client.dead_letter import DeadLetter
+from tautolog.client.dead_letter import DeadLetterRecord
 from tautolog.client.errors import Failed, InvalidInput
 from tautolog.client.link import CHANGE_MS, connect
 from tautolog.client.reading.overview import Row
@@ -34,7 +34,7 @@ def redrive(cluster: Cluster, asked: Row) -> Row:
     topic, places = fields.text(asked, "topic"), {(one[0], one[1]) for one in fields.rows(asked, "places", 2)}
     _log.info("console: %s redrives %d dead letters of %r", asked["visitor"], len(places), topic)
     with connect(cluster) as link:
-        letters = [letter for found in whole(link, topic, places) if (letter := DeadLetter.of(found))]
+        letters = [letter for found in whole(link, topic, places) if (letter := DeadLetterRecord.of(found))]
         if len(letters) < len(places):
             raise Failed(f"{topic} has only {len(letters)} of these {len(places)} dead letters: nothing was sent")
         for letter in letters:

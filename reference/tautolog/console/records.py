@@ -9,7 +9,7 @@ import json
 
 from tautolog.client import positions, records
 from tautolog.client.cluster import Cluster
-from tautolog.client.dead_letter import DeadLetter
+from tautolog.client.dead_letter import DeadLetterRecord
 from tautolog.client.link import connect
 from tautolog.client.reading.overview import Row
 from tautolog.client.reading.search import Found, Query, Search
@@ -53,7 +53,7 @@ def _query(asked: Row) -> Query:
 
 
 def _record(found: Found) -> Row:
-    letter = DeadLetter.of(found)
+    letter = DeadLetterRecord.of(found)
     document: Row = json.loads(records.to_json(found)) if letter is None else letter.document()
     decoded = {part: one._asdict() for part, one in found.decoded}
     return document | {"size": found.size, "cut": found.cut, "decoded": decoded}

@@ -23,7 +23,7 @@ from aiokafka import AIOKafkaConsumer, AIOKafkaProducer, TopicPartition
 
 from support.admin import Admin
 from support.unruly.operator import Sources
-from tautolog.client.dead_letter import DeadLetter
+from tautolog.client.dead_letter import DeadLetterRecord
 
 from .cases import SEED
 from .shop import EXPIRY_SECONDS, STUCK, Order, groups_of
@@ -116,7 +116,7 @@ class _Scenario:
         while True:
             for records in (await self._consumer.getmany(timeout_ms=200)).values():
                 if records[0].topic.endswith(".dead"):
-                    self._letters += map(DeadLetter.of, records)
+                    self._letters += map(DeadLetterRecord.of, records)
                 else:
                     self._receipts += records
             self._effects.clear()

@@ -7,7 +7,7 @@ from typing import NamedTuple
 
 import attrs
 
-from tautolog.client.dead_letter import DeadLetter
+from tautolog.client.dead_letter import DeadLetterRecord
 from tautolog.client.redriving import REDRIVEN
 
 NAME, ORDER_ID = "name", "order-id"
@@ -78,7 +78,7 @@ class OwedEffects:
         """The message that a record or a dead letter is a copy of."""
         return self.sent[dict(record.headers)[NAME].decode()]
 
-    def history(self, effects: list[Effect], letters: list[DeadLetter]):
+    def history(self, effects: list[Effect], letters: list[DeadLetterRecord]):
         """The events for the checkers. The effects are in their order."""
         owed = [self._record(one) for one in self.sent.values() if self.exists(one.log, one.offset)]
         owed += [self._record(one, redriven=True) for one in self.sent.values() if self.exists(one.log, one.redriven)]

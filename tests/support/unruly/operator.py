@@ -10,7 +10,7 @@ from aiokafka.errors import InvalidPartitionsError, KafkaError, UnknownTopicOrPa
 
 from support.admin import Admin
 from tautolog.client import redriving
-from tautolog.client.dead_letter import DeadLetter
+from tautolog.client.dead_letter import DeadLetterRecord
 
 from .ledger import PartitionLife
 from .messages import again
@@ -139,7 +139,7 @@ class WorkerOperator:
 
     async def dead_letters(self):
         """The dead letters of all topics."""
-        return [DeadLetter.of(record) for record in await self.read(*(f"{topic}.dead" for topic in TOPICS))]
+        return [DeadLetterRecord.of(record) for record in await self.read(*(f"{topic}.dead" for topic in TOPICS))]
 
     async def read(self, *topics):
         """The committed records of topics with one partition."""

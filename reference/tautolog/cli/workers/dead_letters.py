@@ -18,7 +18,7 @@ from tautolog.cli import printing
 from tautolog.cli.errors import Usage
 from tautolog.cli.remote import cluster_options
 from tautolog.client.cluster import Cluster
-from tautolog.client.dead_letter import DeadLetter
+from tautolog.client.dead_letter import DeadLetterRecord
 from tautolog.client.errors import Failed
 from tautolog.client.link import CHANGE_MS, connect
 from tautolog.client.reading.dead_letters import LetterSelection
@@ -159,7 +159,7 @@ def redrive(
         raise Failed(f"{printing.count(len(refused), 'dead letter')} of {topic} cannot be redriven")
 
 
-def _checked(letters: Iterator[DeadLetter], sources: Sources, refused: list[str]) -> Iterator[Redrive]:
+def _checked(letters: Iterator[DeadLetterRecord], sources: Sources, refused: list[str]) -> Iterator[Redrive]:
     """Leave out the dead letters that cannot be sent, and say why. One of them must not hold back the others."""
     for letter in letters:
         if letter.problem:

@@ -9,7 +9,7 @@ from attrs import frozen
 
 from tautolog.client import positions
 from tautolog.client.cluster import Cluster
-from tautolog.client.dead_letter import DeadLetter
+from tautolog.client.dead_letter import DeadLetterRecord
 from tautolog.client.errors import Failed, InvalidInput
 from tautolog.client.link import CHANGE_MS, connect
 from tautolog.client.reading.fetching import Gaps, TopicReader
@@ -25,7 +25,7 @@ class LetterSelection:
     filters: dict[str, str]
     gaps: Gaps
 
-    def read(self, cluster: Cluster, topic: str) -> Iterator[DeadLetter]:
+    def read(self, cluster: Cluster, topic: str) -> Iterator[DeadLetterRecord]:
         """Return the selected dead letters up to the current end of the topic."""
         with connect(cluster, CHANGE_MS) as link:
             wanted = () if self.partition is None else (self.partition,)
@@ -44,12 +44,12 @@ class LetterSelection:
 
     def _between(
         self, cluster: Cluster, topic: str, starts: dict[int, int], ends: dict[int, int]
-    ) -> Iterator[DeadLetter]:
+    ) -> Iterator[DeadLetterRecord]:
         foreign = 0
         with connect(cluster, CHANGE_MS) as link:
             fetcher = TopicReader(link, topic, ends, committed=True, unreadable=self.gaps.report)
             for record in fetcher.read(starts):
-                letter = DeadLetter.of(record)
+                letter = DeadLetterRecord.of(record)
                 if letter is None:
                     foreign += 1
                 elif all(fnmatchcase(letter.field(name), pattern) for name, pattern in self.filters.items()):
