@@ -31,8 +31,8 @@ def replay() -> None:
         subprocess.run([*TAUTOLOG, "replay", REPLAYED, "--html", page], check=False)  # noqa: S603  # its exit code is 1
         browser = ["chromium", "--headless", "--no-sandbox", "--hide-scrollbars", f"--user-data-dir={folder}/profile"]
         picture = [
-            "--window-size=1000,1400",
-            "--force-device-scale-factor=1.25",
+            "--window-size=1150,1640",
+            "--force-device-scale-factor=1.1",
             f"--screenshot={IMAGES / 'replay.png'}",
         ]
         subprocess.run([*browser, *picture, page.resolve(strict=True).as_uri()], check=True)  # noqa: S603  # fixed words
