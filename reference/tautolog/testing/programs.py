@@ -220,4 +220,5 @@ class _Copier:
 
 def _is_state(value: Any) -> bool:
     """Whether it is an object such as an app, a broker or a client. Constants and imported names are the same in each copy."""
-    return not isinstance(value, ModuleType | FunctionType | type) and type(value).__module__ != "builtins"
+    kind = type(value)  # `isinstance` would evaluate a lazy object, such as Django's settings
+    return not issubclass(kind, ModuleType | FunctionType | type) and kind.__module__ != "builtins"
