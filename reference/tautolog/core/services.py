@@ -19,7 +19,7 @@ from tautolog.core.controller.claims import Claims
 from tautolog.core.controller.controller import Controller
 from tautolog.core.controller.partitions import Partitions
 from tautolog.core.controller.spreading import Spreading
-from tautolog.core.disk_state import DiskState
+from tautolog.core.disk_state import DiskState, needs_no_sync
 from tautolog.core.errors import InvariantBroken, NodeRefused
 from tautolog.core.groups.coordinator import GroupCoordinator
 from tautolog.core.identity import Identity
@@ -293,6 +293,11 @@ class Services(Runtime):
         for_all = configs.get((Resource.BROKER, ""), {})
         for_this = configs.get((Resource.BROKER, str(self.node_id)), {})
         self.config.change(for_all=for_all, for_this=for_this)
+
+    def answer(self, request: Request, message: Message) -> None:
+        """Answer in a later step a request that a bad disk must not hold back, like one that is answered at once."""
+        at_once = self.disk.problem is not None and needs_no_sync(request)
+        self.reply(request.token, message, Durable.NOTHING if at_once else Durable.DATA)
 
     def forward(
         self, client: Peer, request: Request, body: Message, finish: Callable[[Message], Message] | None = None

@@ -68,7 +68,7 @@ def handle(broker: Services, peer: Peer, request: Request) -> DescribeConfigsRes
     check_resources(broker, body, len(body.resources))
 
     def answering() -> Work:
-        broker.reply(request.token, (yield from _describing(broker, body)))
+        broker.answer(request, (yield from _describing(broker, body)))
 
     now_or_in_slices(broker, peer, request, answering())
     return None

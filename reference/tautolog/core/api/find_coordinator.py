@@ -36,7 +36,7 @@ def handle(broker: Services, peer: Peer, request: Request) -> FindCoordinatorRes
 
     if topic in broker.image.topics or not keys:
         return found()
-    broker.topic_creation.create([topic], lambda _: broker.reply(request.token, found()))
+    broker.topic_creation.create([topic], lambda _: broker.answer(request, found()))
     return None
 
 

@@ -99,7 +99,7 @@ def _finish(broker: Services, request: Request, response: ListOffsetsResponse, l
         nonlocal left
         topic.partitions[place], left = remote.answer(result), left - 1
         if not left:
-            broker.reply(request.token, response)
+            broker.answer(request, response)
 
     timeout_ms = body.timeout_ms if body.timeout_ms > 0 else broker.config.get_int(searching.TIMEOUT)
     for topic, place, remote in later:
@@ -107,7 +107,7 @@ def _finish(broker: Services, request: Request, response: ListOffsetsResponse, l
         search = Search(remote.partition, remote.segments, remote.timestamp, remote.local, then)
         broker.replicas.searches.add(search, timeout_ms)
     if not later:
-        broker.reply(request.token, response)
+        broker.answer(request, response)
 
 
 def _answering(broker: Services, request: Request, response: ListOffsetsResponse, later: _Later) -> Work:

@@ -59,7 +59,7 @@ def handle(broker: Services, peer: Peer, request: Request) -> MetadataResponse |
             return
         answer = _answer(broker, peer, request)
         if answer is not None:
-            broker.reply(request.token, answer)
+            broker.answer(request, answer)
 
     broker.after(0, look)  # the end of a leader's connection may have arrived together with this request
     return None
@@ -135,7 +135,7 @@ def _create_missing(
         for name, error in errors.items():
             if error is ErrorCode.KAFKA_STORAGE_ERROR:
                 missing[name].error_code = error
-        broker.reply(request.token, answer)
+        broker.answer(request, answer)
 
     broker.topic_creation.create(list(missing)[:CREATED_AT_ONCE], created, client=peer)
     return None
