@@ -29,6 +29,7 @@ from tautolog.core.runtime.ports import StorageError
 from tautolog.core.runtime.problems import OwnProblem
 from tautolog.core.runtime.runtime import Runtime
 from tautolog.core.runtime.slices import Work
+from tautolog.core.runtime.timers import TimerName
 from tautolog.protocol.messages.fetch import FetchRequest, FetchResponse
 from tautolog.protocol.topic_partition import TopicPartition
 
@@ -168,7 +169,7 @@ class Repairs:
             self._report(case)
             if integrity.unrepaired or integrity.suspicions:
                 self._remind(case)
-                self._runtime.after(case.pause_ms, partial(self._queue, case))
+                self._runtime.after(case.pause_ms, partial(self._queue, case), TimerName.REPAIR, case)
                 case.pause_ms = min(2 * case.pause_ms, PAUSE_MS[1])
                 return
         if self._cases.get(case.log.folder) is case:

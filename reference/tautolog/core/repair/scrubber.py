@@ -21,6 +21,7 @@ from tautolog.core.repair.metadata import MetadataRepair
 from tautolog.core.runtime.ports import StorageError
 from tautolog.core.runtime.runtime import Runtime
 from tautolog.core.runtime.slices import Work
+from tautolog.core.runtime.timers import TimerName
 from tautolog.protocol.topic_partition import TopicPartition
 
 RATE: Final = "log.scrub.bytes.per.second"
@@ -61,11 +62,14 @@ class Scrubber:
     def start(self) -> None:
         """Set the timers."""
         self._next_period()
-        self._runtime.after(min(map(self._config.get_int, ("log.initial.task.delay.ms", INTERVAL))), self._look)
+        self._look_after(min(map(self._config.get_int, ("log.initial.task.delay.ms", INTERVAL))))
 
     def _next_period(self) -> None:
         self._runtime.after(PERIOD_MS, self._next_period)
         self._watch.period = self._runtime.now.monotonic_ms // PERIOD_MS
+
+    def _look_after(self, delay_ms: int) -> None:
+        self._runtime.after(delay_ms, self._look, TimerName.SCRUBBING)
 
     def _look(self) -> None:
         now_ms, rate = self._runtime.now.monotonic_ms, self._config.get_int(RATE)
@@ -76,13 +80,13 @@ class Scrubber:
         if not self._in_pass and is_broker and (not self._metadata.loaded or self._replicas.opening):
             wait_ms = max(wait_ms, TURN_MS)  # the pass would miss the logs that are not open yet
         if not rate or wait_ms > 0:
-            self._runtime.after(min(wait_ms, LOOK_MS) if rate else LOOK_MS, self._look)
+            self._look_after(min(wait_ms, LOOK_MS) if rate else LOOK_MS)
         else:
             self._runtime.slices.start("the background check of logs", self._turn(rate), self._failed)
 
     def _failed(self) -> None:
         self._log = None
-        self._runtime.after(LOOK_MS, self._look)
+        self._look_after(LOOK_MS)
 
     def _turn(self, rate: int) -> Work:
         spent, budget = 0, max(rate * TURN_MS // 1000, 1)
@@ -103,7 +107,7 @@ class Scrubber:
         if self._log is None and not self._left:
             self._in_pass = False
             self.passes += 1
-        self._runtime.after(max(spent * 1000 // rate, 1), self._look)
+        self._look_after(max(spent * 1000 // rate, 1))
 
     def _checking(self, log: Log, max_bytes: int) -> Steps[int]:
         """Check the next part of a log, and return what it counts for the rate."""

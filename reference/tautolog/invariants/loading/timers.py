@@ -60,6 +60,7 @@ def _check(broker: Services, *, periodic: bool) -> None:
     missing = [*of_groups(broker), *of_transactions(broker), *of_share_states(broker), *_of_locks(broker)]
     missing += _of_retries(broker)
     missing += _of_controller(broker)
+    missing += _of_logs(broker)
     if periodic and probes.started_of(broker.replicas):
         missing += _of_periodic_work(broker)
     if missing:
@@ -118,6 +119,16 @@ def _of_retries(broker: Services) -> Iterator[str]:
     ):
         if probes.later_keys_of(backlog) and not broker.timers.pending(TimerName.BACKLOG, backlog):
             yield f"no timer repeats {probes.subject_of(backlog)}"
+
+
+def _of_logs(broker: Services) -> Iterator[str]:
+    """Tiered storage and repairs."""
+    if probes.tiered_of(broker.tiering) and not is_set(probes.round_timer_of(broker.tiering)):
+        yield f"no timer starts the next look at {len(probes.tiered_of(broker.tiering))} tiered partitions"
+    for folder, case in probes.repair_cases_of(broker.repairs).items():
+        rests = case.steps is None and case not in probes.due_cases_of(broker.repairs)
+        if rests and not broker.timers.pending(TimerName.REPAIR, case):
+            yield f"no timer repeats the repair of {folder}"
 
 
 def _sessions(broker: Services, group: EpochGroup) -> Iterator[tuple[str, Timer | None, int]]:
@@ -198,6 +209,7 @@ def _of_periodic_work(broker: Services) -> Iterator[str]:
         (TimerName.TRANSACTIONAL_ID_EXPIRY, 1),
         (TimerName.MAINTENANCE, 2),
         (TimerName.LAGGING_FOLLOWERS, 1),
+        (TimerName.SCRUBBING, int(not broker.slices.busy)),
     ):
         if len(broker.timers.pending(name)) < count:
             yield f"no timer starts {name.value}"
