@@ -78,6 +78,7 @@ PROFILES: Final = {
             traceable=False,
             swarm=True,
             healing_ppm=350_000,
+            all_features=True,
         ),
         Profile(
             "healing",
