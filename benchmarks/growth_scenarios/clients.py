@@ -11,7 +11,7 @@ from benchmarks.growth_scenarios.logs import PLACE, TOPIC
 from support.permissions import AUTHORIZER, creating, deleting, peer_of
 from tautolog.core.metadata.acls import ANY
 from tautolog.core.runtime.node import Peer
-from tautolog.core.share.in_flight import Answer
+from tautolog.core.share.in_flight import AcknowledgeType
 from tautolog.protocol.errors import ErrorCode
 from tautolog.protocol.messages import share_fetch as sharing
 from tautolog.protocol.messages.describe_acls import DescribeAclsRequest
@@ -54,7 +54,7 @@ class ShareMember:
     def accept(self, offsets: list[int]) -> None:
         for first in range(0, len(offsets), IN_A_FETCH):
             some = sorted(offsets[first : first + IN_A_FETCH])
-            self.fetch(0, [sharing.AcknowledgementBatch(offset, offset, [Answer.ACCEPT]) for offset in some])
+            self.fetch(0, [sharing.AcknowledgementBatch(offset, offset, [AcknowledgeType.ACCEPT]) for offset in some])
 
 
 def share_records(cluster: Cluster, size: int) -> Iterator[str]:

@@ -2,7 +2,7 @@
 
 from __future__ import annotations
 
-from tautolog.core.metadata.image import Partition, partition_record
+from tautolog.core.metadata.image import PartitionImage, partition_record
 from tautolog.core.metadata.records import (
     ClientQuotaRecord,
     ConfigRecord,
@@ -48,7 +48,7 @@ class WrittenMetadata:
 
     def add(self, name, partitions=1, *, leader_epoch=0, **settings):
         topic_id, node = self._next_id(), self._node_id
-        state = Partition([node], [node], node, leader_epoch, 0)
+        state = PartitionImage([node], [node], node, leader_epoch, 0)
         records = [partition_record(index, topic_id, state) for index in range(partitions)]
         self._commit(TopicRecord(name, topic_id), *_configs(name, settings), *records)
         return self.topics[name]
@@ -58,7 +58,7 @@ class WrittenMetadata:
     def grow(self, name, partitions):
         """Add partitions, so that the topic has this number."""
         topic, node = self.topics[name], self._node_id
-        state = Partition([node], [node], node, 0, 0)
+        state = PartitionImage([node], [node], node, 0, 0)
         added = range(len(topic.partitions), partitions)
         self._commit(*(partition_record(index, topic.topic_id, state) for index in added))
 

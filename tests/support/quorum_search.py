@@ -14,7 +14,7 @@ from support.quorum_world import Machine, QuorumNode
 from support.stepper import NoDelays
 from tautolog.core.log.log import Log
 from tautolog.core.quorum import state as quorum_state
-from tautolog.core.quorum.leader import Progress
+from tautolog.core.quorum.leader import MemberProgress
 from tautolog.core.quorum.records import Voter, VoterEndpoint
 from tautolog.core.quorum.voters import VoterHistory
 from tautolog.core.runtime.node import Request
@@ -32,7 +32,7 @@ DESCRIBED = {
     SimDisk: quorum_state.load,
     Log: lambda log: [log.epochs.epoch_at(offset) for offset in range(log.end_offset)],
     VoterHistory: lambda voters: voters.latest_offset,
-    Progress: lambda progress: (progress.end_offset, progress.high_watermark),
+    MemberProgress: lambda progress: (progress.end_offset, progress.high_watermark),
     Machine: lambda machine: machine.leads,
 }
 IGNORED = {

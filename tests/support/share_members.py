@@ -3,7 +3,7 @@
 from __future__ import annotations
 
 from tautolog.core.metadata.names import SHARE_STATE_TOPIC
-from tautolog.core.share.in_flight import Answer
+from tautolog.core.share.in_flight import AcknowledgeType
 from tautolog.protocol.messages import initialize_share_group_state as initializing
 from tautolog.protocol.messages import read_share_group_state as reading
 from tautolog.protocol.messages import share_acknowledge as acknowledging
@@ -90,7 +90,7 @@ class ShareMember:
 
     def accept(self, first, last):
         """Accept records."""
-        return self.answer((first, last, Answer.ACCEPT))
+        return self.answer((first, last, AcknowledgeType.ACCEPT))
 
     def _next(self):
         self.epoch += 1

@@ -8,10 +8,10 @@ from typing import Any, Final
 
 from tautolog.campaign.applications import Application, SharedState, key_of, value_of
 from tautolog.core.broker import Broker
-from tautolog.core.share.in_flight import Answer
+from tautolog.core.share.in_flight import AcknowledgeType
 from tautolog.core.share.records import Key
 from tautolog.sim.choices import Stream
-from tautolog.sim.clients.share_consumer import Acquired, Ended, Sent, ShareConsumer
+from tautolog.sim.clients.share_consumer import Acquired, RequestEnded, Sent, ShareConsumer
 
 GROUP: Final = "workers"
 TOPIC: Final = "orders"
@@ -21,7 +21,12 @@ DEAD_LETTERS: Final = "dlq.orders"
 LIMIT: Final = "group.share.delivery.count.limit"
 LOCK_MS: Final = 1000
 
-_ANSWERS: Final = (*[Answer.ACCEPT] * 4, *[Answer.RELEASE] * 4, Answer.REJECT, Answer.RENEW)
+_ANSWERS: Final = (
+    *[AcknowledgeType.ACCEPT] * 4,
+    *[AcknowledgeType.RELEASE] * 4,
+    AcknowledgeType.REJECT,
+    AcknowledgeType.RENEW,
+)
 
 
 def broker_settings(stream: Stream, brokers: int) -> dict[str, str]:
@@ -129,11 +134,11 @@ class SharingApplication(Application):
             self._answer(acquired)
 
     def _answer(self, acquired: Acquired) -> None:
-        answer = Answer.ACCEPT if self.shared.quiet else self.stream.pick(_ANSWERS)
+        answer = AcknowledgeType.ACCEPT if self.shared.quiet else self.stream.pick(_ANSWERS)
         self.client.answer(acquired, answer)
-        if answer is Answer.ACCEPT:
+        if answer is AcknowledgeType.ACCEPT:
             self.shared.accepted.add((acquired.record.partition, acquired.record.offset))
-        elif answer is Answer.RENEW:
+        elif answer is AcknowledgeType.RENEW:
             self.client.after(LOCK_MS, partial(self._answer, acquired))
 
     def _look(self) -> None:
@@ -149,7 +154,7 @@ class SharingApplication(Application):
         if sent.partitions:
             self._invoke(sent, None, "share-fetch", _fetched(sent, []), **{"delivery-limit": self._limit})
 
-    def _ended(self, ended: Ended) -> None:
+    def _ended(self, ended: RequestEnded) -> None:
         sent = ended.sent
         for index, answers in sent.answers.items():
             self._complete(sent, index, ended.answered[index], "share-acknowledge", _answers(index, answers))
@@ -170,7 +175,7 @@ class SharingApplication(Application):
             del self._processes[sent.broker.host, index]
 
 
-def _answers(index: int, answers: dict[int, Answer]) -> dict[str, Any]:
+def _answers(index: int, answers: dict[int, AcknowledgeType]) -> dict[str, Any]:
     return {key_of(TOPIC, index): [[offset, answer.name.lower()] for offset, answer in sorted(answers.items())]}
 
 

@@ -25,7 +25,7 @@ from tautolog.client.reading.partitions import NOBODY, PartitionState, View
 from tautolog.common.text import count
 from tautolog.core.metadata import names as topic_names
 from tautolog.core.metadata.acls import ResourceType
-from tautolog.core.quorum.standing import Quorum, State
+from tautolog.core.quorum.standing import FollowingState, QuorumStanding
 from tautolog.protocol.messages.metadata import MetadataRequest, MetadataRequestTopic
 from tautolog.protocol.topic_partition import TopicPartition
 
@@ -206,19 +206,19 @@ def of_reported(found: Iterable[own_problems.Reported]) -> Iterator[HealthProble
         )
 
 
-def of_quorum(found: Quorum) -> Iterator[HealthProblem]:
+def of_quorum(found: QuorumStanding) -> Iterator[HealthProblem]:
     """The voters that do not count."""
     spare = "; the cluster has no spare voter" if found.spare <= 0 else ""
     for node_id, voter in found.voters.items():
-        if voter.state is State.NEW_DISK:
+        if voter.state is FollowingState.NEW_DISK:
             kind, text = "voter-disk-replaced", "runs with a new disk, so its vote does not count"
             advice = "wait: Tautolog gives it the vote when it has copied the metadata; if this stays, run: "
             advice += f"tautolog cluster voters add {node_id}"
-        elif voter.state is State.SILENT:
+        elif voter.state is FollowingState.SILENT:
             kind, text = "voter-silent", "does not fetch the metadata, so its vote does not count"
             advice = f"start node {node_id}, or check its network; if it will not return, run: "
             advice += f"tautolog cluster voters remove {node_id}"
-        elif voter.state is State.BEHIND:
+        elif voter.state is FollowingState.BEHIND:
             kind, text = "voter-behind", "lacks records of the metadata log"
             advice = f"wait; if this stays, look at the disk and the log of node {node_id}"
         else:

@@ -30,7 +30,7 @@ def _quorum(link: Link, view: View) -> Row:
     except Failed as error:
         return {"error": error.message}
 
-    def row(member: standing.Member) -> Row:
+    def row(member: standing.MemberStanding) -> Row:
         return {
             "node": member.node_id,
             "state": member.state.value,

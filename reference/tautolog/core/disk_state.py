@@ -47,7 +47,7 @@ def needs_no_sync(request: Request) -> bool:
     return request.key in _WITHOUT_DISK or (type(body) is ListOffsetsRequest and body.replica_id == _ANY_REPLICA)
 
 
-class Kind(StrEnum):
+class DiskProblemKind(StrEnum):
     """Why a disk does not work. The values are kinds of `tautolog.core.runtime.problems`."""
 
     FULL = "disk-full"
@@ -58,14 +58,14 @@ class Kind(StrEnum):
 class DiskProblem(NamedTuple):
     """`text` is a sentence for the operator."""
 
-    kind: Kind
+    kind: DiskProblemKind
     text: str
 
 
 _ADVICE: Final = {
-    Kind.FULL: "Enlarge the disk, delete a topic, or lower retention.ms or retention.bytes. The broker returns by itself.",
-    Kind.STALLED: "Check the disk and the kernel's log. The broker returns by itself when the disk works.",
-    Kind.FAILING: "Check the mount, the permissions and the kernel's log, or replace the disk.",
+    DiskProblemKind.FULL: "Enlarge the disk, delete a topic, or lower retention.ms or retention.bytes. The broker returns by itself.",
+    DiskProblemKind.STALLED: "Check the disk and the kernel's log. The broker returns by itself when the disk works.",
+    DiskProblemKind.FAILING: "Check the mount, the permissions and the kernel's log, or replace the disk.",
 }
 
 
@@ -99,13 +99,13 @@ class DiskState:
             return
         if self._retention is not None:
             self._retention.cancel()
-        self._tiering.tell_disk(full=problem is not None and problem.kind is Kind.FULL)
+        self._tiering.tell_disk(full=problem is not None and problem.kind is DiskProblemKind.FULL)
         if problem is None:
             self._runtime.report("info", "the disk works again")
             self._quorum.reader.stop()
         else:
             self._runtime.report("error", f"{problem.text}: other replicas take over, if there are any")
-            if problem.kind is Kind.FULL:
+            if problem.kind is DiskProblemKind.FULL:
                 self._retention = self._runtime.after(0, self._retain)
             else:
                 self._quorum.end_epoch()

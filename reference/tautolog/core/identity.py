@@ -34,7 +34,7 @@ _HARMLESS: Final = frozenset({api_keys.API_VERSIONS, api_keys.COMPARE_NODES, api
 _OF_QUORUM: Final = frozenset({control.VOTES, control.METADATA_FETCHES})
 
 
-class Identity:
+class NodeIdentity:
     """The founding of one node, and whether this process may use its node id."""
 
     def __init__(self, controller: Controller) -> None:

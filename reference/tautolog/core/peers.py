@@ -15,7 +15,7 @@ from typing import Final, cast
 
 from tautolog.core import identity
 from tautolog.core.configs.broker import BrokerConfig
-from tautolog.core.identity import Identity
+from tautolog.core.identity import NodeIdentity
 from tautolog.core.lifecycle import Lifecycle
 from tautolog.core.metadata.publisher import Metadata
 from tautolog.core.quorum.quorum import Quorum
@@ -50,7 +50,7 @@ class Peers:
         quorum: Quorum,
         metadata: Metadata,
         config: BrokerConfig,
-        own: Identity,
+        own: NodeIdentity,
         lifecycle: Lifecycle,
         address: Address,
     ) -> None:

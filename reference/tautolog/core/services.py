@@ -22,7 +22,7 @@ from tautolog.core.controller.spreading import Spreading
 from tautolog.core.disk_state import DiskState, needs_no_sync
 from tautolog.core.errors import InvariantBroken, NodeRefused
 from tautolog.core.groups.coordinator import GroupCoordinator
-from tautolog.core.identity import Identity
+from tautolog.core.identity import NodeIdentity
 from tautolog.core.lifecycle import Lifecycle
 from tautolog.core.log.log import Log
 from tautolog.core.metadata import features
@@ -40,7 +40,7 @@ from tautolog.core.quorum.quorum import Quorum
 from tautolog.core.quorum.records import Voter, VoterEndpoint
 from tautolog.core.quorum.voters import Voters
 from tautolog.core.quotas import Quotas
-from tautolog.core.remote.place import Place
+from tautolog.core.remote.place import DirectoryPlace
 from tautolog.core.remote.port import ObjectStore
 from tautolog.core.remote.reading import RemoteReads
 from tautolog.core.remote.tiering import Tiering
@@ -109,7 +109,7 @@ class Services(Runtime):
         voters: Sequence[Voter] | None = (),
         kept_data: bool = False,
         syncs_always: bool = False,
-        place: Place | None = None,
+        place: DirectoryPlace | None = None,
         missing_folders: Collection[str] = (),
         without: frozenset[Protection] = frozenset(),
         reached: set[Situation] | None = None,
@@ -159,7 +159,7 @@ class Services(Runtime):
             opening=lambda: self.replicas.opening or self.replicas.replication.reports.pending,
             before_stop=lambda then: self.replicas.synced_ends.before_stop(then),  # noqa: PLW0108  # it does not exist yet
         )
-        self.identity = Identity(self.controller)
+        self.identity = NodeIdentity(self.controller)
         self.peers = Peers(self.quorum, self.metadata, config, self.identity, self.lifecycle, self.node_endpoint)
         remote_reads = RemoteReads(self, self.metadata, config, self.object_store, cluster_id)
         self.replicas = Replicas(

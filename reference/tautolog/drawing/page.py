@@ -4,7 +4,7 @@ from __future__ import annotations
 
 from pathlib import Path
 
-from tautolog.drawing.scene import Result, Scene, as_json, build_scene
+from tautolog.drawing.scene import PageContent, Result, as_json, build_scene
 from tautolog.drawing.watching import Watch
 from tautolog_checkers import Outcome
 from tautolog_checkers.guarantees import broken_guarantee
@@ -18,7 +18,7 @@ def render_page(watch: Watch, result: Result, title: str) -> str:
     return render_scene(build_scene(watch, result), title, result.verdict.outcome, summary)
 
 
-def render_scene(scene: Scene, title: str, outcome: Outcome, summary: str) -> str:
+def render_scene(scene: PageContent, title: str, outcome: Outcome, summary: str) -> str:
     """The page of a scene. `summary` is the HTML below the headline."""
     parts = {"summary": summary, "moments": _moments(scene)}
     return drawn_page(Path(__file__).parent, title, outcome, parts, as_json(scene))
@@ -42,7 +42,7 @@ def _protection(fix: str) -> str:
     return f'<p class="soft"><b>Without {plain(fix)}: {plain(bug.title)}.</b> {plain(bug.description)}</p>'
 
 
-def _moments(scene: Scene) -> str:
+def _moments(scene: PageContent) -> str:
     return "".join(
         f'<li data-kind="{one.kind}"><time>{one.time_ns / 1e9:.3f} s</time><a href="#m{number}">{plain(one.text)}</a></li>'
         for number, one in enumerate(scene.moments)

@@ -42,7 +42,7 @@ class Moment:
 
 
 @attrs.frozen
-class Scene:
+class PageContent:
     """The content of a page."""
 
     end_ns: int
@@ -85,7 +85,7 @@ class Result(Protocol):
         """The simulated time at the end."""
 
 
-def build_scene(watch: Watch, result: Result) -> Scene:
+def build_scene(watch: Watch, result: Result) -> PageContent:
     """Choose the content of the page for the run of a campaign."""
     history = read_lines(result.history, Problems(f"seed {result.plan.seed}"))
     end_ns = _end(history)
@@ -94,7 +94,7 @@ def build_scene(watch: Watch, result: Result) -> Scene:
     return attrs.evolve(scene, focus=_focus(scene.logs, result))
 
 
-def watched_scene(watch: Watch, faults: Iterable[Fault], end_ns: int, findings: Iterable[Moment]) -> Scene:
+def watched_scene(watch: Watch, faults: Iterable[Fault], end_ns: int, findings: Iterable[Moment]) -> PageContent:
     """The scene of any run up to `end_ns`. `findings` are the moments that only the caller knows."""
     states = tuple(state for state in watch.logs if state.time_ns <= end_ns)
     names = sorted({state.log for state in states} - {METADATA})
@@ -114,7 +114,7 @@ def watched_scene(watch: Watch, faults: Iterable[Fault], end_ns: int, findings: 
     )
     shown = {log: _shown(log, messages, [one.time_ns for one in moments if one.log in {None, log}]) for log in logs}
     brokers = tuple(sorted({name for _, name in watch.started}))
-    return Scene(
+    return PageContent(
         end_ns=end_ns,
         columns=_columns(brokers, [one for one, _ in messages]),
         brokers=brokers,
@@ -265,7 +265,7 @@ def _delay(message: Message) -> int:
     return message.arrived_ns // MICROSECOND - message.sent_ns // MICROSECOND
 
 
-def as_json(scene: Scene) -> dict[str, Any]:
+def as_json(scene: PageContent) -> dict[str, Any]:
     """The scene for the script of the page. Times are in microseconds; names are positions in lists."""
     column = {name: number for number, name in enumerate(scene.columns)}
     log = {name: number for number, name in enumerate(scene.logs)}

@@ -45,7 +45,7 @@ def partition_of(number: int, settings: Settings) -> int:
     return 0 if hot and number % 2 else number // (1 + hot) % int(settings[PARTITIONS])
 
 
-class Writer(Producer):
+class BurstWriter(Producer):
     """A producer that sends `rate` messages per second."""
 
     def __init__(self, chance: Chance, bootstrap: list[tuple[str, int]], settings: Settings) -> None:
@@ -131,8 +131,8 @@ def measure(seed: int, settings: Settings) -> Row:
         cluster.start([Topic(TOPIC, settings[PARTITIONS], {})])
         group = Group(cluster)
         cluster.world.run_for(5000)
-        producer = cluster.start_client("producer", Writer, settings=settings)
-        writer: Writer = producer.node
+        producer = cluster.start_client("producer", BurstWriter, settings=settings)
+        writer: BurstWriter = producer.node
         producer.act(lambda _: writer.write())
         policy = Policy(LEAST, MOST)
         lags: list[int] = []

@@ -45,7 +45,7 @@ JOIN_S: Final = 120.0
 PAUSE_S: Final = 0.25
 
 
-class Trial:
+class BurstTrial:
     """One combination of settings: a topic, the sent messages and the finished ones."""
 
     def __init__(self, folder: Path, bootstrap: str, settings: Settings) -> None:
@@ -123,13 +123,13 @@ class Trial:
 
 
 @contextlib.contextmanager
-def processed(brokers: Served, settings: Settings) -> Iterator[Trial]:
+def processed(brokers: Served, settings: Settings) -> Iterator[BurstTrial]:
     """Run the workers of a broker in this block."""
     folder = brokers.folder
     scale = f"{LEAST}..{MOST}" if settings[WORKERS] == SCALED else str(LEAST)
     command = [*TAUTOLOG, "work", "tautolog.experiments.burst_worker:worker", "--scale", scale]
     command += ["--bootstrap", brokers.bootstrap, "--store", f"sqlite:///{folder}/store.sqlite"]
-    with contextlib.closing(Trial(folder, brokers.bootstrap, settings)) as trial:
+    with contextlib.closing(BurstTrial(folder, brokers.bootstrap, settings)) as trial:
         command += ["--history", str(trial.history), "--log-level", "error"]
         workers = Program("the workers", command, folder / "workers.log", folder=folder)
         try:

@@ -61,7 +61,7 @@ MARGIN_S: Final = 6.0
 """How long the run goes on after the last timeout. A rebalance ends within this time."""
 
 
-class Member(ConsumerRebalanceListener):  # type: ignore[misc]  # aiokafka has no types
+class RealMember(ConsumerRebalanceListener):  # type: ignore[misc]  # aiokafka has no types
     """A consumer that stores when it received records."""
 
     def __init__(self, bootstrap: str, name: str, topic: str, settings: Settings) -> None:
@@ -113,7 +113,7 @@ class Trial:
     def __init__(self, bootstrap: str, topic: str, settings: Settings) -> None:
         self.topic = topic
         self.settings = settings
-        self.members = [Member(bootstrap, f"{topic}-consumer-{number}", topic, settings) for number in (1, 2)]
+        self.members = [RealMember(bootstrap, f"{topic}-consumer-{number}", topic, settings) for number in (1, 2)]
         self.cut_s = 0.0
         self._joined = 0
 

@@ -31,7 +31,7 @@ from tautolog.sim.guarantees import CheckFailed, Guarantee
 
 
 @attrs.define
-class Committed:
+class CommittedBatches:
     """All committed batches of one partition: base offset -> leader epoch and checksum."""
 
     batches: dict[int, tuple[int, int]] = attrs.field(factory=dict)
@@ -67,7 +67,7 @@ class Invariants:
 
     def __init__(self) -> None:
         self._leaders: dict[tuple[bytes, int, int], int] = {}
-        self._committed: dict[TopicIdPartition, Committed] = {}
+        self._committed: dict[TopicIdPartition, CommittedBatches] = {}
         self._metadata: dict[int, int] = {}
         """Offsets below which the metadata is committed, each with the epoch of the last record before it."""
         self._checked: dict[int, Checked] = {}
@@ -136,7 +136,7 @@ class Invariants:
 
     def _committed_records_are_equal(self, node_id: int, partition: Partition, start: int) -> None:
         """Compare the committed batches of a replica from `start` on with those of the others."""
-        committed = self._committed.setdefault((partition.topic_id, partition.index), Committed())
+        committed = self._committed.setdefault((partition.topic_id, partition.index), CommittedBatches())
         for batch, _ in partition.log.batches(start, skip_damaged=True):
             if batch.next_offset > partition.high_watermark:
                 return

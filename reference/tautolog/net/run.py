@@ -25,7 +25,7 @@ from tautolog.core.configs.definitions import Resource
 from tautolog.core.metadata.publisher import Changes
 from tautolog.core.quorum.discovery import Discovery, Found
 from tautolog.core.quorum.records import Voter, VoterEndpoint
-from tautolog.core.remote.place import Place
+from tautolog.core.remote.place import DirectoryPlace
 from tautolog.core.runtime.node import CONTROLLERS, Address
 from tautolog.core.runtime.ports import StorageError, SyncFailed
 from tautolog.core.runtime.store_calls import URL
@@ -423,11 +423,11 @@ def _broker(
     )
 
 
-def _place_of(root: Path) -> Place:
+def _place_of(root: Path) -> DirectoryPlace:
     """XFS gives the number of its device as its id, which does not survive a new mount."""
     status, volume = root.stat(), os.statvfs(root).f_fsid
     location = f"{socket.gethostname()}:{root.resolve()}"
-    return Place(status.st_ino, location, 0 if volume == status.st_dev else volume, status.st_dev)
+    return DirectoryPlace(status.st_ino, location, 0 if volume == status.st_dev else volume, status.st_dev)
 
 
 def listen(host: str, port: int) -> socket.socket:

@@ -26,7 +26,7 @@ from tautolog.protocol.primitives import Malformed, read_varint, skip_tags
 from tautolog.protocol.source import Fields, Stopped
 
 
-class Codec:
+class MessageCodec:
     """The functions for one message in one version: `decode(data, position)` and `encode(message, out, chunks)`.
 
     `title` is the name in error messages. `flexible` says whether the header has tagged fields.
@@ -98,25 +98,25 @@ class _Nameless:
 
 
 _NAMELESS: Final = _Nameless()
-_REQUESTS: dict[tuple[int, int], Codec] = {}
-_RESPONSES: dict[tuple[int, int], Codec] = {}
+_REQUESTS: dict[tuple[int, int], MessageCodec] = {}
+_RESPONSES: dict[tuple[int, int], MessageCodec] = {}
 
 
-def request_codec(key: int, version: int) -> Codec:
+def request_codec(key: int, version: int) -> MessageCodec:
     """Return the codec of a request. Raises `ProtocolError` if the key or the version does not exist."""
     found = _REQUESTS.get((key, version))
     if found is None:
         api = _known(key, version)
-        found = _REQUESTS[key, version] = Codec(api.name, api.request, version)
+        found = _REQUESTS[key, version] = MessageCodec(api.name, api.request, version)
     return found
 
 
-def response_codec(key: int, version: int) -> Codec:
+def response_codec(key: int, version: int) -> MessageCodec:
     """Return the codec of a response. Raises `ProtocolError` if the key or the version does not exist."""
     found = _RESPONSES.get((key, version))
     if found is None:
         api = _known(key, version)
-        found = _RESPONSES[key, version] = Codec(api.name, api.response, version)
+        found = _RESPONSES[key, version] = MessageCodec(api.name, api.response, version)
     return found
 
 
@@ -174,7 +174,7 @@ def decode_request(frame: Buffer) -> tuple[int, int, int, str | None, Message | 
     return key, version, correlation_id, client_id, codec.read(data, position)[0]
 
 
-def _served(key: int, version: int) -> Codec | _Nameless:
+def _served(key: int, version: int) -> MessageCodec | _Nameless:
     if key == API_VERSIONS and version not in schema.load(NAMES[key]).request.versions:
         return _NAMELESS
     return request_codec(key, version)

@@ -24,7 +24,7 @@ from tautolog.sim.disk import Operation
 from tautolog.sim.disk_faults import DiskFault
 from tautolog.sim.machine import Machine
 from tautolog.sim.network import Link
-from tautolog.sim.object_store import Trouble
+from tautolog.sim.object_store import StoreTrouble
 from tautolog.sim.process import Process, State
 from tautolog.sim.scheduler import MILLISECOND
 from tautolog.sim.server_process import ServerProcess
@@ -523,8 +523,8 @@ def _misdirect(world: World, fault: Fault) -> None:
 
 
 def _store(values: Callable[[int], dict[str, int]]) -> tuple[Act, Act]:
-    def trouble(world: World, fault: Fault) -> Trouble:
-        return Trouble(_machine(world, fault).host, **values(fault.amount))
+    def trouble(world: World, fault: Fault) -> StoreTrouble:
+        return StoreTrouble(_machine(world, fault).host, **values(fault.amount))
 
     return (
         lambda world, fault: world.store.troubles.append(trouble(world, fault)),

@@ -77,7 +77,7 @@ class Objects:
 
 
 @attrs.define
-class Trouble:
+class StoreTrouble:
     """What is wrong with the store for the machine `host`, or for all. The numbers without a unit are requests of a million.
 
     `refused` requests fail at once and have no effect. `dropped` ones have no effect and no answer. `failed` ones have their effect,
@@ -101,7 +101,7 @@ class SimStore(Objects):
     def __init__(self, site: Site) -> None:
         super().__init__()
         self._site = site
-        self.troubles: list[Trouble] = []
+        self.troubles: list[StoreTrouble] = []
         """The faults of this moment."""
         self.on_request: list[Callable[[str, StoreRequest], None]] = []
         """Each is called with the host and the request when a request is sent."""

@@ -65,7 +65,7 @@ from tautolog.core.quorum.follower import Follower
 from tautolog.core.quorum.leader import Leader
 from tautolog.core.quorum.log import MetadataLog
 from tautolog.core.quorum.quorum import Quorum
-from tautolog.core.quorum.reader import Reader
+from tautolog.core.quorum.reader import QuorumReader
 from tautolog.core.quorum.voters import VoterHistory
 from tautolog.core.remote.port import ObjectStore
 from tautolog.core.remote.restarting import Restarts
@@ -153,8 +153,8 @@ METADATA_LOG_WRITE_SNAPSHOT = Probe(MetadataLog, MetadataLog._write_snapshot)
 inner_log_of = Field(MetadataLog, lambda it: it._log)
 VOTERS_ADD = Probe(VoterHistory, VoterHistory.add)
 voter_sets_of = Field(VoterHistory, lambda it: it._sets)
-last_epoch_of = Field(Reader, lambda it: it._last_epoch)
-on_read_of = Field(Reader, lambda it: it._reached)
+last_epoch_of = Field(QuorumReader, lambda it: it._last_epoch)
+on_read_of = Field(QuorumReader, lambda it: it._reached)
 METADATA_APPLY = Probe(Metadata, Metadata.apply)
 METADATA_PUBLISH = Probe(Metadata, Metadata.publish)
 METADATA_TELL = Probe(Metadata, Metadata._tell)

@@ -10,7 +10,7 @@ from collections.abc import Sequence
 from typing import Final, TypeVar
 
 from tautolog.core.broker import Broker
-from tautolog.core.metadata.image import Partition
+from tautolog.core.metadata.image import PartitionImage
 from tautolog.core.metadata.names import INTERNAL
 from tautolog.sim.events import Occurrence
 from tautolog.sim.server_process import ServerProcess
@@ -73,7 +73,7 @@ def _replicas(running: dict[str, Broker], role: str, where: Occurrence, turn: in
     return [known[node].endpoints[0].host for node in nodes.get(role, followers) if node in known]
 
 
-def _partition(latest: Broker, node: Broker | None, where: Occurrence, turn: int) -> Partition | None:
+def _partition(latest: Broker, node: Broker | None, where: Occurrence, turn: int) -> PartitionImage | None:
     """The partition of the event, or else one of the users' topics, if possible with the broker of the event as its leader."""
     if where.partition is not None:
         return latest.image.partition(*where.partition)

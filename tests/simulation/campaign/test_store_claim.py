@@ -13,7 +13,7 @@ from tautolog.core.remote.claims import READ_ONLY
 from tautolog.core.runtime.store_calls import Delete, ListObjects, Put, Swap
 from tautolog.sim import requests
 from tautolog.sim.choices import Seeded
-from tautolog.sim.object_store import Objects, Trouble
+from tautolog.sim.object_store import Objects, StoreTrouble
 
 WATCH_MS = WATCHED_INTERVALS * INTERVAL_MS
 NOT_SHARED = "remote-storage-not-shared"
@@ -196,7 +196,7 @@ def test_copy_from_before_the_first_claim_finds_it_after_the_deletion_of_its_old
 )
 def test_crash_around_a_renewal_needs_no_operator_and_nothing_goes_before_the_next(sites, trouble):
     site = filled(sites)
-    site.world.store.troubles.append(Trouble(**trouble))
+    site.world.store.troubles.append(StoreTrouble(**trouble))
     site.write(2)
     sites.run(INTERVAL_MS + 100)
     site.kill()

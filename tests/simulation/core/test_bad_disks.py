@@ -5,7 +5,7 @@ import errno
 import pytest
 
 from support.sim_lab import Lab, commit
-from tautolog.core.disk_state import Kind
+from tautolog.core.disk_state import DiskProblemKind
 from tautolog.core.metadata.disks import is_offline
 from tautolog.core.quorum import reader
 from tautolog.net.monitor.health import why_not_ready
@@ -150,7 +150,7 @@ def test_stall_timeout_is_a_config():
     with Brokers(1, {"disk.stall.timeout.ms": "500"}) as lab:
         lab.fault("disk-stall", "broker-1", for_ms=2000)
         assert lab.until(lambda: lab.brokers[0].node.disk.problem, 800)
-        assert lab.brokers[0].node.disk.problem.kind is Kind.STALLED
+        assert lab.brokers[0].node.disk.problem.kind is DiskProblemKind.STALLED
 
 
 def test_one_sync_that_hangs_is_a_stall_although_small_writes_work():
@@ -167,7 +167,7 @@ def test_one_sync_that_hangs_is_a_stall_although_small_writes_work():
         assert lab.until(lambda: not broker.node.disk.problem, 500)
 
 
-@pytest.mark.parametrize(("number", "kind"), [(errno.EROFS, Kind.FAILING), (errno.EMFILE, None)])
+@pytest.mark.parametrize(("number", "kind"), [(errno.EROFS, DiskProblemKind.FAILING), (errno.EMFILE, None)])
 def test_other_errors_count_if_they_are_those_of_the_disk(monkeypatch, number, kind):
     def refuse(_):
         raise OSError(number, "refused")

@@ -7,7 +7,7 @@ from tautolog.core.runtime.store_calls import NotFound, Put, StoreFailure
 from tautolog.net.server.store_calls import MOST_OTHERS
 from tautolog.sim.choices import Seeded
 from tautolog.sim.events import observe
-from tautolog.sim.object_store import Trouble
+from tautolog.sim.object_store import StoreTrouble
 from tautolog.sim.world import World
 
 ALL = 1_000_000
@@ -49,14 +49,14 @@ def test_calls_fail_without_an_address(world):
 )
 def test_failure_does_not_say_whether_the_object_is_stored(world, kind, stored):
     broker = OneBroker(world)
-    world.store.troubles.append(Trouble(**{kind: ALL}))
+    world.store.troubles.append(StoreTrouble(**{kind: ALL}))
     assert isinstance(broker.call("put", "key", b"", timeout_ms=500), StoreFailure)
     assert ("key" in world.store.data) is stored
 
 
 def test_upload_arrives_after_its_sender_has_given_up_and_died(world):
     broker = OneBroker(world)
-    world.store.troubles.append(Trouble(late=ALL, late_ms=60_000))
+    world.store.troubles.append(StoreTrouble(late=ALL, late_ms=60_000))
     assert isinstance(broker.call("put", "key", b""), StoreFailure)
     broker.process.kill()
     assert "key" not in world.store.data
@@ -65,7 +65,7 @@ def test_upload_arrives_after_its_sender_has_given_up_and_died(world):
 
 def test_slow_answer_after_the_timeout_is_no_second_outcome(world):
     broker = OneBroker(world)
-    world.store.troubles.append(Trouble(slow_ms=3000))
+    world.store.troubles.append(StoreTrouble(slow_ms=3000))
     outcomes = broker.begin("put", "key", b"", timeout_ms=1)
     world.run_for(3100)
     assert [type(one) for one in outcomes] == [StoreFailure]
@@ -76,7 +76,7 @@ def test_few_uploads_run_at_once_and_reads_do_not_wait_for_them(world):
     broker = OneBroker(world)
     sent = []
     world.store.on_request.append(lambda _host, request: sent.append(request))
-    world.store.troubles.append(Trouble(dropped=ALL))
+    world.store.troubles.append(StoreTrouble(dropped=ALL))
     uploads = [broker.begin("put", f"key-{number}", b"", timeout_ms=1000) for number in range(20)]
     world.run_for(100)
     assert len(sent) == MOST_OTHERS
@@ -90,7 +90,7 @@ def test_few_uploads_run_at_once_and_reads_do_not_wait_for_them(world):
 
 def test_stuck_calls_give_their_turns_away(world):
     broker = OneBroker(world)
-    world.store.troubles.append(Trouble(dropped=ALL))
+    world.store.troubles.append(StoreTrouble(dropped=ALL))
     for number in range(MOST_OTHERS):
         broker.begin("put", f"key-{number}", b"")
     world.run_for(100)
@@ -117,7 +117,7 @@ def kinds(broker):
 
 def test_single_failure_is_no_problem(world):
     broker = OneBroker(world)
-    world.store.troubles.append(Trouble(refused=ALL))
+    world.store.troubles.append(StoreTrouble(refused=ALL))
     broker.call("get", "key", 0, 1)
     world.store.troubles.clear()
     assert not world.run_for(10_000, lambda: bool(kinds(broker)))
@@ -127,7 +127,7 @@ def test_single_failure_is_no_problem(world):
 def test_outage_is_a_problem_and_two_lines_in_the_log_even_if_nobody_tries_again(world):
     broker, lines = OneBroker(world), []
     world.on_report = lambda _process, level, text: lines.append((level, text))
-    world.store.troubles.append(Trouble(refused=ALL))
+    world.store.troubles.append(StoreTrouble(refused=ALL))
     broker.call("get", "key", 0, 1)
     world.run_for(200_000)
     assert kinds(broker) == ["remote-storage-down"]
@@ -139,7 +139,7 @@ def test_outage_is_a_problem_and_two_lines_in_the_log_even_if_nobody_tries_again
 
 def test_store_that_refuses_only_uploads_stays_a_problem_until_one_succeeds(world):
     broker = OneBroker(world)
-    world.store.troubles.append(Trouble(late=ALL))
+    world.store.troubles.append(StoreTrouble(late=ALL))
     for _ in range(2):
         broker.call("put", "key", b"")
         world.run_for(10_000)
@@ -205,6 +205,6 @@ def test_put_that_others_overtake_gets_no_time_for_them(world):
 
 def test_store_without_answers_is_down_long_before_a_large_put_times_out(world):
     broker = OneBroker(world)
-    world.store.troubles.append(Trouble(dropped=ALL))
+    world.store.troubles.append(StoreTrouble(dropped=ALL))
     broker.begin("put", "key", bytes(8_000_000))
     assert world.run_for(25_000, lambda: bool(kinds(broker)))

@@ -12,7 +12,7 @@ from tautolog.core.metadata.records import ProducerIdsRecord, RemoteLogRecord
 from tautolog.core.quorum.state import ElectionState
 from tautolog.core.remote.segments import EpochStart, RemoteSegment
 from tautolog.core.share.batches import RecordState, Stored
-from tautolog.core.share.in_flight import Acknowledged, Answer, InFlight, Limits, LogBatch, Request
+from tautolog.core.share.in_flight import Acknowledged, AcknowledgeType, AcquireLimits, InFlight, Limits, LogBatch
 from tautolog.core.share.records import Key
 from tautolog.core.transactions.transaction import State, Transaction, check_change
 from tautolog.protocol.records.record import build
@@ -180,13 +180,13 @@ def test_epochs_of_a_share_state_do_not_fall(broker, state):
 def test_share_record_is_acquired_and_answered_only_in_the_right_state():
     def spoiled(answers):
         records = InFlight(Stored(0, 0, 0), Limits(5, 1000, 10))
-        records.acquire(Request("a", 1, 1), [LogBatch(0, 0)], 0)
+        records.acquire(AcquireLimits("a", 1, 1), [LogBatch(0, 0)], 0)
         if not answers:
             records.expire(1000)
         records.runs[0].state = RecordState.ACKNOWLEDGED
         return records
 
     with pytest.raises(IllegalChange, match="are ACKNOWLEDGED"):
-        spoiled(answers=False).acquire(Request("b", 1, 1), [LogBatch(0, 0)], 0)
+        spoiled(answers=False).acquire(AcquireLimits("b", 1, 1), [LogBatch(0, 0)], 0)
     with pytest.raises(IllegalChange, match="are ACKNOWLEDGED"):
-        spoiled(answers=True).acknowledge("a", [Acknowledged(0, 0, [Answer.ACCEPT])], 0)
+        spoiled(answers=True).acknowledge("a", [Acknowledged(0, 0, [AcknowledgeType.ACCEPT])], 0)

@@ -39,10 +39,10 @@ from tautolog.core.broker import Broker
 from tautolog.core.configs.definitions import Resource
 from tautolog.core.configs.throttles import RATES
 from tautolog.core.groups.group import Group
-from tautolog.core.log.aside import Entry
+from tautolog.core.log.aside import SetAsideRecords
 from tautolog.core.metadata import cordons, displaced
 from tautolog.core.metadata.disks import is_offline
-from tautolog.core.metadata.image import Partition
+from tautolog.core.metadata.image import PartitionImage
 from tautolog.protocol.messages import api_keys
 from tautolog.protocol.messages.alter_partition_reassignments import (
     AlterPartitionReassignmentsRequest,
@@ -89,7 +89,7 @@ class _Prober(SendingApplication):
         ]
 
 
-def _may_be_last_copy(broker: Broker, entry: Entry) -> bool:
+def _may_be_last_copy(broker: Broker, entry: SetAsideRecords) -> bool:
     partition = broker.replicas.get(entry.topic, entry.partition)
     in_doubt = partition is None or entry.differs or bool(partition.doubts.elections)
     return entry.why.endswith("was damaged") and in_doubt
@@ -285,7 +285,7 @@ class SwarmEnding(Ending):
     def _brokers(self) -> list[Broker]:
         return [one.node for one in self.participants.brokers if one.node is not None and one.name not in self._gone]
 
-    def _partitions(self) -> Iterator[tuple[TopicPartition, Partition]]:
+    def _partitions(self) -> Iterator[tuple[TopicPartition, PartitionImage]]:
         """All partitions, according to the latest metadata."""
         image = max(self._brokers(), key=lambda broker: broker.metadata.end_offset).image
         for topic in image.topics.values():

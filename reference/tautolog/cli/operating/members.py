@@ -12,7 +12,7 @@ from tautolog.client.admin import voters as client_voters
 from tautolog.client.cluster import Cluster
 from tautolog.client.link import connect
 from tautolog.common import values
-from tautolog.core.quorum.standing import State
+from tautolog.core.quorum.standing import FollowingState
 from tautolog.net.addresses import join
 
 node_id_argument = click.argument("node_id", type=click.IntRange(0, 2**31 - 1), metavar="ID")
@@ -31,7 +31,7 @@ def voters(*, cluster: Cluster, as_json: bool) -> None:
     with connect(cluster) as link:
         found = client_voters.read(link)
     # The controller remembers an observer long after its end.
-    observers = [one for one in found.observers.values() if one.state is not State.SILENT]
+    observers = [one for one in found.observers.values() if one.state is not FollowingState.SILENT]
     rows = [
         (
             one.node_id,

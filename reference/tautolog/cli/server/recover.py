@@ -13,7 +13,7 @@ from tautolog.cli import option_types, printing
 from tautolog.cli.errors import DISK_FAILED, DONE, Problem, Usage
 
 if TYPE_CHECKING:
-    from tautolog.core.controller.recovery import Recovery
+    from tautolog.core.controller.recovery import ClusterRecovery
     from tautolog.protocol.topic_partition import TopicPartition
 
 _ALWAYS: Final = (
@@ -62,8 +62,8 @@ def recover(directory: Path, *, lost: str, accepted: bool, as_json: bool) -> int
     return DONE
 
 
-def _recovery(root: Path, lost: list[int], *, write: bool) -> Recovery:
-    from tautolog.core.controller.recovery import Recovery
+def _recovery(root: Path, lost: list[int], *, write: bool) -> ClusterRecovery:
+    from tautolog.core.controller.recovery import ClusterRecovery
     from tautolog.core.runtime.ports import Storage
     from tautolog.core.runtime.runtime import Runtime
     from tautolog.net.clock import SystemChance, now
@@ -85,13 +85,13 @@ def _recovery(root: Path, lost: list[int], *, write: bool) -> Recovery:
             storage = Overlay(root)
         runtime = Runtime(storage, SystemChance())
         runtime.now = now()
-        recovery = Recovery(runtime, identity.node_id, identity.directory_id, lost)
+        recovery = ClusterRecovery(runtime, identity.node_id, identity.directory_id, lost)
         if write:
             recovery.write()
     return recovery
 
 
-def _document(recovery: Recovery, lost: list[int], *, accepted: bool) -> dict[str, object]:
+def _document(recovery: ClusterRecovery, lost: list[int], *, accepted: bool) -> dict[str, object]:
     groups = {"in_sync": recovery.in_sync, "behind": recovery.behind, "gone": recovery.gone, "tiered": recovery.tiered}
     return {
         "recovered": accepted,
@@ -104,7 +104,7 @@ def _document(recovery: Recovery, lost: list[int], *, accepted: bool) -> dict[st
     }
 
 
-def _print(recovery: Recovery, *, accepted: bool) -> None:
+def _print(recovery: ClusterRecovery, *, accepted: bool) -> None:
     (node_id,), (epoch, offset) = recovery.voters.ids, recovery.position
     printing.line(f"node {node_id} has the metadata up to epoch {epoch}, offset {offset}")
     for found, text in (

@@ -13,7 +13,7 @@ from tautolog.client.protocol import Api
 from tautolog.client.reading import partitions
 from tautolog.common.text import count
 from tautolog.core.metadata.acls import ResourceType
-from tautolog.core.quorum.standing import SILENT_MS, Quorum
+from tautolog.core.quorum.standing import SILENT_MS, QuorumStanding
 from tautolog.protocol.errors import ErrorCode
 from tautolog.protocol.messages import api_keys
 from tautolog.protocol.messages.unregister_broker import UnregisterBrokerRequest
@@ -60,7 +60,7 @@ def remove(link: Link, node_id: int, *, dry_run: bool) -> Removal:
     return Removal(registered, is_voter)
 
 
-def _fetches(link: Link, first: Quorum, node_id: int) -> bool:
+def _fetches(link: Link, first: QuorumStanding, node_id: int) -> bool:
     """Whether a node fetches the metadata, also as a fenced broker or only as a controller. This may need `SILENT_MS`."""
     found, deadline = first, time.monotonic() + SILENT_MS / 1000
     while True:
@@ -88,7 +88,7 @@ def next_steps(link: Link, node_id: int) -> str:
     return _steps(found, node_id)
 
 
-def _steps(found: Quorum | None, node_id: int) -> str:
+def _steps(found: QuorumStanding | None, node_id: int) -> str:
     steps = f"stop it, and run: tautolog cluster remove {node_id}"
     if found is not None and found.spare < 1 and node_id in found.voters and found.voters[node_id].follows:
         first = f"the quorum needs its vote, so first run: tautolog cluster voters remove {node_id}"

@@ -21,7 +21,7 @@ from tautolog.client.reading import partitions, quorum
 from tautolog.client.reading.partitions import NOBODY, PartitionState
 from tautolog.common.text import count
 from tautolog.core.metadata.acls import ResourceType
-from tautolog.core.quorum.standing import Quorum, majority
+from tautolog.core.quorum.standing import QuorumStanding, majority
 
 LASTING = frozenset({"only-replicas", "too-few-voters", "not-checked"})
 """These kinds do not end by themselves, so waiting for them is useless."""
@@ -61,7 +61,7 @@ def objections(link: Link, leaving: Collection[int]) -> list[HealthProblem]:
     return sorted(found, key=lambda problem: list(Severity).index(problem.severity))
 
 
-def of_quorum(found: Quorum, leaving: Collection[int]) -> Iterator[HealthProblem]:
+def of_quorum(found: QuorumStanding, leaving: Collection[int]) -> Iterator[HealthProblem]:
     """The loss of the majority. A voter that does not count now can always stop."""
     counting = {node_id for node_id, voter in found.voters.items() if voter.follows}
     left, needed = counting.difference(leaving), majority(len(found.voters))

@@ -16,7 +16,7 @@ from tautolog.client.link import ANSWER_MS, Link, Unanswered, Unsupported
 from tautolog.client.protocol import Api
 from tautolog.client.reading import quorum
 from tautolog.core.quorum import standing
-from tautolog.core.quorum.standing import Member, Quorum, State
+from tautolog.core.quorum.standing import FollowingState, MemberStanding, QuorumStanding
 from tautolog.net.addresses import join
 from tautolog.protocol.errors import ErrorCode
 from tautolog.protocol.messages import api_keys
@@ -34,7 +34,7 @@ Say: TypeAlias = Callable[[str], None]
 """Is told what a function waits for."""
 
 
-def read(link: Link) -> Quorum:
+def read(link: Link) -> QuorumStanding:
     """Read the quorum. Raises `Failed`."""
     return quorum.read(link, [broker.node_id for broker in link.metadata([]).brokers])
 
@@ -46,9 +46,9 @@ def add(link: Link, node_id: int, address: tuple[str, int] | None, say: Say) -> 
     """
     found = _settled(link)
     old = found.voters.get(node_id)
-    if old is not None and old.state is State.SILENT:
+    if old is not None and old.state is FollowingState.SILENT:
         raise Failed(f"node {node_id} is a voter, but does not fetch the metadata: start it")
-    if old is not None and old.state is not State.NEW_DISK:
+    if old is not None and old.state is not FollowingState.NEW_DISK:
         if address is not None and address not in [listener[1:] for listener in old.listeners]:
             raise Failed(f"node {node_id} is a voter with another address: remove it first")
         return "unchanged"
@@ -82,7 +82,7 @@ def remove(link: Link, node_id: int) -> None:
         found = _remove(link, found, found.voters[node_id])
 
 
-def check_removal(found: Quorum, node_id: int) -> None:
+def check_removal(found: QuorumStanding, node_id: int) -> None:
     """Fail unless a majority of the other voters counts. A new set of voters is valid at once, and it must commit the change."""
     others = [voter for voter in found.voters.values() if voter.node_id != node_id]
     if not others:
@@ -94,12 +94,12 @@ def check_removal(found: Quorum, node_id: int) -> None:
         )
 
 
-def _settled(link: Link) -> Quorum:
+def _settled(link: Link) -> QuorumStanding:
     """Read the quorum when each voter has fetched again, or has been silent for long. One that has just died would still seem to count."""
     began_ms = read(link).now_ms
     deadline = time.monotonic() + standing.SILENT_MS / 1000 + 1
 
-    def settled(now: Quorum) -> bool:
+    def settled(now: QuorumStanding) -> bool:
         return time.monotonic() > deadline or all(
             voter.fetched_ms > began_ms or (not voter.follows and now.now_ms > began_ms + 1000)  # after an election
             for voter in now.voters.values()
@@ -108,13 +108,13 @@ def _settled(link: Link) -> Quorum:
     return _until(link, settled, f"{link.cluster} has no active controller")
 
 
-def _remove(link: Link, found: Quorum, voter: Member) -> Quorum:
+def _remove(link: Link, found: QuorumStanding, voter: MemberStanding) -> QuorumStanding:
     """Take the vote from this disk, and return the quorum without it."""
     check_removal(found, voter.node_id)
     request = RemoveRaftVoterRequest(link.metadata([]).cluster_id, voter.node_id, voter.directory_id)
     _change(link, REMOVE_VOTER, request, f"the removal of voter {voter.node_id}", ErrorCode.VOTER_NOT_FOUND)
 
-    def removed(now: Quorum) -> bool:
+    def removed(now: QuorumStanding) -> bool:
         if voter.node_id in now.voters:
             return now.voters[voter.node_id].directory_id != voter.directory_id
         return now.leader != voter.node_id
@@ -122,10 +122,10 @@ def _remove(link: Link, found: Quorum, voter: Member) -> Quorum:
     return _until(link, removed, f"node {voter.node_id} is still a voter")
 
 
-def _caught_up(link: Link, node_id: int, say: Say) -> Member:
+def _caught_up(link: Link, node_id: int, say: Say) -> MemberStanding:
     """Return the disk with which the node runs. It may have become a voter by itself."""
 
-    def follows(now: Quorum) -> bool:
+    def follows(now: QuorumStanding) -> bool:
         if (disk := now.observers.get(node_id) or now.voters.get(node_id)) is not None and disk.follows:
             return True
         say(f"waiting until node {node_id} has copied the metadata")
@@ -135,7 +135,7 @@ def _caught_up(link: Link, node_id: int, say: Say) -> Member:
     return found.observers.get(node_id) or found.voters[node_id]
 
 
-def _until(link: Link, condition: Callable[[Quorum], bool], failure: str) -> Quorum:
+def _until(link: Link, condition: Callable[[QuorumStanding], bool], failure: str) -> QuorumStanding:
     deadline = time.monotonic() + WAIT_SECONDS
     while time.monotonic() < deadline:
         with suppress(Unanswered):  # during an election
@@ -167,7 +167,7 @@ def _change(link: Link, api: Api, request: Message, subject: str, done_before: E
         time.sleep(PAUSE_SECONDS)
 
 
-def _listeners(link: Link, found: Quorum, node_id: int, address: tuple[str, int] | None) -> list[Listener]:
+def _listeners(link: Link, found: QuorumStanding, node_id: int, address: tuple[str, int] | None) -> list[Listener]:
     """Where the other voters reach this node. Fails if it is only a broker, because that would never answer them."""
     own: dict[str, str] = {}
     if node_id in [broker.node_id for broker in link.metadata([]).brokers]:
@@ -212,5 +212,5 @@ def _entry(text: str, prefix: str) -> tuple[str, int] | None:
     return None
 
 
-def _ids(found: Quorum) -> str:
+def _ids(found: QuorumStanding) -> str:
     return ", ".join(map(str, found.voters))

@@ -9,7 +9,7 @@ from tautolog.client.errors import Failed
 from tautolog.client.link import Link, Unanswered
 from tautolog.client.protocol import Api
 from tautolog.core.metadata.names import METADATA_TOPIC
-from tautolog.core.quorum.standing import Quorum, of_answer
+from tautolog.core.quorum.standing import QuorumStanding, of_answer
 from tautolog.protocol.errors import ErrorCode
 from tautolog.protocol.messages import api_keys
 from tautolog.protocol.messages import describe_quorum as messages
@@ -22,7 +22,7 @@ class Forbidden(Failed):
     """The user may not describe the cluster."""
 
 
-def read(link: Link, running: Collection[int]) -> Quorum:
+def read(link: Link, running: Collection[int]) -> QuorumStanding:
     """Ask the active controller. `running` are the brokers that serve clients. Raises `Failed`, or `Unsupported` without KRaft."""
     topic = messages.DescribeQuorumRequestTopicData(METADATA_TOPIC, [messages.DescribeQuorumRequestPartitionData(0)])
     answer = link.ask(link.to_controller(), DESCRIBE_QUORUM, messages.DescribeQuorumRequest([topic]))

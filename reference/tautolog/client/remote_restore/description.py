@@ -21,7 +21,7 @@ from tautolog.client.errors import Failed, InvalidInput
 from tautolog.client.remote_restore.bucket import Bucket, for_each
 from tautolog.core.configs.tiering import ENABLE
 from tautolog.core.remote import keys
-from tautolog.core.remote.objects import State, decode_published, decode_state
+from tautolog.core.remote.objects import PartitionDescription, decode_published, decode_state
 from tautolog.core.remote.segments import RemoteLog, RemoteSegment
 from tautolog.core.runtime.store_calls import StoredObject
 from tautolog.protocol.records.errors import RecordsError
@@ -70,7 +70,7 @@ class Description(NamedTuple):
     """
 
     folder: str
-    state: State
+    state: PartitionDescription
     logs: list[RemoteLog]
     unmarked: dict[int, int]
     strays: list[str]
@@ -148,7 +148,7 @@ async def describe(
     marks: defaultdict[int, list[str]] = defaultdict(list)
     uploads: defaultdict[int, set[keys.UploadName]] = defaultdict(set)
     disowned: defaultdict[int, set[keys.UploadName]] = defaultdict(set)
-    states: dict[int, State] = {}
+    states: dict[int, PartitionDescription] = {}
     others: set[str] = set()
 
     def note(objects: list[StoredObject]) -> None:
@@ -212,7 +212,9 @@ async def describe(
     if states:
         newest = states[max(states, key=lambda index: keys.state_of(state_keys[index]) or 0)]
     else:  # no retention of the new cluster shall delete what may have been kept for ever
-        newest = State(source.folder.split("/")[1], count, 1, {ENABLE: "true", "retention.ms": "-1"}, -1, 0)
+        newest = PartitionDescription(
+            source.folder.split("/")[1], count, 1, {ENABLE: "true", "retention.ms": "-1"}, -1, 0
+        )
     return Description(source.folder, newest, logs, unmarked, sorted({*others, *map(str, copies)}), foreign_count)
 
 
@@ -237,7 +239,7 @@ def _require_states(source: SourceTopic, count: int, described: set[int], beyond
         raise Failed(f"{source.folder} has no description that can be read")
 
 
-def _require_end(index: int, state: State, log: RemoteLog) -> None:
+def _require_end(index: int, state: PartitionDescription, log: RemoteLog) -> None:
     """The start 0 comes with the first segment. That is all that a state without an end tells."""
     end = max(log.end_offset, 0)
     if end < state.end_offset or (state.end_offset < 0 and state.start_offset == log.end_offset == 0):
@@ -261,7 +263,9 @@ async def still_unmarked(bucket: Bucket, description: Description) -> dict[int, 
     return left
 
 
-async def _log(bucket: Bucket, index: int, state: State | None, marks: list[str], limits: OffsetRange) -> RemoteLog:
+async def _log(
+    bucket: Bucket, index: int, state: PartitionDescription | None, marks: list[str], limits: OffsetRange
+) -> RemoteLog:
     """Until a partition has described its start, it begins with its first segment."""
     start = -1 if state is None else state.start_offset
     removed_below_epoch = 0 if state is None else state.removed_below_epoch

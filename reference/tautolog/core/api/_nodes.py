@@ -4,14 +4,14 @@ from __future__ import annotations
 
 from collections.abc import Callable
 
-from tautolog.core.metadata.image import Broker, Partition
+from tautolog.core.metadata.image import PartitionImage, RegisteredBroker
 from tautolog.core.services import Services
 
 Node = tuple[int, str, int, str | None]
 """Id, host, port and rack, in the order of the fields in the messages."""
 
 
-def nodes(broker: Services, listener: str, chosen: Callable[[Broker], bool]) -> list[Node]:
+def nodes(broker: Services, listener: str, chosen: Callable[[RegisteredBroker], bool]) -> list[Node]:
     """The brokers for which `chosen` returns True, with their address for this listener."""
     found: list[Node] = []
     for node in sorted(broker.image.brokers.values(), key=lambda node: node.node_id):
@@ -28,7 +28,7 @@ def controller_id(broker: Services) -> int:
     return leader if leader in active else min(active, default=-1)
 
 
-def offline(broker: Services, state: Partition) -> list[int]:
+def offline(broker: Services, state: PartitionImage) -> list[int]:
     """The replicas of a partition whose brokers are fenced or not registered."""
     brokers = broker.image.brokers
     return [node for node in state.replicas if node not in brokers or brokers[node].fenced]

@@ -8,7 +8,7 @@ from __future__ import annotations
 from typing import cast
 
 from tautolog.core.groups.classic.group import ClassicGroup, GroupState
-from tautolog.core.groups.classic.members import Member
+from tautolog.core.groups.classic.members import ClassicGroupMember
 from tautolog.core.runtime.node import Peer, Request
 from tautolog.core.services import Services
 from tautolog.protocol.errors import ErrorCode
@@ -61,7 +61,7 @@ def _describe(broker: Services, version: int, group_id: str) -> DescribedGroup:
     )
 
 
-def _member(group: ClassicGroup, member: Member) -> DescribedGroupMember:
+def _member(group: ClassicGroup, member: ClassicGroupMember) -> DescribedGroupMember:
     """Describe a member. During a rebalance it has no metadata, and its last assignment."""
     metadata = member.metadata(group.protocol_name) if group.state is GroupState.STABLE else b""
     return DescribedGroupMember(

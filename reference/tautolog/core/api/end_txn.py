@@ -11,7 +11,7 @@ from tautolog.core.api.add_partitions_to_txn import FENCED_SINCE
 from tautolog.core.runtime.node import Peer, Request
 from tautolog.core.runtime.protections import Protection
 from tautolog.core.services import Services
-from tautolog.core.transactions.coordinator import Identity
+from tautolog.core.transactions.coordinator import ProducerIdentity
 from tautolog.protocol.errors import ErrorCode
 from tautolog.protocol.messages.end_txn import EndTxnRequest, EndTxnResponse
 
@@ -22,7 +22,7 @@ def handle(broker: Services, peer: Peer, request: Request) -> None:
     """Answer when the decision is committed."""
     body = cast("EndTxnRequest", request.body)
 
-    def ended(identity: Identity) -> None:
+    def ended(identity: ProducerIdentity) -> None:
         error = identity.error
         if error is ErrorCode.PRODUCER_FENCED and request.version < FENCED_SINCE:
             error = ErrorCode.INVALID_PRODUCER_EPOCH

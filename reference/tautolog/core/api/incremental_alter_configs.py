@@ -14,7 +14,7 @@ from typing import cast
 from tautolog.core.api.describe_log_dirs import data_directory
 from tautolog.core.configs import loggers
 from tautolog.core.configs.definitions import Resource
-from tautolog.core.controller.config_changes import Change, Operation, check_changes, unusable_security
+from tautolog.core.controller.config_changes import Change, ConfigOperation, check_changes, unusable_security
 from tautolog.core.controller.creation import Refusal
 from tautolog.core.metadata import cordons
 from tautolog.core.remote import claims
@@ -73,7 +73,7 @@ def tried(broker: Services, kind: int, name: str, changes: Sequence[Change]) -> 
         return None
     own = [data_directory(broker.config)] if name == str(broker.node_id) else []
     for config, operation, text in changes:
-        adds = name and config == cordons.CONFIG and operation in {Operation.SET, Operation.APPEND}
+        adds = name and config == cordons.CONFIG and operation in {ConfigOperation.SET, ConfigOperation.APPEND}
         if adds and (problem := cordons.problem(text or "", *own)):
             return Refusal(ErrorCode.INVALID_REQUEST, problem)
     return unusable_security(broker.image, broker.config, broker.node_id, name, changes)
@@ -84,7 +84,7 @@ def _alter(broker: Services, resource: AlterConfigsResource, *, validate_only: b
     changes = _changes(resource)
     if kind != Resource.BROKER or all(config.name != claims.ADOPT for config in resource.configs):
         refusal = broker.controller.alter_configs(kind, name, changes, validate_only=validate_only)
-    elif name or changes != [Change(claims.ADOPT, Operation.SET, "true")]:
+    elif name or changes != [Change(claims.ADOPT, ConfigOperation.SET, "true")]:
         refusal = Refusal(ErrorCode.INVALID_CONFIG, f"Set {claims.ADOPT} to true, alone, and for all brokers.")
     else:
         refusal = broker.claims.adopt(validate_only=validate_only)
@@ -110,12 +110,12 @@ def _alter_loggers(broker: Services, name: str, changes: Sequence[Change], *, va
     if refusal is not None:
         return refusal
     for logger, operation, level in changes:
-        if operation in {Operation.APPEND, Operation.SUBTRACT}:
-            text = f"{Operation(operation).name} operation is not allowed for the BROKER_LOGGER resource"
+        if operation in {ConfigOperation.APPEND, ConfigOperation.SUBTRACT}:
+            text = f"{ConfigOperation(operation).name} operation is not allowed for the BROKER_LOGGER resource"
             return Refusal(bad, text)
         if logger not in broker.loggers.levels:
             return Refusal(ErrorCode.INVALID_CONFIG, f"Logger {logger} does not exist!")
-        if operation == Operation.DELETE:
+        if operation == ConfigOperation.DELETE:
             return Refusal(bad, "Removing the log level of the root logger is not allowed")
         if level not in loggers.LEVELS:
             text = (

@@ -9,7 +9,7 @@ from typing import Final
 
 from tautolog.core.runtime.node import Peer, Request
 from tautolog.core.services import Services
-from tautolog.core.transactions.coordinator import Identity
+from tautolog.core.transactions.coordinator import ProducerIdentity
 from tautolog.protocol.errors import ErrorCode
 from tautolog.protocol.messages.init_producer_id import InitProducerIdRequest, InitProducerIdResponse
 
@@ -26,17 +26,21 @@ def handle(broker: Services, peer: Peer, request: Request) -> InitProducerIdResp
     assert isinstance(body, InitProducerIdRequest)
     name = body.transactional_id
     if (body.producer_id == _NONE) != (body.producer_epoch == _NONE) or name == "":
-        return _answer(request, Identity(ErrorCode.INVALID_REQUEST))
+        return _answer(request, ProducerIdentity(ErrorCode.INVALID_REQUEST))
     if name is None:
 
         def taken(new_id: int | ErrorCode) -> None:
-            identity = Identity(new_id) if isinstance(new_id, ErrorCode) else Identity(ErrorCode.NONE, new_id, 0)
+            identity = (
+                ProducerIdentity(new_id)
+                if isinstance(new_id, ErrorCode)
+                else ProducerIdentity(ErrorCode.NONE, new_id, 0)
+            )
             broker.reply(request.token, _answer(request, identity))
 
         broker.producer_ids.take(taken)
         return None
     if not 0 < body.transaction_timeout_ms <= broker.config.get_int("transaction.max.timeout.ms"):
-        return _answer(request, Identity(ErrorCode.INVALID_TRANSACTION_TIMEOUT))
+        return _answer(request, ProducerIdentity(ErrorCode.INVALID_TRANSACTION_TIMEOUT))
     broker.transactions.init(
         name,
         body.transaction_timeout_ms,
@@ -46,7 +50,7 @@ def handle(broker: Services, peer: Peer, request: Request) -> InitProducerIdResp
     return None
 
 
-def _answer(request: Request, identity: Identity) -> InitProducerIdResponse:
+def _answer(request: Request, identity: ProducerIdentity) -> InitProducerIdResponse:
     error = identity.error
     if error is ErrorCode.PRODUCER_FENCED and request.version < _FENCED_SINCE:
         error = ErrorCode.INVALID_PRODUCER_EPOCH

@@ -25,7 +25,7 @@ from tautolog.core.controller.disks import handed_over
 from tautolog.core.controller.elections import Rules
 from tautolog.core.metadata import data_version, disks, features
 from tautolog.core.metadata.doubts import SINCE_VERSION, Loss, LostReplica
-from tautolog.core.metadata.image import Broker, Partition, Topic
+from tautolog.core.metadata.image import PartitionImage, RegisteredBroker, Topic
 from tautolog.core.metadata.records import (
     BrokerRegistrationChangeRecord,
     Endpoint,
@@ -236,7 +236,7 @@ class Brokers:
             self._unfence_broker(broker)
         return BrokerHeartbeatResponse(0, 0, caught_up, broker.fenced, should_shut_down=False)
 
-    def _note_disk(self, broker: Broker, *, offline: bool) -> Broker:
+    def _note_disk(self, broker: RegisteredBroker, *, offline: bool) -> RegisteredBroker:
         """Mark a broker whose disk does not work, and move its partitions. Return its new state. The next heartbeat repeats a failure."""
         image = self._controller.image
         if offline != disks.is_offline(broker) and not self._write([disks.marked(broker, offline=offline)], []):
@@ -246,7 +246,7 @@ class Brokers:
             self._write([], list(handed_over(image, cache(self.rules))))
         return image.brokers[broker.node_id]
 
-    def _stop(self, broker: Broker, *, caught_up: bool) -> BrokerHeartbeatResponse:
+    def _stop(self, broker: RegisteredBroker, *, caught_up: bool) -> BrokerHeartbeatResponse:
         """Continue a controlled shutdown.
 
         The broker's partitions get other leaders. When the other brokers know the new leaders, this broker may stop.
@@ -345,7 +345,7 @@ class Brokers:
         else:
             self._forget(node_id)
 
-    def _unfence_broker(self, broker: Broker) -> None:
+    def _unfence_broker(self, broker: RegisteredBroker) -> None:
         """Unfence a broker. Partitions without a leader may get one."""
         node_id = broker.node_id
         changes: list[MetadataRecord] = []
@@ -413,7 +413,7 @@ class Brokers:
                 records.append(PartitionDoubtsRecord(topic.topic_id, index, doubts))
         return records
 
-    def _partitions(self) -> Iterator[tuple[Topic, int, Partition]]:
+    def _partitions(self) -> Iterator[tuple[Topic, int, PartitionImage]]:
         for topic in self._controller.image.topics.values():
             for index, partition in enumerate(topic.partitions):
                 yield topic, index, partition
@@ -441,7 +441,7 @@ class Brokers:
 
     def _elect(
         self,
-        partition: Partition,
+        partition: PartitionImage,
         rules: Rules,
         *,
         isr: Sequence[int] | None = None,

@@ -27,8 +27,8 @@ from tautolog.common.steps import RECORD
 from tautolog.core.controller import comparing, elections
 from tautolog.core.controller.controller import Controller
 from tautolog.core.controller.elections import Outcome, Rules
-from tautolog.core.metadata.doubts import Election, Loss, LostReplica
-from tautolog.core.metadata.image import Broker, Partition, Topic
+from tautolog.core.metadata.doubts import DoubtfulElection, Loss, LostReplica
+from tautolog.core.metadata.image import PartitionImage, RegisteredBroker, Topic
 from tautolog.core.metadata.records import NO_LEADER, MetadataRecord, PartitionDoubtsRecord
 from tautolog.core.runtime.protections import Protection
 from tautolog.core.runtime.reloading import Part
@@ -113,7 +113,7 @@ class ByLogs:
         refusal = self._controller.write_in_batches(first) or self._controller.write_in_batches(self._due(reported))
         return ErrorCode.NONE if refusal is None else refusal.error
 
-    def _of(self, key: TopicIdPartition, partition: Partition) -> _Reports:
+    def _of(self, key: TopicIdPartition, partition: PartitionImage) -> _Reports:
         reports = self._reports.get(key)
         if reports is None or reports.leader_epoch != partition.leader_epoch:
             reports = self._reports[key] = _Reports(partition.leader_epoch)
@@ -163,14 +163,14 @@ class ByLogs:
                 records += self.elected(topic, index, rules(topic))
         return records
 
-    def _has_waited(self, key: TopicIdPartition, partition: Partition, wait_ms: int) -> bool:
+    def _has_waited(self, key: TopicIdPartition, partition: PartitionImage, wait_ms: int) -> bool:
         reports, now_ms = self._of(key, partition), self._runtime.now.monotonic_ms
         if reports.wait is None or reports.wait[0] != wait_ms:
             reports.wait = wait_ms, now_ms
         return now_ms >= reports.wait[1] + wait_ms
 
     def _wait_ms(
-        self, partition: Partition, rules: Rules, logs: dict[int, ReportedLog], heard: list[int]
+        self, partition: PartitionImage, rules: Rules, logs: dict[int, ReportedLog], heard: list[int]
     ) -> int | None:
         """Return how long the election waits for the replicas that have not reported. None means until they do."""
         config = self._controller.config
@@ -221,7 +221,7 @@ class ByLogs:
             topic, index, outcome, reported, whole, unclean=rules.unclean and not eligible, asked=rules.asked
         )
 
-    def _reported(self, key: TopicIdPartition, partition: Partition, rules: Rules) -> dict[int, ReportedLog]:
+    def _reported(self, key: TopicIdPartition, partition: PartitionImage, rules: Rules) -> dict[int, ReportedLog]:
         """Return the reports of the live replicas, in the order of the replicas."""
         reports, brokers = self._reports.get(key), self._controller.image.brokers
         known = {} if reports is None or reports.leader_epoch != partition.leader_epoch else reports.logs
@@ -264,7 +264,7 @@ class ByLogs:
         if any(node not in reported for node in partition.replicas):
             used += SKIPPED_EPOCHS
         last_epoch, end_offset = ends.get(outcome.leader, (-1, 0))
-        election = Election(
+        election = DoubtfulElection(
             used + 1,
             last_epoch,
             end_offset,
@@ -291,16 +291,16 @@ class ByLogs:
         return [PartitionDoubtsRecord(topic.topic_id, index, doubts, used), *self._changed(topic, index, outcome)]
 
 
-def _trusted(partition: Partition) -> list[int]:
+def _trusted(partition: PartitionImage) -> list[int]:
     """The replicas that have all committed records, unless their disks have lost some without a trace."""
     return [node for node in _once_complete(partition) if not partition.doubts.has_lost(node)]
 
 
-def _once_complete(partition: Partition) -> list[int]:
+def _once_complete(partition: PartitionImage) -> list[int]:
     return [*partition.elr, *partition.doubts.crashed, *partition.last_known_elr]
 
 
-def _may_lead(partition: Partition, node_id: int, log: ReportedLog, rules: Rules) -> bool:
+def _may_lead(partition: PartitionImage, node_id: int, log: ReportedLog, rules: Rules) -> bool:
     """An empty log that is new says nothing about the partition. Its replica would hand out offset 0 again.
 
     If the only replica runs with another disk than the last time, nobody can compare their logs.
@@ -311,7 +311,7 @@ def _may_lead(partition: Partition, node_id: int, log: ReportedLog, rules: Rules
     return (log.end_offset > 0 and len(partition.replicas) > 1) or not (new or partition.doubts.has_lost(node_id))
 
 
-def _noted_loss(partition: Partition, broker: Broker, log: ReportedLog) -> list[MetadataRecord]:
+def _noted_loss(partition: PartitionImage, broker: RegisteredBroker, log: ReportedLog) -> list[MetadataRecord]:
     """Return the records that say that a replica has lost its folder or the end of its log, or has it again."""
     doubts, directory_id = partition.doubts, b"".join(broker.log_dirs[:1]) or bytes(16)
     lost = [

@@ -20,7 +20,7 @@ from tautolog.core.metadata.publisher import Metadata
 from tautolog.core.metadata.records import StoreClaimRecord
 from tautolog.core.remote import claims
 from tautolog.core.remote.claim_view import ClaimView, needs_claim
-from tautolog.core.remote.claims import State
+from tautolog.core.remote.claims import ClaimState
 from tautolog.core.remote.port import ObjectStore
 from tautolog.core.remote.tasks import Task
 from tautolog.core.runtime.reloading import Part
@@ -37,9 +37,9 @@ LOOKS: Final = 5
 """In one interval. So there is at most one put in a second by default, which is the limit of Google for one object."""
 
 _REASONS: Final = {
-    State.FOREIGN: "it has the claim of another cluster",
-    State.MISSING: "it lacks the claim of this cluster",
-    State.COPIED: "this node runs on a copy of its data directory",
+    ClaimState.FOREIGN: "it has the claim of another cluster",
+    ClaimState.MISSING: "it lacks the claim of this cluster",
+    ClaimState.COPIED: "this node runs on a copy of its data directory",
 }
 
 
@@ -89,7 +89,7 @@ class Claims:
             return None
         self._runtime.report("warning", f"an operator lets this cluster adopt the remote storage {self._store.url}")
         holder = self._runtime.chance.uuid()
-        return self._controller.write([self._drawn(record.name, holder, record.number + 1, None, State.ADOPTING)])
+        return self._controller.write([self._drawn(record.name, holder, record.number + 1, None, ClaimState.ADOPTING)])
 
     @property
     def _record(self) -> StoreClaimRecord | None:
@@ -105,7 +105,9 @@ class Claims:
             self._needed = offset, needs_claim(image) and not older_than(image, claims.DATA_VERSION)
         return self._needed[1]
 
-    def _drawn(self, name: bytes, holder: bytes, number: int, before: bytes | None, state: State) -> StoreClaimRecord:
+    def _drawn(
+        self, name: bytes, holder: bytes, number: int, before: bytes | None, state: ClaimState
+    ) -> StoreClaimRecord:
         token, offset, node_id = (
             self._runtime.chance.uuid(),
             self._controller.next_offset,
@@ -154,7 +156,7 @@ class Claims:
 
     def _renewing(self, task: Task, name: bytes, holder: bytes, number: int, before: bytes | None) -> Work:
         """The store has `before`, so no put of an earlier record can succeed any more."""
-        record = self._drawn(name, holder, number, before, State.HELD)
+        record = self._drawn(name, holder, number, before, ClaimState.HELD)
         if self._controller.write([record]) is None:
             # A broker can tell another store from a late put only when a second claim has followed the first.
             self._due_ms = self._runtime.now.monotonic_ms + (record.interval_ms if before else 0)
@@ -179,7 +181,7 @@ class Claims:
         content = None if isinstance(read, NotFound) else read
         if isinstance(content, StoreFailure) or record != self._record:
             return
-        if record.state == State.ADOPTING:
+        if record.state == ClaimState.ADOPTING:
             self._may_renew, self._due_ms = True, 0
         elif (state := self._obstacle(record, content)) is not None:
             yield from self._giving_up(task, record, state)
@@ -194,20 +196,20 @@ class Claims:
         else:
             yield from self._putting(task, record, content)
 
-    def _obstacle(self, record: StoreClaimRecord, content: bytes | None) -> State | None:
+    def _obstacle(self, record: StoreClaimRecord, content: bytes | None) -> ClaimState | None:
         """Return why this cluster must not replace the content."""
         found = claims.decode(content)
         # Without a condition, a put of this cluster can arrive after its successors.
         is_late = found is not None and found.holder == record.holder and found.number < record.number - 1
         if not (claims.is_expected(record, content) or (is_late and self._may_renew)):
-            return State.MISSING if content is None else State.FOREIGN
+            return ClaimState.MISSING if content is None else ClaimState.FOREIGN
         is_copy = self._view.origin.is_copy and not self._may_renew
-        return State.COPIED if is_copy or record.state == State.COPIED else None
+        return ClaimState.COPIED if is_copy or record.state == ClaimState.COPIED else None
 
-    def _giving_up(self, task: Task, record: StoreClaimRecord, state: State) -> Work:
+    def _giving_up(self, task: Task, record: StoreClaimRecord, state: ClaimState) -> Work:
         """The cluster goes on by itself if its claim is back, as after the repair of a mount."""
         self._may_renew, self._watched_ms = False, 0
-        if record.state not in {state, State.COPIED}:
+        if record.state not in {state, ClaimState.COPIED}:
             node_id = self._controller.quorum.node_id
             if self._controller.write([record._replace(state=state, node_id=node_id)]) is None:
                 text = f"the remote storage {self._store.url} is read-only, because {_REASONS[state]}"

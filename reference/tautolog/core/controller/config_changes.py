@@ -41,7 +41,7 @@ _MATCHED: Final = (
 _MAX_PATTERN: Final = 4096
 
 
-class Operation(IntEnum):
+class ConfigOperation(IntEnum):
     """The operations of IncrementalAlterConfigs, with Kafka's numbers."""
 
     SET = 0
@@ -117,7 +117,7 @@ def unusable_security(
     records = config_records(image, config, node_id, Resource.BROKER, resource, changes)
     if isinstance(records, Refusal):
         return records
-    written = [change.name for change in named if change.operation != Operation.DELETE]
+    written = [change.name for change in named if change.operation != ConfigOperation.DELETE]
     if resource != str(node_id):
         text = f"Unexpected broker id, expected {node_id}, but received {resource}: only that broker can try the change"
         return _bad_request(text) if written else None
@@ -152,18 +152,18 @@ def no_longer_eligible(
 def replaced(now: Mapping[str, str], given: Sequence[tuple[str, str | None]]) -> list[Change]:
     """Convert AlterConfigs to changes: set the configs in the request, and remove all others."""
     named = {name for name, _ in given}
-    removed = [Change(name, Operation.DELETE, None) for name in now if name not in named]
-    return [*(Change(name, Operation.SET, value) for name, value in given), *removed]
+    removed = [Change(name, ConfigOperation.DELETE, None) for name in now if name not in named]
+    return [*(Change(name, ConfigOperation.SET, value) for name, value in given), *removed]
 
 
 def check_changes(changes: Sequence[Change]) -> Refusal | None:
     """Return a refusal if the changes are malformed for any resource, or None."""
     if len({change.name for change in changes}) < len(changes):
         return _bad_request("Error due to duplicate config keys")
-    without = [c.name for c in changes if c.value is None and c.operation != Operation.DELETE]
+    without = [c.name for c in changes if c.value is None and c.operation != ConfigOperation.DELETE]
     if without:
         return _bad_request(f"Null value not supported for : {','.join(without)}")
-    unknown = next((c.operation for c in changes if c.operation not in Operation.__members__.values()), None)
+    unknown = next((c.operation for c in changes if c.operation not in ConfigOperation.__members__.values()), None)
     return None if unknown is None else _bad_request(f"Unknown config operation {unknown}")
 
 
@@ -181,19 +181,19 @@ def _outcome(
     """Return the configs that the resource would have after the changes."""
     then = dict(now)
     for name, operation, value in changes:
-        if operation == Operation.DELETE:
+        if operation == ConfigOperation.DELETE:
             then.pop(name, None)
-        elif operation == Operation.SET:
+        elif operation == ConfigOperation.SET:
             then[name] = value or ""
         else:
             definition = known.get(base_name(name))
             if definition is None or definition.type != "list":
-                verb = Operation(operation).name
+                verb = ConfigOperation(operation).name
                 return _bad_config(f"Can't {verb} to key {name} because its type is not LIST.")
             current = now.get(name, definition.default)
             items = [trim(item) for item in current.split(",")] if current else []
             wanted = [trim(item) for item in (value or "").split(",")]
-            if operation == Operation.APPEND:
+            if operation == ConfigOperation.APPEND:
                 items += [item for item in wanted if item not in items]
             else:
                 items = [item for item in items if item not in wanted]

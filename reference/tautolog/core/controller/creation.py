@@ -16,7 +16,7 @@ from tautolog.core.controller.placement import Candidate, place
 from tautolog.core.metadata import disks, names
 from tautolog.core.metadata.cordons import is_cordoned
 from tautolog.core.metadata.data_version import too_old
-from tautolog.core.metadata.image import Image, Partition, partition_record
+from tautolog.core.metadata.image import Image, PartitionImage, partition_record
 from tautolog.core.metadata.records import ConfigRecord, MetadataRecord, RemoteLogRecord, TopicRecord, encode
 from tautolog.core.runtime.ports import Chance
 from tautolog.core.runtime.reloading import Part
@@ -106,7 +106,7 @@ def _partition_records(image: Image, topic_id: bytes, first: int, placed: list[l
     records: list[MetadataRecord] = []
     for index, replicas in enumerate(placed, first):
         isr = disks.working(image, replicas) or [node for node in replicas if image.brokers[node].active]
-        records.append(partition_record(index, topic_id, Partition(replicas, isr, isr[0], 0, 0)))
+        records.append(partition_record(index, topic_id, PartitionImage(replicas, isr, isr[0], 0, 0)))
     return records
 
 

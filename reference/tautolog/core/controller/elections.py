@@ -17,7 +17,7 @@ from collections.abc import Callable, Collection, Sequence
 from typing import NamedTuple
 
 from tautolog.core.errors import IllegalChange
-from tautolog.core.metadata.image import Partition
+from tautolog.core.metadata.image import PartitionImage
 from tautolog.core.metadata.records import NO_LEADER, SAME_LEADER, PartitionChangeRecord
 from tautolog.core.runtime.protections import Protection
 from tautolog.core.runtime.reloading import Part
@@ -49,7 +49,7 @@ class Outcome(NamedTuple):
 
 
 def elect(
-    partition: Partition,
+    partition: PartitionImage,
     rules: Rules,
     *,
     isr: Sequence[int] | None = None,
@@ -87,7 +87,7 @@ def elect(
     return Outcome(NO_LEADER, members, elr, partition.recovering)
 
 
-def needs_logs(partition: Partition, rules: Rules, replicas: Sequence[int] | None = None) -> bool:
+def needs_logs(partition: PartitionImage, rules: Rules, replicas: Sequence[int] | None = None) -> bool:
     """Whether only `by_logs` may elect a replica that is not in sync."""
     targets, doubts = replicas or partition.replicas, partition.doubts
     compares = len(targets) > 1
@@ -96,14 +96,14 @@ def needs_logs(partition: Partition, rules: Rules, replicas: Sequence[int] | Non
     return rules.by_logs and (compares or any(map(doubts.has_lost, targets)))
 
 
-def with_leader(partition: Partition, rules: Rules, leader: int, *, lost: Collection[int] = ()) -> Outcome:
+def with_leader(partition: PartitionImage, rules: Rules, leader: int, *, lost: Collection[int] = ()) -> Outcome:
     """Return the state in which `leader` is the only in-sync replica, or in which none is."""
     members = [] if leader == NO_LEADER else [leader]
     elr = _eligible(partition, members, partition.replicas, rules, lost)
     return Outcome(leader, members, elr, partition.recovering or not {*members} <= {*partition.elr})
 
 
-def heir(partition: Partition, emptied: int, active: Callable[[int], bool]) -> int | None:
+def heir(partition: PartitionImage, emptied: int, active: Callable[[int], bool]) -> int | None:
     """Return the replica that counts as the last leader in place of one that has a new disk, or None if nothing changes.
 
     An empty leader would make the others delete all their records. They may lack the newest ones, but each of them is a better choice.
@@ -118,7 +118,7 @@ def heir(partition: Partition, emptied: int, active: Callable[[int], bool]) -> i
     return min(others, key=lambda node: (node not in partition.elr, not active(node)), default=None)
 
 
-def _from(members: list[int], partition: Partition, targets: list[int], rules: Rules) -> int:
+def _from(members: list[int], partition: PartitionImage, targets: list[int], rules: Rules) -> int:
     """Choose a leader from the in-sync replicas: the current leader if possible, or else the first one in the list."""
     candidates = [node for node in targets if node in members and rules.active(node)]
     if not candidates:
@@ -129,7 +129,7 @@ def _from(members: list[int], partition: Partition, targets: list[int], rules: R
 
 
 def _eligible(
-    partition: Partition, members: list[int], targets: list[int], rules: Rules, lost: Collection[int]
+    partition: PartitionImage, members: list[int], targets: list[int], rules: Rules, lost: Collection[int]
 ) -> list[int]:
     """Return the eligible replicas (`eligible` in the model). There are none if enough replicas are in sync."""
     if len(members) >= min(rules.min_isr, len(targets)):
@@ -141,7 +141,7 @@ def _eligible(
 def change_record(
     topic_id: bytes,
     index: int,
-    partition: Partition,
+    partition: PartitionImage,
     outcome: Outcome,
     *,
     replicas: list[int] | None = None,

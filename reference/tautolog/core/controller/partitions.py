@@ -24,7 +24,7 @@ from tautolog.core.controller.controller import Controller
 from tautolog.core.controller.creation import Refusal, check_replicas
 from tautolog.core.controller.elections import Rules
 from tautolog.core.metadata import displaced
-from tautolog.core.metadata.image import Partition, Topic
+from tautolog.core.metadata.image import PartitionImage, Topic
 from tautolog.core.metadata.records import NO_LEADER, MetadataRecord, PartitionChangeRecord, PartitionDoubtsRecord
 from tautolog.core.runtime.protections import Protection
 from tautolog.core.runtime.reloading import Part
@@ -157,7 +157,7 @@ class Partitions:
             return error, PartitionChangeRecord(index, topic.topic_id)
         return error, None
 
-    def _refusal(self, partition: Partition, sender: int, data: AlterPartitionRequestPartitionData) -> ErrorCode:
+    def _refusal(self, partition: PartitionImage, sender: int, data: AlterPartitionRequestPartitionData) -> ErrorCode:
         """Return the error if a proposal is refused (`alter_partition` in the model)."""
         if data.leader_epoch > partition.leader_epoch or data.partition_epoch > partition.partition_epoch:
             return ErrorCode.NOT_CONTROLLER  # the leader knows newer metadata than this controller
@@ -179,7 +179,7 @@ class Partitions:
         eligible = all(self._may_be_in_sync(partition, member) for member in members)
         return ErrorCode.NONE if eligible else ErrorCode.INELIGIBLE_REPLICA
 
-    def _may_be_in_sync(self, partition: Partition, member: BrokerState) -> bool:
+    def _may_be_in_sync(self, partition: PartitionImage, member: BrokerState) -> bool:
         """Check a proposed member against what the leader may not know yet."""
         broker = self._controller.image.brokers.get(member.broker_id)
         # A fenced broker must not join, because it could be elected (KIP-841). But a leader that shuts down stays in the ISR of its
@@ -268,7 +268,7 @@ class Partitions:
             return _replaced(topic, index, rules, list(target), [], [])
         return _replaced(topic, index, rules, [*target, *removing], adding, removing)
 
-    def reassigning(self) -> Iterator[tuple[Topic, int, Partition]]:
+    def reassigning(self) -> Iterator[tuple[Topic, int, PartitionImage]]:
         """Yield each partition that is moving to other replicas."""
         for topic in self._controller.image.topics.values():
             for index, partition in enumerate(topic.partitions):
@@ -276,7 +276,7 @@ class Partitions:
                     yield topic, index, partition
 
 
-def _left(partition: Partition, target: Sequence[int] | None) -> list[int]:
+def _left(partition: PartitionImage, target: Sequence[int] | None) -> list[int]:
     """The brokers that a reassignment takes the partition from, or does not let it reach."""
     return [] if target is None else [node for node in partition.replicas if node not in target]
 

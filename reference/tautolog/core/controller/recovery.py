@@ -18,7 +18,7 @@ from typing import Final
 
 from tautolog.common.steps import finish
 from tautolog.core.metadata import data_version
-from tautolog.core.metadata.image import Image, Partition
+from tautolog.core.metadata.image import Image, PartitionImage
 from tautolog.core.metadata.publisher import Metadata
 from tautolog.core.metadata.records import NO_LEADER, BrokerRegistrationChangeRecord
 from tautolog.core.quorum import given_up, snapshots, state
@@ -42,7 +42,7 @@ class NotRecoverable(Exception):  # noqa: N818  # it describes the node
     """A recovery is not possible or not needed. The text says why."""
 
 
-class Recovery:
+class ClusterRecovery:
     """The recovery from the disk of `runtime`, without the nodes in `lost`. Only `write` changes the metadata.
 
     Raises `NotRecoverable` or `StorageError`.
@@ -82,7 +82,7 @@ class Recovery:
     def _image(self) -> Image:
         return self._metadata.image
 
-    def _partitions(self) -> Iterator[tuple[TopicPartition, Partition]]:
+    def _partitions(self) -> Iterator[tuple[TopicPartition, PartitionImage]]:
         for name, topic in sorted(self._image.topics.items()):
             for index, partition in enumerate(topic.partitions):
                 yield (name, index), partition
@@ -145,7 +145,7 @@ class Recovery:
         self._runtime.storage.replace(snapshot.path, data)
         self._runtime.storage.sync_all()
 
-    def _without_leader(self, partition: Partition) -> None:
+    def _without_leader(self, partition: PartitionImage) -> None:
         """Give a partition the state that it has when all brokers have stopped. The usual elections of KIP-966 then continue it."""
         complete = self._remaining(partition.isr + partition.elr)
         last_leaders = [node_id for node_id in (partition.leader, *partition.last_known_elr) if node_id != NO_LEADER]

@@ -22,7 +22,7 @@ from tautolog.core.controller.partitions import Partitions, TopicAndIndex
 from tautolog.core.free_space import FreeSpace
 from tautolog.core.metadata import disks, displaced
 from tautolog.core.metadata.cordons import is_cordoned
-from tautolog.core.metadata.image import Image, Partition, Topic
+from tautolog.core.metadata.image import Image, PartitionImage, Topic
 from tautolog.core.runtime.node import Answer, Outcome
 from tautolog.core.runtime.reloading import Part
 from tautolog.core.runtime.timers import Timer
@@ -166,7 +166,7 @@ def _can_take(image: Image, node_id: int) -> bool:
     return bool(disks.working(image, [node_id])) and not is_cordoned(image, node_id)
 
 
-def _is_whole(state: Partition) -> bool:
+def _is_whole(state: PartitionImage) -> bool:
     return state.leader >= 0 and len(state.isr) == len(state.replicas)
 
 

@@ -16,7 +16,7 @@ from functools import partial
 from typing import ClassVar, Protocol
 
 from tautolog.core.groups.epoch_member import Assignment, Subscription
-from tautolog.core.groups.epoch_records import EpochKey, Kind
+from tautolog.core.groups.epoch_records import EpochKey, RecordKind
 from tautolog.core.groups.group import LAST_EPOCH, Group
 from tautolog.core.runtime.protections import Protection
 from tautolog.core.runtime.reloading import Part
@@ -171,15 +171,15 @@ class EpochGroup(Group):
     def learn(self, key: EpochKey, raw: Buffer) -> None:
         """Apply a record of this group that was read from the log. Raises `RecordsError` if it is damaged."""
         match key.kind:
-            case Kind.EPOCH:
+            case RecordKind.EPOCH:
                 self.set_epoch(*self.records.read_epoch(raw))
-            case Kind.MEMBER:
+            case RecordKind.MEMBER:
                 self.set_member(key.name, self.records.read_member(raw))
-            case Kind.ASSIGNMENT_EPOCH:
+            case RecordKind.ASSIGNMENT_EPOCH:
                 self.set_assignment_epoch(*self.records.read_assignment_epoch(raw))
-            case Kind.TARGET:
+            case RecordKind.TARGET:
                 self.set_target(key.name, self.records.read_target(raw))
-            case Kind.ASSIGNMENT:
+            case RecordKind.ASSIGNMENT:
                 self.set_assignment(key.name, self.records.read_assignment(raw))
 
     def repair(self) -> str | None:

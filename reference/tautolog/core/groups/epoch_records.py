@@ -1,6 +1,6 @@
 """What the records of consumer groups, share groups and streams groups have in common.
 
-A key has a 16-bit type, the group id, and for some types a name. Each type of group has other numbers for the same `Kind` of content,
+A key has a 16-bit type, the group id, and for some types a name. Each type of group has other numbers for the same `RecordKind` of content,
 and its `records` module has the rest of its formats.
 """
 
@@ -11,7 +11,7 @@ from enum import IntEnum
 from struct import Struct
 from typing import Final, NamedTuple
 
-from tautolog.core.groups.reader import Reader
+from tautolog.core.groups.reader import FieldReader
 from tautolog.core.runtime.reloading import Part
 from tautolog.protocol.messages._base import Buffer
 from tautolog.protocol.records.varint import write_compact_string, write_unsigned
@@ -25,7 +25,7 @@ _INT64: Final = Struct(">q")
 _VERSION: Final = b"\0\0"
 
 
-class Kind(IntEnum):
+class RecordKind(IntEnum):
     """The content of a record. The numbers are the types of the keys of consumer groups."""
 
     EPOCH = 3
@@ -43,7 +43,7 @@ class Kind(IntEnum):
 class EpochKey(NamedTuple):
     """The key of a record of a group with epochs. `name` is a member id, a regular expression, or empty."""
 
-    kind: Kind
+    kind: RecordKind
     group_id: str
     name: str
 
@@ -110,9 +110,9 @@ def write_topic_partitions(out: bytearray, partitions: Mapping[TopicIdPartition,
 # -- reading: each of these functions raises `RecordsError` if the value is damaged
 
 
-def value_reader(raw: Buffer) -> Reader:
+def value_reader(raw: Buffer) -> FieldReader:
     """Return a reader behind the version of a value."""
-    reader = Reader(raw)
+    reader = FieldReader(raw)
     reader.version()
     reader.flexible = True
     return reader
@@ -132,13 +132,13 @@ def read_target(raw: Buffer) -> frozenset[TopicIdPartition]:
     return partitions
 
 
-def read_topic_partitions(reader: Reader) -> dict[TopicIdPartition, int]:
+def read_topic_partitions(reader: FieldReader) -> dict[TopicIdPartition, int]:
     """Read partitions with their epochs. Kafka before 4.3 wrote none; they are read as 0, which allows commits of each epoch."""
     partitions: dict[TopicIdPartition, int] = {}
     for _ in range(reader.count()):
         topic_id = reader.uuid()
         parts = [reader.int32() for _ in range(reader.count())]
-        tagged = Reader(reader.tagged().get(0, b"\0"))
+        tagged = FieldReader(reader.tagged().get(0, b"\0"))
         tagged.flexible = True
         epochs = [tagged.int32() for _ in range(tagged.count())]
         partitions.update(zip([(topic_id, part) for part in parts], epochs or [0] * len(parts), strict=False))

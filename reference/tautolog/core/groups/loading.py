@@ -17,7 +17,7 @@ from tautolog.core.groups.consumer.records import read_consumer_key
 from tautolog.core.groups.epoch_group import EpochGroup
 from tautolog.core.groups.epoch_records import EpochKey
 from tautolog.core.groups.group import CommittedOffset, Group
-from tautolog.core.groups.reader import Reader
+from tautolog.core.groups.reader import FieldReader
 from tautolog.core.groups.records import GroupKey, OffsetKey, offset_key, read_offset
 from tautolog.core.groups.share.group import ShareGroup
 from tautolog.core.groups.share.records import ShareKey, read_share_key
@@ -131,7 +131,7 @@ def _described(log_offset: int, key: OffsetKey | GroupKey | EpochKey | None) -> 
 
 def read_key(raw: Buffer) -> OffsetKey | GroupKey | EpochKey | None:
     """Decode the key of a record. Return None if its type is unknown. Raises `RecordsError`."""
-    reader = Reader(raw)
+    reader = FieldReader(raw)
     kind = reader.int16()
     if kind in {0, 1}:
         return OffsetKey(reader.string(), reader.string(), reader.int32())

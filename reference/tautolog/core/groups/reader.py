@@ -25,7 +25,7 @@ def answerable(text: str | None) -> str | None:
     return text
 
 
-class Reader:
+class FieldReader:
     """Reads the fields of a key or value in order. Raises `RecordsError` at the end of the data."""
 
     __slots__ = ("flexible", "position", "raw")

@@ -14,7 +14,7 @@ from struct import Struct
 from typing import Final, NamedTuple
 
 from tautolog.core.groups.group import CommittedOffset
-from tautolog.core.groups.reader import Reader
+from tautolog.core.groups.reader import FieldReader
 from tautolog.core.runtime.reloading import Part
 from tautolog.protocol.messages._base import ZERO_UUID, Buffer
 from tautolog.protocol.records.varint import write_compact_string
@@ -87,7 +87,7 @@ def offset_value(committed: CommittedOffset) -> bytes:
 
 def read_offset(raw: Buffer) -> CommittedOffset:
     """Decode the value of a committed offset. Raises `RecordsError`."""
-    reader = Reader(raw)
+    reader = FieldReader(raw)
     version = reader.version()
     reader.flexible = version >= 4
     offset = reader.int64()

@@ -49,7 +49,7 @@ class Reason(NamedTuple):
     differs: bool = True
 
 
-class Entry(NamedTuple):
+class SetAsideRecords(NamedTuple):
     """The records of one cut, from `first_offset` to below `end_offset`. That is -1 if nobody knows it. `topic` may be shortened."""
 
     folder: str
@@ -135,7 +135,7 @@ def checkpoint_of(storage: Storage, folder: str) -> Checkpoint:
     return (Checkpoint.decode(storage.read(path, 0, size)) if size else None) or Checkpoint()
 
 
-def read_entry(storage: Storage, folder: str) -> Entry | None:
+def read_entry(storage: Storage, folder: str) -> SetAsideRecords | None:
     """Return the entry in a folder, or None if it has no records. It survives the loss of its description."""
     names, named = storage.list(folder), partition_of(folder)
     if named is None or not any(name.endswith((LOG, SWAP)) for name in names):
@@ -145,20 +145,20 @@ def read_entry(storage: Storage, folder: str) -> Entry | None:
         fields = json.loads(bytes(storage.read(path, 0, storage.size(path))) if DESCRIPTION in names else b"")
         offsets = int(fields["first_offset"]), int(fields["end_offset"])
         reason = Reason(str(fields["why"]), bool(fields["acknowledged"]), bool(fields.get("differs", True)))
-        return Entry(folder, *named, *offsets, reason.why, reason.acknowledged, reason.differs)
+        return SetAsideRecords(folder, *named, *offsets, reason.why, reason.acknowledged, reason.differs)
     except (ValueError, KeyError, TypeError, OverflowError):
-        return Entry(
+        return SetAsideRecords(
             folder, *named, first_offset(storage, folder) or 0, -1, "their description is lost", acknowledged=True
         )
 
 
-def entries(storage: Storage) -> list[Entry]:
+def entries(storage: Storage) -> list[SetAsideRecords]:
     """Return the entries of all cuts on a disk. This changes nothing. `partition.leftovers` knows more, which need the metadata."""
     folders = filter(is_entry, (name.removesuffix("/") for name in storage.list("")))
     return [entry for folder in folders if (entry := read_entry(storage, folder)) is not None]
 
 
-def batches(storage: Storage, entry: Entry) -> Iterator[tuple[Batch, Buffer]]:
+def batches(storage: Storage, entry: SetAsideRecords) -> Iterator[tuple[Batch, Buffer]]:
     """Yield the intact batches of an entry, each with the buffer for `batch.position`."""
     for path in files(storage, entry.folder):
         for _, batch, chunk in intact(storage, path, 0):

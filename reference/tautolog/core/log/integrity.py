@@ -38,7 +38,7 @@ Found: TypeAlias = tuple[int, Batch, Buffer]
 """As in `scan`: the position in the file, the header, and the buffer for `batch.position`."""
 
 
-class Place(NamedTuple):
+class BatchPlace(NamedTuple):
     """Where a batch should begin: its position, its lowest possible offset, and the epoch of the batch before it, if known."""
 
     position: int
@@ -50,8 +50,8 @@ class Damage(NamedTuple):
     """The bytes from `start` to `end` of a segment are not the batches that belong there. Intact ones, or its borders, are around them."""
 
     segment: Segment
-    start: Place
-    end: Place
+    start: BatchPlace
+    end: BatchPlace
     why: str
 
     def __str__(self) -> str:
@@ -64,7 +64,7 @@ class Damage(NamedTuple):
 class DamagedData(StorageError):  # noqa: N818  # it is a state of the disk
     """The batch at `place` is not intact."""
 
-    def __init__(self, segment: Segment, place: Place, why: str) -> None:
+    def __init__(self, segment: Segment, place: BatchPlace, why: str) -> None:
         super().__init__(f"{segment.log_path} is damaged at position {place.position}: {why}")
         self.segment = segment
         self.place = place
@@ -122,7 +122,7 @@ class Integrity:
         """In the order of their offsets. Those below the start of the log only tell reads where to begin."""
         self.suspicions: dict[int, None] = {}
         """The offsets at which a read has failed, and that no survey has looked at since."""
-        self._places: dict[int, tuple[Segment, Place]] = {}  # where the last reads have ended
+        self._places: dict[int, tuple[Segment, BatchPlace]] = {}  # where the last reads have ended
         self._stored = b""
 
     # what is known
@@ -229,7 +229,7 @@ class Integrity:
             if ended is None:
                 break
             position, batch, _ = ended
-            self._remember(segment, Place(position + batch.size, batch.next_offset, batch.leader_epoch))
+            self._remember(segment, BatchPlace(position + batch.size, batch.next_offset, batch.leader_epoch))
             rest = memoryview(buffer)[first:last]
             return (rest if len(rest) == size else b"".join([*parts, rest])), batch.next_offset
         return b"", offset
@@ -253,7 +253,7 @@ class Integrity:
         size, following = regular_batches(data, offset, epoch, end_offset)
         if not size or following > min(self.end_of(segment), segment.base_offset + MAX_RELATIVE_OFFSET + 1):
             return None
-        self._remember(segment, Place(position + size, following, epoch))
+        self._remember(segment, BatchPlace(position + size, following, epoch))
         return data[:size], following
 
     def _segments_from(self, offset: int) -> Iterator[Segment]:
@@ -262,7 +262,7 @@ class Integrity:
             yield self.segments[index]
             index += 1
 
-    def _remember(self, segment: Segment, place: Place) -> None:
+    def _remember(self, segment: Segment, place: BatchPlace) -> None:
         self._places[place.offset] = segment, place
         if len(self._places) > _PLACES_KEPT:
             del self._places[next(iter(self._places))]
@@ -275,7 +275,7 @@ class Integrity:
         reached = max(offset, segment.base_offset)
         if ahead is None or offset < ahead.start.offset:
             try:
-                place = self._start(segment, offset, behind[-1] if behind else Place(0, segment.base_offset))
+                place = self._start(segment, offset, behind[-1] if behind else BatchPlace(0, segment.base_offset))
                 for found in self.walk(segment, place, None if ahead is None else ahead.start.position, piece):
                     if found[1].next_offset > offset:
                         reached = found[1].next_offset
@@ -286,7 +286,7 @@ class Integrity:
         if ahead is not None:
             raise DamagedData(segment, ahead.start, ahead.why)
 
-    def _start(self, segment: Segment, offset: int, earliest: Place) -> Place:
+    def _start(self, segment: Segment, offset: int, earliest: BatchPlace) -> BatchPlace:
         cached = self._places.get(offset)
         if cached is not None and cached[0] is segment:
             return cached[1]
@@ -297,7 +297,7 @@ class Integrity:
                 segment.rebuild("damaged")
         return place
 
-    def indexed_place(self, segment: Segment, offset: int, earliest: Place) -> tuple[Place, bool]:
+    def indexed_place(self, segment: Segment, offset: int, earliest: BatchPlace) -> tuple[BatchPlace, bool]:
         """Return a place from `earliest` up to the batch with `offset`, and whether the nearest entry of the index was right."""
         if offset <= earliest.offset:
             return earliest, True
@@ -308,10 +308,10 @@ class Integrity:
             if position <= earliest.position:
                 return earliest, right
             if segment.entry_is_right(position, relative):
-                return Place(position, self._uncovered(segment, position)[0]), right
+                return BatchPlace(position, self._uncovered(segment, position)[0]), right
             right = False
 
-    def walk(self, segment: Segment, place: Place, end: int | None = None, piece: int = PIECE) -> Iterator[Found]:
+    def walk(self, segment: Segment, place: BatchPlace, end: int | None = None, piece: int = PIECE) -> Iterator[Found]:
         """Yield the batches from `place` to the position `end`, or to the end of the segment, which may grow meanwhile.
 
         Raises `DamagedData` at the first bad one, if a second read gives no better result, and `StorageError` if the disk fails.
@@ -335,11 +335,11 @@ class Integrity:
                         break
             except RecordsError as error:
                 if again:
-                    raise DamagedData(segment, Place(position, offset, epoch), str(error)) from None
+                    raise DamagedData(segment, BatchPlace(position, offset, epoch), str(error)) from None
                 again = True
         compacted = segment.size > 0 and self.may_have_gaps(offset)  # the cleaner leaves the last batch of each segment
         if end is None and segment.complete and offset < self.end_of(segment) and not compacted:
-            raise DamagedData(segment, Place(position, offset, epoch), "the batches are missing")
+            raise DamagedData(segment, BatchPlace(position, offset, epoch), "the batches are missing")
 
     def _check_offset(self, segment: Segment, found: Found, lowest: int, limit: int) -> None:
         """A gap before a batch is no damage by itself, because a follower copies the gaps of a compacted leader."""

@@ -13,7 +13,7 @@ from itertools import islice
 from typing import Final, NamedTuple
 
 from tautolog.common.steps import FILE, RECORD, Steps, bytes_cost
-from tautolog.core.log.integrity import Damage, DamagedData, Found, Integrity, Place
+from tautolog.core.log.integrity import BatchPlace, Damage, DamagedData, Found, Integrity
 from tautolog.core.log.segment import MAX_RELATIVE_OFFSET, Segment
 from tautolog.core.runtime.ports import StorageError
 from tautolog.protocol.records.batch import HEADER, HEADER_SIZE, Batch
@@ -57,7 +57,7 @@ def surveying(integrity: Integrity, offset: int, max_bytes: int) -> Steps[Survey
     while not ended and not is_enough():
         try:
             for position, batch, chunk in _walk(integrity, segment, place, min(max_bytes + _SECTORS, _PIECE)):
-                place = Place(position + batch.size, batch.next_offset, batch.leader_epoch)
+                place = BatchPlace(position + batch.size, batch.next_offset, batch.leader_epoch)
                 cost = mend(chunk, batch)
                 seen[batch.last_offset - segment.base_offset] = position, batch.max_timestamp
                 yield cost + check_cost(batch.size)
@@ -83,7 +83,7 @@ def surveying(integrity: Integrity, offset: int, max_bytes: int) -> Steps[Survey
 def _rebuilding(integrity: Integrity, segment: Segment, why: str) -> Steps[None]:
     """Indexes must not be built from damaged headers, so the whole segment is checked first."""
     try:
-        for _, batch, _ in integrity.walk(segment, Place(0, segment.base_offset), piece=_PIECE):
+        for _, batch, _ in integrity.walk(segment, BatchPlace(0, segment.base_offset), piece=_PIECE):
             yield check_cost(batch.size)
     except DamagedData as error:
         integrity.suspect(error.place.offset)
@@ -91,9 +91,9 @@ def _rebuilding(integrity: Integrity, segment: Segment, why: str) -> Steps[None]
         yield from segment.rebuilding(why)
 
 
-def _beginning(integrity: Integrity, segment: Segment, offset: int) -> Steps[tuple[Place, bool]]:
+def _beginning(integrity: Integrity, segment: Segment, offset: int) -> Steps[tuple[BatchPlace, bool]]:
     """A survey looks at a known range again from its start, because a repair may have made it smaller."""
-    earliest = Place(0, segment.base_offset)
+    earliest = BatchPlace(0, segment.base_offset)
     yield FILE
     for damage in integrity.damages:
         if damage.segment is segment and damage.start.offset <= offset:
@@ -113,14 +113,14 @@ def _beginning(integrity: Integrity, segment: Segment, offset: int) -> Steps[tup
     return place, right
 
 
-def _walk(integrity: Integrity, segment: Segment, place: Place, piece: int) -> Iterator[Found]:
+def _walk(integrity: Integrity, segment: Segment, place: BatchPlace, piece: int) -> Iterator[Found]:
     """`Integrity.walk`, for which a batch is damaged, too, if the disk cannot read it."""
     alone = False
     while True:
         try:
             for found in integrity.walk(segment, place, piece=HEADER_SIZE if alone else piece):
                 position, batch, _ = found
-                place = Place(position + batch.size, batch.next_offset, batch.leader_epoch)
+                place = BatchPlace(position + batch.size, batch.next_offset, batch.leader_epoch)
                 yield found
         except DamagedData:
             raise
@@ -132,7 +132,7 @@ def _walk(integrity: Integrity, segment: Segment, place: Place, piece: int) -> I
             return
 
 
-def _is_intact(integrity: Integrity, segment: Segment, place: Place, count: int) -> bool:
+def _is_intact(integrity: Integrity, segment: Segment, place: BatchPlace, count: int) -> bool:
     """Whether `count` batches from `place` on are intact, or all up to the end of the file."""
     try:
         for _ in islice(integrity.walk(segment, place, segment.size, HEADER_SIZE), count):
@@ -142,7 +142,7 @@ def _is_intact(integrity: Integrity, segment: Segment, place: Place, count: int)
     return True
 
 
-def _end_of_damage(integrity: Integrity, segment: Segment, start: Place) -> Steps[Place]:
+def _end_of_damage(integrity: Integrity, segment: Segment, start: BatchPlace) -> Steps[BatchPlace]:
     """Return the first place after `start` at which intact batches follow, or the end of the segment."""
     position, piece = start.position + 1, _PIECE
     stated = _header(integrity, segment, start.position)
@@ -158,11 +158,11 @@ def _end_of_damage(integrity: Integrity, segment: Segment, start: Place) -> Step
             if match.start() < piece and match.start() + HEADER_SIZE <= len(data):
                 batch = Batch(at, *HEADER.unpack_from(data, match.start()))
                 if _continues(integrity, segment, start, stated, batch):
-                    return Place(at, batch.base_offset)
+                    return BatchPlace(at, batch.base_offset)
                 yield check_cost(min(batch.size, segment.size))
         position += piece
         yield FILE + check_cost(len(data))
-    return Place(segment.size, integrity.end_of(segment))
+    return BatchPlace(segment.size, integrity.end_of(segment))
 
 
 def _header(integrity: Integrity, segment: Segment, position: int) -> Batch | None:
@@ -173,7 +173,7 @@ def _header(integrity: Integrity, segment: Segment, position: int) -> Batch | No
     return None
 
 
-def _continues(integrity: Integrity, segment: Segment, start: Place, stated: Batch | None, batch: Batch) -> bool:
+def _continues(integrity: Integrity, segment: Segment, start: BatchPlace, stated: Batch | None, batch: Batch) -> bool:
     """Whether the damage from `start` on ends before `batch`. `stated` is the header at `start`, which may be wrong."""
     if batch.base_offset < start.offset:
         return False
@@ -186,7 +186,7 @@ def _continues(integrity: Integrity, segment: Segment, start: Place, stated: Bat
             confirmed = not integrity.may_have_gaps(start.offset)
             if not confirmed:
                 return False
-    return _is_intact(integrity, segment, Place(batch.position, batch.base_offset), 1 if confirmed else 2)
+    return _is_intact(integrity, segment, BatchPlace(batch.position, batch.base_offset), 1 if confirmed else 2)
 
 
 def _indexes_agree(segment: Segment, seen: dict[int, tuple[int, int]], start: int, end: int) -> bool:

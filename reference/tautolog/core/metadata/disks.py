@@ -9,18 +9,18 @@ from __future__ import annotations
 from collections.abc import Iterable
 from typing import Final
 
-from tautolog.core.metadata.image import Broker, Image
+from tautolog.core.metadata.image import Image, RegisteredBroker
 from tautolog.core.metadata.records import RegisterBrokerRecord, SupportedFeature
 
 _MARK: Final = SupportedFeature("tautolog.disk.offline", 1, 1)
 
 
-def is_offline(broker: Broker | RegisterBrokerRecord) -> bool:
+def is_offline(broker: RegisteredBroker | RegisterBrokerRecord) -> bool:
     """Whether this broker has the mark."""
     return _MARK in broker.features
 
 
-def marked(broker: Broker, *, offline: bool) -> RegisterBrokerRecord:
+def marked(broker: RegisteredBroker, *, offline: bool) -> RegisterBrokerRecord:
     """Return the record that sets or removes the mark, and changes nothing else."""
     features = [feature for feature in broker.features if feature != _MARK] + [_MARK] * offline
     return broker.record()._replace(features=features)
@@ -32,6 +32,6 @@ def working(image: Image, node_ids: Iterable[int]) -> list[int]:
     return [broker.node_id for broker in brokers if broker is not None and broker.active and not is_offline(broker)]
 
 
-def stays_out(image: Image, broker: Broker, isr: Iterable[int]) -> bool:
+def stays_out(image: Image, broker: RegisteredBroker, isr: Iterable[int]) -> bool:
     """Whether a broker must not join this ISR because of its disk. If no member is better, more copies are better than fewer."""
     return is_offline(broker) and bool(working(image, isr))

@@ -40,7 +40,7 @@ class Loss(NamedTuple):
         return self.end_offset > self.continued_at
 
 
-class Election(NamedTuple):
+class DoubtfulElection(NamedTuple):
     """The leader of `leader_epoch` may have lacked committed records. Its log ended at `end_offset`, with a record of `last_epoch`."""
 
     leader_epoch: int
@@ -72,10 +72,10 @@ class Doubts(NamedTuple):
     """The replicas that would be eligible, but for an unclean shutdown. They have all committed records if their disks have kept them."""
     disputed: bool = False
     """Whether the last leader has lost its leadership because a follower has records that it lacks."""
-    elections: list[Election] = []  # noqa: RUF012  # never changed
+    elections: list[DoubtfulElection] = []  # noqa: RUF012  # never changed
     heard: list[int] = []  # noqa: RUF012  # never changed
     """The broker epochs of the replicas whose logs the last of these elections has compared."""
-    unclean: Election = Election(-1, -1, 0)
+    unclean: DoubtfulElection = DoubtfulElection(-1, -1, 0)
     """The last unclean election that an operator has asked for or configured."""
     losses: list[Loss] = []  # noqa: RUF012  # never changed
     """Each of them stays until an operator accepts it, or the old disk returns."""
@@ -103,14 +103,14 @@ class Doubts(NamedTuple):
         """Return the doubts for a log that may become shorter on purpose."""
         return self._replace(synced_by=-1, synced_end=0)
 
-    def after(self, election: Election, heard: list[int]) -> Doubts:
+    def after(self, election: DoubtfulElection, heard: list[int]) -> Doubts:
         """Add an election. If there are too many, the two oldest become one that covers both."""
         elections = [*self.elections, election]
         if len(elections) > MOST_ELECTIONS:
             first, second = elections[:2]
             between = first.leaders_between or second.leaders_between
             trusted = sorted({*first.trusted, *second.trusted})
-            elections[:2] = [Election(second.leader_epoch, *min(first[1:3], second[1:3]), between, trusted)]
+            elections[:2] = [DoubtfulElection(second.leader_epoch, *min(first[1:3], second[1:3]), between, trusted)]
         return self.without_synced_end()._replace(elections=elections, heard=heard)
 
     def with_losses(self, losses: list[Loss]) -> Doubts:
@@ -124,7 +124,7 @@ class Doubts(NamedTuple):
         had = last_epoch == unclean.last_epoch and end_offset <= unclean.end_offset
         return last_epoch < unclean.leader_epoch and not had
 
-    def passed_over(self, last_epoch: int, end_offset: int) -> list[Election]:
+    def passed_over(self, last_epoch: int, end_offset: int) -> list[DoubtfulElection]:
         """Return the elections because of which the last record of a log may have been committed, although the leader lacks it."""
         return [
             one
@@ -135,7 +135,7 @@ class Doubts(NamedTuple):
 
 NO_DOUBTS: Final = Doubts()
 _ELECTION: Final = Layout(
-    Election,
+    DoubtfulElection,
     {
         "leader_epoch": INT32,
         "last_epoch": INT32,

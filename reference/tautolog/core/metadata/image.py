@@ -53,7 +53,7 @@ _NO_REMOTE_LOG: Final = RemoteLog()
 
 
 @attrs.define(eq=False)
-class Broker:
+class RegisteredBroker:
     """One registered broker. Each start of its process has another `epoch`. A fenced broker leads no partition."""
 
     node_id: int
@@ -91,7 +91,7 @@ class Broker:
 
 
 @attrs.define(eq=False)
-class Partition:
+class PartitionImage:
     """One partition of a topic. `replicas`, `isr` and `elr` are node ids; the first replica is the preferred leader.
 
     `elr` are the eligible leader replicas: they are not in sync, but have all committed records (KIP-966).
@@ -124,7 +124,7 @@ class Topic:
 
     name: str
     topic_id: bytes
-    partitions: list[Partition]
+    partitions: list[PartitionImage]
     configs: dict[str, str]
     internal: bool
 
@@ -145,7 +145,7 @@ class Image:
     """The state after the last applied record. The dictionaries have the order of creation."""
 
     def __init__(self) -> None:
-        self.brokers: dict[int, Broker] = {}
+        self.brokers: dict[int, RegisteredBroker] = {}
         self.topics: dict[str, Topic] = {}
         self.by_id: dict[bytes, Topic] = {}
         self.colliding: dict[str, dict[str, None]] = {}
@@ -262,7 +262,7 @@ class Image:
         """Return another topic that has the same name in metrics, or None."""
         return next((other for other in self.colliding.get(collision_key(name), ()) if other != name), None)
 
-    def partition(self, topic: str, index: int) -> Partition | None:
+    def partition(self, topic: str, index: int) -> PartitionImage | None:
         """Return a partition, or None if it does not exist."""
         found = self.topics.get(topic)
         return found.partitions[index] if found is not None and 0 <= index < len(found.partitions) else None
@@ -310,7 +310,7 @@ class Image:
             raise InvariantBroken(
                 f"{topic.name} has {len(topic.partitions)} partitions and gets number {record.partition_id}"
             )
-        partition = Partition(
+        partition = PartitionImage(
             record.replicas,
             record.isr,
             record.leader,
@@ -368,7 +368,7 @@ class Image:
 
     def _register(self, record: RegisterBrokerRecord) -> None:
         self.brokers.pop(record.broker_id, None)
-        self.brokers[record.broker_id] = Broker(
+        self.brokers[record.broker_id] = RegisteredBroker(
             record.broker_id,
             record.broker_epoch,
             record.incarnation_id,
@@ -417,7 +417,7 @@ def _remote_records(topic_id: bytes, index: int, remote: RemoteLog) -> Iterator[
         yield RemoteLogRecord(topic_id, index, remote.start_offset, segments, *epochs)
 
 
-def partition_record(index: int, topic_id: bytes, partition: Partition) -> PartitionRecord:
+def partition_record(index: int, topic_id: bytes, partition: PartitionImage) -> PartitionRecord:
     """Return the record that creates this partition in its current state."""
     return PartitionRecord(
         index,

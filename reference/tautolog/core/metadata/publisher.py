@@ -74,7 +74,7 @@ class Changes:
 
 
 @attrs.frozen
-class Snapshot(Sequence[bytes]):
+class SnapshotValues(Sequence[bytes]):
     """The values of a snapshot. Each is encoded when it is read, so that a reader can spread this work over many steps."""
 
     records: list[MetadataRecord]
@@ -83,7 +83,7 @@ class Snapshot(Sequence[bytes]):
         return len(self.records)
 
     def __getitem__(self, place: Any) -> Any:
-        return Snapshot(self.records[place]) if isinstance(place, slice) else encode(self.records[place])
+        return SnapshotValues(self.records[place]) if isinstance(place, slice) else encode(self.records[place])
 
 
 Subscriber: TypeAlias = Callable[[Changes], None]
@@ -158,9 +158,9 @@ class Metadata:
         self.image = image
         self._reached(end_offset, _everything(image, gone))
 
-    def snapshot(self) -> Snapshot:
+    def snapshot(self) -> SnapshotValues:
         """Return the shortest list of records that gives the image. Later changes of the image do not change it."""
-        return Snapshot(self.image.records())
+        return SnapshotValues(self.image.records())
 
     def _reached(self, end_offset: int, changes: Changes) -> None:
         self.end_offset = end_offset

@@ -17,7 +17,7 @@ from typing import Final, NamedTuple
 
 from tautolog.common.steps import ENTRY, FILE, RECORD, Steps, bytes_cost
 from tautolog.core.log import aside
-from tautolog.core.log.aside import Entry
+from tautolog.core.log.aside import SetAsideRecords
 from tautolog.core.log.log import Log
 from tautolog.core.log.scan import PIECE
 from tautolog.core.metadata import data_version
@@ -59,7 +59,7 @@ class AsideRecords:
     def __init__(
         self, runtime: Runtime, metadata: Metadata, folders: Folders, partitions: Mapping[TopicPartition, Partition]
     ) -> None:
-        self.entries: dict[str, Entry] = {}
+        self.entries: dict[str, SetAsideRecords] = {}
         self._runtime = runtime
         self._metadata = metadata
         self._folders = folders
@@ -99,7 +99,7 @@ class AsideRecords:
             self._uncompared[folder] = None
             self._compare_later()
 
-    def add(self, entry: Entry) -> None:
+    def add(self, entry: SetAsideRecords) -> None:
         """Name an entry from now on."""
         topic = self._metadata.image.by_id.get(entry.topic_id)
         entry = entry if topic is None else entry._replace(topic=topic.name)
@@ -113,7 +113,7 @@ class AsideRecords:
         self._folders.delete(folder)
         self._folders.make_room(folder)
 
-    def read(self, entry: Entry, file: int, position: int) -> Piece:
+    def read(self, entry: SetAsideRecords, file: int, position: int) -> Piece:
         """Read from a position in the file with this number. The first read has 0 for both. Raises `StorageError`."""
         storage = self._runtime.storage
         paths = aside.files(storage, entry.folder)
@@ -161,11 +161,11 @@ class AsideRecords:
             self._comparing = False
         self._compare_later()
 
-    def _partition_of(self, entry: Entry) -> Partition | None:
+    def _partition_of(self, entry: SetAsideRecords) -> Partition | None:
         partition = self._partitions.get((entry.topic, entry.partition))
         return None if partition is None or partition.topic_id != entry.topic_id or partition.cutting else partition
 
-    def _comparing_one(self, entry: Entry, partition: Partition) -> Work:
+    def _comparing_one(self, entry: SetAsideRecords, partition: Partition) -> Work:
         log, version = partition.log, partition.log.version
 
         def unchanged() -> bool:
@@ -196,7 +196,7 @@ class AsideRecords:
                 return
         self._runtime.when_durable(durable, Durable.DATA)
 
-    def _rating(self, entry: Entry, partition: Partition) -> Work:
+    def _rating(self, entry: SetAsideRecords, partition: Partition) -> Work:
         last = None
         for path in (
             aside.files(self._runtime.storage, entry.folder) if entry.acknowledged and not entry.differs else ()
@@ -219,7 +219,7 @@ class AsideRecords:
             self.entries[folder] = new
 
 
-def _same_batches(runtime: Runtime, entry: Entry, partition: Partition) -> Steps[None]:
+def _same_batches(runtime: Runtime, entry: SetAsideRecords, partition: Partition) -> Steps[None]:
     """Yield the cost of each batch of the entry that the log has or may have removed, and 0 if the entry has one that it never had."""
     log = partition.log
     own = log.batches(max(entry.first_offset, log.start_offset))
@@ -271,6 +271,6 @@ def _bytes_of(batch: Batch, chunk: Buffer) -> bytes:
     return bytes(chunk[batch.position : batch.position + batch.size])
 
 
-def _text(entry: Entry) -> str:
+def _text(entry: SetAsideRecords) -> str:
     doubt = "; they may have been acknowledged" if entry.acknowledged else ""
     return f"has set aside the records of {entry.topic}:{entry.partition} with {entry.offsets}: {entry.why}{doubt}"

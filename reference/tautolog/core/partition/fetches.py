@@ -20,10 +20,10 @@ from tautolog.core.partition.partition import Partition
 from tautolog.core.partition.reads import at_end, is_at_end, read_partition
 from tautolog.core.partition.replicas import Replicas
 from tautolog.core.partition.results import NO_DIVERGENCE, NO_LEADER, NO_SNAPSHOT, failed
-from tautolog.core.partition.sessions import Asked, Found, Sessions, Wanted
+from tautolog.core.partition.sessions import Asked, FetchSessions, Found, Wanted
 from tautolog.core.partition.waiting import WaitingFetches, Watched
 from tautolog.core.quotas import CONSUMED, Quotas
-from tautolog.core.remote.turns import Turns
+from tautolog.core.remote.turns import RemoteTurns
 from tautolog.core.runtime.node import Peer, Request, Token
 from tautolog.core.runtime.runtime import Runtime
 from tautolog.protocol.errors import ErrorCode
@@ -116,7 +116,9 @@ class Fetches:
         self._quotas = quotas
         self._read_ahead = read_ahead.ReadAhead(runtime)
         self.waiting = WaitingFetches(runtime, self._finish)
-        self.sessions = Sessions(runtime.chance, lambda: config.get_int("max.incremental.fetch.session.cache.slots"))
+        self.sessions = FetchSessions(
+            runtime.chance, lambda: config.get_int("max.incremental.fetch.session.cache.slots")
+        )
 
     def take(self, peer: Peer, request: Request, body: FetchRequest) -> FetchResponse | None:
         """Answer a fetch. None means that it waits, and the answer comes later through `Runtime.reply`."""
@@ -201,7 +203,7 @@ class Fetches:
         fetch.follow_ups.clear()
         fetch.loading.clear()
         plain = fetch.replica_id < 0 and not fetch.rack
-        turns: Turns | None = None
+        turns: RemoteTurns | None = None
         for wanted in fetch.wanted:
             request = wanted.request
             partition = partitions.get((wanted.topic or "", wanted.index))
@@ -244,13 +246,13 @@ class Fetches:
             found.append((wanted, data))
         fetch.size = size
 
-    def _turns(self, fetch: Fetch) -> Turns:
+    def _turns(self, fetch: Fetch) -> RemoteTurns:
         positions = []
         for wanted in fetch.wanted:
             partition = self._replicas.partitions.get((wanted.topic or "", wanted.index))
             if partition is not None and wanted.request.fetch_offset < partition.log.start_offset:
                 positions.append((partition, wanted.request.fetch_offset))
-        return Turns(self._replicas.remote_reads, positions, fetch.max_bytes)
+        return RemoteTurns(self._replicas.remote_reads, positions, fetch.max_bytes)
 
     def _note_read(self, fetch: Fetch, partition: Partition, request: FetchPartition, data: PartitionData) -> None:
         """Keep what `_answer` needs to know of the last read of this partition's log."""

@@ -176,7 +176,7 @@ class IsrChanges:
 
     def _take(self, partition: Partition, data: AlterPartitionResponsePartitionData) -> None:
         """The controller has accepted a proposal. Use the new state before it arrives in the metadata."""
-        state = image.Partition(
+        state = image.PartitionImage(
             list(partition.replicas),
             data.isr,
             data.leader_id,

@@ -11,7 +11,7 @@ from collections.abc import Callable
 from functools import partial
 from typing import Final
 
-from tautolog.core.partition.partition import Committed, Follower, Partition
+from tautolog.core.partition.partition import Committed, Partition, ReplicaFollower
 from tautolog.core.runtime.runtime import Runtime
 from tautolog.protocol.errors import ErrorCode
 
@@ -31,7 +31,7 @@ def confirm(runtime: Runtime, partition: Partition, wanted: Callable[[], bool], 
     A former leader may never learn either. So the caller needs a timeout, after which `wanted` is False.
     """
     in_sync = partition.in_sync
-    first_epochs: dict[Follower, int] = {}
+    first_epochs: dict[ReplicaFollower, int] = {}
 
     def has_fetched(node_id: int) -> bool:
         session = partition.sessions.get(node_id)

@@ -19,7 +19,7 @@ import attrs
 
 from tautolog.common.steps import ENTRY, FILE
 from tautolog.core.log import aside
-from tautolog.core.log.aside import Entry
+from tautolog.core.log.aside import SetAsideRecords
 from tautolog.core.log.config import LogConfig
 from tautolog.core.log.epochs import EpochCache
 from tautolog.core.log.integrity import Watch
@@ -164,7 +164,7 @@ class Leftovers:
                 why = "their files are missing, so they cannot be saved, and the metadata does not know their partition"
         del self.undecided[folder]
         if first_offset is not None:
-            self._records.add(Entry(folder, *_named(folder), first_offset, -1, why, acknowledged=True))
+            self._records.add(SetAsideRecords(folder, *_named(folder), first_offset, -1, why, acknowledged=True))
 
     def _reading(self, folder: str) -> Work:
         runtime, watch = self._runtime, copy(self._watch)
@@ -244,7 +244,7 @@ class Leftovers:
                 note, state.doubts, first_offset, end, syncs_always=syncs_always
             )
         why = f"the replica was moved away, but leader {leader} lacks them"
-        self._records.add(Entry(folder, *_named(folder), first_offset, log.end_offset, why, committed))
+        self._records.add(SetAsideRecords(folder, *_named(folder), first_offset, log.end_offset, why, committed))
 
 
 def _describe(log: Log, *, in_sync: bool) -> _Log:

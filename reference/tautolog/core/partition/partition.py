@@ -55,7 +55,7 @@ class WaitingConsumer(Protocol):
         """Send the answer with the available records."""
 
 
-class Follower(Protocol):
+class ReplicaFollower(Protocol):
     """A follower that copies partitions of this broker."""
 
     positions: dict[Partition, FetchPartition]
@@ -166,14 +166,14 @@ class Partition:
         self.flushes: Flushes | None = None
         """None unless the topic has set `flush.messages` or `flush.ms`."""
         self.in_sync: InSync | None = None
-        self.sessions: dict[int, Follower] = {}
+        self.sessions: dict[int, ReplicaFollower] = {}
         self.deletions: list[Callable[[], bool]] = []
         """Requests that wait until the followers have deleted records.
 
         Each function returns whether its request is done.
         """
 
-    def update(self, state: image.Partition, now: Instant, without: frozenset[Protection]) -> None:
+    def update(self, state: image.PartitionImage, now: Instant, without: frozenset[Protection]) -> None:
         """Apply the state of this partition in the committed metadata (`learn_partition_record` in the model)."""
         self.remote, self.doubts = state.remote, state.doubts
         if state.partition_epoch <= self.partition_epoch:

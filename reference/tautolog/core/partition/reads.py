@@ -13,7 +13,7 @@ from tautolog.core.partition.results import NO_DIVERGENCE, NO_LEADER, NO_SNAPSHO
 from tautolog.core.partition.waiting import Watched
 from tautolog.core.remote.cache import NotLoaded, Unreadable
 from tautolog.core.remote.reading import Read, RemoteReads
-from tautolog.core.remote.turns import Turns
+from tautolog.core.remote.turns import RemoteTurns
 from tautolog.core.runtime.ports import StorageError
 from tautolog.protocol.errors import ErrorCode
 from tautolog.protocol.messages._base import Buffer
@@ -47,7 +47,7 @@ def read_partition(
     partition: Partition,
     wanted: FetchPartition,
     max_bytes: int,
-    remote: RemoteReads | Turns,
+    remote: RemoteReads | RemoteTurns,
     loading: list[Watched],
     *,
     at_least_one: bool,

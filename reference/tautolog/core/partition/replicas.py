@@ -188,7 +188,7 @@ class Replicas:
             if self.leftovers.folders:
                 self.leftovers.remove(folder_of(topic.name, topic.topic_id, index))
 
-    def _place(self, partition: Partition, state: image.Partition) -> None:
+    def _place(self, partition: Partition, state: image.PartitionImage) -> None:
         if not self.restarts.holds_back(partition, state):
             before = partition.leader_epoch, len(partition.replicas)
             partition.update(state, self._runtime.now, self._runtime.without)
@@ -197,7 +197,7 @@ class Replicas:
                 self._commit_notes.note(partition)
                 self.synced_ends.leads(partition)
 
-    def _state_of(self, partition: Partition) -> image.Partition | None:
+    def _state_of(self, partition: Partition) -> image.PartitionImage | None:
         topic = self._metadata.image.by_id.get(partition.topic_id)
         if topic is None or self.partitions.get((partition.topic, partition.index)) is not partition:
             return None

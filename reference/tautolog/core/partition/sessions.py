@@ -97,7 +97,13 @@ class Asked:
     __slots__ = ("_sessions", "by_id", "epoch", "session", "starts", "wanted")
 
     def __init__(
-        self, sessions: Sessions, wanted: dict[Key, Wanted], session: FetchSession | None, *, starts: bool, by_id: bool
+        self,
+        sessions: FetchSessions,
+        wanted: dict[Key, Wanted],
+        session: FetchSession | None,
+        *,
+        starts: bool,
+        by_id: bool,
     ) -> None:
         self._sessions = sessions
         self.wanted = wanted
@@ -122,7 +128,7 @@ class Asked:
         return FetchResponse(0, ErrorCode.NONE, session.id, grouped(changed), [])
 
 
-class Sessions:
+class FetchSessions:
     """All fetch sessions of one broker. `slots` returns their maximal number, `chance` gives their ids."""
 
     def __init__(self, chance: Chance, slots: Callable[[], int]) -> None:

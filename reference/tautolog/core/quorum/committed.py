@@ -17,7 +17,7 @@ from typing import Final
 
 from tautolog.core.quorum import notes
 from tautolog.core.quorum.log import MetadataLog
-from tautolog.core.quorum.records import EpochStart
+from tautolog.core.quorum.records import FirstBatch
 from tautolog.core.quorum.snapshots import SnapshotId
 from tautolog.core.runtime.node import Address
 from tautolog.core.runtime.ports import StorageError
@@ -74,7 +74,7 @@ class Committed:
                 notes.save(self._runtime.storage, FILE, f"{self.position[0]} {self.position[1]}")
                 self._saved = self.position
 
-    def lacked_from(self, snapshot: SnapshotId, epochs: Sequence[EpochStart] = ()) -> int | None:
+    def lacked_from(self, snapshot: SnapshotId, epochs: Sequence[FirstBatch] = ()) -> int | None:
         """Return an offset of a committed record that a leader's snapshot with these epochs does not replace, if there is one."""
         epoch, offset = self.position
         own = self._log.checksum_of_epoch(epoch)

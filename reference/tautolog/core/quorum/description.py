@@ -7,7 +7,7 @@ the two changes, and a script might go on to the next disk.
 
 from __future__ import annotations
 
-from tautolog.core.quorum.leader import Leader, Progress
+from tautolog.core.quorum.leader import Leader, MemberProgress
 from tautolog.core.quorum.member import TOPIC, Member
 from tautolog.core.quorum.voters import Voters
 from tautolog.core.runtime.reloading import Part
@@ -30,9 +30,9 @@ def describe(member: Member, leader: Leader | None) -> DescribeQuorumResponse:
     for voter in listed:
         known = None if leader is None else leader.progress_of(voter)
         if voter.voter_id == member.node_id:
-            known = Progress(member.directory_id, member.log.end_offset, now_ms, now_ms)
+            known = MemberProgress(member.directory_id, member.log.end_offset, now_ms, now_ms)
         elif known is None or voter.voter_id not in member.voters:
-            known = Progress(voter.voter_directory_id)
+            known = MemberProgress(voter.voter_directory_id)
         voters.append(_state(voter.voter_id, known))
     observers = [
         _state(node_id, known)
@@ -55,5 +55,5 @@ def _listed(member: Member) -> Voters:
     return Voters([*voting, *vacant.values()]) if len(vacant) < len(voting) else latest
 
 
-def _state(node_id: int, known: Progress) -> ReplicaState:
+def _state(node_id: int, known: MemberProgress) -> ReplicaState:
     return ReplicaState(node_id, known.directory_id, known.end_offset, known.fetched_ms, known.caught_up_ms)

@@ -26,7 +26,7 @@ WARN_MS: Final = 10_000
 WARN_AGAIN_MS: Final = 60_000
 
 
-class Joining:
+class VoterJoining:
     """The requests of one member. With `always`, it also asks if it has never been a voter."""
 
     def __init__(self, member: Member, *, always: bool) -> None:

@@ -57,7 +57,7 @@ END: Final = api_keys.END_QUORUM_EPOCH, (1, 1)
 
 
 @attrs.define(eq=False)
-class Progress:
+class MemberProgress:
     """The position of another member, from its last fetch. Times are wall clock times; -1 means never."""
 
     directory_id: bytes
@@ -100,9 +100,9 @@ class Leader:
         self._epoch_start = member.log.end_offset
         self._receiving_ms: dict[tuple[int, bytes], int] = {}
         self._silent: list[int] = []
-        self.progress: dict[int, Progress] = {}
+        self.progress: dict[int, MemberProgress] = {}
         """By node id: the disk that has fetched last."""
-        self.disks: dict[tuple[int, bytes], Progress] = {}
+        self.disks: dict[tuple[int, bytes], MemberProgress] = {}
         """By node id and directory id. A node has two entries if its disk was replaced, or if two processes have its id."""
         self.active = False
 
@@ -188,7 +188,7 @@ class Leader:
         known = self.progress_of(voter)
         return -1 if known is None else known.end_offset
 
-    def progress_of(self, voter: Voter) -> Progress | None:
+    def progress_of(self, voter: Voter) -> MemberProgress | None:
         """The position of a voter. The records of the same node with another disk are not those of the voter."""
         node_id, directory_id = voter.voter_id, voter.voter_directory_id
         if directory_id == ZERO_UUID:
@@ -297,7 +297,7 @@ class Leader:
             return
         disk = node_id, bytes(wanted.replica_directory_id)
         if disk not in self.disks:
-            self.disks[disk] = Progress(disk[1])
+            self.disks[disk] = MemberProgress(disk[1])
         known = self.progress[node_id] = self.disks[disk]
         now = self._runtime.now
         known.end_offset, known.high_watermark = wanted.fetch_offset, wanted.high_watermark

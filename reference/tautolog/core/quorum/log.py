@@ -15,7 +15,7 @@ from tautolog.core.log.integrity import Watch
 from tautolog.core.log.log import Log
 from tautolog.core.log.work import RecoveryWork
 from tautolog.core.quorum import snapshots
-from tautolog.core.quorum.records import ControlType, EpochStart, control_type, read_voters
+from tautolog.core.quorum.records import ControlType, FirstBatch, control_type, read_voters
 from tautolog.core.quorum.snapshots import Snapshot, SnapshotId
 from tautolog.core.quorum.voters import VoterHistory, Voters
 from tautolog.core.runtime.node import METADATA_FOLDER
@@ -60,7 +60,7 @@ class MetadataLog:
         self.snapshot = SnapshotId(0, 0)
         """The newest snapshot. The log may no longer have the records below its offset."""
         self._writing: Job | None = None
-        self._epochs: dict[int, EpochStart] = {}
+        self._epochs: dict[int, FirstBatch] = {}
         """The last epochs, without a gap. Snapshots keep them, except those of a recovery or of an older release."""
         self.surely_committed = 0, 0
         """An epoch, and the offset after its first record. A leader appends values only when that record is committed."""
@@ -193,7 +193,7 @@ class MetadataLog:
                 if control_type(record) == ControlType.KRAFT_VOTERS:
                     self.voters.add(record.offset, Voters.of(read_voters(record)))
                 elif control_type(record) == ControlType.LEADER_CHANGE:
-                    self._epochs.setdefault(epoch, EpochStart(epoch, batch.base_offset, f"{batch.crc:08x}"))
+                    self._epochs.setdefault(epoch, FirstBatch(epoch, batch.base_offset, f"{batch.crc:08x}"))
         elif epoch in self._epochs:
             self.surely_committed = epoch, self._epochs[epoch].offset + 1
 

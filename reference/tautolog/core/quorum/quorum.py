@@ -25,10 +25,10 @@ from tautolog.core.quorum.answers import fetched
 from tautolog.core.quorum.description import describe
 from tautolog.core.quorum.election import Election, answer_vote
 from tautolog.core.quorum.follower import STAGGER_MS, Follower
-from tautolog.core.quorum.joining import Joining
+from tautolog.core.quorum.joining import VoterJoining
 from tautolog.core.quorum.leader import Leader
 from tautolog.core.quorum.member import TOPIC, Member, StateMachine, Timing
-from tautolog.core.quorum.reader import Reader
+from tautolog.core.quorum.reader import QuorumReader
 from tautolog.core.quorum.records import VoterEndpoint
 from tautolog.core.quorum.snapshots import Snapshot, SnapshotId
 from tautolog.core.quorum.state import NOBODY, ElectionState
@@ -107,7 +107,7 @@ class Quorum(Member):
             timing=timing,
             endpoint=endpoint,
         )
-        self._joining = Joining(self, always=auto_join)
+        self._joining = VoterJoining(self, always=auto_join)
         self._machine = machine
         self._applied = 0
         self._awaits_snapshot = False
@@ -117,7 +117,7 @@ class Quorum(Member):
         self._lost = 0, NOBODY
         """The last leader that this voter has lost, with its epoch. It does not follow it again because another voter still does."""
         self.role: Follower | Election | Leader = Follower(self)
-        self.reader = Reader(self, machine, lambda: self._applied, self._apply, self._read_to)
+        self.reader = QuorumReader(self, machine, lambda: self._applied, self._apply, self._read_to)
 
     # lifecycle
 

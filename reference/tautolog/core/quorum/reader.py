@@ -42,7 +42,7 @@ CHANGES = Part.QUORUM
 PAUSE_MS: Final = 100
 
 
-class Reader:
+class QuorumReader:
     """Reads for one member between `start` and `stop`.
 
     `applied()` is the offset after the applied values. `apply(work)` runs work in slices, unless the member applies other values now.

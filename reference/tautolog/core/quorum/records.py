@@ -79,7 +79,7 @@ class KRaftVersion(NamedTuple):
     version: int = 0
 
 
-class EpochStart(NamedTuple):
+class FirstBatch(NamedTuple):
     """The first batch of an epoch. It has a timestamp, so its checksum tells two epochs with one number apart."""
 
     epoch: int
@@ -92,7 +92,7 @@ class SnapshotHeader(NamedTuple):
 
     last_contained_log_timestamp: int
     version: int = 0
-    epochs: list[EpochStart] = []  # noqa: RUF012  # never changed
+    epochs: list[FirstBatch] = []  # noqa: RUF012  # never changed
 
 
 class SnapshotFooter(NamedTuple):
@@ -119,7 +119,7 @@ _VOTERS: Final = Layout(
     # Older releases and Kafka's tools skip unknown tags. Kafka gives out its own from 0 on.
     {10_000: ("vacant", array(_VOTER.kind)), 10_001: ("removed", INT32S), 10_002: ("lost", UUIDS)},
 )
-_EPOCH_START: Final = Layout(EpochStart, {"epoch": INT32, "offset": INT64, "checksum": STRING})
+_EPOCH_START: Final = Layout(FirstBatch, {"epoch": INT32, "offset": INT64, "checksum": STRING})
 _SNAPSHOT_HEADER: Final = Layout(
     SnapshotHeader,
     {"version": INT16, "last_contained_log_timestamp": INT64},
@@ -148,7 +148,7 @@ def kraft_version(version: int) -> Pair:
     return _key(ControlType.KRAFT_VERSION), layout.encode(KRaftVersion(version))
 
 
-def snapshot_header(timestamp: int, epochs: Sequence[EpochStart]) -> Pair:
+def snapshot_header(timestamp: int, epochs: Sequence[FirstBatch]) -> Pair:
     """The record that begins a snapshot. `timestamp` is that of the last record in it."""
     return _key(ControlType.SNAPSHOT_HEADER), _SNAPSHOT_HEADER.encode(SnapshotHeader(timestamp, 0, list(epochs)))
 
@@ -173,7 +173,7 @@ def read_voters(record: Record) -> VotersRecord:
     return _VOTERS.decode(record.value)
 
 
-def read_epochs(record: Record) -> list[EpochStart]:
+def read_epochs(record: Record) -> list[FirstBatch]:
     """Decode the epochs in a `SNAPSHOT_HEADER` record."""
     return _SNAPSHOT_HEADER.decode(record.value or b"").epochs
 

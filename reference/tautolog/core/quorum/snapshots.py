@@ -13,7 +13,7 @@ from typing import Final, NamedTuple
 
 from tautolog.core.quorum.records import (
     ControlType,
-    EpochStart,
+    FirstBatch,
     control_type,
     kraft_version,
     read_epochs,
@@ -57,7 +57,7 @@ class Snapshot(NamedTuple):
 
     values: Iterable[bytes]
     voters: Voters | None
-    epochs: Sequence[EpochStart] = ()
+    epochs: Sequence[FirstBatch] = ()
 
 
 def stored(storage: Storage) -> list[SnapshotId]:
@@ -77,7 +77,7 @@ def encoded(
     *,
     epoch: int,
     wall_ms: int,
-    epochs: Sequence[EpochStart] = (),
+    epochs: Sequence[FirstBatch] = (),
     limits: NodeLimits = SHIPPED,
 ) -> Iterator[tuple[int, Buffer]]:
     """Yield the batches of a snapshot file, each after the number of its records."""
@@ -99,7 +99,7 @@ def decode(data: Buffer, name: str) -> Snapshot:
     """Return the content of a snapshot file. Raises `RecordsError` if the file is damaged or incomplete."""
     found: list[Batch] = []
     voters = None
-    epochs: list[EpochStart] = []
+    epochs: list[FirstBatch] = []
     complete = False
     for batch in batches(data):
         if complete or not check(data, batch.position, batch):

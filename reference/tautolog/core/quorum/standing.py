@@ -22,7 +22,7 @@ SILENT_MS: Final = 5000
 """By default, a member fetches twice in a second."""
 
 
-class State(StrEnum):
+class FollowingState(StrEnum):
     """How a member follows the metadata log."""
 
     LEADER = "leader"
@@ -34,12 +34,12 @@ class State(StrEnum):
 
 
 @attrs.frozen
-class Member:
+class MemberStanding:
     """A voter or an observer. `lag` is the number of records that it lacks. `fetched_ms` is -1 before its first fetch."""
 
     node_id: int
     directory_id: bytes
-    state: State
+    state: FollowingState
     lag: int | None
     fetched_ms: int
     listeners: tuple[tuple[str, str, int], ...] = ()
@@ -47,7 +47,7 @@ class Member:
     @property
     def follows(self) -> bool:
         """Whether it has the metadata and fetches. Only such a voter counts."""
-        return self.state in {State.LEADER, State.FOLLOWING}
+        return self.state in {FollowingState.LEADER, FollowingState.FOLLOWING}
 
     @property
     def directory(self) -> str | None:
@@ -56,13 +56,13 @@ class Member:
 
 
 @attrs.frozen
-class Quorum:
+class QuorumStanding:
     """The members by node id. A node whose disk was replaced can be in both tables."""
 
     leader: int
     now_ms: int
-    voters: dict[int, Member]
-    observers: dict[int, Member]
+    voters: dict[int, MemberStanding]
+    observers: dict[int, MemberStanding]
 
     @property
     def spare(self) -> int:
@@ -75,24 +75,24 @@ def majority(voters: int) -> int:
     return voters // 2 + 1
 
 
-def of_answer(answer: messages.DescribeQuorumResponse, running: Collection[int]) -> Quorum:
+def of_answer(answer: messages.DescribeQuorumResponse, running: Collection[int]) -> QuorumStanding:
     """Interpret an answer without an error."""
     data = answer.topics[0].partitions[0]
     now_ms = max(one.last_fetch_timestamp for one in (*data.current_voters, *data.observers))
     listeners = {node.node_id: tuple((one.name, one.host, one.port) for one in node.listeners) for node in answer.nodes}
 
-    def member(one: Any) -> Member:
+    def member(one: Any) -> MemberStanding:
         if one.last_fetch_timestamp < max(0, now_ms - SILENT_MS):
-            state = State.SILENT
+            state = FollowingState.SILENT
         elif one.replica_id == data.leader_id:
-            state = State.LEADER
+            state = FollowingState.LEADER
         elif one.log_end_offset >= data.high_watermark or one.last_caught_up_timestamp >= now_ms - SILENT_MS:
-            state = State.FOLLOWING
+            state = FollowingState.FOLLOWING
         else:
-            state = State.BEHIND
+            state = FollowingState.BEHIND
         lag = max(0, data.high_watermark - one.log_end_offset) if one.log_end_offset >= 0 else None
         directory_id = bytes(one.replica_directory_id)
-        return Member(
+        return MemberStanding(
             one.replica_id, directory_id, state, lag, one.last_fetch_timestamp, listeners.get(one.replica_id, ())
         )
 
@@ -103,8 +103,8 @@ def of_answer(answer: messages.DescribeQuorumResponse, running: Collection[int])
     for voter in map(member, sorted(data.current_voters, key=lambda one: one.replica_id)):
         other = observers.get(voter.node_id)
         if other is not None:
-            replaced = other.state is not State.SILENT and other.fetched_ms > voter.fetched_ms
+            replaced = other.state is not FollowingState.SILENT and other.fetched_ms > voter.fetched_ms
         else:  # a broker cannot serve without fetching the metadata, so it fetches with another disk
             replaced = voter.fetched_ms < 0 and voter.node_id in running and any(voter.directory_id)
-        voters[voter.node_id] = attrs.evolve(voter, state=State.NEW_DISK) if replaced else voter
-    return Quorum(data.leader_id, now_ms, voters, observers)
+        voters[voter.node_id] = attrs.evolve(voter, state=FollowingState.NEW_DISK) if replaced else voter
+    return QuorumStanding(data.leader_id, now_ms, voters, observers)

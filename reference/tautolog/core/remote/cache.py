@@ -52,7 +52,7 @@ class Range(NamedTuple):
     length: int
 
 
-class Entry(Generic[T]):
+class CachedRange(Generic[T]):
     """One range, from the first request for it until its eviction.
 
     `decode` checks the bytes, and raises `RecordsError`. Its result takes about `weight` bytes of memory. `checked` gets the reason why
@@ -65,9 +65,9 @@ class Entry(Generic[T]):
         self,
         wanted: Range,
         decode: Callable[[bytes], T],
-        checked: Callable[[Entry[T], str], None],
+        checked: Callable[[CachedRange[T], str], None],
         weight: int,
-        needs: Entry[Any] | None = None,
+        needs: CachedRange[Any] | None = None,
     ) -> None:
         self.range = wanted
         self.decode = decode
@@ -85,7 +85,7 @@ class Entry(Generic[T]):
 class NotLoaded(Exception):  # noqa: N818  # it is no error
     """The caller must wait for `entry`."""
 
-    def __init__(self, entry: Entry[Any]) -> None:
+    def __init__(self, entry: CachedRange[Any]) -> None:
         super().__init__(entry.range.key)
         self.entry = entry
 
@@ -121,14 +121,14 @@ class Cache:
         self._config = config
         self._store = store
         self._rate = RateLimit(runtime, config, "remote.log.manager.fetch")
-        self._entries: dict[Range, Entry[Any]] = {}
-        self._queue: OrderedDict[Entry[Any], None] = OrderedDict()
-        self._protected: OrderedDict[Entry[Any], int] = OrderedDict()  # each with the end of its protection
-        self._unused: OrderedDict[Entry[Any], int] = OrderedDict()  # each with the end of this state
+        self._entries: dict[Range, CachedRange[Any]] = {}
+        self._queue: OrderedDict[CachedRange[Any], None] = OrderedDict()
+        self._protected: OrderedDict[CachedRange[Any], int] = OrderedDict()  # each with the end of its protection
+        self._unused: OrderedDict[CachedRange[Any], int] = OrderedDict()  # each with the end of this state
         self._unused_size = 0
-        self._evictable: OrderedDict[Entry[Any], None] = OrderedDict()  # the least recently used first
+        self._evictable: OrderedDict[CachedRange[Any], None] = OrderedDict()  # the least recently used first
         self._evictable_size = 0
-        self._reading: dict[Entry[Any], int] = {}  # each with its begin
+        self._reading: dict[CachedRange[Any], int] = {}  # each with its begin
         self._timer: Timer | None = None
         self.size = 0
 
@@ -137,7 +137,7 @@ class Cache:
         """The number of reads that wait for room, for the rate limit or for other reads."""
         return len(self._queue)
 
-    def get(self, wanted: Entry[T], *, urgent: bool = False) -> Entry[T]:
+    def get(self, wanted: CachedRange[T], *, urgent: bool = False) -> CachedRange[T]:
         """Return the entry for this range, with its value. Raises `NotLoaded` or `Unreadable`. An `urgent` read does not queue."""
         entry = self._entries.get(wanted.range)
         if entry is None:
@@ -158,12 +158,12 @@ class Cache:
         self._advance()
         raise NotLoaded(entry)
 
-    def peek(self, wanted: Entry[T]) -> Entry[T] | None:
+    def peek(self, wanted: CachedRange[T]) -> CachedRange[T] | None:
         """`get`, if the range is in memory."""
         entry = self._entries.get(wanted.range)
         return None if entry is None or entry.value is None else self.get(wanted)
 
-    def touch(self, wanted: Range) -> Entry[Any] | None:
+    def touch(self, wanted: Range) -> CachedRange[Any] | None:
         """Return the entry of a range in any state, if there is one. A reader still needs it, so others are evicted first."""
         entry = self._entries.get(wanted)
         if entry is not None:
@@ -172,7 +172,7 @@ class Cache:
                 self._evictable.move_to_end(entry)
         return entry
 
-    def read_ahead(self, wanted: Entry[Any]) -> bool:
+    def read_ahead(self, wanted: CachedRange[Any]) -> bool:
         """Read a range if no reader must wait for that. Return whether it is known now."""
         if wanted.range in self._entries:
             return True
@@ -183,7 +183,7 @@ class Cache:
         self._read(wanted)
         return True
 
-    def used(self, entry: Entry[Any]) -> None:
+    def used(self, entry: CachedRange[Any]) -> None:
         """A reader needs this entry no more, so its protection ends."""
         if self._protected.pop(entry, None) is not None:
             self._allow_eviction(entry)
@@ -206,12 +206,12 @@ class Cache:
             self._allow_eviction(entry)
         return self.size - self._evictable_size - self._unused_size
 
-    def _end_unused(self, entry: Entry[Any]) -> bool:
+    def _end_unused(self, entry: CachedRange[Any]) -> bool:
         was_unused = self._unused.pop(entry, None) is not None
         self._unused_size -= was_unused * entry.weight
         return was_unused
 
-    def _allow_eviction(self, entry: Entry[Any]) -> None:
+    def _allow_eviction(self, entry: CachedRange[Any]) -> None:
         self._evictable[entry] = None
         self._evictable_size += entry.weight
 
@@ -229,7 +229,7 @@ class Cache:
 
     # reading
 
-    def _may_pass_stuck_reads(self, entry: Entry[Any]) -> bool:
+    def _may_pass_stuck_reads(self, entry: CachedRange[Any]) -> bool:
         """Whether a read waits only for old reads of other partitions. Readers ask again, so no timer is needed."""
         most, old_ms = self._config.get_int(AT_ONCE), self._runtime.now.monotonic_ms - PROTECTED_MS
         if not most <= len(self._reading) < 4 * most or self._rate.wait_ms():
@@ -274,14 +274,14 @@ class Cache:
         if self.size:
             self._look_in(IDLE_MS)
 
-    def _read(self, entry: Entry[Any]) -> None:
+    def _read(self, entry: CachedRange[Any]) -> None:
         self._reading[entry] = self._runtime.now.monotonic_ms
         self.size += entry.weight
         self._evict()
         self._rate.count(entry.range.length)
         self._store.get(*entry.range, partial(self._answered, entry))
 
-    def _answered(self, entry: Entry[Any], outcome: bytes | NotFound | StoreFailure) -> None:
+    def _answered(self, entry: CachedRange[Any], outcome: bytes | NotFound | StoreFailure) -> None:
         del self._reading[entry]
         entry.error = "it cannot be decoded"  # stays if a bug raises an exception
         try:
@@ -298,7 +298,7 @@ class Cache:
                 if fetch in one.waiting:
                     fetch.complete()
 
-    def _keep(self, entry: Entry[Any]) -> list[Entry[Any]]:
+    def _keep(self, entry: CachedRange[Any]) -> list[CachedRange[Any]]:
         """Keep the result of a read, and protect what it `needs`, which may have been evicted meanwhile. Return the completed entries."""
         needed, entry.needs = entry.needs, None
         if entry.error:
@@ -323,7 +323,7 @@ class Cache:
         return [entry, known]
 
 
-def _decode(entry: Entry[Any], outcome: bytes | NotFound) -> str:
+def _decode(entry: CachedRange[Any], outcome: bytes | NotFound) -> str:
     """Set the value of an entry. Return why that is not possible, or ""."""
     why = ""
     if isinstance(outcome, NotFound):

@@ -18,7 +18,7 @@ from tautolog.core.metadata.image import Image
 from tautolog.core.metadata.publisher import Metadata
 from tautolog.core.metadata.records import StoreClaimRecord
 from tautolog.core.remote import claims
-from tautolog.core.remote.claims import State
+from tautolog.core.remote.claims import ClaimState
 from tautolog.core.remote.place import Origin
 from tautolog.core.remote.port import ObjectStore
 from tautolog.core.remote.tasks import Task, longer
@@ -37,10 +37,10 @@ _FIRST_PAUSE_MS: Final = 20
 _ADOPT: Final = "`tautolog cluster adopt-store`"
 _ONLY_ONE: Final = f"a copy needs its own copy of the store; if no other cluster uses this one, run {_ADOPT}"
 _READ_ONLY: Final[dict[int, tuple[str, str]]] = {
-    State.FOREIGN: ("controller {} has found the claim of another cluster there", _ONLY_ONE),
-    State.COPIED: ("controller {} runs on a copy of its data directory", _ONLY_ONE),
-    State.ADOPTING: ("controller {} has not yet replaced the claim there", "wait; it needs to write to the store"),
-    State.MISSING: (
+    ClaimState.FOREIGN: ("controller {} has found the claim of another cluster there", _ONLY_ONE),
+    ClaimState.COPIED: ("controller {} runs on a copy of its data directory", _ONLY_ONE),
+    ClaimState.ADOPTING: ("controller {} has not yet replaced the claim there", "wait; it needs to write to the store"),
+    ClaimState.MISSING: (
         "controller {} does not find the claim of this cluster there",
         f"give all nodes the same store; if they have it, and only the claim is lost, run {_ADOPT}",
     ),
@@ -145,7 +145,9 @@ class ClaimView:
             self.may_write, self.may_remove = any(node_id != self._node_id for node_id in old), False
         else:
             renewed = self._start_offset is not None and self._start_offset <= self._confirmed_offset
-            is_read_only = self._store.outages.is_read_only = record.state != State.HELD or self._misses >= _MOST_MISSES
+            is_read_only = self._store.outages.is_read_only = (
+                record.state != ClaimState.HELD or self._misses >= _MOST_MISSES
+            )
             self.may_write = self.may_remove = renewed and not is_read_only
         if Protection.REMOTE_CLAIM_BEFORE_REMOVAL in self._runtime.without:
             self.may_write = self.may_remove = True
@@ -164,7 +166,7 @@ class ClaimView:
 
     def _awaits_put(self) -> bool:
         record = self._record
-        return record is not None and record.state == State.HELD and self._confirmed_offset < record.offset
+        return record is not None and record.state == ClaimState.HELD and self._confirmed_offset < record.offset
 
     def _following(self, task: Task) -> Work:
         """Read until the store has the claim of the newest record. The controller puts it a moment after the commit."""

@@ -28,7 +28,7 @@ _FOLDER: Final = "=claim"
 """No topic has this name."""
 
 
-class State(enum.IntEnum):
+class ClaimState(enum.IntEnum):
     """What the controller knows about the claim of a record."""
 
     HELD = 0

@@ -13,7 +13,7 @@ from typing import Any, Final
 import attrs
 
 from tautolog.core.metadata.publisher import Metadata
-from tautolog.core.remote.cache import Entry, Range
+from tautolog.core.remote.cache import CachedRange, Range
 from tautolog.core.remote.port import ObjectStore
 from tautolog.core.remote.segments import RemoteSegment
 from tautolog.core.runtime.problems import OwnProblem
@@ -32,7 +32,7 @@ MOST_OBJECTS: Final = 32
 class _Case:
     partition: TopicIdPartition
     segment: RemoteSegment
-    entry: Entry[Any]
+    entry: CachedRange[Any]
     why: str
     confirmed: bool = False
 
@@ -48,7 +48,7 @@ class RemoteDamage:
         self.found = 0
         runtime.problems.watch(self._problems)
 
-    def checked(self, partition: TopicIdPartition, segment: RemoteSegment, entry: Entry[Any], why: str) -> None:
+    def checked(self, partition: TopicIdPartition, segment: RemoteSegment, entry: CachedRange[Any], why: str) -> None:
         """A range of this segment was read. `why` says what is wrong with it, or is empty."""
         if not why:
             self._intact(entry.range)

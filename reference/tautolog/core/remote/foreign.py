@@ -14,7 +14,7 @@ from collections.abc import Callable
 from functools import partial
 
 from tautolog.common.steps import RECORD
-from tautolog.core.metadata.image import Partition
+from tautolog.core.metadata.image import PartitionImage
 from tautolog.core.remote import keys
 from tautolog.core.remote.claim_view import ClaimView
 from tautolog.core.remote.keys import UploadName
@@ -27,7 +27,7 @@ from tautolog.core.runtime.slices import Work
 class Foreign:
     """What a list of `folder` has shown, and the metadata did not explain. `state` returns the committed state of the partition."""
 
-    def __init__(self, store: ObjectStore, claim: ClaimView, folder: str, state: Callable[[], Partition]) -> None:
+    def __init__(self, store: ObjectStore, claim: ClaimView, folder: str, state: Callable[[], PartitionImage]) -> None:
         self.uploads: list[UploadName] = []
         """They have the mark of a published segment."""
         self.states: list[str] = []

@@ -91,7 +91,7 @@ def decode_index(segment: RemoteSegment, data: Buffer) -> Index:
     )
 
 
-class State(NamedTuple):
+class PartitionDescription(NamedTuple):
     """What a new cluster must know about a partition, besides its segments. `configs` are those that were set on the topic.
 
     Segments below `start_offset`, and those of a leader epoch below `removed_below_epoch`, wait for their removal.
@@ -108,15 +108,15 @@ class State(NamedTuple):
     end_offset: int = -1
 
 
-def encode_state(state: State) -> bytes:
+def encode_state(state: PartitionDescription) -> bytes:
     """Return the content of a state object."""
     return _sealed({name: value for name, value in state._asdict().items() if (name, value) != ("end_offset", -1)})
 
 
-def decode_state(data: Buffer) -> State:
+def decode_state(data: Buffer) -> PartitionDescription:
     """Decode a state object."""
     try:
-        state = State(**_opened(data))
+        state = PartitionDescription(**_opened(data))
     except TypeError as error:
         raise RecordsError(f"it is not the state of a partition: {error}") from None
     values: list[Any] = list(state)  # their types are not checked yet

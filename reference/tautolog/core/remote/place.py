@@ -20,7 +20,7 @@ from tautolog.core.runtime.runtime import Runtime
 PATH: Final = f"{METADATA_FOLDER}/place"
 
 
-class Place(NamedTuple):
+class DirectoryPlace(NamedTuple):
     """Where a data directory is: its inode, and its machine and path."""
 
     inode: int
@@ -30,7 +30,7 @@ class Place(NamedTuple):
     device: int = 0
     """It can change at each mount, and means nothing on another machine."""
 
-    def is_copy_of(self, known: Place) -> bool:
+    def is_copy_of(self, known: DirectoryPlace) -> bool:
         """Whether a directory that was at `known` can be here only as a copy."""
         if self.location == known.location:
             return False
@@ -41,7 +41,7 @@ class Place(NamedTuple):
 class Origin:
     """Compares the `place` of a node's directory with the one that it remembers. None is a node that has no store."""
 
-    def __init__(self, runtime: Runtime, place: Place | None) -> None:
+    def __init__(self, runtime: Runtime, place: DirectoryPlace | None) -> None:
         self._runtime = runtime
         self._place = place
         self._known = None if place is None else self._read()
@@ -63,10 +63,10 @@ class Origin:
                 return
             self._known = self._place
 
-    def _read(self) -> Place | None:
+    def _read(self) -> DirectoryPlace | None:
         storage = self._runtime.storage
         try:
             size = storage.size(PATH)
-            return Place(**json.loads(bytes(storage.read(PATH, 0, size)))) if size else None
+            return DirectoryPlace(**json.loads(bytes(storage.read(PATH, 0, size)))) if size else None
         except (StorageError, ValueError, TypeError):
             return None

@@ -22,7 +22,7 @@ from tautolog.core.log.aborted import LAST_OFFSET, Aborted
 from tautolog.core.metadata.publisher import Metadata
 from tautolog.core.partition.partition import Partition
 from tautolog.core.remote import keys
-from tautolog.core.remote.cache import Cache, Entry, NotLoaded, Range
+from tautolog.core.remote.cache import Cache, CachedRange, NotLoaded, Range
 from tautolog.core.remote.damage import RemoteDamage
 from tautolog.core.remote.objects import Chunk, Index, decode_index
 from tautolog.core.remote.paces import Paces
@@ -132,7 +132,7 @@ class RemoteReads:
             raise
         return None
 
-    def awaited(self, partition: Partition, offset: int) -> Entry[Any] | None:
+    def awaited(self, partition: Partition, offset: int) -> CachedRange[Any] | None:
         """Return the entry that a read at this offset has asked for, or that a read up to it has not used up, if the cache has it."""
         wanted = self._awaited.get((partition.topic_id, partition.index, offset))
         return None if wanted is None else self.cache.touch(wanted)
@@ -148,7 +148,7 @@ class RemoteReads:
         self,
         partition: Partition,
         segment: RemoteSegment,
-        index: Entry[Index],
+        index: CachedRange[Index],
         offset: int,
         max_bytes: int,
         end_offset: int,
@@ -158,7 +158,7 @@ class RemoteReads:
         """Read from one segment: a part of a chunk, and the whole chunks after it that fit and are in memory."""
         chunks, aborted = _value(index)
         place, size = _value(index).place_of(offset), 0
-        entry: Entry[Batches] | None = self.cache.get(self._batches(partition, segment, chunks[place], index))
+        entry: CachedRange[Batches] | None = self.cache.get(self._batches(partition, segment, chunks[place], index))
         parts: list[Buffer] = []
         position, first = (partition.topic_id, partition.index, offset), place
         while entry is not None:
@@ -182,7 +182,7 @@ class RemoteReads:
         records = parts[0] if len(parts) == 1 else b"".join(parts)
         return Read(records, offset, [ended for ended in later if ended.first_offset < offset])
 
-    def _following(self, partition: Partition, offset: int) -> Iterator[Entry[Index] | Entry[Batches]]:
+    def _following(self, partition: Partition, offset: int) -> Iterator[CachedRange[Index] | CachedRange[Batches]]:
         """Yield what a reader at `offset` needs next, until it reaches the local log."""
         segments = partition.remote.segments
         for place in range(partition.remote.place_of(offset), len(segments)):
@@ -213,14 +213,14 @@ class RemoteReads:
         """Return the snapshot of the producers at the end of a segment. A replica waits for it, so it does not queue."""
         wanted = Range(keys.index_key(self._folder(partition), segment), segment.index_bytes, segment.producers_bytes)
         checked = partial(self.damage.checked, (partition.topic_id, partition.index), segment)
-        entry: Entry[bytes] = Entry(wanted, _snapshot, checked, wanted.length + _OVERHEAD)
+        entry: CachedRange[bytes] = CachedRange(wanted, _snapshot, checked, wanted.length + _OVERHEAD)
         return self._once(entry, urgent=True)
 
     def has_lost_index(self, partition: Partition, segment: RemoteSegment) -> bool:
         """Whether the store works, but the index object of a segment is missing or damaged."""
         return self.damage.is_confirmed(keys.index_key(self._folder(partition), segment))
 
-    def _once(self, wanted: Entry[T], *, urgent: bool = False) -> T:
+    def _once(self, wanted: CachedRange[T], *, urgent: bool = False) -> T:
         entry = self.cache.get(wanted, urgent=urgent)
         self.cache.used(entry)
         return _value(entry)
@@ -230,20 +230,20 @@ class RemoteReads:
     def _folder(self, partition: Partition) -> str:
         return keys.partition_folder(self._cluster_id, partition.topic, partition.topic_id, partition.index)
 
-    def _index(self, partition: Partition, segment: RemoteSegment) -> Entry[Index]:
+    def _index(self, partition: Partition, segment: RemoteSegment) -> CachedRange[Index]:
         wanted = Range(keys.index_key(self._folder(partition), segment), 0, segment.index_bytes)
         checked = partial(self.damage.checked, (partition.topic_id, partition.index), segment)
-        return Entry(wanted, partial(decode_index, segment), checked, _DECODED * wanted.length + _OVERHEAD)
+        return CachedRange(wanted, partial(decode_index, segment), checked, _DECODED * wanted.length + _OVERHEAD)
 
     def _batches(
-        self, partition: Partition, segment: RemoteSegment, chunk: Chunk, index: Entry[Index] | None
-    ) -> Entry[Batches]:
+        self, partition: Partition, segment: RemoteSegment, chunk: Chunk, index: CachedRange[Index] | None
+    ) -> CachedRange[Batches]:
         wanted = Range(keys.part_key(self._folder(partition), segment, chunk.part), chunk.position, chunk.size)
         checked = partial(self.damage.checked, (partition.topic_id, partition.index), segment)
-        return Entry(wanted, partial(Batches, chunk), checked, chunk.size + _OVERHEAD, index)
+        return CachedRange(wanted, partial(Batches, chunk), checked, chunk.size + _OVERHEAD, index)
 
 
-def _value(entry: Entry[T]) -> T:
+def _value(entry: CachedRange[T]) -> T:
     assert entry.value is not None
     return entry.value
 

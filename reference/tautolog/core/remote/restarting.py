@@ -58,7 +58,7 @@ class Restarts:
         self,
         runtime: Runtime,
         reads: RemoteReads,
-        state_of: Callable[[Partition], image.Partition | None],
+        state_of: Callable[[Partition], image.PartitionImage | None],
         leave: Callable[[Partition], None],
         place: Callable[[Partition], None],
     ) -> None:
@@ -75,7 +75,7 @@ class Restarts:
         self.done = 0
         """The number of restarts since the start of this broker."""
 
-    def holds_back(self, partition: Partition, state: image.Partition) -> bool:
+    def holds_back(self, partition: Partition, state: image.PartitionImage) -> bool:
         """Whether this broker is elected, but must not lead yet. Then the partition gets no new state until `place`."""
         # Also if it leads now: a snapshot of the metadata can skip the epoch of another leader.
         if state.leader != partition.node_id or (partition.leads and state.leader_epoch <= partition.leader_epoch):

@@ -11,7 +11,7 @@ from functools import partial
 from typing import NamedTuple
 
 from tautolog.common.steps import RECORD, Steps
-from tautolog.core.metadata.image import Partition
+from tautolog.core.metadata.image import PartitionImage
 from tautolog.core.remote import keys
 from tautolog.core.remote.deletions import MOST_WAITING, Deletions
 from tautolog.core.remote.keys import UploadName
@@ -22,7 +22,7 @@ from tautolog.core.runtime.slices import Work
 from tautolog.core.runtime.store_calls import Page, StoredObject
 
 
-def is_garbage(upload: UploadName, partition: Partition, *, marked: bool) -> bool:
+def is_garbage(upload: UploadName, partition: PartitionImage, *, marked: bool) -> bool:
     """Whether an upload is not published and never will be. `marked` says that the store calls it published."""
     remote = partition.remote
     if upload.leader_epoch > partition.leader_epoch or published(upload, partition) is not None:
@@ -35,7 +35,7 @@ def is_garbage(upload: UploadName, partition: Partition, *, marked: bool) -> boo
     return upload.leader_epoch < partition.leader_epoch or upload.base_offset < remote.end_offset
 
 
-def published(upload: UploadName, partition: Partition) -> RemoteSegment | None:
+def published(upload: UploadName, partition: PartitionImage) -> RemoteSegment | None:
     """Return the segment of an upload, if the partition has it."""
     segment = partition.remote.segment_at(upload.base_offset)
     return segment if segment is not None and keys.name_of(segment) == upload else None
@@ -68,7 +68,7 @@ class Sweep:
     """One look at the `folder` of a partition, which changes nothing. `state` returns its committed state."""
 
     def __init__(
-        self, task: Task, store: ObjectStore, folder: str, state: Callable[[], Partition], deletions: Deletions
+        self, task: Task, store: ObjectStore, folder: str, state: Callable[[], PartitionImage], deletions: Deletions
     ) -> None:
         self.garbage: list[str] = []
         """The objects to delete, in this order, as far as `deletions` does not have them and has room."""

@@ -27,7 +27,7 @@ from tautolog.core.remote.backpressure import Backpressure
 from tautolog.core.remote.claim_view import ClaimView
 from tautolog.core.remote.evidence import Evidence, unwanted_below
 from tautolog.core.remote.leading import Leading, Shared
-from tautolog.core.remote.place import Origin, Place
+from tautolog.core.remote.place import DirectoryPlace, Origin
 from tautolog.core.remote.port import ObjectStore
 from tautolog.core.remote.removals import Removals
 from tautolog.core.remote.slots import Slots
@@ -63,7 +63,7 @@ class Tiering:
         *,
         node_id: int,
         cluster_id: str,
-        place: Place | None,
+        place: DirectoryPlace | None,
     ) -> None:
         self.removed_objects = 0
         self.backpressure = Backpressure(runtime, config, store.outages, self._make_room)

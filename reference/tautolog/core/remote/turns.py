@@ -19,7 +19,7 @@ MOST_OPEN: Final = 32
 """Half of the default cache."""
 
 
-class Turns:
+class RemoteTurns:
     """One pass over a fetch for `max_bytes`. `positions` are its partitions that are below their local logs, with their offsets."""
 
     def __init__(self, reads: RemoteReads, positions: list[tuple[Partition, int]], max_bytes: int) -> None:

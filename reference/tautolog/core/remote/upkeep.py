@@ -27,7 +27,7 @@ from tautolog.core.remote.claim_view import ClaimView
 from tautolog.core.remote.deletions import MOST_WAITING, Deletions
 from tautolog.core.remote.foreign import Foreign
 from tautolog.core.remote.keys import UploadName
-from tautolog.core.remote.objects import State, encode_published, encode_state
+from tautolog.core.remote.objects import PartitionDescription, encode_published, encode_state
 from tautolog.core.remote.port import ObjectStore
 from tautolog.core.remote.removals import LONGEST_PAUSE
 from tautolog.core.remote.segments import RemoteSegment
@@ -86,8 +86,8 @@ class Upkeep:
         self._began_ms = runtime.now.monotonic_ms
         self._first_end = self._marked_to = partition.remote.end_offset
         self._lack_marks: list[RemoteSegment] = []  # of the segments below `_marked_to`, the newest first
-        self._described: tuple[State, str] | None = None
-        self._sent: tuple[State, str] | None = None
+        self._described: tuple[PartitionDescription, str] | None = None
+        self._sent: tuple[PartitionDescription, str] | None = None
         self._described_ms = 0
         self._refused_since_ms: int | None = None  # of the state
         self._has_warned = False
@@ -111,7 +111,7 @@ class Upkeep:
         """An object is missing."""
         self._sweep_at_ms = 0
 
-    def _state(self) -> image.Partition:
+    def _state(self) -> image.PartitionImage:
         return self._metadata.image.by_id[self._partition.topic_id].partitions[self._partition.index]
 
     def _is_overdue(self, since_ms: int | None) -> bool:
@@ -119,10 +119,10 @@ class Upkeep:
 
     # the description
 
-    def _description(self) -> State:
+    def _description(self) -> PartitionDescription:
         topic, state = self._metadata.image.by_id[self._partition.topic_id], self._state()
         replicas, remote = len(state.replicas) - len(state.removing), state.remote
-        return State(
+        return PartitionDescription(
             topic.name,
             len(topic.partitions),
             replicas,

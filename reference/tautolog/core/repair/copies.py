@@ -92,7 +92,7 @@ def _read(partition: Partition | None, wanted: FetchPartition) -> PartitionData:
     )
 
 
-class Source:
+class RepairSource:
     """The replica of `partition` at `address`. `last` is its last answer."""
 
     def __init__(self, runtime: Runtime, partition: Partition, address: Address) -> None:

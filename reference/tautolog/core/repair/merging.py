@@ -20,7 +20,7 @@ from tautolog.common.steps import SPAN, Steps, bytes_cost
 from tautolog.core.log.integrity import Damage
 from tautolog.core.log.log import Log
 from tautolog.core.log.rewriting import cleaned_batch
-from tautolog.core.repair.copies import Copy, NoCopy, Repairing, Source
+from tautolog.core.repair.copies import Copy, NoCopy, Repairing, RepairSource
 from tautolog.core.repair.replacing import Replacement
 from tautolog.core.runtime.ports import StorageError
 from tautolog.core.runtime.runtime import Runtime
@@ -39,7 +39,7 @@ _CATCH_UP: Final = 10, 200
 class Merge:
     """One attempt for the first damaged segment of `log`."""
 
-    def __init__(self, runtime: Runtime, log: Log, source: Source, replacement: Replacement) -> None:
+    def __init__(self, runtime: Runtime, log: Log, source: RepairSource, replacement: Replacement) -> None:
         self._runtime = runtime
         self._log = log
         self._source = source

@@ -9,16 +9,16 @@ from __future__ import annotations
 from collections.abc import Iterator
 
 from tautolog.common.steps import FILE, bytes_cost
-from tautolog.core.log.integrity import Damage, Place
+from tautolog.core.log.integrity import BatchPlace, Damage
 from tautolog.core.log.log import Log
-from tautolog.core.repair.copies import Copy, NoCopy, Repairing, Source
+from tautolog.core.repair.copies import Copy, NoCopy, Repairing, RepairSource
 from tautolog.core.runtime.ports import StorageError
 from tautolog.protocol.records.batch import HEADER, HEADER_SIZE, Batch, check
 
 _LARGEST_SEGMENT = 2**31 - 1
 
 
-def overwriting(log: Log, damage: Damage, source: Source) -> Repairing[bool]:
+def overwriting(log: Log, damage: Damage, source: RepairSource) -> Repairing[bool]:
     """Write as much of the range as `source` has. Return False if it has other batches there. Raises `NoCopy` and `StorageError`."""
     place, end = damage.start, damage.end
     while place.offset < end.offset:
@@ -39,7 +39,7 @@ def overwriting(log: Log, damage: Damage, source: Source) -> Repairing[bool]:
             _stored(log, damage, place.position, len(data)) != data
         ):  # a power cut could spoil even a write of the same bytes
             log.overwrite(damage.segment, place.position, data)
-        place = Place(place.position + len(data), last.next_offset)
+        place = BatchPlace(place.position + len(data), last.next_offset)
         yield FILE + 2 * bytes_cost(len(data))
         if place.position == end.position and not at_end:
             return True
@@ -50,7 +50,7 @@ def _has_own_epoch(log: Log, batch: Batch) -> bool:
     return batch.last_offset < log.start_offset or batch.leader_epoch == log.epochs.epoch_at(batch.last_offset)
 
 
-def _complete(log: Log, damage: Damage, place: Place, copies: list[Copy], *, grows: bool) -> list[Copy]:
+def _complete(log: Log, damage: Damage, place: BatchPlace, copies: list[Copy], *, grows: bool) -> list[Copy]:
     """Return the first copies, if compaction has removed nothing from them there or here."""
     found, (position, offset, _) = [], place
     for copy in copies:
@@ -68,7 +68,7 @@ def _complete(log: Log, damage: Damage, place: Place, copies: list[Copy], *, gro
     return found if fits and not log.integrity.may_have_gaps(place.offset) else []
 
 
-def _recognised(log: Log, damage: Damage, place: Place, copies: list[Copy]) -> Iterator[Copy]:
+def _recognised(log: Log, damage: Damage, place: BatchPlace, copies: list[Copy]) -> Iterator[Copy]:
     """Yield the copies that the damaged bytes prove to be theirs: either the stored checksum or the stored records are still right."""
     position, offset, _ = place
     for copy in copies:

@@ -20,7 +20,7 @@ from tautolog.core.log.survey import surveying
 from tautolog.core.metadata.publisher import Metadata
 from tautolog.core.partition.partition import Partition
 from tautolog.core.repair import copies
-from tautolog.core.repair.copies import NoCopy, Repairing, Source
+from tautolog.core.repair.copies import NoCopy, Repairing, RepairSource
 from tautolog.core.repair.merging import Merge
 from tautolog.core.repair.overwriting import overwriting
 from tautolog.core.repair.replacing import Replacement
@@ -235,7 +235,7 @@ class Repairs:
         if broker is None or address is None:
             raise NoCopy("is not registered")
         log, integrity = case.log, case.log.integrity
-        source = Source(self._runtime, case.partition, address)
+        source = RepairSource(self._runtime, case.partition, address)
         obstacle, different = None, False
         for damage in integrity.unrepaired:
             written = log.overwritten

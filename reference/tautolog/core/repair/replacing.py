@@ -7,7 +7,7 @@ from contextlib import suppress
 from typing import Final, TypeAlias
 
 from tautolog.core.log.compaction import CLEANED, WAIT, Stopped
-from tautolog.core.log.integrity import Damage, Place
+from tautolog.core.log.integrity import BatchPlace, Damage
 from tautolog.core.log.log import Log
 from tautolog.core.log.segment import Segment
 from tautolog.core.log.survey import check_cost
@@ -86,13 +86,13 @@ class Replacement:
             raise
 
     def _merged(self, segment: Segment, copies: dict[int, memoryview]) -> Iterator[tuple[Batch, Buffer]]:
-        integrity, place = self._log.integrity, Place(0, segment.base_offset)
+        integrity, place = self._log.integrity, BatchPlace(0, segment.base_offset)
         for damage in [*(known for known in integrity.damages if known.segment is segment), None]:
             try:
                 for _, batch, chunk in integrity.walk(
                     segment, place, segment.size if damage is None else damage.start.position
                 ):
-                    place = Place(0, batch.next_offset)
+                    place = BatchPlace(0, batch.next_offset)
                     data = memoryview(chunk)[batch.position : batch.position + batch.size]
                     yield parse(data), data
             except StorageError:

@@ -7,7 +7,7 @@ from functools import partial
 from typing import Any, Final, NamedTuple, TypeAlias
 
 from tautolog.core.runtime.reloading import Part
-from tautolog.core.share.in_flight import Acknowledged, Answer
+from tautolog.core.share.in_flight import Acknowledged, AcknowledgeType
 from tautolog.core.share.leader import ShareLeader
 from tautolog.core.share.records import Key
 from tautolog.core.share.sessions import ShareSession
@@ -81,7 +81,7 @@ def acknowledge(
 def _valid(batches: Sequence[Acknowledged], *, renews: bool) -> bool:
     """Whether the batches have one answer for each record, or one for all, and are in order."""
     last = -1
-    known = {answer.value for answer in Answer if renews or answer is not Answer.RENEW}
+    known = {answer.value for answer in AcknowledgeType if renews or answer is not AcknowledgeType.RENEW}
     for batch in batches:
         size = batch.last_offset - batch.first_offset + 1
         if (

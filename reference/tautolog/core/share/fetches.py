@@ -245,7 +245,7 @@ class ShareFetches:
                     fetch.data[partition] = fetching.PartitionData(shared.key.partition, data.error_code)
                 if not data.records:
                     break
-                wanted = in_flight.Request(
+                wanted = in_flight.AcquireLimits(
                     fetch.session.member_id, left, body.batch_size, strict=body.share_acquire_mode == STRICT
                 )
                 log = _log_batches(data.records, data.aborted_transactions, state, left)

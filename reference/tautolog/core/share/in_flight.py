@@ -38,7 +38,7 @@ MOST_FINISHED: Final = 2**31 - 1
 """A field with the number of finished records has 32 bits. Compaction can leave larger gaps between offsets."""
 
 
-class Answer(IntEnum):
+class AcknowledgeType(IntEnum):
     """The answer of a member for a record, with Kafka's numbers. A gap is an offset without a record."""
 
     GAP = 0
@@ -79,7 +79,7 @@ class LogBatch(NamedTuple):
     aborted: bool = False
 
 
-class Request(NamedTuple):
+class AcquireLimits(NamedTuple):
     """The limits of a fetch: about `records` records, or at most this number if it is `strict`.
 
     Otherwise the last batch is acquired completely. New records are acquired in batches of at least `batch_size`, if possible.
@@ -99,7 +99,7 @@ class Acknowledged(NamedTuple):
     answers: Sequence[int]
 
 
-class Changes(NamedTuple):
+class StateChanges(NamedTuple):
     """States that must be stored. `number` is for `settle`."""
 
     number: int
@@ -171,7 +171,7 @@ _FIRST: Final = attrgetter("first")
 
 Index: TypeAlias = list[tuple[Any, int]]
 
-_OUTCOMES: Final = {Answer.GAP: RecordState.ARCHIVED, Answer.ACCEPT: RecordState.ACKNOWLEDGED}
+_OUTCOMES: Final = {AcknowledgeType.GAP: RecordState.ARCHIVED, AcknowledgeType.ACCEPT: RecordState.ACKNOWLEDGED}
 
 
 class RunTable:
@@ -324,7 +324,7 @@ class InFlight:
 
     # -- acquiring
 
-    def acquire(self, request: Request, log: Sequence[LogBatch], now_ms: int) -> list[Batch]:
+    def acquire(self, request: AcquireLimits, log: Sequence[LogBatch], now_ms: int) -> list[Batch]:
         """Give available records to a member (`acquire` in the model). `log` has the batches from `next_offset` on."""
         offset = self.next_offset()
         if offset is None or not log or request.records <= 0:
@@ -373,7 +373,7 @@ class InFlight:
             return 1
         return max(1, min(run.size, run.unit[1] >> (run.deliveries - few + 1)))
 
-    def _extend(self, log: Sequence[LogBatch], request: Request, size: int) -> bool:
+    def _extend(self, log: Sequence[LogBatch], request: AcquireLimits, size: int) -> bool:
         """Put the next batches of the log in flight. Return False if there are none, or if enough records are in flight."""
         if size >= request.records or self.end_offset - self.start_offset >= self.limits.records:
             return False
@@ -404,7 +404,7 @@ class InFlight:
 
     # -- acknowledging
 
-    def acknowledge(self, member_id: str, batches: Iterable[Acknowledged], now_ms: int) -> Changes | ErrorCode:
+    def acknowledge(self, member_id: str, batches: Iterable[Acknowledged], now_ms: int) -> StateChanges | ErrorCode:
         """Take the answers of a member (`accept`, `reject` and `release` in the model).
 
         If one of them is not possible, nothing changes. Records below the start offset are ignored.
@@ -419,7 +419,7 @@ class InFlight:
                 runs = [] if error else self._table.between(begin, end)
                 if not all(self._has(member_id, run) for run in runs):
                     error = ErrorCode.INVALID_RECORD_STATE
-                elif answer is Answer.RENEW:
+                elif answer is AcknowledgeType.RENEW:
                     renewed += runs
                 else:
                     for run in self._table.changing(runs):
@@ -438,12 +438,12 @@ class InFlight:
             return run.lock is not None
         return run.lock is not None and run.lock.member_id == member_id
 
-    def _take(self, run: Run, answer: Answer) -> None:
+    def _take(self, run: Run, answer: AcknowledgeType) -> None:
         """Change the state at once, and remember the lock."""
         run.expect(RecordState.ACQUIRED, "a member answers only for records that are acquired")
         run.before, run.write = run.lock, self._writes
         run.free(self.limits)
-        run.rejected = answer is Answer.REJECT
+        run.rejected = answer is AcknowledgeType.REJECT
         run.state = self.limits.undeliverable if run.rejected else _OUTCOMES.get(answer, run.state)
 
     def settle(self, number: int, now_ms: int, *, stored: bool) -> None:
@@ -461,11 +461,11 @@ class InFlight:
                 run.free(limits)
         self._advance()
 
-    def expire(self, now_ms: int) -> Changes:
+    def expire(self, now_ms: int) -> StateChanges:
         """Free the records whose locks have expired (`expire_lock` in the model)."""
         return self._free(self._table.find(self._table.by_deadline, -sys.maxsize, now_ms))
 
-    def end_session(self, member_id: str) -> Changes:
+    def end_session(self, member_id: str) -> StateChanges:
         """Free all records of a member. Their deliveries count, or a record that crashes each consumer would come for ever."""
         held = self._table.find(self._table.by_member, member_id, member_id)
         if Protection.KAFKA_19972_SESSION_COUNTS in self._without:
@@ -473,7 +473,7 @@ class InFlight:
                 run.deliveries -= 1
         return self._free(held)
 
-    def _free(self, freed: list[Run]) -> Changes:
+    def _free(self, freed: list[Run]) -> StateChanges:
         self._writes += 1
         for run in self._table.changing(freed):
             run.free(self.limits)
@@ -481,9 +481,9 @@ class InFlight:
         self._advance()
         return changes
 
-    def _changes(self, runs: list[Run]) -> Changes:
+    def _changes(self, runs: list[Run]) -> StateChanges:
         finished = min(self._table.finished, MOST_FINISHED)
-        return Changes(self._writes, self.start_offset, finished, [run.stored() for run in runs])
+        return StateChanges(self._writes, self.start_offset, finished, [run.stored() for run in runs])
 
     # -- dead letters
 
@@ -494,7 +494,7 @@ class InFlight:
             for run in self._table.find(self._table.archiving, 0, 0)
         ]
 
-    def archive(self, records: Iterable[Undeliverable], written_to: int) -> Changes:
+    def archive(self, records: Iterable[Undeliverable], written_to: int) -> StateChanges:
         """Archive those of these records whose offset is at most `written_to`. Return the states of all of them."""
         self._writes += 1
         self._table.cut(written_to + 1)
@@ -528,15 +528,15 @@ class InFlight:
         self._table.join()
 
 
-def _equal_answers(first: int, last: int, answers: Sequence[int]) -> Iterator[tuple[int, int, Answer]]:
+def _equal_answers(first: int, last: int, answers: Sequence[int]) -> Iterator[tuple[int, int, AcknowledgeType]]:
     """Yield neighbouring records with the same answer."""
     if len(answers) == 1:
-        yield first, last, Answer(answers[0])
+        yield first, last, AcknowledgeType(answers[0])
         return
     begin = 0
     for end in range(1, len(answers) + 1):
         if end == len(answers) or answers[end] != answers[begin]:
-            yield first + begin, first + end - 1, Answer(answers[begin])
+            yield first + begin, first + end - 1, AcknowledgeType(answers[begin])
             begin = end
 
 

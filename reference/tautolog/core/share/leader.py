@@ -30,7 +30,7 @@ from tautolog.core.runtime.runtime import Runtime
 from tautolog.core.runtime.timers import Timer, TimerName
 from tautolog.core.share.batches import NO_OFFSET, Batch, Stored, overlay
 from tautolog.core.share.dead_letters import DeadLetters
-from tautolog.core.share.in_flight import Acknowledged, Answer, Changes, InFlight, Limits
+from tautolog.core.share.in_flight import Acknowledged, AcknowledgeType, InFlight, Limits, StateChanges
 from tautolog.core.share.records import Key
 from tautolog.core.share.states import States
 from tautolog.protocol.errors import ErrorCode
@@ -76,7 +76,7 @@ class SharePartition:
         self.in_flight: InFlight | None = None
         self.waiting: dict[WaitingConsumer, None] = {}
         self.timer: Timer | None = None
-        self.queue: list[tuple[Changes, Then]] = []
+        self.queue: list[tuple[StateChanges, Then]] = []
         self.owed: tuple[Batch, ...] = ()
         self.writes = False
         self.archives = False
@@ -273,7 +273,7 @@ class ShareLeader:
             then(ErrorCode.UNKNOWN_TOPIC_OR_PARTITION)
             return
         renews = self.setting(key.group_id, "share.renew.acknowledge.enable")
-        if not renews and any(Answer.RENEW in batch.answers for batch in batches):
+        if not renews and any(AcknowledgeType.RENEW in batch.answers for batch in batches):
             then(ErrorCode.INVALID_RECORD_STATE)
             return
         changes = shared.in_flight.acknowledge(member_id, batches, self._runtime.now.monotonic_ms)
@@ -312,7 +312,7 @@ class ShareLeader:
             self._freed(shared, shared.in_flight.expire(self._runtime.now.monotonic_ms))
             self.watch_locks(shared)
 
-    def _freed(self, shared: SharePartition, changes: Changes) -> None:
+    def _freed(self, shared: SharePartition, changes: StateChanges) -> None:
         """Records are available again. Their delivery counts are stored (`write_state`), but nobody waits for that."""
         if changes.batches or shared.owed:
             changes, shared.owed = changes._replace(batches=[*shared.owed, *changes.batches]), ()
@@ -321,7 +321,7 @@ class ShareLeader:
         else:
             self._forget_unused(shared)
 
-    def _repeat_if_failed(self, shared: SharePartition, changes: Changes, error: ErrorCode) -> None:
+    def _repeat_if_failed(self, shared: SharePartition, changes: StateChanges, error: ErrorCode) -> None:
         """No member would repeat this write. Without it, the next leader could deliver a record more often than permitted.
 
         After other errors, the state belongs to another leader or has been replaced.
@@ -331,7 +331,7 @@ class ShareLeader:
                 self._runtime.after(RETRY_MS, partial(self._free_expired, shared), TimerName.SHARE_WRITE, shared)
             shared.owed = overlay(shared.owed, changes.batches, 0)
 
-    def _store(self, shared: SharePartition, changes: Changes, then: Then) -> None:
+    def _store(self, shared: SharePartition, changes: StateChanges, then: Then) -> None:
         shared.queue.append((changes, then))
         if not shared.writes:
             self._write(shared)
@@ -345,7 +345,7 @@ class ShareLeader:
         state = Stored(shared.state_epoch, shared.leader_epoch, last.start_offset, batches, last.finished)
         self._states.write(shared.key, state, partial(self._written, shared, queue))
 
-    def _written(self, shared: SharePartition, queue: list[tuple[Changes, Then]], error: ErrorCode) -> None:
+    def _written(self, shared: SharePartition, queue: list[tuple[StateChanges, Then]], error: ErrorCode) -> None:
         in_flight = shared.in_flight
         assert in_flight is not None
         for changes, then in queue:
@@ -393,7 +393,7 @@ class ShareLeader:
                 changes = in_flight.archive(records, offset)
                 self._store(shared, changes, partial(archived, changes))
 
-        def archived(changes: Changes, error: ErrorCode) -> None:
+        def archived(changes: StateChanges, error: ErrorCode) -> None:
             self._repeat_if_failed(shared, changes, error)
             again()
 

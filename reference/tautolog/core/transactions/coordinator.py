@@ -50,7 +50,7 @@ _WRITE: Final = 10 * RECORD
 """The cost of one write, or of one request for markers."""
 
 
-class Identity(NamedTuple):
+class ProducerIdentity(NamedTuple):
     """The producer id and the epoch of a producer, or the reason why it has none."""
 
     error: ErrorCode
@@ -58,7 +58,7 @@ class Identity(NamedTuple):
     epoch: int = -1
 
 
-Then: TypeAlias = Callable[[Identity], None]
+Then: TypeAlias = Callable[[ProducerIdentity], None]
 
 
 class TransactionCoordinator:
@@ -172,19 +172,19 @@ class TransactionCoordinator:
         error = self._not_ready(name)
         transaction = self.transactions.get(name)
         if error:
-            then(Identity(error))
+            then(ProducerIdentity(error))
         elif transaction is None:
             self._with_new_id(then, lambda new_id: self._create(name, timeout_ms, new_id, known_as, then))
         elif known_as[0] != NO_ID and not _is_current(transaction, *known_as, self._highest_epoch):
             # A producer that was replaced must not take the id back from its successor by recovering from an error (KIP-360).
-            then(Identity(ErrorCode.PRODUCER_FENCED))
+            then(ProducerIdentity(ErrorCode.PRODUCER_FENCED))
         elif known_as[0] != NO_ID and known_as != transaction.identity and transaction.epoch <= self._highest_epoch:
             # The producer has its new epoch already. The answer was lost, or this is a late copy, which must not abort anything.
-            then(Identity(ErrorCode.NONE, *transaction.identity))
+            then(ProducerIdentity(ErrorCode.NONE, *transaction.identity))
         elif transaction.state is State.ONGOING:
             # Nobody knows whether the open transaction is whole, so it is aborted. The client tries again, and gets its epoch then.
             self._fence(transaction, last_epoch=known_as[1])
-            then(Identity(ErrorCode.CONCURRENT_TRANSACTIONS))
+            then(ProducerIdentity(ErrorCode.CONCURRENT_TRANSACTIONS))
         elif transaction.is_exhausted(self._highest_epoch):
             self._with_new_id(then, lambda new_id: self._replace_id(transaction, timeout_ms, new_id, known_as, then))
         else:
@@ -199,7 +199,7 @@ class TransactionCoordinator:
     def _with_new_id(self, then: Then, action: Callable[[int], None]) -> None:
         def taken(new_id: int | ErrorCode) -> None:
             if isinstance(new_id, ErrorCode):
-                then(Identity(new_id))
+                then(ProducerIdentity(new_id))
             else:
                 action(new_id)
 
@@ -226,7 +226,7 @@ class TransactionCoordinator:
         now_ms = self._runtime.now.wall_ms
         fresh = attrs.evolve(transaction, state=State.EMPTY, timeout_ms=timeout_ms, updated_ms=now_ms, started_ms=-1)
         error = self._write(fresh)
-        then(Identity(error) if error else Identity(ErrorCode.NONE, fresh.producer_id, fresh.epoch))
+        then(ProducerIdentity(error) if error else ProducerIdentity(ErrorCode.NONE, fresh.producer_id, fresh.epoch))
 
     # AddPartitionsToTxn and AddOffsetsToTxn
 
@@ -282,7 +282,7 @@ class TransactionCoordinator:
         error = self._not_ready(name)
         transaction = self.transactions.get(name)
         if error or transaction is None:
-            then(Identity(error or ErrorCode.INVALID_PRODUCER_ID_MAPPING))
+            then(ProducerIdentity(error or ErrorCode.INVALID_PRODUCER_ID_MAPPING))
             return
         state = transaction.state
         ended = state not in {State.EMPTY, State.ONGOING}
@@ -298,32 +298,34 @@ class TransactionCoordinator:
         ):
             self._end_in_previous_epoch(transaction, then, commit=commit)
         elif transaction.producer_id != producer_id:
-            then(Identity(ErrorCode.INVALID_PRODUCER_ID_MAPPING))
+            then(ProducerIdentity(ErrorCode.INVALID_PRODUCER_ID_MAPPING))
         elif other_epoch or epoch > self._highest_epoch:
             # The sender was replaced, or this is a late copy of an earlier request, which would end the next transaction half
             # way (KAFKA-17754).
-            then(Identity(ErrorCode.PRODUCER_FENCED))
+            then(ProducerIdentity(ErrorCode.PRODUCER_FENCED))
         elif state is State.ONGOING:
             if commit and not new_epoch:
                 self._early.committed(name, connection)
             self._decide(transaction, then, commit=commit, new_epoch=new_epoch)
         elif not new_epoch and not commit and name in self._early:
-            then(Identity(ErrorCode.NONE, producer_id, epoch))  # it has no partitions, so nothing is left to abort
+            then(
+                ProducerIdentity(ErrorCode.NONE, producer_id, epoch)
+            )  # it has no partitions, so nothing is left to abort
         elif not new_epoch:
             # All transactions of this producer have the same epoch. With none open, the request can only repeat the last end.
-            then(_repeated_end(transaction, commit=commit) if ended else Identity(ErrorCode.INVALID_TXN_STATE))
+            then(_repeated_end(transaction, commit=commit) if ended else ProducerIdentity(ErrorCode.INVALID_TXN_STATE))
         elif not commit:
             # The producer gives up a transaction whose first batch may still be on its way. The new epoch fences that batch.
             self._abort_empty(transaction, then)
         else:
             # No transaction has begun in this epoch, so there is nothing to commit.
-            then(Identity(ErrorCode.INVALID_TXN_STATE))
+            then(ProducerIdentity(ErrorCode.INVALID_TXN_STATE))
 
     def _end_in_previous_epoch(self, transaction: Transaction, then: Then, *, commit: bool) -> None:
         """Answer a producer that does not know the epoch after its transaction: its answer was lost, or the coordinator has aborted it."""
         if commit and transaction.state is State.COMPLETE_ABORT:
             # Applications start again after this error, but treat INVALID_TXN_STATE as their own bug (KAFKA-20785).
-            then(Identity(ErrorCode.PRODUCER_FENCED))
+            then(ProducerIdentity(ErrorCode.PRODUCER_FENCED))
         elif transaction.epoch > self._highest_epoch:
             # The abort has used the last epoch. It did not take a new id, because a timeout must not wait for the controller.
             self._abort_empty(transaction, then)
@@ -342,7 +344,7 @@ class TransactionCoordinator:
             if self.transactions.get(transaction.transactional_id) is before:
                 self._prepare(attrs.evolve(raised, next_producer_id=new_id), then, commit=commit)
             else:
-                then(Identity(ErrorCode.CONCURRENT_TRANSACTIONS))
+                then(ProducerIdentity(ErrorCode.CONCURRENT_TRANSACTIONS))
 
         raised = attrs.evolve(
             transaction.raised(self._highest_epoch) if new_epoch else transaction, new_epochs=new_epoch
@@ -358,12 +360,12 @@ class TransactionCoordinator:
         decided = attrs.evolve(transaction, state=state, updated_ms=now_ms)
         error = self._write(decided)
         if error:
-            then(Identity(error))
+            then(ProducerIdentity(error))
             return
         # The answer need not wait for the markers: when the decision is committed, each later coordinator carries it out.
         self._write_markers(decided)
         following = decided.completed(now_ms=now_ms)
-        then(Identity(ErrorCode.NONE, following.producer_id, following.epoch))
+        then(ProducerIdentity(ErrorCode.NONE, following.producer_id, following.epoch))
 
     def _time_out(self, transaction: Transaction) -> None:
         if self.transactions.get(transaction.transactional_id) is transaction:
@@ -381,7 +383,7 @@ class TransactionCoordinator:
         if self.transactions.get(name) is not transaction:
             return
 
-        def decided(identity: Identity) -> None:
+        def decided(identity: ProducerIdentity) -> None:
             if identity.error and self.transactions.get(name) is transaction:
                 self._timeouts[name].cancel()
                 self._timeouts[name] = self._runtime.after(RETRY_MS, partial(self._fence, transaction, last_epoch))
@@ -451,11 +453,13 @@ class TransactionCoordinator:
             yield _WRITE
 
 
-def _repeated_end(transaction: Transaction, *, commit: bool) -> Identity:
+def _repeated_end(transaction: Transaction, *, commit: bool) -> ProducerIdentity:
     """Answer an EndTxn for a transaction that has ended."""
     if (transaction.state in COMMITTED) is not commit:
-        return Identity(ErrorCode.INVALID_TXN_STATE)  # a decision is final, because consumers may have seen its markers
-    return Identity(ErrorCode.NONE, transaction.producer_id, transaction.epoch)
+        return ProducerIdentity(
+            ErrorCode.INVALID_TXN_STATE
+        )  # a decision is final, because consumers may have seen its markers
+    return ProducerIdentity(ErrorCode.NONE, transaction.producer_id, transaction.epoch)
 
 
 def _is_current(transaction: Transaction, producer_id: int, epoch: int, highest_epoch: int) -> bool:

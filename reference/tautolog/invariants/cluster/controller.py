@@ -25,7 +25,7 @@ from tautolog.core.configs.definitions import Resource
 from tautolog.core.controller.partitions import UNCLEAN
 from tautolog.core.metadata import disks
 from tautolog.core.metadata.cordons import is_cordoned
-from tautolog.core.metadata.image import Image, Partition, Topic
+from tautolog.core.metadata.image import Image, PartitionImage, Topic
 from tautolog.core.metadata.records import (
     NO_LEADER,
     BrokerRegistrationChangeRecord,
@@ -41,7 +41,7 @@ from tautolog.core.runtime.node import Failure, FailureKind
 from tautolog.core.runtime.ports import Instant
 from tautolog.invariants.cluster.reported_logs import ReportedLogs, needs_reports
 from tautolog.invariants.observer import Node, Observer, Rule
-from tautolog.invariants.replicas.proposals import Proposals
+from tautolog.invariants.replicas.proposals import ProposalCheck
 from tautolog.protocol.errors import ErrorCode
 from tautolog.protocol.messages.alter_partition import AlterPartitionRequest
 from tautolog.protocol.messages.broker_heartbeat import BrokerHeartbeatRequest
@@ -62,7 +62,7 @@ class Decisions(Rule):
         self._heard_ms: dict[tuple[Node, int], int] = {}
         self._alive: set[tuple[int, int]] = set()
         """The epoch of the quorum and the broker epoch of each accepted heartbeat."""
-        self._proposal: Proposals | None = None
+        self._proposal: ProposalCheck | None = None
         self._lost: int | None = None
         self._emptied: int | None = None
         """The broker whose records the current request declares as lost."""
@@ -121,7 +121,7 @@ class Decisions(Rule):
     # requests
 
     def _alter(self, node: Node, alter: Callable[..., Any], body: AlterPartitionRequest) -> Any:
-        proposals = self._proposal = Proposals(node, body)
+        proposals = self._proposal = ProposalCheck(node, body)
         answer = alter(body)
         self._proposal = None
         proposals.check(answer)
@@ -297,7 +297,7 @@ class Decisions(Rule):
                     text = f"{topic.name}-{index}: broker {node_id} may have lost records, and stays eligible"
                     node.fail(text, Guarantee.RECORDS_SURVIVE)
 
-    def _check_change(self, node: Node, topic: Topic, index: int, old: Partition, *, configures: bool) -> None:
+    def _check_change(self, node: Node, topic: Topic, index: int, old: PartitionImage, *, configures: bool) -> None:
         image, new = node.broker.controller.image, topic.partitions[index]
 
         def fail(text: str, guarantee: Guarantee = Guarantee.RECORDS_SURVIVE) -> None:
@@ -370,7 +370,7 @@ def _is_active(image: Image, node_id: int) -> bool:
     return known is not None and not known.fenced and not known.in_controlled_shutdown
 
 
-def _check_stopping(node: Node, image: Image, node_id: int, before: list[tuple[Topic, int, Partition]]) -> None:
+def _check_stopping(node: Node, image: Image, node_id: int, before: list[tuple[Topic, int, PartitionImage]]) -> None:
     """A broker that stops leaves each ISR, unless it is the last one in it."""
     for topic, index, old in before:
         if old.isr == [node_id]:
@@ -384,7 +384,7 @@ def _check_stopping(node: Node, image: Image, node_id: int, before: list[tuple[T
 
 
 def _wrong_last_leader(
-    image: Image, old: Partition, new: Partition, lost: int | None, *, replaced: bool, by_logs: bool
+    image: Image, old: PartitionImage, new: PartitionImage, lost: int | None, *, replaced: bool, by_logs: bool
 ) -> str | None:
     """Why a partition without a leader might never get one again, or None."""
     if new.leader != NO_LEADER:
@@ -479,7 +479,7 @@ def _reassign(node: Node, reassign: Callable[..., Any], targets: Any, **options:
     return refusals
 
 
-def _wrong_move(old: Partition, new: Partition) -> str | None:
+def _wrong_move(old: PartitionImage, new: PartitionImage) -> str | None:
     """Why a change ends a reassignment too early or too late, or None."""
     original = set(old.replicas) - set(old.adding)
     if original - set(new.replicas):
@@ -498,7 +498,7 @@ def _setting(node: Node, topic: Topic, name: str) -> str:
     return str(text).strip().lower()
 
 
-def _described(state: Partition) -> str:
+def _described(state: PartitionImage) -> str:
     epochs = f"epochs {state.leader_epoch} and {state.partition_epoch}"
     move = f" (adding {state.adding}, removing {state.removing})" if state.adding or state.removing else ""
     return f"leader {state.leader}, {epochs}, replicas {state.replicas}{move}, ISR {state.isr}, eligible {state.elr}"

@@ -7,14 +7,14 @@ from collections.abc import Iterator
 from tautolog.core.controller.by_logs import TIMEOUT
 from tautolog.core.metadata import data_version
 from tautolog.core.metadata.doubts import SINCE_VERSION
-from tautolog.core.metadata.image import Partition, Topic
+from tautolog.core.metadata.image import PartitionImage, Topic
 from tautolog.core.metadata.records import NO_LEADER
 from tautolog.core.runtime.protections import Protection
 from tautolog.invariants.observer import Node
 from tautolog.protocol.messages.report_logs import ReportedLog, ReportLogsRequest
 
 
-def needs_reports(node: Node, state: Partition) -> bool:
+def needs_reports(node: Node, state: PartitionImage) -> bool:
     """Whether the metadata alone must not give this partition a leader from outside the ISR."""
     compares = state.doubts.disputed or Protection.ELECT_BY_LOGS not in node.broker.without
     possible = not data_version.older_than(node.broker.controller.image, SINCE_VERSION)
@@ -39,7 +39,7 @@ class ReportedLogs:
                 self._first_ms.setdefault((epoch, *where), node.now_ms)
                 yield topic, log.partition_index
 
-    def _of(self, node: Node, topic: Topic, index: int, state: Partition) -> dict[int, ReportedLog | None]:
+    def _of(self, node: Node, topic: Topic, index: int, state: PartitionImage) -> dict[int, ReportedLog | None]:
         """The live replicas, each with its report."""
         brokers, where = node.broker.controller.image.brokers, (topic.topic_id, index, state.leader_epoch)
         live = [brokers[one] for one in state.replicas if one in brokers and brokers[one].active]
@@ -61,7 +61,7 @@ class ReportedLogs:
             return True
         return None not in live.values() and (unclean or len(live) == len(state.replicas))
 
-    def wrong_election(self, node: Node, topic: Topic, index: int, old: Partition, *, unclean: bool) -> str | None:
+    def wrong_election(self, node: Node, topic: Topic, index: int, old: PartitionImage, *, unclean: bool) -> str | None:
         """Why the new leader of a partition without one must not lead, or None."""
         new = topic.partitions[index]
         logs = {one: log for one, log in self._of(node, topic, index, old).items() if log is not None}

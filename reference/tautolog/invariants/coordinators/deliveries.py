@@ -12,7 +12,15 @@ from typing import Any, Final, NamedTuple, NoReturn
 
 from tautolog.core.runtime.ports import Instant
 from tautolog.core.share.batches import FINISHED, NO_OFFSET, Batch, RecordState, Stored
-from tautolog.core.share.in_flight import Acknowledged, Answer, Changes, InFlight, Lock, LogBatch, Request
+from tautolog.core.share.in_flight import (
+    Acknowledged,
+    AcknowledgeType,
+    AcquireLimits,
+    InFlight,
+    Lock,
+    LogBatch,
+    StateChanges,
+)
 from tautolog.core.share.leader import SharePartition
 from tautolog.core.share.records import Key
 from tautolog.core.share.sessions import FINAL_EPOCH, INITIAL_EPOCH
@@ -95,7 +103,7 @@ class _Model:
         return RecordState.ARCHIVING if self._live.limits.dead_letters else RecordState.ARCHIVED
 
     def _acquire(
-        self, acquire: Callable[..., list[Batch]], request: Request, log: Sequence[LogBatch], now_ms: int
+        self, acquire: Callable[..., list[Batch]], request: AcquireLimits, log: Sequence[LogBatch], now_ms: int
     ) -> list[Batch]:
         self._check_leader()
         wanted, end = self._records(), self._live.end_offset
@@ -122,11 +130,11 @@ class _Model:
 
     def _acknowledge(
         self,
-        acknowledge: Callable[..., Changes | ErrorCode],
+        acknowledge: Callable[..., StateChanges | ErrorCode],
         member_id: str,
         batches: Sequence[Acknowledged],
         now_ms: int,
-    ) -> Changes | ErrorCode:
+    ) -> StateChanges | ErrorCode:
         self._check_leader()
         before, live = self._records(), self._live
         wanted, possible = dict(before), all(one.last_offset < live.end_offset for one in batches)
@@ -134,11 +142,13 @@ class _Model:
             for offset in range(max(first, live.start_offset), last + 1):
                 record, answer = wanted[offset], answers[offset - first if len(answers) > 1 else 0]
                 possible = possible and record.lock is not None and record.lock.member_id == member_id
-                if answer == Answer.RENEW:
+                if answer == AcknowledgeType.RENEW:
                     wanted[offset] = record._replace(lock=Lock(member_id, now_ms + live.limits.lock_ms))
                     continue
-                ends = {Answer.ACCEPT: RecordState.ACKNOWLEDGED, Answer.GAP: RecordState.ARCHIVED}
-                state = (ends | {Answer.REJECT: self._given_up()}).get(Answer(answer), self._freed(record).state)
+                ends = {AcknowledgeType.ACCEPT: RecordState.ACKNOWLEDGED, AcknowledgeType.GAP: RecordState.ARCHIVED}
+                state = (ends | {AcknowledgeType.REJECT: self._given_up()}).get(
+                    AcknowledgeType(answer), self._freed(record).state
+                )
                 wanted[offset] = _Record(state, record.deliveries, None, before[offset].lock)
         failed, result = self.failed, acknowledge(member_id, batches, now_ms)
         self.failed = failed  # a refused acknowledgement is taken back like one that cannot be stored
@@ -161,13 +171,13 @@ class _Model:
         settle(number, now_ms, stored=stored)
         self._compare(wanted, "a write" if stored else "a failed write")
 
-    def _expire(self, expire: Callable[[int], Changes], now_ms: int) -> Changes:
+    def _expire(self, expire: Callable[[int], StateChanges], now_ms: int) -> StateChanges:
         return self._free(partial(expire, now_ms), lambda lock: lock.deadline_ms <= now_ms, "the end of locks")
 
-    def _end_session(self, end: Callable[[str], Changes], member_id: str) -> Changes:
+    def _end_session(self, end: Callable[[str], StateChanges], member_id: str) -> StateChanges:
         return self._free(partial(end, member_id), lambda lock: lock.member_id == member_id, "the end of a session")
 
-    def _free(self, free: Callable[[], Changes], ends: Callable[[Lock], bool], cause: str) -> Changes:
+    def _free(self, free: Callable[[], StateChanges], ends: Callable[[Lock], bool], cause: str) -> StateChanges:
         wanted = {at: self._freed(one) if one.lock and ends(one.lock) else one for at, one in self._records().items()}
         changes = free()
         self._compare(wanted, cause)
@@ -188,7 +198,7 @@ def _acknowledge(
     node: Node, acknowledge: Callable[..., None], key: Key, member_id: str, batches: Any, then: Callable[..., None]
 ) -> None:
     """Only a renewal needs no write. Records below the start offset may be finished only in memory."""
-    at_once = all(set(batch.answers) == {Answer.RENEW} for batch in batches)
+    at_once = all(set(batch.answers) == {AcknowledgeType.RENEW} for batch in batches)
     returned = False
 
     def confirm(error: ErrorCode) -> None:

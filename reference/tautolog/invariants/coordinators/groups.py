@@ -15,11 +15,11 @@ from typing import Any
 from tautolog.core.configs import effective
 from tautolog.core.configs.definitions import Resource
 from tautolog.core.groups.classic.group import ClassicGroup, GroupState
-from tautolog.core.groups.classic.members import Member
+from tautolog.core.groups.classic.members import ClassicGroupMember
 from tautolog.core.groups.classic.records import read_group
 from tautolog.core.groups.epoch_group import EpochGroup
 from tautolog.core.groups.epoch_member import Assignment, MemberState
-from tautolog.core.groups.epoch_records import EpochKey, Kind
+from tautolog.core.groups.epoch_records import EpochKey, RecordKind
 from tautolog.core.groups.exclusive_group import ExclusiveGroup
 from tautolog.core.groups.group import Group
 from tautolog.core.groups.loading import read_key
@@ -153,7 +153,12 @@ class Members(Rule):
         return None if heard_ms is None or node.step != "wake" else node.now_ms - heard_ms
 
     def _remove_classic(
-        self, node: Node, remove: Callable[..., None], group: ClassicGroup, member: Member, *error: ErrorCode
+        self,
+        node: Node,
+        remove: Callable[..., None],
+        group: ClassicGroup,
+        member: ClassicGroupMember,
+        *error: ErrorCode,
     ) -> None:
         silent_ms = self._silent_ms(node, group, member.member_id)
         absent = member.join is None and group.state is GroupState.PREPARING_REBALANCE
@@ -238,7 +243,7 @@ class GroupRecords(Rule):
             if record.key is None or record.key.startswith(b"\0\1"):
                 continue  # the most frequent record: a committed offset
             key = read_key(record.key)
-            if isinstance(key, GroupKey) or (isinstance(key, EpochKey) and key.kind is Kind.EPOCH):
+            if isinstance(key, GroupKey) or (isinstance(key, EpochKey) and key.kind is RecordKind.EPOCH):
                 self._grows(replica, key, record)
 
     @staticmethod

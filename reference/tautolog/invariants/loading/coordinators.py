@@ -19,7 +19,7 @@ from tautolog.core.coordinator.backlog import Backlog
 from tautolog.core.coordinator.journal import Journal
 from tautolog.core.coordinator.replay import Replay
 from tautolog.core.groups.classic.group import ClassicGroup, GroupState
-from tautolog.core.groups.classic.members import Member
+from tautolog.core.groups.classic.members import ClassicGroupMember
 from tautolog.core.groups.consumer.group import ConsumerGroup
 from tautolog.core.groups.consumer.heartbeats import Heartbeats
 from tautolog.core.groups.coordinator import GroupCoordinator
@@ -90,7 +90,7 @@ _RULES: Final = Rules(
     volatile={
         # Requests that wait for an answer end with their connections, and the clients send them again.
         ClassicGroup: ("pending_joins", "pending_syncs", "_awaited", "initial", "grew"),
-        Member: ("join", "sync", "is_new", "protocols", "session_deadline_ms"),
+        ClassicGroupMember: ("join", "sync", "is_new", "protocols", "session_deadline_ms"),
         ShareHeartbeats: ("_asked",),
         ShareStates: ("_open",),
         # Each member gets a new session from the next coordinator.

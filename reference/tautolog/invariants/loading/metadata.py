@@ -18,7 +18,7 @@ from tautolog.core.broker import Broker
 from tautolog.core.configs import definitions
 from tautolog.core.configs.definitions import Resource
 from tautolog.core.metadata.acls import Acls
-from tautolog.core.metadata.image import Partition
+from tautolog.core.metadata.image import PartitionImage
 from tautolog.core.metadata.publisher import Changes, Metadata
 from tautolog.core.quorum import snapshots, state
 from tautolog.core.quorum.state import ElectionState
@@ -49,7 +49,7 @@ _RULES: Final = Rules(
         ElectionState: ("leader_id",),  # a node that starts asks for the leader again
     },
     # A record without directories and one with unassigned directories mean the same.
-    normal={Partition: {"directories": lambda partition: [one for one in partition.directories if any(one)]}},
+    normal={PartitionImage: {"directories": lambda partition: [one for one in partition.directories if any(one)]}},
 )
 
 

@@ -47,7 +47,7 @@ NEW: Final = State()
 
 
 @attrs.frozen
-class Changed:
+class GroupChanged:
     """A step of the coordinator has changed the group. `left` is the member that asked to leave in this step."""
 
     time_ns: int
@@ -70,7 +70,7 @@ class Commit:
 
 
 @attrs.define
-class Known:
+class KnownConsumerGroup:
     """The last observed state of a group on its coordinator."""
 
     end: LogEnd | None = None
@@ -92,8 +92,8 @@ class ConsumerGroupsTrace:
     """The trace of one run."""
 
     def __init__(self) -> None:
-        self._groups: dict[str, list[Changed | Commit]] = {}
-        self._known: dict[ConsumerGroup, Known] = {}
+        self._groups: dict[str, list[GroupChanged | Commit]] = {}
+        self._known: dict[ConsumerGroup, KnownConsumerGroup] = {}
         self._static: set[str] = set()
 
     def observe(self, broker: Any, message: Any, time_ns: int) -> None:
@@ -103,7 +103,7 @@ class ConsumerGroupsTrace:
             if partition is None:
                 continue
             log_end = partition.index, partition.leader_epoch, partition.log.end_offset
-            known = self._known.setdefault(group, Known())
+            known = self._known.setdefault(group, KnownConsumerGroup())
             if known.end == log_end:
                 continue
             known.end = log_end
@@ -115,7 +115,7 @@ class ConsumerGroupsTrace:
             if state != known.state:
                 known.state = state
                 leaves = isinstance(message, ConsumerGroupHeartbeatRequest) and message.member_epoch == LEFT
-                events.append(Changed(*at, state, message.member_id if leaves else ""))
+                events.append(GroupChanged(*at, state, message.member_id if leaves else ""))
             before, known.offsets = known.offsets, _offsets(broker, group)
             if isinstance(message, OffsetCommitRequest) and message.group_id == group.group_id:
                 committed = {one: new.offset for one, new in known.offsets.items() if before.get(one) is not new}
@@ -157,7 +157,7 @@ class Client:
 class _Writer:
     """Turns the events of a group into events of the model."""
 
-    def __init__(self, events: list[Changed | Commit]) -> None:
+    def __init__(self, events: list[GroupChanged | Commit]) -> None:
         self.members: dict[str, int] = {}
         self.partitions: dict[TopicIdPartition, int] = {}
         self.selected: dict[TopicIdPartition, list[int]] = {}

@@ -45,7 +45,7 @@ Kept: TypeAlias = Callable[[LogEnd], bool]
 
 
 @attrs.frozen
-class Event:
+class GroupEvent:
     """Something that happened to a group. `offsets` has the next offset of each partition."""
 
     time_ns: int
@@ -119,7 +119,7 @@ class GroupsTrace:
     """The trace of one run."""
 
     def __init__(self) -> None:
-        self._groups: dict[str, list[Event]] = {}
+        self._groups: dict[str, list[GroupEvent]] = {}
         self._known: dict[ClassicGroup, Known] = {}
         self._clients: dict[Consumer, None] = {}
 
@@ -140,7 +140,9 @@ class GroupsTrace:
             if partition is not None:
                 log_end = partition.index, partition.leader_epoch, partition.log.end_offset
                 events = self._groups.setdefault(group.group_id, [])
-                events += [Event(time_ns, f"broker-{broker.node_id}", log_end=log_end, **change) for change in changes]
+                events += [
+                    GroupEvent(time_ns, f"broker-{broker.node_id}", log_end=log_end, **change) for change in changes
+                ]
 
     def observe_member(self, client: Consumer, now_ns: Callable[[], int]) -> None:
         """Observe this consumer from now on. Call this after its start."""
@@ -154,7 +156,7 @@ class GroupsTrace:
         waiting: list[ConsumerEvent] = []
 
         def note(action: str, **details: Any) -> None:
-            events.append(Event(now_ns(), client.client_id, action, membership.member_id, **details))
+            events.append(GroupEvent(now_ns(), client.client_id, action, membership.member_id, **details))
 
         def look() -> None:
             for event in real_take():
@@ -188,7 +190,7 @@ class GroupsTrace:
 
     def document(self, kept: Kept) -> list[dict[str, Any]]:
         """Return the lines of the trace, or none if no group has committed anything."""
-        lanes: list[tuple[int, TopicPartition, list[Event]]] = []
+        lanes: list[tuple[int, TopicPartition, list[GroupEvent]]] = []
         for events in self._groups.values():
             happened = [event for event in events if event.log_end is None or kept(event.log_end)]
             partitions = {at: None for event in happened if event.action == "commit" for at in event.offsets}
@@ -213,7 +215,7 @@ class GroupsTrace:
         return [{"model": "groups", "bounds": bounds}, *lines]
 
 
-def _selected(at: TopicPartition, events: list[Event]) -> list[int]:
+def _selected(at: TopicPartition, events: list[GroupEvent]) -> list[int]:
     """The offsets of the records that the trace has: the last committed one at each change of the group, and a sample."""
     needed: set[int] = set()
     others: set[int] = set()
@@ -231,7 +233,7 @@ def _selected(at: TopicPartition, events: list[Event]) -> list[int]:
 class _Writer:
     """Turns the events of a group into events of the model, for one partition."""
 
-    def __init__(self, at: TopicPartition, events: list[Event]) -> None:
+    def __init__(self, at: TopicPartition, events: list[GroupEvent]) -> None:
         self.selected = _selected(at, events)
         self.generations: dict[int, int] = {}
         """Generation -> its number in the trace. A generation without an owner of the partition has none."""
@@ -268,7 +270,7 @@ class _Writer:
         """The number of a generation. If it is not in the trace, this is the next one, which has not begun."""
         return self.generations.get(generation, len(self.generations))
 
-    def lines(self, events: list[Event]) -> Iterator[dict[str, Any]]:
+    def lines(self, events: list[GroupEvent]) -> Iterator[dict[str, Any]]:
         """The lines of the trace."""
         for place, event in enumerate(events):
             if event.action == "begin":
@@ -279,7 +281,7 @@ class _Writer:
             for line in getattr(self, f"_{event.action}")(event):
                 yield {**line, "node": event.node, "time": event.time_ns}
 
-    def _with_absent(self, event: Event, later: list[Event]) -> Event:
+    def _with_absent(self, event: GroupEvent, later: list[GroupEvent]) -> GroupEvent:
         """The list of an absent member is that of an earlier join. Replace it by what the member really keeps."""
         listed, absent = dict(event.listed), set()
         for name in event.assigned:
@@ -291,7 +293,7 @@ class _Writer:
                     absent.add(name)
         return attrs.evolve(event, listed=listed, absent=frozenset(absent))
 
-    def _continues(self, name: str, later: list[Event]) -> bool:
+    def _continues(self, name: str, later: list[GroupEvent]) -> bool:
         """Whether the member still has the partition when it gets its next assignment."""
         clients = [client for client, owner in self._owners.items() if owner == name]
         for event in later:
@@ -301,7 +303,7 @@ class _Writer:
                 return event.action == "sync" and event.member == name
         return False
 
-    def _begin(self, event: Event) -> Iterator[dict[str, Any]]:
+    def _begin(self, event: GroupEvent) -> Iterator[dict[str, Any]]:
         at = self._at
         if not any(at in held for held in (*event.assigned.values(), *event.listed.values())):
             return
@@ -335,7 +337,7 @@ class _Writer:
         rows = [[number, 0]] if self._at in listed else []
         return {"action": action, "values": {role: number}, "state": {"listed": {"of": [number], "rows": rows}}}
 
-    def _replace(self, event: Event) -> Iterator[dict[str, Any]]:
+    def _replace(self, event: GroupEvent) -> Iterator[dict[str, Any]]:
         if event.generation not in self.generations:
             return
         old = [name for name in self._members if name not in event.assigned]
@@ -349,12 +351,12 @@ class _Writer:
         self._ids[new] = values["new"]
         return {"action": "replace_static_member", "values": values}
 
-    def _empty(self, _: Event) -> Iterator[dict[str, Any]]:
+    def _empty(self, _: GroupEvent) -> Iterator[dict[str, Any]]:
         for name in self._members:
             yield {"action": "expire_session", "values": {"silent": self._ids[name]}}
         self._members = []
 
-    def _commit(self, event: Event) -> Iterator[dict[str, Any]]:
+    def _commit(self, event: GroupEvent) -> Iterator[dict[str, Any]]:
         end = bisect_left(self.selected, event.offsets.get(self._at, 0))
         if end:
             key = event.member, event.generation, event.offsets[self._at]
@@ -362,13 +364,13 @@ class _Writer:
             values = {"owner": owner, "of": self._number(event.generation), "partition": 0, "offset": end - 1}
             yield {"action": "commit_offset", "values": values}
 
-    def _expire(self, event: Event) -> Iterator[dict[str, Any]]:
+    def _expire(self, event: GroupEvent) -> Iterator[dict[str, Any]]:
         if self._at in event.offsets:
             yield {"action": "expire_offset", "values": {"partition": 0}}
 
     # clients
 
-    def _sync(self, event: Event) -> Iterator[dict[str, Any]]:
+    def _sync(self, event: GroupEvent) -> Iterator[dict[str, Any]]:
         holds = self._at in event.offsets
         name, generation = event.member, event.generation
         if generation not in self.generations:
@@ -389,12 +391,12 @@ class _Writer:
         values = {"learning": number, "new": self.generations[generation]}
         yield {"action": "sync", "values": values, "state": {"owns": {"of": [number], "rows": rows}}}
 
-    def _revoke(self, event: Event) -> Iterator[dict[str, Any]]:
+    def _revoke(self, event: GroupEvent) -> Iterator[dict[str, Any]]:
         if self._at in event.offsets:
             self._owners.pop(event.node, None)
         yield from ()
 
-    def _poll(self, event: Event) -> Iterator[dict[str, Any]]:
+    def _poll(self, event: GroupEvent) -> Iterator[dict[str, Any]]:
         name = self._owners.get(event.node)
         if name is None or self._at not in event.offsets:
             return
@@ -407,7 +409,7 @@ class _Writer:
             yield {"action": "poll", "values": values}
             yield {"action": "process", "values": values}
 
-    def _send(self, event: Event) -> Iterator[dict[str, Any]]:
+    def _send(self, event: GroupEvent) -> Iterator[dict[str, Any]]:
         offset = event.offsets.get(self._at, 0)
         key = event.member, event.generation, offset
         end = bisect_left(self.selected, offset)

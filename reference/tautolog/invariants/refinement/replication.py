@@ -69,7 +69,7 @@ class Event:
 
 
 @attrs.define(eq=False)
-class Replica:
+class KnownReplica:
     """The last observed state of one replica."""
 
     partition: Partition | None = None
@@ -100,7 +100,7 @@ class ReplicationTrace:
     def __init__(self, topic: str, index: int) -> None:
         self._topic, self._index = topic, index
         self._topic_id = b""
-        self._replicas: dict[int, Replica] = {}
+        self._replicas: dict[int, KnownReplica] = {}
         self._metadata_end = 0
         self._ended = False
         self._shortened = ""
@@ -133,7 +133,7 @@ class ReplicationTrace:
         """Note what a step of this broker has changed in its replica."""
         if self._ended:
             return
-        known = self._replicas.setdefault(node_id, Replica())
+        known = self._replicas.setdefault(node_id, KnownReplica())
         if known.partition is not partition:
             known.partition = partition
             known.proposal, known.high_watermark = None, partition.high_watermark
@@ -156,7 +156,7 @@ class ReplicationTrace:
             note("learn")
         self._observe_log(known, partition, note)
 
-    def _observe_log(self, known: Replica, partition: Partition, note: Any) -> None:
+    def _observe_log(self, known: KnownReplica, partition: Partition, note: Any) -> None:
         log = partition.log
         if log.end_offset != known.end_offset:
             if known.has_lost and partition.leads:
@@ -189,7 +189,7 @@ class ReplicationTrace:
             note("propose", members=proposal)
         known.proposal = proposal
 
-    def _forget(self, known: Replica, partition: Partition) -> None:
+    def _forget(self, known: KnownReplica, partition: Partition) -> None:
         """Remove the last records of this replica that are not on its disk. Nobody has counted them.
 
         Records that a follower has fetched stay in the trace, until this replica follows the next leader.
@@ -349,7 +349,7 @@ class ReplicationTrace:
         The controller cannot know whether it has lost records. In the model it always loses one, and fetches it again. But the
         last known leader is elected if ISR and ELR are empty, so its restart is a clean one in the model.
         """
-        replica = self._replicas.setdefault(node_id, Replica())
+        replica = self._replicas.setdefault(node_id, KnownReplica())
         if not replica.end_offset or (not self._isr and node_id == self._last_leader):
             self._spared.add(node_id)
             return

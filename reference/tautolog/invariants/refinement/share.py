@@ -17,7 +17,7 @@ from functools import lru_cache
 from typing import Any, Final, NamedTuple
 
 from tautolog.core.share.batches import Batch, RecordState, Stored
-from tautolog.core.share.in_flight import Acknowledged, Answer, Changes, InFlight, Request
+from tautolog.core.share.in_flight import Acknowledged, AcknowledgeType, AcquireLimits, InFlight, StateChanges
 from tautolog.core.share.leader import SharePartition
 from tautolog.core.share.records import Key
 from tautolog.invariants.refinement.lines import Line, shortened
@@ -31,7 +31,7 @@ MOST_RECORDS: Final = 8
 """The number of records in a trace file, so that a check takes a second."""
 
 
-class Event(NamedTuple):
+class ShareEvent(NamedTuple):
     """A step of a leader with one record. `write` is the number of the write that has the new state, `batch`."""
 
     order: int
@@ -55,7 +55,7 @@ class Term:
         self.fences = True
         """Whether the share coordinator has taken over the leader epoch of the read."""
         self.began_ns = now_ns()
-        self.events: dict[int, list[Event]] = {}
+        self.events: dict[int, list[ShareEvent]] = {}
         self.unconfirmed: set[int] = set()
         """The writes without a successful answer."""
         self._records = records
@@ -79,14 +79,14 @@ class Term:
 
     def _note(self, offset: int, action: str, *details: Any) -> None:
         self._order += 1
-        self.events.setdefault(offset, []).append(Event(self._order, self._now_ns(), action, *details))
+        self.events.setdefault(offset, []).append(ShareEvent(self._order, self._now_ns(), action, *details))
 
     def _advanced(self) -> None:
         for offset in range(self._start_offset, self._records.start_offset):
             self._note(offset, "advance_start_offset")
         self._start_offset = self._records.start_offset
 
-    def _acquire(self, acquire: Callable[..., list[Batch]], request: Request, *others: Any) -> list[Batch]:
+    def _acquire(self, acquire: Callable[..., list[Batch]], request: AcquireLimits, *others: Any) -> list[Batch]:
         acquired = acquire(request, *others)
         for offset, batch in _each(acquired):
             self._note(offset, "acquire", request.member_id, batch)
@@ -97,25 +97,25 @@ class Term:
         self, acknowledge: Callable[..., Any], member: str, batches: Sequence[Acknowledged], now_ms: int
     ) -> Any:
         changes = acknowledge(member, batches, now_ms)
-        if isinstance(changes, Changes):
+        if isinstance(changes, StateChanges):
             answers = {first + at: answer for first, _, given in batches for at, answer in enumerate(given)}
             self._acknowledged[changes.number] = changes.batches
-            self._changed(changes, lambda offset: Answer(answers[offset]).name.lower(), member)
+            self._changed(changes, lambda offset: AcknowledgeType(answers[offset]).name.lower(), member)
         return changes
 
-    def _expire(self, expire: Callable[..., Changes], now_ms: int) -> Changes:
+    def _expire(self, expire: Callable[..., StateChanges], now_ms: int) -> StateChanges:
         return self._changed(expire(now_ms), lambda _: "expire_lock", None)
 
-    def _end_session(self, end_session: Callable[..., Changes], member: str) -> Changes:
+    def _end_session(self, end_session: Callable[..., StateChanges], member: str) -> StateChanges:
         return self._changed(end_session(member), lambda _: "end_session", member)
 
-    def _archive(self, archive: Callable[..., Changes], *arguments: Any) -> Changes:
+    def _archive(self, archive: Callable[..., StateChanges], *arguments: Any) -> StateChanges:
         changes = archive(*arguments)
         self.unconfirmed.add(changes.number)
         self._advanced()
         return changes
 
-    def _changed(self, changes: Changes, action: Callable[[int], str], member: str | None) -> Changes:
+    def _changed(self, changes: StateChanges, action: Callable[[int], str], member: str | None) -> StateChanges:
         for offset, batch in _each(changes.batches):
             self.unconfirmed.add(changes.number)
             self._note(offset, action(offset), member, batch, changes.number)
@@ -203,7 +203,7 @@ def _offsets(terms: list[Term]) -> list[int]:
     return sorted({offset for term in terms for offset in term.events})
 
 
-def _steps(term: Term, following: Term | None, offset: int) -> Iterator[tuple[Event, str]]:
+def _steps(term: Term, following: Term | None, offset: int) -> Iterator[tuple[ShareEvent, str]]:
     """The actions of the model for the events of one record in one term."""
     read = 0 if following is None else following.deliveries(offset)
     events = term.events.get(offset, [])

@@ -15,7 +15,7 @@ from typing import Any, Final
 
 import attrs
 
-from tautolog.core.disk_state import Kind
+from tautolog.core.disk_state import DiskProblemKind
 from tautolog.core.metadata.disks import is_offline
 from tautolog.core.metadata.image import Image
 from tautolog.core.partition.partition import Partition
@@ -112,7 +112,7 @@ class Disks(Rule):
             node.fail(f"the broker does not notice that its disk {what}", Guarantee.PROGRESS)
         if problem is not None and state == "good" and rounds > 2 * GOOD_ROUNDS[1]:
             node.fail(f"the disk works, but the broker still says: {problem.text}", Guarantee.PROGRESS)
-        if problem is not None and problem.kind is Kind.FAILING:
+        if problem is not None and problem.kind is DiskProblemKind.FAILING:
             node.fail(f"a few refused calls count as a failed disk: {problem.text}", Guarantee.PROGRESS)
 
 

@@ -7,7 +7,7 @@ from __future__ import annotations
 
 from copy import copy
 
-from tautolog.core.metadata.image import Partition
+from tautolog.core.metadata.image import PartitionImage
 from tautolog.invariants.observer import Node
 from tautolog.protocol.errors import ErrorCode
 from tautolog.protocol.messages.alter_partition import (
@@ -19,7 +19,7 @@ from tautolog.protocol.messages.alter_partition import (
 from tautolog.sim.guarantees import Guarantee
 
 
-class Proposals:
+class ProposalCheck:
     """One AlterPartition request. Create it before the controller handles the request."""
 
     def __init__(self, node: Node, body: AlterPartitionRequest) -> None:
@@ -56,8 +56,8 @@ class Proposals:
         self,
         data: AlterPartitionRequestPartitionData,
         result: AlterPartitionResponsePartitionData,
-        old: Partition,
-        new: Partition,
+        old: PartitionImage,
+        new: PartitionImage,
     ) -> str | None:
         sent = self._body.broker_id, data.leader_epoch, data.partition_epoch
         is_current = sent == (old.leader, old.leader_epoch, old.partition_epoch)
@@ -84,7 +84,7 @@ class Proposals:
             return "the answer to a proposal has another state than the controller"
         return None
 
-    def _wrong_member(self, data: AlterPartitionRequestPartitionData, old: Partition) -> str | None:
+    def _wrong_member(self, data: AlterPartitionRequestPartitionData, old: PartitionImage) -> str | None:
         ids = [one.broker_id for one in data.new_isr_with_epochs]
         if old.leader not in ids or len(set(ids)) < len(ids) or not set(ids) <= set(old.replicas):
             return f"{ids} are not the leader and other replicas"

@@ -21,7 +21,7 @@ from typing import Any, Final
 
 import attrs
 
-from tautolog.core.groups.epoch_records import EpochKey, Kind
+from tautolog.core.groups.epoch_records import EpochKey, RecordKind
 from tautolog.core.groups.loading import read_key as read_group_key
 from tautolog.core.groups.records import GroupKey
 from tautolog.core.metadata.names import OFFSETS_TOPIC, TRANSACTIONS_TOPIC
@@ -114,7 +114,7 @@ class FatalErrors(Rule):
             self._changed(replica.node, entry.records[0])
         elif topic == OFFSETS_TOPIC and not entry.batch.is_control:
             for key in (read_group_key(one.key) for one in entry.records if one.key and one.value is None):
-                if isinstance(key, GroupKey) or (isinstance(key, EpochKey) and key.kind is Kind.EPOCH):
+                if isinstance(key, GroupKey) or (isinstance(key, EpochKey) and key.kind is RecordKind.EPOCH):
                     self._removed_groups.add(key.group_id)
         elif entry.batch.base_sequence >= 0:
             self._numbered(replica, entry.batch)

@@ -26,7 +26,7 @@ from threading import Thread
 from typing import Any, Final, NamedTuple, TypeVar
 
 from tautolog.core.broker import Broker
-from tautolog.core.disk_state import DiskProblem, Kind
+from tautolog.core.disk_state import DiskProblem, DiskProblemKind
 from tautolog.core.metadata import disks
 from tautolog.core.runtime.ports import Instant
 from tautolog.net.disk.reserve import ReservingStorage
@@ -171,10 +171,11 @@ class DiskProbe:
         hung = max((rounds for _, rounds in self._syncs.values()), default=0)
         known = self._broker.disk.problem
         # The sync that has begun a stall must end it, even if small writes work meanwhile.
-        if self._silent < ROUNDS and hung < ROUNDS * (1 if known and known.kind is Kind.STALLED else HUNG):
+        if self._silent < ROUNDS and hung < ROUNDS * (1 if known and known.kind is DiskProblemKind.STALLED else HUNG):
             return None
         return DiskProblem(
-            Kind.STALLED, f"the disk has not finished a sync for {max(self._silent, hung) * self._round_s:.0f} s"
+            DiskProblemKind.STALLED,
+            f"the disk has not finished a sync for {max(self._silent, hung) * self._round_s:.0f} s",
         )
 
     def _refusal(self) -> DiskProblem | None:
@@ -182,17 +183,19 @@ class DiskProbe:
         refusal, storage.refusal = storage.refusal, None
         error = self._errors[-1] if self._errors else None
         if error is not None and error.errno not in FULL and (len(self._errors) > 1 or known is not None):
-            return DiskProblem(Kind.FAILING, f"the data directory cannot be written: {error.strerror or error}")
-        was_full = known is not None and known.kind is Kind.FULL
+            return DiskProblem(
+                DiskProblemKind.FAILING, f"the data directory cannot be written: {error.strerror or error}"
+            )
+        was_full = known is not None and known.kind is DiskProblemKind.FULL
         needed = storage.missing_bytes + (space.ample_bytes if was_full else space.least_bytes)
         if space.size_bytes and space.free_bytes < needed:
             wanted = storage.missing_bytes + space.ample_bytes
             return DiskProblem(
-                Kind.FULL, f"the disk is full: {space.free_bytes} bytes are free, and {wanted} are needed"
+                DiskProblemKind.FULL, f"the disk is full: {space.free_bytes} bytes are free, and {wanted} are needed"
             )
         if error is not None and error.errno in FULL:
-            return DiskProblem(Kind.FULL, f"the disk is full: {error.strerror}")
-        return None if refusal is None else DiskProblem(Kind.FULL, f"the disk is full: {refusal}")
+            return DiskProblem(DiskProblemKind.FULL, f"the disk is full: {error.strerror}")
+        return None if refusal is None else DiskProblem(DiskProblemKind.FULL, f"the disk is full: {refusal}")
 
     def _decide(self, found: DiskProblem | None) -> None:
         known = self._broker.disk.problem

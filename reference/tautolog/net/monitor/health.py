@@ -14,10 +14,14 @@ from tautolog.core.configs.definitions import Resource
 from tautolog.core.configs.throttles import RATES
 from tautolog.core.metadata import names
 from tautolog.core.quorum.follower import Follower
-from tautolog.core.quorum.standing import Quorum, State, of_answer
+from tautolog.core.quorum.standing import FollowingState, QuorumStanding, of_answer
 from tautolog.core.runtime.problems import SEVERITIES as OWN_SEVERITIES
 
-_OF_VOTERS: Final = {State.NEW_DISK: "voter-disk-replaced", State.SILENT: "voter-silent", State.BEHIND: "voter-behind"}
+_OF_VOTERS: Final = {
+    FollowingState.NEW_DISK: "voter-disk-replaced",
+    FollowingState.SILENT: "voter-silent",
+    FollowingState.BEHIND: "voter-behind",
+}
 _ERRORS: Final = "no-controller", *_OF_VOTERS.values(), "broker-down", "no-leader", "under-min-isr", "under-replicated"
 _WARNINGS: Final = "two-voters", "moving", "throttle-left", "few-internal-replicas"
 SEVERITIES: Final = dict.fromkeys(_ERRORS, "error") | dict.fromkeys(_WARNINGS, "warning") | OWN_SEVERITIES
@@ -40,7 +44,7 @@ def why_not_ready(broker: Broker) -> str | None:
     return None if own is not None and own.active else "the broker is fenced"
 
 
-def quorum(broker: Broker) -> Quorum | None:
+def quorum(broker: Broker) -> QuorumStanding | None:
     """Return the quorum if this node is the active controller."""
     return None if broker.quorum.leader is None else of_answer(broker.quorum.describe(), _running(broker))
 

@@ -11,7 +11,7 @@ from struct import pack
 from typing import Final, NamedTuple
 
 from tautolog.core.groups.classic.subscription import NO_USER_DATA, pack_partitions, read_partitions
-from tautolog.core.groups.reader import Reader
+from tautolog.core.groups.reader import FieldReader
 from tautolog.core.groups.records import pack_string
 from tautolog.protocol.messages._base import Buffer
 from tautolog.protocol.topic_partition import TopicPartition
@@ -38,7 +38,7 @@ def write_subscription(subscription: Subscription) -> bytes:
 
 def read_subscription(data: Buffer) -> Subscription:
     """Decode the metadata of a member, in any version."""
-    reader = Reader(data)
+    reader = FieldReader(data)
     version = reader.version()
     topics = [reader.string() for _ in range(reader.count())]
     reader.user_data()

@@ -13,7 +13,7 @@ from typing import Any, Final, NamedTuple, TypeAlias
 import attrs
 
 from tautolog.core.runtime.ports import Chance, Instant
-from tautolog.core.share.in_flight import Answer
+from tautolog.core.share.in_flight import AcknowledgeType
 from tautolog.core.share.sessions import FINAL_EPOCH, INITIAL_EPOCH
 from tautolog.protocol.errors import ErrorCode
 from tautolog.protocol.messages import share_acknowledge as acknowledging
@@ -28,7 +28,7 @@ from tautolog.sim.clients.link import Destination, Failure, Outcome
 
 MAX_WAIT_MS: Final = 500
 
-Answers: TypeAlias = dict[int, dict[int, Answer]]
+Answers: TypeAlias = dict[int, dict[int, AcknowledgeType]]
 """Partition -> offset -> answer."""
 
 
@@ -48,7 +48,7 @@ class Sent(NamedTuple):
     answers: Answers
 
 
-class Ended(NamedTuple):
+class RequestEnded(NamedTuple):
     """A request has ended. `outcome` is `ok`, `fail` or `info`, and `answered` has this for the answers of each partition."""
 
     sent: Sent
@@ -67,7 +67,7 @@ class _Session:
 
     @property
     def renews(self) -> bool:
-        return any(Answer.RENEW in answers.values() for answers in self.answers.values())
+        return any(AcknowledgeType.RENEW in answers.values() for answers in self.answers.values())
 
 
 class ShareConsumer(ClusterClient):
@@ -94,9 +94,9 @@ class ShareConsumer(ClusterClient):
         self._member_epoch = 0
         self._assigned: list[int] = []
         self._sessions: dict[Destination, _Session] = {}
-        self._events: list[Sent | Ended] = []
+        self._events: list[Sent | RequestEnded] = []
 
-    def take(self) -> list[Sent | Ended]:
+    def take(self) -> list[Sent | RequestEnded]:
         """The events since the last time, in order."""
         events, self._events = self._events, []
         return events
@@ -114,7 +114,7 @@ class ShareConsumer(ClusterClient):
             elif not session.busy:
                 self._fetch(session, wanted)
 
-    def answer(self, acquired: Acquired, answer: Answer) -> None:
+    def answer(self, acquired: Acquired, answer: AcknowledgeType) -> None:
         """Answer for a record. The next request to its broker has the answer."""
         record = acquired.record
         self._sessions[acquired.broker].answers.setdefault(record.partition, {})[record.offset] = answer
@@ -224,11 +224,11 @@ class ShareConsumer(ClusterClient):
         if isinstance(outcome, Failure) or outcome.error_code or (sent.partitions and _is_damaged(outcome)):
             session.epoch = INITIAL_EPOCH
             word = "fail" if isinstance(outcome, Failure) and not outcome.sent else "info"
-            self._events.append(Ended(sent, word, [], dict.fromkeys(sent.answers, word)))
+            self._events.append(RequestEnded(sent, word, [], dict.fromkeys(sent.answers, word)))
             self.refresh_soon()
             return
         session.epoch += 1
-        ended = Ended(sent, "ok", [], {})
+        ended = RequestEnded(sent, "ok", [], {})
         for part in (part for topic in outcome.responses for part in topic.partitions):
             error = part.acknowledge_error_code if sent.partitions else part.error_code
             ended.answered[part.partition_index] = _OUTCOMES.get(error, "info")
@@ -259,7 +259,7 @@ def _is_damaged(answer: fetching.ShareFetchResponse) -> bool:
     return not all(check(records, batch.position, batch) for records in parts for batch in batches(records))
 
 
-def _batches(answers: dict[int, Answer]) -> list[tuple[int, int, list[int]]]:
+def _batches(answers: dict[int, AcknowledgeType]) -> list[tuple[int, int, list[int]]]:
     """The first offset, the last offset and the answers of neighbouring records."""
     found: list[tuple[int, int, list[int]]] = []
     for offset, answer in sorted(answers.items()):

@@ -57,7 +57,7 @@ def callee_of(call: Call) -> int:
     return int(call.to[0].rpartition("-")[2])
 
 
-class Network(Protocol):
+class SteppedNetwork(Protocol):
     """Each call gets one outcome, unless its sender ends."""
 
     def carry(self, sender: SteppedProcess, call: Call) -> None:
@@ -237,7 +237,7 @@ class SteppedCluster:
         ids: Iterable[int],
         settings: Mapping[str, str] | None = None,
         *,
-        network: Callable[[SteppedCluster], Network],
+        network: Callable[[SteppedCluster], SteppedNetwork],
         without: frozenset[Protection] = frozenset(),
         synced: bool = False,
         process: Callable[[SteppedCluster, int], SteppedProcess] = SteppedProcess,

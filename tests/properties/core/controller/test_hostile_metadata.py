@@ -7,7 +7,7 @@ from hypothesis import given, settings
 from support.whole_broker import WholeBroker
 from tautolog.core.configs import definitions
 from tautolog.core.configs.definitions import BadValue
-from tautolog.core.controller.config_changes import Change, Operation, set_on
+from tautolog.core.controller.config_changes import Change, ConfigOperation, set_on
 from tautolog.core.metadata.names import problem
 from tautolog.core.metadata.records import (
     ClientQuotaRecord,
@@ -228,7 +228,7 @@ def test_any_config_change_is_applied_or_refused(kind, configs):
         assert kept == {}
         assert refusal.message
     else:
-        assert all(kept[change.name] == change.value for change in changes if change.operation == Operation.SET)
+        assert all(kept[change.name] == change.value for change in changes if change.operation == ConfigOperation.SET)
         assert describe_all(world)
 
 

@@ -10,7 +10,7 @@ from hypothesis.stateful import RuleBasedStateMachine, initialize, invariant, ru
 
 from support.whole_broker import WholeBroker
 from tautolog.core.configs.definitions import Resource
-from tautolog.core.controller.config_changes import Change, Operation
+from tautolog.core.controller.config_changes import Change, ConfigOperation
 from tautolog.core.runtime.ports import StorageError
 from tautolog.protocol.errors import ErrorCode
 from tautolog.protocol.messages.create_partitions import CreatePartitionsTopic
@@ -92,7 +92,7 @@ class Metadata(RuleBasedStateMachine):
         value=st.sampled_from(["5", "x", None]),
     )
     def configure_topic(self, name, config, value):
-        operation = Operation.DELETE if value is None else Operation.SET
+        operation = ConfigOperation.DELETE if value is None else ConfigOperation.SET
         refusal = self.controller.alter_configs(Resource.TOPIC, name, [Change(config, operation, value)])
         if refusal is not None:
             self.succeeded(refusal)
@@ -104,7 +104,7 @@ class Metadata(RuleBasedStateMachine):
     @rule(kind=KINDS, value=VALUES)
     def configure(self, kind, value):
         kind, resource, config = kind
-        operation = Operation.DELETE if value is None else Operation.SET
+        operation = ConfigOperation.DELETE if value is None else ConfigOperation.SET
         refusal = self.controller.alter_configs(kind, resource, [Change(config, operation, value)])
         if refusal is not None:
             self.succeeded(refusal)

@@ -5,7 +5,7 @@ from __future__ import annotations
 import pytest
 
 from support.cluster_world import ClusterWorld
-from tautolog.core.controller.recovery import NotRecoverable, Recovery
+from tautolog.core.controller.recovery import ClusterRecovery, NotRecoverable
 from tautolog.core.quorum.voter_changes import remove_voter
 from tautolog.core.runtime.ports import DiskGivenUpError
 from tautolog.core.runtime.runtime import Runtime
@@ -35,7 +35,7 @@ def recovery(world, node_id, lost):
     for process in world.processes.values():
         process.kill()
     process = world.processes[node_id]
-    return Recovery(Runtime(process.disk, world.stream), node_id, process.directory_id, lost)
+    return ClusterRecovery(Runtime(process.disk, world.stream), node_id, process.directory_id, lost)
 
 
 def all_vote(world):

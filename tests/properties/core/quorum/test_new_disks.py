@@ -73,7 +73,7 @@ def test_there_is_no_spare_voter_until_the_new_vote_is_committed():
         if quorum.log.voters.at(quorum.high_watermark).has(replaced.node_id, replaced.directory_id):
             return True
         found = described(world)
-        assert (found.spare, found.voters[replaced.node_id].state) == (0, standing.State.NEW_DISK)
+        assert (found.spare, found.voters[replaced.node_id].state) == (0, standing.FollowingState.NEW_DISK)
         disks = found.voters[replaced.node_id].directory_id, found.observers[replaced.node_id].directory_id
         assert disks == (old, replaced.directory_id)
         return False

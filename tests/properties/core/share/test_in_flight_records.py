@@ -14,7 +14,7 @@ import pytest
 
 from tautolog.core.runtime.protections import Protection
 from tautolog.core.share.batches import FINISHED, RecordState, Stored, overlay
-from tautolog.core.share.in_flight import Acknowledged, Answer, InFlight, Limits, LogBatch, Request
+from tautolog.core.share.in_flight import Acknowledged, AcknowledgeType, AcquireLimits, InFlight, Limits, LogBatch
 from tautolog.protocol.errors import ErrorCode
 
 LOG = [LogBatch(0, 1), LogBatch(2, 2), LogBatch(3, 3, aborted=True), LogBatch(4, 5), LogBatch(6, 7)]
@@ -22,9 +22,9 @@ SIZE = 8
 ABORTED = {3}
 LIMITS = Limits(deliveries=2, lock_ms=100, records=6)
 OUTCOMES = {
-    Answer.ACCEPT: RecordState.ACKNOWLEDGED,
-    Answer.REJECT: RecordState.ARCHIVED,
-    Answer.GAP: RecordState.ARCHIVED,
+    AcknowledgeType.ACCEPT: RecordState.ACKNOWLEDGED,
+    AcknowledgeType.REJECT: RecordState.ARCHIVED,
+    AcknowledgeType.GAP: RecordState.ARCHIVED,
 }
 
 
@@ -63,11 +63,11 @@ class Records:
             case 0 | 1 | 2 | 3:
                 self.acquire(member, rng.randint(1, 4), rng.randint(1, 4), strict=rng.random() < 0.5)
             case 4:
-                answers = [rng.choice(list(Answer)) for _ in range(rng.randint(1, 3))]
+                answers = [rng.choice(list(AcknowledgeType)) for _ in range(rng.randint(1, 3))]
                 self.acknowledge(member, rng.randrange(SIZE), answers)
             case 5 | 6 | 7 | 8 if held:
                 run = rng.choice(held)
-                self.acknowledge(run.lock.member_id, run.first, [rng.choice(list(Answer))] * run.size)
+                self.acknowledge(run.lock.member_id, run.first, [rng.choice(list(AcknowledgeType))] * run.size)
             case 9 | 10 | 11 if self.writes:
                 self.settle(stored=rng.random() < 0.7, believed=rng.random() < 0.7)
             case 12 | 13:
@@ -89,7 +89,7 @@ class Records:
         free = [o for o, one in enumerate(self.model) if one.state is RecordState.AVAILABLE and not one.before]
         assert offset == min((o for o in free if o >= self.in_flight.start_offset), default=SIZE)
         log = [batch for batch in LOG if batch.last_offset >= offset]
-        acquired = self.in_flight.acquire(Request(member, count, size, strict), log, self.now_ms)
+        acquired = self.in_flight.acquire(AcquireLimits(member, count, size, strict), log, self.now_ms)
         taken = [o for batch in acquired for o in range(batch.first_offset, batch.last_offset + 1)]
         assert taken == sorted(set(taken))
         assert not strict or len(taken) <= count
@@ -117,7 +117,7 @@ class Records:
             return
         answered = {}
         for one, answer, o in named:
-            if answer is Answer.RENEW:
+            if answer is AcknowledgeType.RENEW:
                 one.lock = member, self.now_ms + LIMITS.lock_ms
                 continue
             one.before, answered[o] = one.lock, answer
@@ -192,7 +192,7 @@ class Records:
             self.expire(LIMITS.lock_ms)
             self.acquire("a", 4, 4, strict=False)
             for run in [run for run in self.in_flight.runs if run.lock]:
-                self.acknowledge("a", run.first, [Answer.ACCEPT] * run.size)
+                self.acknowledge("a", run.first, [AcknowledgeType.ACCEPT] * run.size)
         return self.in_flight.start_offset
 
 

@@ -10,7 +10,7 @@ from support.streams_members import StreamsMember, word_count
 from support.whole_broker import WholeBroker
 from tautolog.core.configs.definitions import Resource
 from tautolog.core.metadata.names import OFFSETS_TOPIC, SHARE_STATE_TOPIC, TRANSACTIONS_TOPIC
-from tautolog.core.share.in_flight import Answer
+from tautolog.core.share.in_flight import AcknowledgeType
 from tautolog.protocol.errors import ErrorCode
 from tautolog.protocol.messages import incremental_alter_configs as altering
 from tautolog.protocol.messages.consumer_group_heartbeat import ConsumerGroupHeartbeatRequest
@@ -215,7 +215,7 @@ def test_records_that_return_after_twenty_seconds(settings, own):
 @shows(("share.delivery.count.limit", 2, 5, 2), of="group")
 def test_deliveries_of_a_released_record(settings, own):
     member = share_member(settings, own)
-    return sum(member.answer((0, 0, Answer.RELEASE)) == 0 for _ in range(7) if member.fetch())
+    return sum(member.answer((0, 0, AcknowledgeType.RELEASE)) == 0 for _ in range(7) if member.fetch())
 
 
 @shows(("share.partition.max.record.locks", 100, 110, 100), of="group")
@@ -250,7 +250,7 @@ def test_records_of_an_open_transaction(settings, own):
 def test_renewal_of_a_lock(settings, own):
     member = share_member(settings, own)
     member.fetch()
-    return member.answer((0, 0, Answer.RENEW), renews=True)
+    return member.answer((0, 0, AcknowledgeType.RENEW), renews=True)
 
 
 @shows(("group.share.max.share.sessions", 1, 0, ErrorCode.SHARE_SESSION_LIMIT_REACHED))
@@ -263,7 +263,7 @@ def dead_letters(settings, own, topic="dlq.jobs", enabled="true"):
     world = member.shares.world
     world.controller.create_topic(topic, 1, {"errors.deadletterqueue.group.enable": enabled} if enabled else {})
     member.fetch()
-    member.answer((0, 0, Answer.REJECT))
+    member.answer((0, 0, AcknowledgeType.REJECT))
     return [record.value for record in world.broker.replicas.get(topic, 0).log.records(0)]
 
 

@@ -6,7 +6,7 @@ import pytest
 
 from support.cluster_world import ClusterWorld
 from tautolog.core.controller import elections
-from tautolog.core.metadata.image import Partition
+from tautolog.core.metadata.image import PartitionImage
 from tautolog.core.metadata.records import FeatureLevelRecord, ProducerIdsRecord
 from tautolog.core.quorum import snapshots
 from tautolog.core.quorum.member import TOPIC as METADATA
@@ -263,7 +263,7 @@ def test_controller_with_a_full_disk_resigns(monkeypatch):
 
 def test_last_replica_leads_again_after_a_reassignment_during_its_shutdown():
     """A broker that shuts down cannot be elected. So the partition loses its leader first, and its in-sync replica later."""
-    partition = Partition([2, 1], [1], -1, 1, 1)
+    partition = PartitionImage([2, 1], [1], -1, 1, 1)
     fenced = elections.elect(partition, elections.Rules(lambda _: False, 2), isr=[])
     assert elections.change_record(bytes(16), 0, partition, fenced).last_known_elr == [1]
 

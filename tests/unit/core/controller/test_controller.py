@@ -5,7 +5,7 @@ import pytest
 from support.whole_broker import WholeBroker
 from tautolog.core.configs.definitions import Resource
 from tautolog.core.controller import creation
-from tautolog.core.controller.config_changes import Change, Operation
+from tautolog.core.controller.config_changes import Change, ConfigOperation
 from tautolog.core.metadata.names import OFFSETS_TOPIC, SHARE_STATE_TOPIC, TRANSACTIONS_TOPIC
 from tautolog.core.metadata.records import PartitionRecord
 from tautolog.core.runtime.limits import SHIPPED
@@ -73,11 +73,13 @@ def test_restart_restores_the_metadata(world):
     controller.create_topic("c", 1, {"retention.ms": "1"})
     more(world, "a", 4)
     controller.delete_topic("b")
-    controller.alter_configs(Resource.TOPIC, "a", [Change("segment.ms", Operation.SET, "5")])
-    controller.alter_configs(Resource.TOPIC, "c", [Change("retention.ms", Operation.DELETE, None)])
-    controller.alter_configs(Resource.BROKER, "", [Change("log.retention.ms", Operation.SET, "7")])
-    controller.alter_configs(Resource.BROKER, "1", [Change("log.segment.bytes", Operation.SET, "1048577")])
-    controller.alter_configs(Resource.GROUP, "g", [Change("share.isolation.level", Operation.SET, "read_committed")])
+    controller.alter_configs(Resource.TOPIC, "a", [Change("segment.ms", ConfigOperation.SET, "5")])
+    controller.alter_configs(Resource.TOPIC, "c", [Change("retention.ms", ConfigOperation.DELETE, None)])
+    controller.alter_configs(Resource.BROKER, "", [Change("log.retention.ms", ConfigOperation.SET, "7")])
+    controller.alter_configs(Resource.BROKER, "1", [Change("log.segment.bytes", ConfigOperation.SET, "1048577")])
+    controller.alter_configs(
+        Resource.GROUP, "g", [Change("share.isolation.level", ConfigOperation.SET, "read_committed")]
+    )
     before = seen(world)
     assert [topic[0] for topic in before[0]] == ["a", "c"]
     world.restart()
@@ -140,9 +142,9 @@ def test_internal_segment_bytes_allows_small_segments(world):
 def test_config_changes_reach_the_logs(world):
     controller = world.controller
     controller.create_topic("orders", 2, {})
-    controller.alter_configs(Resource.TOPIC, "orders", [Change("retention.ms", Operation.SET, "5")])
+    controller.alter_configs(Resource.TOPIC, "orders", [Change("retention.ms", ConfigOperation.SET, "5")])
     assert [p.log.config.retention_ms for p in world.broker.replicas.of_topic("orders")] == [5, 5]
-    controller.alter_configs(Resource.BROKER, "", [Change("log.segment.bytes", Operation.SET, "2000000")])
+    controller.alter_configs(Resource.BROKER, "", [Change("log.segment.bytes", ConfigOperation.SET, "2000000")])
     assert [p.log.config.segment_bytes for p in world.broker.replicas.of_topic("orders")] == [2000000, 2000000]
 
 
@@ -154,7 +156,7 @@ def test_validate_only_changes_nothing(world):
     controller.create_topic("orders", 1, {})
     wish = [CreatePartitionsTopic("orders", 3, None)]
     assert controller.create_partitions(wish, validate_only=True) == [None]
-    change = [Change("retention.ms", Operation.SET, "5")]
+    change = [Change("retention.ms", ConfigOperation.SET, "5")]
     assert controller.alter_configs(Resource.TOPIC, "orders", change, validate_only=True) is None
     assert (len(controller.topics["orders"].partitions), controller.topics["orders"].configs) == (1, {})
 

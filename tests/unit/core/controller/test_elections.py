@@ -6,12 +6,12 @@ import pytest
 
 from tautolog.core.controller.elections import Outcome, Rules, change_record, elect
 from tautolog.core.metadata.doubts import Doubts, LostReplica
-from tautolog.core.metadata.image import Partition
+from tautolog.core.metadata.image import PartitionImage
 from tautolog.core.metadata.records import NO_LEADER
 
 
 def partition(leader=1, isr=(1, 2, 3), elr=(), last_known=()):
-    return Partition([1, 2, 3], list(isr), leader, 5, 7, elr=list(elr), last_known_elr=list(last_known))
+    return PartitionImage([1, 2, 3], list(isr), leader, 5, 7, elr=list(elr), last_known_elr=list(last_known))
 
 
 def rules(*alive, min_isr=2, **options):
@@ -83,6 +83,6 @@ def test_change_record_contains_only_changed_fields():
 
 def test_doubts_about_a_removed_replica_do_not_hold_up_the_one_that_stays():
     doubts = Doubts([LostReplica(2, bytes(16))], disputed=True)
-    waiting = Partition([1, 2], [], -1, 5, 7, last_known_elr=[1], adding=[2], doubts=doubts)
+    waiting = PartitionImage([1, 2], [], -1, 5, 7, last_known_elr=[1], adding=[2], doubts=doubts)
     by_logs = Rules(lambda _: True, 2, by_logs=True)
     assert (elect(waiting, by_logs).leader, elect(waiting, by_logs, replicas=[1]).leader) == (-1, 1)

@@ -5,7 +5,7 @@ import pytest
 from support.cluster_world import ClusterWorld
 from tautolog.core.controller.elections import Rules
 from tautolog.core.controller.partitions import _accepted
-from tautolog.core.metadata.image import Partition, Topic
+from tautolog.core.metadata.image import PartitionImage, Topic
 from tautolog.core.metadata.records import PartitionChangeRecord
 from tautolog.protocol.messages.broker_heartbeat import BrokerHeartbeatRequest
 
@@ -21,7 +21,7 @@ def test_late_heartbeat_does_not_unfence_a_broker_that_has_stopped():
 
 @pytest.mark.parametrize("unclean", [False, True])
 def test_last_replica_that_stops_still_leads_after_its_recovery(unclean):
-    topic = Topic("orders", b"1" * 16, [Partition([1, 2], [2], 2, 1, 3, recovering=True)], {}, internal=False)
+    topic = Topic("orders", b"1" * 16, [PartitionImage([1, 2], [2], 2, 1, 3, recovering=True)], {}, internal=False)
     rules = Rules(lambda node_id: node_id == 1, 1, unclean)
     change = _accepted(topic, 0, rules, [2], recovering=False)
     assert change == PartitionChangeRecord(0, topic.topic_id, leader_recovery_state=0)

@@ -6,7 +6,7 @@ import pytest
 
 from tautolog.core.groups.consumer.group import ConsumerGroup
 from tautolog.core.groups.epoch_member import Assignment, MemberState
-from tautolog.core.groups.epoch_records import EpochKey, Kind
+from tautolog.core.groups.epoch_records import EpochKey, RecordKind
 from tautolog.core.groups.loading import read_key
 from tautolog.protocol.records.errors import RecordsError
 
@@ -57,14 +57,14 @@ def test_records_are_read_and_written_as_in_kafka(key, value):
 def test_topics_of_an_expression_are_read():
     group = ConsumerGroup("keep")
     raw = bytes.fromhex("0000 03 0261 0262 0000000000000582 000001a2a951df89 00")
-    group.learn(EpochKey(Kind.MATCHES, "keep", "x.*t"), raw)
+    group.learn(EpochKey(RecordKind.MATCHES, "keep", "x.*t"), raw)
     assert group.matches == {"x.*t": ("a", "b")}
 
 
 def test_assignment_of_an_older_kafka_allows_commits_of_each_epoch():
     raw = bytes.fromhex(f"0000 00000004 00000003 00 02 {TOPIC} 02 00000001 00 01 00")
     group = ConsumerGroup("keep")
-    group.learn(EpochKey(Kind.ASSIGNMENT, "keep", "a"), raw)
+    group.learn(EpochKey(RecordKind.ASSIGNMENT, "keep", "a"), raw)
     place = bytes.fromhex(TOPIC), 1
     assert group.assignments["a"] == Assignment(4, 3, MemberState.STABLE, {place: 0})
     assert group.may_commit("a", 3, [place])

@@ -12,7 +12,7 @@ from hypothesis import strategies as st
 from support.group_transcript import subscription
 from tautolog.core.coordinator.journal import partition_of
 from tautolog.core.groups.classic.group import ClassicGroup, GroupState
-from tautolog.core.groups.classic.members import Member
+from tautolog.core.groups.classic.members import ClassicGroupMember
 from tautolog.core.groups.classic.records import group_value, read_group
 from tautolog.core.groups.classic.subscription import topics_of
 from tautolog.core.groups.group import CommittedOffset
@@ -85,7 +85,7 @@ def test_offsets_of_every_version_are_decoded(version, rest, expected):
 
 
 def member_of_kafka():
-    return Member(
+    return ClassicGroupMember(
         MEMBER_ID,
         "k",
         client_id="a",

@@ -8,11 +8,11 @@ from support.group_world import GroupWorld
 from support.share_states import ShareMember
 from tautolog.core.groups import assignors
 from tautolog.core.groups.classic.group import ClassicGroup
-from tautolog.core.groups.classic.members import Member, Parked
+from tautolog.core.groups.classic.members import ClassicGroupMember, Parked
 from tautolog.core.groups.epoch_member import Process, Subscription
 from tautolog.core.groups.streams import records as streams_records
 from tautolog.core.groups.streams.group import StreamsGroup
-from tautolog.core.groups.streams.tasks import Candidate, assign_tasks, task
+from tautolog.core.groups.streams.tasks import TaskCandidate, assign_tasks, task
 from tautolog.core.log.config import LogConfig
 from tautolog.core.runtime.limits import SHIPPED, NodeLimits
 from tautolog.protocol.errors import ErrorCode
@@ -131,7 +131,7 @@ def classic_joins(size):
     group = ClassicGroup("g")
     for number in range(size):
         timeouts = {"session_timeout_ms": 1, "rebalance_timeout_ms": 1}
-        group.add(Member(str(number), None, client_id="", client_host="", protocols=[], **timeouts), "x")
+        group.add(ClassicGroupMember(str(number), None, client_id="", client_host="", protocols=[], **timeouts), "x")
     for number, member in enumerate(group.members.values(), 1):
         member.join = Parked("g", number, 0)
         assert group.all_joined() == (number == size)
@@ -158,7 +158,7 @@ def streams_reconciliation(size):
 
 def standbys(size):
     members = {
-        str(number): Candidate(str(number // 2), frozenset([("zone", str(number % 3))])) for number in range(size)
+        str(number): TaskCandidate(str(number // 2), frozenset([("zone", str(number % 3))])) for number in range(size)
     }
     target = assign_tasks(members, [task("0", number) for number in range(size)], [], 1, {})
     assert sum(map(len, target.values())) == 2 * size

@@ -11,7 +11,7 @@ from support.share_states import ShareMember, described
 from support.whole_broker import WholeBroker
 from tautolog.core.groups.share.partitions import MOST_AWAITED
 from tautolog.core.metadata.names import OFFSETS_TOPIC
-from tautolog.core.share.in_flight import Answer
+from tautolog.core.share.in_flight import AcknowledgeType
 from tautolog.core.share.records import Key
 from tautolog.protocol.errors import ErrorCode
 from tautolog.protocol.messages import alter_share_group_offsets as altering
@@ -157,7 +157,7 @@ def test_late_write_does_not_undo_the_change_of_a_start_offset():
     member = Reader(shares, "m1")
     assert member.fetch() == [(2, b"c", 1)]
     world.ask(altered(GROUP, "orders", 0), 0)
-    assert member.answer((2, 2, Answer.ACCEPT)) == ErrorCode.FENCED_STATE_EPOCH
+    assert member.answer((2, 2, AcknowledgeType.ACCEPT)) == ErrorCode.FENCED_STATE_EPOCH
     assert shares.stored() == (0, [])
 
 

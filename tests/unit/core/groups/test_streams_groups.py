@@ -13,7 +13,7 @@ from support.streams_members import StreamsMember, word_count
 from tautolog.core.groups.epoch_records import encode_key
 from tautolog.core.groups.loading import read_key
 from tautolog.core.groups.streams.group import StreamsGroup
-from tautolog.core.groups.streams.tasks import STANDBY, Candidate, assign_tasks, task
+from tautolog.core.groups.streams.tasks import STANDBY, TaskCandidate, assign_tasks, task
 from tautolog.core.groups.streams.topology import StatusCode
 from tautolog.core.metadata.names import OFFSETS_TOPIC
 from tautolog.protocol.errors import ErrorCode
@@ -191,20 +191,24 @@ def test_error_about_the_longest_id_fits_into_its_answer():
 
 def test_task_goes_to_a_member_with_its_state():
     one, standby = task("0", 0), task("0", 0, STANDBY)
-    members = {"a": Candidate("a"), "b": Candidate("b", stored={one: 5}), "c": Candidate("c", stored={one: 9})}
+    members = {
+        "a": TaskCandidate("a"),
+        "b": TaskCandidate("b", stored={one: 5}),
+        "c": TaskCandidate("c", stored={one: 9}),
+    }
     for before, owner in (({"a": {standby}, "b": {one}}, "b"), ({"b": {standby}}, "b"), ({}, "c")):
         assert assign_tasks(members, [one], [], 0, before)[owner] == {one}
 
 
 def test_standby_task_prefers_another_zone():
-    members = {name: Candidate(name, frozenset([("zone", name[0])])) for name in ("a1", "a2", "b1")}
+    members = {name: TaskCandidate(name, frozenset([("zone", name[0])])) for name in ("a1", "a2", "b1")}
     assert assign_tasks(members, [task("0", 0)], [], 1, {})["b1"] == {task("0", 0, STANDBY)}
 
 
 def test_assignment_stays_if_nothing_changes():
     random = Random(0)
     for _ in range(200):
-        members = {str(number): Candidate(random.choice("abcd")) for number in range(random.randint(1, 7))}
+        members = {str(number): TaskCandidate(random.choice("abcd")) for number in range(random.randint(1, 7))}
         tasks = [[task(name, index) for index in range(random.randrange(12))] for name in "01"]
         assign = partial(assign_tasks, members, *tasks, random.randrange(3))
         target = assign({})

@@ -3,9 +3,9 @@
 import pytest
 
 from support.tiered_cluster import TieredCluster
-from tautolog.core.remote.place import Origin, Place
+from tautolog.core.remote.place import DirectoryPlace, Origin
 
-FIRST = Place(2, "alpha:/data", volume=77, device=8)
+FIRST = DirectoryPlace(2, "alpha:/data", volume=77, device=8)
 
 
 @pytest.mark.parametrize(

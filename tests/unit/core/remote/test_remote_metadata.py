@@ -8,7 +8,7 @@ from support.tiered_cluster import TIERED, TOPIC, TieredCluster, value_of
 from tautolog.core.configs import effective
 from tautolog.core.configs.broker import BrokerConfig
 from tautolog.core.controller import remote_logs
-from tautolog.core.controller.recovery import Recovery
+from tautolog.core.controller.recovery import ClusterRecovery
 from tautolog.core.metadata import data_version
 from tautolog.core.metadata.records import RegisterBrokerRecord, SupportedFeature
 from tautolog.core.remote import keys
@@ -166,7 +166,7 @@ def test_recovered_cluster_keeps_the_segments_that_it_has_forgotten(marked, know
     survivor.kill()
     for node_id in (2, 3):
         world.processes[node_id].replace_disk()
-    recovery = Recovery(Runtime(survivor.disk, world.stream), 1, survivor.directory_id, [2, 3])
+    recovery = ClusterRecovery(Runtime(survivor.disk, world.stream), 1, survivor.directory_id, [2, 3])
     assert recovery.tiered == [(TOPIC, 0)]
     recovery._image.partition(TOPIC, 0).remote = older
     recovery.write()
@@ -193,7 +193,7 @@ def test_recovery_that_forgets_the_tiering_of_a_topic_keeps_its_segments():
     survivor.kill()
     for node_id in (2, 3):
         world.processes[node_id].replace_disk()
-    recovery = Recovery(Runtime(survivor.disk, world.stream), 1, survivor.directory_id, [2, 3])
+    recovery = ClusterRecovery(Runtime(survivor.disk, world.stream), 1, survivor.directory_id, [2, 3])
     recovery._image.partition(TOPIC, 0).remote = RemoteLog()
     del recovery._image.topics[TOPIC].configs["remote.storage.enable"]
     recovery.write()

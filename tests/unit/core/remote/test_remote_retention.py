@@ -3,7 +3,7 @@
 import pytest
 
 from support.tiered_cluster import TOPIC, TieredCluster, value_of
-from tautolog.core.metadata.image import Partition
+from tautolog.core.metadata.image import PartitionImage
 from tautolog.core.remote import keys, removals
 from tautolog.core.remote.keys import UploadName
 from tautolog.core.remote.objects import decode_state
@@ -148,7 +148,7 @@ def test_next_leader_removes_late_objects_and_adds_missing_marks():
 )
 def test_garbage(base_offset, epoch, marked, unknown_below, garbage):
     segment = RemoteSegment(8, 20, 3, b"p" * 16, 1, 1, 1, 1, 0, 0, [EpochStart(3, 8)])
-    partition = Partition([1], [1], 1, 5, 0, remote=RemoteLog(10, [segment], 1, 2, unknown_below))
+    partition = PartitionImage([1], [1], 1, 5, 0, remote=RemoteLog(10, [segment], 1, 2, unknown_below))
     assert is_garbage(UploadName(base_offset, epoch, bytes(16)), partition, marked=marked) is garbage
     assert not is_garbage(keys.name_of(segment), partition, marked=False)
 

@@ -7,7 +7,7 @@ from support.share_members import GROUP, ShareMember, ShareWorld
 from support.stepper import WALL_MS
 from support.tiered_cluster import TieredCluster, value_of
 from tautolog.core.configs.definitions import Resource
-from tautolog.core.share.in_flight import Answer
+from tautolog.core.share.in_flight import AcknowledgeType
 from tautolog.protocol.messages.find_coordinator import FindCoordinatorRequest
 
 
@@ -26,7 +26,7 @@ def member_of(world, configs):
     return ShareMember(shares, "m1")
 
 
-def take_all(member, answer=Answer.ACCEPT, **fields):
+def take_all(member, answer=AcknowledgeType.ACCEPT, **fields):
     taken = []
     while acquired := member.fetch(max_wait_ms=500, **fields):
         taken += acquired
@@ -74,7 +74,7 @@ def test_dead_letters_have_copies_of_remote_records():
     member = member_of(world.only_remote(9), configs | {"share.auto.offset.reset": "earliest"})
     while (acquired := member.fetch(max_wait_ms=9000))[-1][0] < 9:
         assert acquired
-    assert member.answer((0, 9, Answer.REJECT)) == 0
+    assert member.answer((0, 9, AcknowledgeType.REJECT)) == 0
     world.run(20_000)
     letters = world.broker.replicas.get("dlq.events", 0).log.records(0)
     assert [letter.value for letter in letters] == [value_of(number) for number in range(10)]
@@ -90,5 +90,5 @@ def test_dead_letters_go_on_behind_a_marker_although_the_cache_holds_one_range()
     member = member_of(world.only_remote(6), configs)
     while (acquired := member.fetch(max_wait_ms=9000))[-1][0] < 9:
         assert acquired
-    assert member.answer((0, 0, Answer.ACCEPT), (1, 9, Answer.REJECT)) == 0
+    assert member.answer((0, 0, AcknowledgeType.ACCEPT), (1, 9, AcknowledgeType.REJECT)) == 0
     assert world.run(30_000, lambda: world.broker.replicas.get("dlq.events", 0).log.end_offset == 8)

@@ -5,12 +5,12 @@ import pytest
 from support.stepper import WALL_MS
 from support.tiered_cluster import TOPIC, TieredCluster, value_of
 from tautolog.common.steps import finish
-from tautolog.core.disk_state import DiskProblem, Kind
+from tautolog.core.disk_state import DiskProblem, DiskProblemKind
 from tautolog.core.log.aborted import Aborted
 from tautolog.core.log.producers import ProducerStates
 from tautolog.core.metadata.publisher import Metadata
 from tautolog.core.remote import keys, tiering, uploads
-from tautolog.core.remote.objects import State, decode_published, decode_state
+from tautolog.core.remote.objects import PartitionDescription, decode_published, decode_state
 from tautolog.core.runtime.node import StoreCall
 from tautolog.core.runtime.store_calls import Put
 from tautolog.protocol.errors import ErrorCode
@@ -38,7 +38,7 @@ def test_bucket_describes_the_partition():
     data, segments = world.store.data, world.partition.remote.segments
     assert [decode_published(data[keys.published_key(world.folder, one)]) for one in segments] == segments
     states = [decode_state(content) for key, content in data.items() if keys.state_of(key) is not None]
-    assert states == [State(TOPIC, 1, 1, world.broker.image.topics[TOPIC].configs, 0, 0, 6)]
+    assert states == [PartitionDescription(TOPIC, 1, 1, world.broker.image.topics[TOPIC].configs, 0, 0, 6)]
 
 
 def test_nothing_is_deleted_while_the_store_is_down():
@@ -218,7 +218,7 @@ def test_full_disk_gives_up_only_its_copies():
     world.uploaded(6)
     world.store.fails = lambda request: isinstance(request, Put)
     world.write(6)
-    world.processes[1].step(lambda _now: world.broker.disk.change(DiskProblem(Kind.FULL, "it is full")))
+    world.processes[1].step(lambda _now: world.broker.disk.change(DiskProblem(DiskProblemKind.FULL, "it is full")))
     world.run(50)
     assert (world.partition.log_start_offset, world.partition.log.start_offset) == (0, 6)
 
@@ -227,7 +227,7 @@ def test_full_disk_gives_up_only_its_copies():
 def test_full_disk_uploads_the_active_segment_unless_it_is_tiny(segment_bytes, uploaded):
     world = TieredCluster().create_tiered({"internal.segment.bytes": segment_bytes})
     world.write(2)
-    world.processes[1].step(lambda _now: world.broker.disk.change(DiskProblem(Kind.FULL, "it is full")))
+    world.processes[1].step(lambda _now: world.broker.disk.change(DiskProblem(DiskProblemKind.FULL, "it is full")))
     world.run(1000)
     assert (world.partition.log.start_offset, len(world.remote_values())) == (uploaded, uploaded)
 

@@ -6,7 +6,7 @@ from support.share_members import GROUP, ShareMember, ShareWorld
 from support.whole_broker import WholeBroker
 from tautolog.core.configs.definitions import Resource
 from tautolog.core.share import dead_letters
-from tautolog.core.share.in_flight import Answer
+from tautolog.core.share.in_flight import AcknowledgeType
 from tautolog.protocol.messages import incremental_alter_configs as altering
 from tautolog.protocol.records.errors import RecordsError
 from tautolog.protocol.records.record import batch_records, build
@@ -48,7 +48,10 @@ def wait(world, milliseconds):
 @pytest.mark.parametrize("largest", ["400", "600", "100000"])
 def test_each_rejected_record_gets_one_dead_letter_whatever_fits_into_a_batch(largest):
     world, member = member_with_records(ENABLED | {"max.message.bytes": largest})
-    assert member.answer((0, 0, Answer.REJECT), (1, 1, Answer.ACCEPT), (2, 4, Answer.REJECT)) == 0
+    assert (
+        member.answer((0, 0, AcknowledgeType.REJECT), (1, 1, AcknowledgeType.ACCEPT), (2, 4, AcknowledgeType.REJECT))
+        == 0
+    )
     assert letters(world) == b"acde"
 
 
@@ -63,7 +66,7 @@ def test_record_gets_a_dead_letter_when_its_last_lock_expires():
 
 def test_former_leader_writes_no_dead_letter():
     world, member = member_with_records(ENABLED, group_share_delivery_count_limit=2)
-    member.fetch((0, 4, Answer.RELEASE))
+    member.fetch((0, 4, AcknowledgeType.RELEASE))
     member.shares.stored(leader_epoch=7)
     wait(world, 31_000)
     assert letters(world) == b""
@@ -75,7 +78,7 @@ def test_dead_letter_is_written_after_a_failure(crashes, monkeypatch):
     partition = world.broker.replicas.get(TOPIC, 0)
     with monkeypatch.context() as patch:
         patch.setattr(type(partition), "has_quorum", lambda one: one is not partition)
-        assert member.answer((0, 0, Answer.REJECT), (1, 4, Answer.ACCEPT)) == 0
+        assert member.answer((0, 0, AcknowledgeType.REJECT), (1, 4, AcknowledgeType.ACCEPT)) == 0
         member.leave()
         wait(world, 3000)
     assert letters(world) == b""
@@ -90,14 +93,14 @@ def test_dead_letter_is_written_after_a_failure(crashes, monkeypatch):
 
 def test_broker_creates_the_topic_if_it_may():
     world, member = member_with_records(None, errors_deadletterqueue_auto_create_topics_enable="true")
-    member.answer((3, 3, Answer.REJECT))
+    member.answer((3, 3, AcknowledgeType.REJECT))
     assert letters(world) == b"d"
 
 
 @pytest.mark.parametrize("configs", [None, {}])
 def test_error_says_how_to_allow_dead_letters(configs):
     world, member = member_with_records(configs)
-    member.answer((0, 4, Answer.REJECT))
+    member.answer((0, 4, AcknowledgeType.REJECT))
     assert "orders-0 from offset 0 to 4 are not written to dlq.orders" in world.reports[-1]
     assert "errors.deadletterqueue.group.enable=true" in world.reports[-1]
 
@@ -105,7 +108,7 @@ def test_error_says_how_to_allow_dead_letters(configs):
 def test_dead_letters_need_their_feature_level():
     world, member = member_with_records(ENABLED)
     world.broker.image.features["share.version"] = 1
-    member.answer((0, 4, Answer.REJECT))
+    member.answer((0, 4, AcknowledgeType.REJECT))
     assert letters(world) == b""
 
 
@@ -121,7 +124,7 @@ def test_large_batch_is_decoded_only_up_to_the_last_rejected_record(monkeypatch)
             yield record
 
     monkeypatch.setattr(dead_letters, "batch_records", counting)
-    member.answer((6, 6, Answer.REJECT), (8, 9, Answer.REJECT))
+    member.answer((6, 6, AcknowledgeType.REJECT), (8, 9, AcknowledgeType.REJECT))
     assert (letters(world), decoded) == (b"6 8 9 ", [5, 6, 7, 8, 9, 10])
 
 
@@ -132,7 +135,7 @@ def test_unreadable_records_get_dead_letters_without_a_copy(monkeypatch):
 
     world, member = member_with_records(ENABLED)
     monkeypatch.setattr(dead_letters, "batch_records", only_the_first)
-    member.answer((0, 4, Answer.REJECT))
+    member.answer((0, 4, AcknowledgeType.REJECT))
     written = world.broker.replicas.get(TOPIC, 0).log.records(0)
     assert [record.value for record in written] == [b"a", None, None, b"d", None]
 
@@ -143,7 +146,7 @@ def test_dead_letter_waits_while_its_topic_refuses_the_timestamp(monkeypatch):
 
     world, member = member_with_records(ENABLED)
     monkeypatch.setattr(dead_letters, "build", two_hours_ahead)
-    member.answer((0, 0, Answer.REJECT))
+    member.answer((0, 0, AcknowledgeType.REJECT))
     assert "wait for dlq.orders: INVALID_TIMESTAMP" in world.reports[-1]
     configure(world, Resource.TOPIC, TOPIC, {"message.timestamp.type": "LogAppendTime"})
     wait(world, 3000)

@@ -15,7 +15,7 @@ from tautolog.core.runtime.node import Failure, FailureKind, Reply, Request
 from tautolog.core.runtime.ports import Instant
 from tautolog.core.runtime.runtime import Runtime
 from tautolog.core.share.batches import Batch, RecordState, Stored, overlay
-from tautolog.core.share.in_flight import Answer
+from tautolog.core.share.in_flight import AcknowledgeType
 from tautolog.core.share.records import Key, decode_key, decode_state, encode_key, encode_state
 from tautolog.core.share.states import States
 from tautolog.protocol.errors import ErrorCode
@@ -52,7 +52,7 @@ def test_acknowledged_record_is_not_delivered_after_a_crash(shares):
     member = ShareMember(shares, "m1")
     assert member.fetch() == [(0, b"a", 1), (1, b"b", 1), (2, b"c", 1)]
     assert member.accept(0, 0) == 0
-    assert member.answer((2, 2, Answer.RELEASE)) == 0
+    assert member.answer((2, 2, AcknowledgeType.RELEASE)) == 0
     shares.world.restart()
     assert ShareMember(shares, "m2").fetch() == [(1, b"b", 1), (2, b"c", 2)]
 
@@ -62,7 +62,7 @@ def test_record_is_available_again_when_its_lock_expires(shares):
     first.fetch()
     wait(shares.world, LOCK_MS - 100)
     assert second.fetch() == []
-    assert first.answer((0, 0, Answer.RENEW), renews=True) == 0
+    assert first.answer((0, 0, AcknowledgeType.RENEW), renews=True) == 0
     wait(shares.world, 200)
     assert second.fetch() == [(1, b"b", 2), (2, b"c", 2)]
     assert first.accept(1, 1) == ErrorCode.INVALID_RECORD_STATE
@@ -119,7 +119,7 @@ def test_fetch_does_not_parse_the_batches_behind_its_records(shares, monkeypatch
 def test_rejected_record_is_never_delivered_again(shares):
     member = ShareMember(shares, "m1")
     member.fetch()
-    assert member.answer((0, 1, Answer.RELEASE), (2, 2, Answer.REJECT)) == 0
+    assert member.answer((0, 1, AcknowledgeType.RELEASE), (2, 2, AcknowledgeType.REJECT)) == 0
     assert member.fetch() == [(0, b"a", 2), (1, b"b", 2)]
 
 
@@ -202,7 +202,7 @@ def test_confirmed_acknowledgement_below_the_start_offset_survives_a_crash():
     shares.produce(b"a")
     member = ShareMember(shares, "m1")
     member.fetch()
-    assert member.fetch((0, 0, Answer.RELEASE)) == [(0, b"a", 2)]
+    assert member.fetch((0, 0, AcknowledgeType.RELEASE)) == [(0, b"a", 2)]
     world.disk.full = True
     wait(world, LOCK_MS + 100)  # the record is archived, but only in memory
     wait(world, 6000)
@@ -215,7 +215,7 @@ def test_confirmed_acknowledgement_below_the_start_offset_survives_a_crash():
 def test_record_that_is_renewed_and_accepted_in_one_request_stays_accepted(shares):
     member = ShareMember(shares, "m1")
     member.fetch()
-    assert member.answer((1, 1, Answer.RENEW), (1, 2, Answer.ACCEPT), renews=True) == 0
+    assert member.answer((1, 1, AcknowledgeType.RENEW), (1, 2, AcknowledgeType.ACCEPT), renews=True) == 0
     wait(shares.world, LOCK_MS + 100)
     assert member.fetch() == [(0, b"a", 2)]
 
@@ -223,7 +223,10 @@ def test_record_that_is_renewed_and_accepted_in_one_request_stays_accepted(share
 def test_write_after_the_end_of_the_last_session_is_fenced_too(shares):
     member, world = ShareMember(shares, "m1"), shares.world
     member.fetch()
-    for token, epoch, answer in (("leaves", -1, (0, 0, Answer.ACCEPT)), ("waits", member.epoch, (1, 2, Answer.ACCEPT))):
+    for token, epoch, answer in (
+        ("leaves", -1, (0, 0, AcknowledgeType.ACCEPT)),
+        ("waits", member.epoch, (1, 2, AcknowledgeType.ACCEPT)),
+    ):
         member.epoch = epoch
         world.broker.receive(world.now(), PEER, Request(78, 2, None, member.request(answer), token))
     world.broker.share_coordinator.read(Key(GROUP, shares.topic_id, 0), 7)

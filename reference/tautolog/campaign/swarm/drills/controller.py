@@ -19,7 +19,7 @@ from tautolog.campaign.swarm.drills.nodes import DrillCluster
 from tautolog.core.configs.definitions import Resource
 from tautolog.core.metadata import data_version
 from tautolog.core.metadata.features import SUPPORTED
-from tautolog.core.metadata.image import Image, Partition, Topic
+from tautolog.core.metadata.image import Image, PartitionImage, Topic
 from tautolog.core.runtime.limits import SHIPPED, NodeLimits
 from tautolog.core.runtime.node import CONTROLLERS, Peer
 from tautolog.core.runtime.protections import Protection
@@ -119,7 +119,7 @@ class ControllerDrill:
         self._recover()
         self._nodes.forward(self._controller, body, then, peer)
 
-    def _partition(self) -> tuple[Topic, int, Partition] | None:
+    def _partition(self) -> tuple[Topic, int, PartitionImage] | None:
         found = [(topic, *one) for topic in self._image.topics.values() for one in enumerate(topic.partitions)]
         return self._stream.pick(found) if found else None
 
@@ -233,7 +233,7 @@ class ControllerDrill:
     def _repeat(self) -> None:
         self._ask(self._stream.pick(self._sent[-8:]))
 
-    def _propose(self, found: tuple[Topic, int, Partition] | None = None) -> None:
+    def _propose(self, found: tuple[Topic, int, PartitionImage] | None = None) -> None:
         """Leaders propose other in-sync replicas. A proposal may be wrong in one field."""
         stream, found = self._stream, found or self._partition()
         if found is None or found[2].leader < 0:

@@ -16,7 +16,7 @@ from tautolog.core.broker import Broker
 from tautolog.core.configs.definitions import Resource
 from tautolog.core.partition.partition import Partition
 from tautolog.core.remote import claims, keys, restores
-from tautolog.core.remote.place import Place
+from tautolog.core.remote.place import DirectoryPlace
 from tautolog.core.remote.segments import RemoteSegment
 from tautolog.core.runtime.protections import Protection
 from tautolog.core.runtime.store_calls import StoreFailure, StoreOutcome, StoreRequest
@@ -62,7 +62,7 @@ class Sites:
         world = World(Seeded(self._seed * 8 + number))
         world.store.data, world.store.has_conditions = self.store.data, self.store.has_conditions
         world.run_for(self._sites[0].world.now_ms if self._sites else 0)
-        self._sites.append(Site(self, world, brokers, Place(inode, f"site-{number}")))
+        self._sites.append(Site(self, world, brokers, DirectoryPlace(inode, f"site-{number}")))
         return self._sites[-1]
 
     def run(self, duration_ms: int, until: Callable[[], object] = lambda: False) -> bool:
@@ -99,7 +99,7 @@ class _Bucket(Bucket):
 class Site:
     """One cluster, and its operator. `written` has the acknowledged records of `TOPIC`."""
 
-    def __init__(self, sites: Sites, world: World, brokers: int, place: Place) -> None:
+    def __init__(self, sites: Sites, world: World, brokers: int, place: DirectoryPlace) -> None:
         self.world = world
         self.written: dict[int, bytes] = {}
         self.refuses: Callable[[StoreRequest], bool] = lambda _request: False

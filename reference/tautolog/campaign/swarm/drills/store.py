@@ -19,7 +19,7 @@ from tautolog.core.runtime.store_calls import Delete, Get, Put, StoreRequest, Sw
 from tautolog.sim.choices import Stream
 from tautolog.sim.cluster import CLUSTER_ID
 from tautolog.sim.guarantees import CheckFailed, Guarantee
-from tautolog.sim.object_store import Objects, Trouble
+from tautolog.sim.object_store import Objects, StoreTrouble
 
 _DECIDED_MS = (WATCHED_INTERVALS + 2) * INTERVAL_MS
 
@@ -82,7 +82,7 @@ class StoreDrill:
     def _copy_beside(self) -> None:
         """The original runs, and its uploads are slow."""
         original, copied = self._original, self._original.directories()
-        original.world.store.troubles.append(Trouble(slow_ms=self._stream.pick([0, 100])))
+        original.world.store.troubles.append(StoreTrouble(slow_ms=self._stream.pick([0, 100])))
         if self._stream.below(2):
             self._write()
         copy = self._sites.add(self._brokers).start(copied)

@@ -21,7 +21,7 @@ from tautolog.core.coordinator.journal import coordinator_of
 from tautolog.core.groups.epoch_member import LEFT
 from tautolog.core.metadata.names import SHARE_STATE_TOPIC
 from tautolog.core.share.batches import NO_OFFSET, name_of
-from tautolog.core.share.in_flight import Answer
+from tautolog.core.share.in_flight import AcknowledgeType
 from tautolog.core.share.records import Key
 from tautolog.core.share.sessions import FINAL_EPOCH, INITIAL_EPOCH
 from tautolog.protocol.errors import ErrorCode
@@ -43,7 +43,13 @@ from tautolog.sim import probes
 from tautolog.sim.choices import Stream
 from tautolog.sim.clients.scripts import Script
 
-_ANSWERS: Final = (*[Answer.ACCEPT] * 3, *[Answer.RELEASE] * 4, Answer.REJECT, Answer.GAP, Answer.RENEW)
+_ANSWERS: Final = (
+    *[AcknowledgeType.ACCEPT] * 3,
+    *[AcknowledgeType.RELEASE] * 4,
+    AcknowledgeType.REJECT,
+    AcknowledgeType.GAP,
+    AcknowledgeType.RENEW,
+)
 _OTHER_TOPICS: Final = (Transactors.name, BadMembers.name)
 """The first has aborted records, which the members acquire and never answer. The second grows and is deleted."""
 _NO_SESSION: Final = (ErrorCode.SHARE_SESSION_NOT_FOUND, ErrorCode.INVALID_SHARE_SESSION_EPOCH)
@@ -203,7 +209,7 @@ class Sharers(Zombies):
             batches[-1].last_offset = offset
             batches[-1].acknowledge_types.append(int(stream.pick(_ANSWERS)))
         member.held = [offset for offset in member.held if offset not in offsets]
-        renews = any(Answer.RENEW in batch.acknowledge_types for batch in batches)
+        renews = any(AcknowledgeType.RENEW in batch.acknowledge_types for batch in batches)
         topics = [acknowledging.AcknowledgeTopic(topic_id, [acknowledging.AcknowledgePartition(0, batches)])]
         body = acknowledging.ShareAcknowledgeRequest(
             self.name, member.member_id, self._next_epoch(member), renews, topics

@@ -3,7 +3,7 @@
 from __future__ import annotations
 
 from tautolog.core.groups.classic.group import ClassicGroup
-from tautolog.core.groups.classic.members import Member
+from tautolog.core.groups.classic.members import ClassicGroupMember
 from tautolog.core.runtime.reloading import Part
 from tautolog.protocol.errors import ErrorCode
 from tautolog.protocol.messages.join_group import JoinGroupResponse, JoinGroupResponseMember
@@ -17,7 +17,7 @@ def join_refused(error: ErrorCode, member_id: str = "") -> JoinGroupResponse:
     return JoinGroupResponse(error_code=error, member_id=member_id, protocol_name=None)
 
 
-def joined(group: ClassicGroup, member: Member) -> JoinGroupResponse:
+def joined(group: ClassicGroup, member: ClassicGroupMember) -> JoinGroupResponse:
     """Return the answer for a member of the new generation.
 
     The leader also gets the other members, so that it can assign partitions.
@@ -48,7 +48,7 @@ def sync_refused(error: ErrorCode) -> SyncGroupResponse:
     return SyncGroupResponse(error_code=error)
 
 
-def synchronized(group: ClassicGroup, member: Member) -> SyncGroupResponse:
+def synchronized(group: ClassicGroup, member: ClassicGroupMember) -> SyncGroupResponse:
     """Return the answer with a member's assignment."""
     return SyncGroupResponse(
         protocol_type=group.protocol_type, protocol_name=group.protocol_name, assignment=member.assignment

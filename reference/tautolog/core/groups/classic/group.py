@@ -20,7 +20,7 @@ from enum import Enum
 from typing import ClassVar, Final
 
 from tautolog.core.errors import IllegalChange
-from tautolog.core.groups.classic.members import Member
+from tautolog.core.groups.classic.members import ClassicGroupMember
 from tautolog.core.groups.classic.subscription import owned_by, read_assignment, topics_of
 from tautolog.core.groups.group import CONSUMER, LAST_EPOCH, Group, Protocols
 from tautolog.core.runtime.reloading import Part
@@ -86,7 +86,7 @@ class ClassicGroup(Group):
         self.generation = 0
         self.protocol_name: str | None = None
         self.leader_id: str | None = None
-        self.members: dict[str, Member] = {}
+        self.members: dict[str, ClassicGroupMember] = {}
         self.static: dict[str, str] = {}  # instance id to member id
         self.pending_joins: dict[str, Timer] = {}  # ids sent with MEMBER_ID_REQUIRED, and not used yet
         self.pending_syncs: dict[str, None] = {}  # members of this generation that have not sent SyncGroup
@@ -148,7 +148,7 @@ class ClassicGroup(Group):
 
     # -- members
 
-    def add(self, member: Member, protocol_type: str) -> None:
+    def add(self, member: ClassicGroupMember, protocol_type: str) -> None:
         """Add a member.
 
         The first member sets the protocol type of the group, and is the leader until the next generation.
@@ -162,7 +162,7 @@ class ClassicGroup(Group):
             self.static[member.instance_id] = member.member_id
         self._count(member.protocols, 1)
 
-    def remove(self, member_id: str) -> Member | None:
+    def remove(self, member_id: str) -> ClassicGroupMember | None:
         """Remove a member.
 
         If it was the leader, another member becomes the leader. The caller answers its waiting requests.
@@ -178,7 +178,7 @@ class ClassicGroup(Group):
             self.leader_id = next(iter(self.members), None)
         return member
 
-    def rename_static(self, instance_id: str, member_id: str) -> tuple[Member, Member]:
+    def rename_static(self, instance_id: str, member_id: str) -> tuple[ClassicGroupMember, ClassicGroupMember]:
         """Give a static member a new id after a restart of its client. Return the old and the new member."""
         old = self.members[self.static[instance_id]]
         new = old.renamed(member_id)
@@ -195,7 +195,7 @@ class ClassicGroup(Group):
         return old, new
 
     def update(
-        self, member: Member, protocols: Protocols, *, session_timeout_ms: int, rebalance_timeout_ms: int
+        self, member: ClassicGroupMember, protocols: Protocols, *, session_timeout_ms: int, rebalance_timeout_ms: int
     ) -> None:
         """Use the new data of a member that joins again."""
         self._count(member.protocols, -1)
@@ -307,7 +307,7 @@ class ClassicGroup(Group):
             names.extend(topics)
         self.subscribed = frozenset(names)
 
-    def owes_rebalance(self, member: Member) -> bool:
+    def owes_rebalance(self, member: ClassicGroupMember) -> bool:
         """Whether the member has to give up a partition that no other member has got.
 
         This is the first half of a cooperative rebalance (KIP-429). The member must start the second half by joining again.

@@ -20,7 +20,7 @@ from tautolog.core.coordinator.journal import Journal
 from tautolog.core.groups.classic.answers import in_version, join_refused, joined
 from tautolog.core.groups.classic.applicant import Applicant
 from tautolog.core.groups.classic.group import ClassicGroup, GroupState
-from tautolog.core.groups.classic.members import Member
+from tautolog.core.groups.classic.members import ClassicGroupMember
 from tautolog.core.groups.classic.rebalances import NEW_MEMBER_WAIT_MS, Rebalances
 from tautolog.core.groups.classic.records import group_value
 from tautolog.core.groups.consumer.classic_members import ClassicMembers
@@ -135,7 +135,7 @@ class Joining:
         return None
 
     def _enter(self, group: ClassicGroup, applicant: Applicant, member_id: str) -> None:
-        member = Member(
+        member = ClassicGroupMember(
             member_id,
             applicant.instance_id,
             client_id=applicant.client_id,
@@ -186,7 +186,7 @@ class Joining:
         return answer
 
     @staticmethod
-    def _undo(group: ClassicGroup, old: Member, member: Member) -> None:
+    def _undo(group: ClassicGroup, old: ClassicGroupMember, member: ClassicGroupMember) -> None:
         group.update(
             member,
             old.protocols,
@@ -221,7 +221,7 @@ class Joining:
         return None
 
     @staticmethod
-    def _update(group: ClassicGroup, member: Member, applicant: Applicant) -> None:
+    def _update(group: ClassicGroup, member: ClassicGroupMember, applicant: Applicant) -> None:
         group.update(
             member,
             applicant.protocols,

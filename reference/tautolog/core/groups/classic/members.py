@@ -26,7 +26,7 @@ class Parked:
         self.version = version
 
 
-class Member:
+class ClassicGroupMember:
     """One member. A member with an `instance_id` is static (KIP-345): it keeps its assignment after a restart.
 
     `join` and `sync` are its waiting requests. `is_new` is true until the end of its first rebalance; until then,
@@ -91,9 +91,9 @@ class Member:
         """
         return not self.is_new and (self.join is not None or self.sync is not None)
 
-    def renamed(self, member_id: str) -> Member:
+    def renamed(self, member_id: str) -> ClassicGroupMember:
         """Return the same static member with a new member id and without waiting requests."""
-        return Member(
+        return ClassicGroupMember(
             member_id,
             self.instance_id,
             client_id=self.client_id,

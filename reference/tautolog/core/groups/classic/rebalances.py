@@ -21,7 +21,7 @@ from tautolog.core.coordinator.backlog import RETRY_MS, Attempt, Backlog
 from tautolog.core.coordinator.journal import Journal
 from tautolog.core.groups.classic.answers import in_version, join_refused, joined, sync_refused, synchronized
 from tautolog.core.groups.classic.group import ClassicGroup, GroupState
-from tautolog.core.groups.classic.members import Member, Parked
+from tautolog.core.groups.classic.members import ClassicGroupMember, Parked
 from tautolog.core.groups.classic.records import group_value
 from tautolog.core.groups.records import group_key
 from tautolog.core.runtime.protections import Protection
@@ -166,7 +166,7 @@ class Rebalances:
 
     # -- sessions
 
-    def expect(self, group: ClassicGroup, member: Member, within_ms: int) -> None:
+    def expect(self, group: ClassicGroup, member: ClassicGroupMember, within_ms: int) -> None:
         """Remove the member if it sends no request within `within_ms`.
 
         Heartbeats are frequent, so they do not move the timer. It compares the deadline when it runs.
@@ -178,7 +178,7 @@ class Rebalances:
                 timer.cancel()
             member.session_timer = self._runtime.timers.at(deadline_ms, lambda: self._expire_session(group, member))
 
-    def _expire_session(self, group: ClassicGroup, member: Member) -> None:
+    def _expire_session(self, group: ClassicGroup, member: ClassicGroupMember) -> None:
         member.session_timer = None
         if group.members.get(member.member_id) is not member:
             return
@@ -212,12 +212,14 @@ class Rebalances:
 
     # -- leaving
 
-    def remove(self, group: ClassicGroup, member: Member, error: ErrorCode = ErrorCode.UNKNOWN_MEMBER_ID) -> None:
+    def remove(
+        self, group: ClassicGroup, member: ClassicGroupMember, error: ErrorCode = ErrorCode.UNKNOWN_MEMBER_ID
+    ) -> None:
         """Remove a member, and answer its waiting requests with an error. The caller decides about a rebalance."""
         self.dismiss(member, error)
         group.remove(member.member_id)
 
-    def dismiss(self, member: Member, error: ErrorCode) -> None:
+    def dismiss(self, member: ClassicGroupMember, error: ErrorCode) -> None:
         """Answer the waiting requests of a member with an error, and cancel its session timeout."""
         member_id = member.member_id if error is ErrorCode.FENCED_INSTANCE_ID else ""
         self.answer_join(member, join_refused(error, member_id))
@@ -238,24 +240,24 @@ class Rebalances:
 
     # -- answering
 
-    def answer_join(self, member: Member, answer: JoinGroupResponse) -> None:
+    def answer_join(self, member: ClassicGroupMember, answer: JoinGroupResponse) -> None:
         """Answer the waiting JoinGroup of a member, if there is one."""
         parked, member.join = member.join, None
         if parked is not None:
             self._journal.reply([parked.group_id], parked.token, in_version(answer, parked.version))
 
-    def answer_sync(self, member: Member, answer: SyncGroupResponse) -> None:
+    def answer_sync(self, member: ClassicGroupMember, answer: SyncGroupResponse) -> None:
         """Answer the waiting SyncGroup of a member, if there is one."""
         parked, member.sync = member.sync, None
         if parked is not None:
             self._journal.reply([parked.group_id], parked.token, answer)
 
-    def park_join(self, member: Member, parked: Parked) -> None:
+    def park_join(self, member: ClassicGroupMember, parked: Parked) -> None:
         """Let a JoinGroup wait. An earlier JoinGroup of the same member gets an error, so that it does not wait forever."""
         self.answer_join(member, join_refused(ErrorCode.REBALANCE_IN_PROGRESS, member.member_id))
         member.join = parked
 
-    def park_sync(self, member: Member, parked: Parked) -> None:
+    def park_sync(self, member: ClassicGroupMember, parked: Parked) -> None:
         """Let a SyncGroup wait. An earlier SyncGroup of the same member gets an error."""
         self.answer_sync(member, sync_refused(ErrorCode.REBALANCE_IN_PROGRESS))
         member.sync = parked

@@ -9,8 +9,8 @@ from struct import Struct
 from typing import Final
 
 from tautolog.core.groups.classic.group import ClassicGroup, GroupState
-from tautolog.core.groups.classic.members import Member
-from tautolog.core.groups.reader import Reader
+from tautolog.core.groups.classic.members import ClassicGroupMember
+from tautolog.core.groups.reader import FieldReader
 from tautolog.core.groups.records import pack_string
 from tautolog.core.runtime.reloading import Part
 from tautolog.protocol.messages._base import Buffer
@@ -59,7 +59,7 @@ def _bytes(raw: bytes) -> bytes:
 
 def read_group(group_id: str, raw: Buffer) -> ClassicGroup:
     """Decode the value of a group. The group is Stable if it has members, else Empty. Raises `RecordsError`."""
-    reader = Reader(raw)
+    reader = FieldReader(raw)
     version = reader.version()
     reader.flexible = version >= 4
     protocol_type = reader.string()
@@ -83,7 +83,7 @@ def read_group(group_id: str, raw: Buffer) -> ClassicGroup:
     return group
 
 
-def _read_member(reader: Reader, version: int, protocol_name: str | None) -> Member:
+def _read_member(reader: FieldReader, version: int, protocol_name: str | None) -> ClassicGroupMember:
     member_id = reader.string()
     instance_id = reader.nullable() if version >= 3 else None
     client_id, client_host = reader.string(), reader.string()
@@ -91,7 +91,7 @@ def _read_member(reader: Reader, version: int, protocol_name: str | None) -> Mem
     session_timeout_ms = reader.int32()
     metadata, assignment = reader.blob(), reader.blob()
     reader.tagged()
-    return Member(
+    return ClassicGroupMember(
         member_id,
         instance_id,
         client_id=client_id,

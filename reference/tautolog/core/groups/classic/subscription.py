@@ -10,7 +10,7 @@ from collections.abc import Iterable
 from struct import error, pack, unpack_from
 from typing import Final
 
-from tautolog.core.groups.reader import Reader
+from tautolog.core.groups.reader import FieldReader
 from tautolog.core.groups.records import pack_string
 from tautolog.core.runtime.reloading import Part
 from tautolog.protocol.topic_partition import TopicPartition, by_topic_name
@@ -53,7 +53,7 @@ def owned_by(metadata: bytes) -> list[TopicPartition]:
     >>> owned_by(b"\x00\x01\x00\x00\x00\x00\xff\xff\xff\xff\x00\x00\x00\x01\x00\x01t\x00\x00\x00\x01\x00\x00\x00\x02")
     [('t', 2)]
     """
-    reader = Reader(metadata)
+    reader = FieldReader(metadata)
     if reader.version() == 0:
         return []
     for _ in range(reader.count()):
@@ -68,7 +68,7 @@ def read_assignment(assignment: bytes) -> list[TopicPartition]:
     >>> read_assignment(write_assignment(1, [("t", 0), ("t", 2)]))
     [('t', 0), ('t', 2)]
     """
-    reader = Reader(assignment)
+    reader = FieldReader(assignment)
     if not assignment:
         return []
     reader.version()
@@ -81,7 +81,7 @@ def has_user_data(assignment: bytes) -> bool:
     >>> has_user_data(write_assignment(1, [("t", 0)]))
     False
     """
-    reader = Reader(assignment)
+    reader = FieldReader(assignment)
     if assignment:
         reader.version()
         read_partitions(reader)
@@ -100,7 +100,7 @@ def pack_partitions(partitions: Iterable[TopicPartition]) -> bytes:
     return pack(">i", len(parts)) + b"".join(parts)
 
 
-def read_partitions(reader: Reader) -> list[TopicPartition]:
+def read_partitions(reader: FieldReader) -> list[TopicPartition]:
     """Decode the partitions in an assignment or a subscription."""
     partitions = []
     for _ in range(reader.count()):

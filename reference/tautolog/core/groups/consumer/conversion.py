@@ -14,7 +14,7 @@ from typing import Final
 from tautolog.core.configs.broker import BrokerConfig
 from tautolog.core.groups.classic.applicant import Applicant
 from tautolog.core.groups.classic.group import ClassicGroup, GroupState
-from tautolog.core.groups.classic.members import Member
+from tautolog.core.groups.classic.members import ClassicGroupMember
 from tautolog.core.groups.classic.subscription import (
     has_user_data,
     owned_by,
@@ -38,7 +38,7 @@ _PLAIN_ASSIGNORS: Final = {"range", "roundrobin", "sticky", "cooperative-sticky"
 """Their members need only the partitions in an assignment, although some clients add user data."""
 
 
-def subscription_of(member: Member | Applicant, topics: Iterable[str]) -> Subscription:
+def subscription_of(member: ClassicGroupMember | Applicant, topics: Iterable[str]) -> Subscription:
     """Return the subscription of a member that uses the classic protocol in a consumer group."""
     return Subscription(
         member.instance_id,
@@ -126,7 +126,7 @@ def downgraded(group: ConsumerGroup, image: Image, wall_ms: int) -> ClassicGroup
         assert member.classic is not None
         current = group.assignments[member_id]  # not its target: the group may be converted again before it rebalances
         new.add(
-            Member(
+            ClassicGroupMember(
                 member_id,
                 member.instance_id,
                 client_id=member.client_id,

@@ -12,10 +12,10 @@ from typing import ClassVar
 
 from tautolog.core.groups.classic.subscription import topics_of
 from tautolog.core.groups.consumer import records as consumer_records
-from tautolog.core.groups.consumer.searches import Search
+from tautolog.core.groups.consumer.searches import PatternSearch
 from tautolog.core.groups.epoch_group import count
 from tautolog.core.groups.epoch_member import Subscription
-from tautolog.core.groups.epoch_records import EpochKey, Kind
+from tautolog.core.groups.epoch_records import EpochKey, RecordKind
 from tautolog.core.groups.exclusive_group import ExclusiveGroup
 from tautolog.core.groups.group import CONSUMER
 from tautolog.core.runtime.node import MayUse
@@ -43,7 +43,7 @@ class ConsumerGroup(ExclusiveGroup):
         """The topics of each regular expression."""
         self.may_use: dict[str, MayUse | None] = {}
         """For each regular expression, the permissions of the last member with it. They are not stored."""
-        self.searches: dict[str, Search] = {}
+        self.searches: dict[str, PatternSearch] = {}
 
     # -- questions
 
@@ -92,7 +92,7 @@ class ConsumerGroup(ExclusiveGroup):
 
     def learn(self, key: EpochKey, raw: Buffer) -> None:
         """See `EpochGroup.learn`."""
-        if key.kind is Kind.MATCHES:
+        if key.kind is RecordKind.MATCHES:
             self.set_matches(key.name, consumer_records.read_matches(raw))
         else:
             super().learn(key, raw)

@@ -18,7 +18,7 @@ from tautolog.core.groups.classic.records import group_value
 from tautolog.core.groups.consumer import patterns
 from tautolog.core.groups.consumer.conversion import can_downgrade, downgraded, upgraded
 from tautolog.core.groups.consumer.group import ConsumerGroup
-from tautolog.core.groups.consumer.searches import Search
+from tautolog.core.groups.consumer.searches import PatternSearch
 from tautolog.core.groups.epoch_group import EpochGroup
 from tautolog.core.groups.epoch_member import Assignment, Subscription, by_topic
 from tautolog.core.groups.exclusive_steps import ExclusiveSteps, identity, invalid_identity
@@ -195,7 +195,7 @@ class Heartbeats(ExclusiveSteps[ConsumerGroup]):
         """Return the matching topics that the last member with this expression may see."""
         if self._checks_permissions and pattern not in group.may_use:
             return group.matches.get(pattern)  # the group has moved to this broker, and no such member has come yet
-        search = group.searches.setdefault(pattern, Search(pattern))
+        search = group.searches.setdefault(pattern, PatternSearch(pattern))
         search.update(self._runtime.slices, self._metadata.image.topics, self._topics_version)
         if search.found is None:
             return group.matches.get(pattern)

@@ -22,7 +22,7 @@ from tautolog.core.groups import epoch_records
 from tautolog.core.groups.epoch_member import Assignment, ClassicMember, MemberState, Subscription
 from tautolog.core.groups.epoch_records import (
     EpochKey,
-    Kind,
+    RecordKind,
     assignment_epoch_value,
     encode_key,
     end_with_tag,
@@ -32,7 +32,7 @@ from tautolog.core.groups.epoch_records import (
     write_texts,
     write_topic_partitions,
 )
-from tautolog.core.groups.reader import Reader
+from tautolog.core.groups.reader import FieldReader
 from tautolog.core.runtime.reloading import Part
 from tautolog.protocol.messages._base import Buffer
 from tautolog.protocol.records.errors import RecordsError
@@ -57,12 +57,12 @@ def epoch_record(group_id: str, epoch: int, topics_hash: int) -> Pair:
         end_with_tag(out, _INT64.pack(topics_hash))
     else:
         out.append(0)
-    return encode_key(Kind.EPOCH, group_id), bytes(out)
+    return encode_key(RecordKind.EPOCH, group_id), bytes(out)
 
 
 def member_record(group_id: str, member_id: str, member: Subscription | None) -> Pair:
     """A member, or a tombstone."""
-    key = encode_key(Kind.MEMBER, group_id, member_id)
+    key = encode_key(RecordKind.MEMBER, group_id, member_id)
     if member is None:
         return key, None
     out = bytearray(_VERSION)
@@ -90,17 +90,17 @@ def _classic(member: ClassicMember) -> bytes:
 
 def assignment_epoch_record(group_id: str, epoch: int, wall_ms: int) -> Pair:
     """The assignment epoch."""
-    return encode_key(Kind.ASSIGNMENT_EPOCH, group_id), assignment_epoch_value(epoch, wall_ms)
+    return encode_key(RecordKind.ASSIGNMENT_EPOCH, group_id), assignment_epoch_value(epoch, wall_ms)
 
 
 def target_record(group_id: str, member_id: str, partitions: Iterable[TopicIdPartition] | None) -> Pair:
     """The target assignment of a member, or a tombstone."""
-    return encode_key(Kind.TARGET, group_id, member_id), target_value(partitions)
+    return encode_key(RecordKind.TARGET, group_id, member_id), target_value(partitions)
 
 
 def assignment_record(group_id: str, member_id: str, current: Assignment | None) -> Pair:
     """The current assignment of a member, or a tombstone."""
-    key = encode_key(Kind.ASSIGNMENT, group_id, member_id)
+    key = encode_key(RecordKind.ASSIGNMENT, group_id, member_id)
     if current is None:
         return key, None
     out = bytearray(_VERSION + _INT32.pack(current.epoch) + _INT32.pack(current.previous_epoch))
@@ -113,7 +113,7 @@ def assignment_record(group_id: str, member_id: str, current: Assignment | None)
 
 def matches_record(group_id: str, pattern: str, topics: tuple[str, ...] | None, wall_ms: int) -> Pair:
     """The topics that match a regular expression, or a tombstone."""
-    key = encode_key(Kind.MATCHES, group_id, pattern)
+    key = encode_key(RecordKind.MATCHES, group_id, pattern)
     if topics is None:
         return key, None
     out = bytearray(_VERSION)
@@ -125,18 +125,18 @@ def matches_record(group_id: str, pattern: str, topics: tuple[str, ...] | None, 
 
 def group_tombstones(group_id: str) -> list[Pair]:
     """The tombstones of a group that has no members."""
-    return [(encode_key(Kind.ASSIGNMENT_EPOCH, group_id), None), (encode_key(Kind.EPOCH, group_id), None)]
+    return [(encode_key(RecordKind.ASSIGNMENT_EPOCH, group_id), None), (encode_key(RecordKind.EPOCH, group_id), None)]
 
 
 # -- reading: each of these functions raises `RecordsError` if the value is damaged
 
 
-def read_consumer_key(kind: int, reader: Reader) -> EpochKey | None:
+def read_consumer_key(kind: int, reader: FieldReader) -> EpochKey | None:
     """Decode a key after its type. Return None if it is not a key of a consumer group."""
-    if kind not in set(Kind):
+    if kind not in set(RecordKind):
         return None
-    named = kind not in {Kind.EPOCH, Kind.ASSIGNMENT_EPOCH}
-    return EpochKey(Kind(kind), reader.string(), reader.string() if named else "")
+    named = kind not in {RecordKind.EPOCH, RecordKind.ASSIGNMENT_EPOCH}
+    return EpochKey(RecordKind(kind), reader.string(), reader.string() if named else "")
 
 
 read_epoch = read_assignment_epoch = epoch_records.read_epoch
@@ -166,7 +166,7 @@ def read_member(raw: Buffer) -> Subscription:
 
 
 def _read_classic(raw: bytes) -> ClassicMember | None:
-    reader = Reader(raw)
+    reader = FieldReader(raw)
     reader.flexible = True
     if not reader.int8():
         return None

@@ -11,7 +11,7 @@ from tautolog.core.runtime.slices import Job, Slices, Work
 CHANGES = Part.GROUPS
 
 
-class Search:
+class PatternSearch:
     """`found` is None until the first search has ended. `version` says for which set of topics it is the result."""
 
     __slots__ = ("_job", "_pattern", "found", "version")

@@ -16,7 +16,7 @@ from typing import ClassVar
 
 from tautolog.core.groups.epoch_group import EpochGroup
 from tautolog.core.groups.epoch_member import NOTHING, Assignment
-from tautolog.core.groups.epoch_records import EpochKey, Kind
+from tautolog.core.groups.epoch_records import EpochKey, RecordKind
 from tautolog.core.groups.share import records as share_records
 from tautolog.core.groups.share.partitions import SharePartitions
 from tautolog.core.runtime.protections import Protection
@@ -54,7 +54,7 @@ class ShareGroup(EpochGroup):
 
     def learn(self, key: EpochKey, raw: Buffer) -> None:
         """See `EpochGroup.learn`."""
-        if key.kind is Kind.SHARE_PARTITIONS:
+        if key.kind is RecordKind.SHARE_PARTITIONS:
             self.set_partitions(share_records.read_partitions(raw))
         else:
             super().learn(key, raw)

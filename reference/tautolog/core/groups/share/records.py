@@ -23,14 +23,14 @@ from tautolog.core.groups import epoch_records
 from tautolog.core.groups.epoch_member import Assignment, MemberState, Subscription, by_topic
 from tautolog.core.groups.epoch_records import (
     EpochKey,
-    Kind,
+    RecordKind,
     encode_key,
     read_topic_partitions,
     value_reader,
     write_texts,
     write_topic_partitions,
 )
-from tautolog.core.groups.reader import Reader
+from tautolog.core.groups.reader import FieldReader
 from tautolog.core.groups.share.partitions import SharePartitions, counts_of
 from tautolog.core.runtime.reloading import Part
 from tautolog.protocol.messages._base import Buffer
@@ -49,12 +49,12 @@ _VERSION: Final = b"\0\0"
 _INTEREST_TAG: Final = 10_000  # far from the tags that Kafka may add
 _MEMBER, _EPOCH_KEY, _ASSIGNMENT_EPOCH, _TARGET, _ASSIGNMENT, _PARTITIONS = range(10, 16)
 _KINDS: Final = {
-    _MEMBER: Kind.MEMBER,
-    _EPOCH_KEY: Kind.EPOCH,
-    _ASSIGNMENT_EPOCH: Kind.ASSIGNMENT_EPOCH,
-    _TARGET: Kind.TARGET,
-    _ASSIGNMENT: Kind.ASSIGNMENT,
-    _PARTITIONS: Kind.SHARE_PARTITIONS,
+    _MEMBER: RecordKind.MEMBER,
+    _EPOCH_KEY: RecordKind.EPOCH,
+    _ASSIGNMENT_EPOCH: RecordKind.ASSIGNMENT_EPOCH,
+    _TARGET: RecordKind.TARGET,
+    _ASSIGNMENT: RecordKind.ASSIGNMENT,
+    _PARTITIONS: RecordKind.SHARE_PARTITIONS,
 }
 
 
@@ -162,7 +162,7 @@ read_assignment_epoch = epoch_records.read_epoch
 read_target = epoch_records.read_target
 
 
-def read_share_key(kind: int, reader: Reader) -> ShareKey | None:
+def read_share_key(kind: int, reader: FieldReader) -> ShareKey | None:
     """Decode a key after its type. Return None if it is not a key of a share group."""
     if kind not in _KINDS:
         return None
@@ -209,7 +209,7 @@ def read_partitions(raw: Buffer) -> SharePartitions:
         names[topic_id] = reader.string()
         deleting.add(topic_id)
         reader.tagged()
-    interest = Reader(reader.tagged().get(_INTEREST_TAG, b"\0\0"))
+    interest = FieldReader(reader.tagged().get(_INTEREST_TAG, b"\0\0"))
     interest.flexible = True
     stored = {interest.uuid(): interest.int32() for _ in range(interest.count())}
     counts = {key: stored.get(key, count) for key, count in counts_of(initializing | initialized).items()}
@@ -217,7 +217,7 @@ def read_partitions(raw: Buffer) -> SharePartitions:
     return SharePartitions(initializing, initialized, frozenset(deleting), names, counts, awaited)
 
 
-def _read_topics(reader: Reader, names: dict[bytes, str]) -> frozenset[TopicIdPartition]:
+def _read_topics(reader: FieldReader, names: dict[bytes, str]) -> frozenset[TopicIdPartition]:
     partitions: set[TopicIdPartition] = set()
     for _ in range(reader.count()):
         topic_id = reader.uuid()

@@ -15,7 +15,7 @@ from typing import ClassVar, Final
 
 from tautolog.core.coordinator.partitioned import unlink
 from tautolog.core.groups.epoch_member import Assignment, Subscription
-from tautolog.core.groups.epoch_records import EpochKey, Kind
+from tautolog.core.groups.epoch_records import EpochKey, RecordKind
 from tautolog.core.groups.exclusive_group import ExclusiveGroup
 from tautolog.core.groups.streams import records as streams_records
 from tautolog.core.groups.streams.tasks import ACTIVE, STANDBY, in_role, task
@@ -98,7 +98,7 @@ class StreamsGroup(ExclusiveGroup):
 
     def learn(self, key: EpochKey, raw: Buffer) -> None:
         """See `EpochGroup.learn`."""
-        if key.kind is Kind.TOPOLOGY:
+        if key.kind is RecordKind.TOPOLOGY:
             self.set_topology(streams_records.read_topology(raw))
         else:
             super().learn(key, raw)

@@ -25,7 +25,7 @@ from tautolog.core.groups.streams.group import NO_TOPOLOGY, StreamsGroup
 from tautolog.core.groups.streams.tasks import (
     ACTIVE,
     STANDBY,
-    Candidate,
+    TaskCandidate,
     assign_tasks,
     by_subtopology,
     in_role,
@@ -226,7 +226,7 @@ class StreamsHeartbeats(ExclusiveSteps[StreamsGroup]):
     def _targets(self, group: StreamsGroup, readers: Readers) -> Target:  # noqa: ARG002  # all members can run all tasks
         names = self._tags(group)
         members = {
-            member_id: Candidate(
+            member_id: TaskCandidate(
                 member.process.process_id,
                 frozenset(tag for tag in member.process.tags if tag[0] in names),
                 {task(one.subtopology_id, one.partition): one.offset for one in group.task_offsets.get(member_id, ())},

@@ -18,8 +18,8 @@ from typing import Any, Final, NamedTuple
 
 from tautolog.core.groups import epoch_records
 from tautolog.core.groups.epoch_member import Assignment, MemberState, Process, Subscription
-from tautolog.core.groups.epoch_records import EpochKey, Kind, encode_key
-from tautolog.core.groups.reader import Reader, answerable
+from tautolog.core.groups.epoch_records import EpochKey, RecordKind, encode_key
+from tautolog.core.groups.reader import FieldReader, answerable
 from tautolog.core.groups.streams import topology as streams_topology
 from tautolog.core.groups.streams.tasks import ACTIVE, STANDBY, by_subtopology, task, tasks_in
 from tautolog.core.runtime.node import Address
@@ -42,12 +42,12 @@ CHANGES = Part.GROUPS
 
 _VERSION: Final = b"\0\0"
 _TYPES: Final = {
-    Kind.EPOCH: 17,
-    Kind.MEMBER: 19,
-    Kind.ASSIGNMENT_EPOCH: 20,
-    Kind.TARGET: 21,
-    Kind.ASSIGNMENT: 22,
-    Kind.TOPOLOGY: 23,
+    RecordKind.EPOCH: 17,
+    RecordKind.MEMBER: 19,
+    RecordKind.ASSIGNMENT_EPOCH: 20,
+    RecordKind.TARGET: 21,
+    RecordKind.ASSIGNMENT: 22,
+    RecordKind.TOPOLOGY: 23,
 }
 _KINDS: Final = {number: kind for kind, number in _TYPES.items()}
 
@@ -138,7 +138,7 @@ _ASSIGNMENT: Final = (INT32, INT32, INT8, *_TARGET, *_TARGET)
 # -- writing
 
 
-def _key(kind: Kind, group_id: str, member_id: str | None = None) -> bytes:
+def _key(kind: RecordKind, group_id: str, member_id: str | None = None) -> bytes:
     return encode_key(_TYPES[kind], group_id, member_id)
 
 
@@ -161,12 +161,12 @@ def _task_ids(
 
 def epoch_record(group_id: str, epoch: int, topics_hash: int) -> Pair:
     """The group epoch."""
-    return _key(Kind.EPOCH, group_id), _value(_EPOCH, epoch, topics_hash)
+    return _key(RecordKind.EPOCH, group_id), _value(_EPOCH, epoch, topics_hash)
 
 
 def member_record(group_id: str, member_id: str, member: Subscription | None) -> Pair:
     """A member, or a tombstone."""
-    key = _key(Kind.MEMBER, group_id, member_id)
+    key = _key(RecordKind.MEMBER, group_id, member_id)
     if member is None:
         return key, None
     identity = member.instance_id, member.rack_id, member.client_id, member.client_host
@@ -176,17 +176,19 @@ def member_record(group_id: str, member_id: str, member: Subscription | None) ->
 
 def assignment_epoch_record(group_id: str, epoch: int, wall_ms: int) -> Pair:
     """The assignment epoch."""
-    return _key(Kind.ASSIGNMENT_EPOCH, group_id), epoch_records.assignment_epoch_value(epoch, wall_ms)
+    return _key(RecordKind.ASSIGNMENT_EPOCH, group_id), epoch_records.assignment_epoch_value(epoch, wall_ms)
 
 
 def target_record(group_id: str, member_id: str, tasks: Iterable[TopicIdPartition] | None) -> Pair:
     """The target assignment of a member, or a tombstone."""
-    return _key(Kind.TARGET, group_id, member_id), None if tasks is None else _value(_TARGET, *_task_ids(list(tasks)))
+    return _key(RecordKind.TARGET, group_id, member_id), None if tasks is None else _value(
+        _TARGET, *_task_ids(list(tasks))
+    )
 
 
 def assignment_record(group_id: str, member_id: str, current: Assignment | None) -> Pair:
     """The current assignment of a member, or a tombstone. The numbers of the states begin with 1."""
-    key = _key(Kind.ASSIGNMENT, group_id, member_id)
+    key = _key(RecordKind.ASSIGNMENT, group_id, member_id)
     if current is None:
         return key, None
     tasks = [ids for given in (current.assigned, current.revoking) for ids in _task_ids(given, given)]
@@ -195,23 +197,25 @@ def assignment_record(group_id: str, member_id: str, current: Assignment | None)
 
 def topology_record(group_id: str, topology: Topology) -> Pair:
     """The topology."""
-    return _key(Kind.TOPOLOGY, group_id), _VERSION + _TOPOLOGY.encode(topology)
+    return _key(RecordKind.TOPOLOGY, group_id), _VERSION + _TOPOLOGY.encode(topology)
 
 
 def group_tombstones(group_id: str) -> list[Pair]:
     """The tombstones of a group that has no members."""
-    return [(_key(kind, group_id), None) for kind in (Kind.ASSIGNMENT_EPOCH, Kind.TOPOLOGY, Kind.EPOCH)]
+    return [
+        (_key(kind, group_id), None) for kind in (RecordKind.ASSIGNMENT_EPOCH, RecordKind.TOPOLOGY, RecordKind.EPOCH)
+    ]
 
 
 # -- reading
 
 
-def read_streams_key(number: int, reader: Reader) -> StreamsKey | None:
+def read_streams_key(number: int, reader: FieldReader) -> StreamsKey | None:
     """Decode a key after its type. Return None if it is not a key of a streams group."""
     kind = _KINDS.get(number)
     if kind is None:
         return None
-    named = kind in {Kind.MEMBER, Kind.TARGET, Kind.ASSIGNMENT}
+    named = kind in {RecordKind.MEMBER, RecordKind.TARGET, RecordKind.ASSIGNMENT}
     return StreamsKey(kind, reader.string(), reader.string() if named else "")
 
 

@@ -55,7 +55,7 @@ def by_subtopology(tasks: Iterable[TopicIdPartition], role: bytes) -> list[tuple
     return [(key[1:].decode(), indexes) for key, indexes in by_topic(tasks).items() if key.startswith(role)]
 
 
-class Candidate(NamedTuple):
+class TaskCandidate(NamedTuple):
     """A member for the assignor. `stored` has the offset of each task whose state is on its disk."""
 
     process_id: str
@@ -65,7 +65,7 @@ class Candidate(NamedTuple):
 
 
 def assign_tasks(
-    members: Mapping[str, Candidate],
+    members: Mapping[str, TaskCandidate],
     stateful: Sequence[TopicIdPartition],
     stateless: Sequence[TopicIdPartition],
     standbys: int,
@@ -86,7 +86,7 @@ def assign_tasks(
 
 def _add_active(
     target: dict[str, list[TopicIdPartition]],
-    members: Mapping[str, Candidate],
+    members: Mapping[str, TaskCandidate],
     tasks: Sequence[TopicIdPartition],
     preferred: Iterable[tuple[TopicIdPartition, str]],
 ) -> None:
@@ -111,7 +111,7 @@ def _add_active(
 
 def _add_standbys(
     target: dict[str, list[TopicIdPartition]],
-    members: Mapping[str, Candidate],
+    members: Mapping[str, TaskCandidate],
     tasks: Sequence[TopicIdPartition],
     standbys: int,
     preferred: set[tuple[TopicIdPartition, str]],

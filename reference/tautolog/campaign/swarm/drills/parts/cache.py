@@ -66,10 +66,10 @@ class CacheDrill:
             "the size and the queue of an idle cache", (self._cache.size, self._cache.queued), (0, 0), Guarantee.LIMITS
         )
 
-    def _entry(self, key: str, needs: cache.Entry[Any] | None = None) -> cache.Entry[bytes]:
-        return cache.Entry(cache.Range(key, 0, _WEIGHT), bytes, lambda *_: None, _WEIGHT, needs)
+    def _entry(self, key: str, needs: cache.CachedRange[Any] | None = None) -> cache.CachedRange[bytes]:
+        return cache.CachedRange(cache.Range(key, 0, _WEIGHT), bytes, lambda *_: None, _WEIGHT, needs)
 
-    def _read(self, reader: int, *, keeps: bool, woken: cache.Entry[Any] | None = None) -> None:
+    def _read(self, reader: int, *, keeps: bool, woken: cache.CachedRange[Any] | None = None) -> None:
         """As a fetch does: first the index, which the chunk needs. A reader that `keeps` its range never says that it is done."""
         key, index = self._waiting[reader], None
         try:

@@ -13,7 +13,7 @@ from typing import Any, Final
 
 from tautolog.campaign.swarm.drills.expecting import expect, fail
 from tautolog.campaign.swarm.drills.servers.served import ServedCluster
-from tautolog.core.disk_state import Kind
+from tautolog.core.disk_state import DiskProblemKind
 from tautolog.net.disk.disk_probe import GOOD_ROUNDS, ROUNDS
 from tautolog.protocol.messages.metadata import MetadataRequest, MetadataRequestTopic
 from tautolog.protocol.records.record import build
@@ -34,7 +34,7 @@ class HandOverDrill:
     """One drill. The broker with the bad disk leads `shared` and `alone`, and follows in `other`."""
 
     def __init__(self, stream: Stream) -> None:
-        self._kind, is_controller = stream.pick([(kind, leads) for leads in (True, False) for kind in Kind])
+        self._kind, is_controller = stream.pick([(kind, leads) for leads in (True, False) for kind in DiskProblemKind])
         self._stream, self._is_controller = stream, is_controller
         settings = {
             "disk.stall.timeout.ms": ROUNDS * _ROUND_MS,
@@ -43,7 +43,9 @@ class HandOverDrill:
             "controller.quorum.election.backoff.max.ms": 100,
             "replica.fetch.backoff.ms": 200,
         }
-        self._cluster = ServedCluster(stream.below(1 << 30), 3, settings, checked=self._kind is not Kind.FAILING)
+        self._cluster = ServedCluster(
+            stream.below(1 << 30), 3, settings, checked=self._kind is not DiskProblemKind.FAILING
+        )
         self._bad = 1
 
     @property
@@ -89,9 +91,9 @@ class HandOverDrill:
     def _hand_over(self, good: int, good_rounds: int) -> None:
         cluster, world, bad = self._cluster, self._cluster.world, self._bad
         process, began_ms = cluster.brokers[bad - 1], world.now_ms
-        if self._kind is Kind.STALLED:
+        if self._kind is DiskProblemKind.STALLED:
             apply(world, Fault(began_ms, "disk-stall", (process.name,), _STALL_MS))
-        elif self._kind is Kind.FULL:
+        elif self._kind is DiskProblemKind.FULL:
             process.disk.capacity = process.disk.used_bytes
         else:
             process.disk.system.probe_error = errno.EROFS
@@ -106,12 +108,16 @@ class HandOverDrill:
         answer = cluster.ask(MetadataRequest([MetadataRequestTopic(name="shared")]), 9, bad, _ROUND_MS)
         if isinstance(answer, Failure):
             fail(f"a broker with the problem {self._kind} does not send clients to the next leader", Guarantee.ANSWERED)
-        world.run_for(max(began_ms + _STALL_MS - 10 - world.now_ms, 0) if self._kind is Kind.STALLED else 3 * _ROUND_MS)
+        world.run_for(
+            max(began_ms + _STALL_MS - 10 - world.now_ms, 0) if self._kind is DiskProblemKind.STALLED else 3 * _ROUND_MS
+        )
         expect("the replicas while the disk does not work", self._state(good), handed_over, Guarantee.PROGRESS)
         process.disk.capacity, process.disk.system.probe_error = None, 0
         if world.run_for((good_rounds - 1) * _ROUND_MS - 10, lambda: self._broker.disk.problem is None):
             fail(f"the broker returns before {good_rounds} good rounds", Guarantee.LIMITS)
-        limit_ms = 4 * _ROUND_MS + _STALL_MS * (self._kind is Kind.STALLED)  # a sync that has just begun is slow, too
+        limit_ms = 4 * _ROUND_MS + _STALL_MS * (
+            self._kind is DiskProblemKind.STALLED
+        )  # a sync that has just begun is slow, too
         cluster.expect_within(limit_ms, lambda: self._broker.disk.problem is None, "the broker still has its problem")
         whole = [(good, sorted([bad, good]))] * 2 + [(bad, [bad])]
         cluster.expect_within(2 * _SOON_MS, lambda: self._state(good) == whole, "the broker is not in sync again")

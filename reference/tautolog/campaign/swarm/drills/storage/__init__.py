@@ -9,12 +9,16 @@ from __future__ import annotations
 from typing import Final
 
 from tautolog.campaign.swarm.drills.storage.directory import DirectoryDrill
-from tautolog.campaign.swarm.drills.storage.drill import Drill
+from tautolog.campaign.swarm.drills.storage.drill import StorageDrill
 from tautolog.campaign.swarm.drills.storage.files import FileDrill
 from tautolog.campaign.swarm.drills.storage.log import LogDrill
 from tautolog.sim.choices import Choices
 
-DRILLS: Final[dict[type[Drill], tuple[int, int]]] = {DirectoryDrill: (1, 15), FileDrill: (2, 80), LogDrill: (3, 50)}
+DRILLS: Final[dict[type[StorageDrill], tuple[int, int]]] = {
+    DirectoryDrill: (1, 15),
+    FileDrill: (2, 80),
+    LogDrill: (3, 50),
+}
 """How often each drill runs in a seed, and with how many actions."""
 
 

@@ -5,13 +5,13 @@ from __future__ import annotations
 from collections.abc import Callable, Mapping
 from contextlib import suppress
 
-from tautolog.campaign.swarm.drills.storage.drill import Drill, fail
+from tautolog.campaign.swarm.drills.storage.drill import StorageDrill, fail
 from tautolog.net.disk.directory import Identity, Refused, claim, joined, kept_data, stopped_cleanly
 from tautolog.sim.disk import ROOT
 from tautolog.sim.guarantees import Guarantee
 
 
-class DirectoryDrill(Drill):
+class DirectoryDrill(StorageDrill):
     """Each action is the rest of one run of a broker, and the start of the next one."""
 
     subject = "the data directory"
@@ -23,7 +23,7 @@ class DirectoryDrill(Drill):
     """Whether the disk has accepted all records of the runs since then."""
 
     def begin(self) -> Mapping[Callable[[], None], int]:
-        """See `Drill.begin`."""
+        """See `StorageDrill.begin`."""
         self._start()
         return {self._join: 2, self._stop: 1, self._kill: 1, self._power_cut: 1}
 

@@ -21,7 +21,7 @@ def fail(text: str, guarantee: Guarantee) -> NoReturn:
     raise CheckFailed(0, text, guarantee)
 
 
-class Drill(ABC):
+class StorageDrill(ABC):
     """One sequence of actions. `refusals` counts the calls that the disk has refused, and `failed` says whether the last `attempt` raised."""
 
     subject: ClassVar[str]

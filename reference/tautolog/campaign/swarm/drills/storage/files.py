@@ -12,7 +12,7 @@ from collections.abc import Callable, Mapping
 from os.path import commonprefix
 from typing import Final
 
-from tautolog.campaign.swarm.drills.storage.drill import Drill, fail
+from tautolog.campaign.swarm.drills.storage.drill import StorageDrill, fail
 from tautolog.core.runtime.limits import SHIPPED, NodeLimits
 from tautolog.core.runtime.node import METADATA_FOLDER, Durable, Effect, Synced
 from tautolog.core.runtime.ports import SyncFailed
@@ -32,7 +32,7 @@ def _top(path: str) -> str:
     return path.partition("/")[0]
 
 
-class FileDrill(Drill):
+class FileDrill(StorageDrill):
     """In each folder, the file `state` is replaced, and the others are appended to."""
 
     subject = "the storage"
@@ -53,12 +53,12 @@ class FileDrill(Drill):
         self._held: dict[Durable, deque[Effect]] = {}
 
     def run(self, actions: int) -> None:
-        """See `Drill.run`. The end of a sync may need several calls."""
+        """See `StorageDrill.run`. The end of a sync may need several calls."""
         self.limits = NodeLimits(renames_at_once=self.stream.pick([SHIPPED.renames_at_once, 1]))
         super().run(actions)
 
     def begin(self) -> Mapping[Callable[[], None], int]:
-        """See `Drill.begin`."""
+        """See `StorageDrill.begin`."""
         self._start()
         return {
             self._append: 8, self._replace: 8, self._truncate: 2, self._remove: 2, self._rename: 2, self._move_folder: 1,

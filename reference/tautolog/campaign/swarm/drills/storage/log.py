@@ -15,7 +15,7 @@ from itertools import count, islice
 from typing import Final
 
 from tautolog.campaign.swarm.drills.storage import answers
-from tautolog.campaign.swarm.drills.storage.drill import Drill, fail
+from tautolog.campaign.swarm.drills.storage.drill import StorageDrill, fail
 from tautolog.campaign.swarm.drills.storage.history import IDEMPOTENT, History, newest_ms
 from tautolog.campaign.swarm.drills.storage.losses import Losses, check_clean_part
 from tautolog.core.log import epochs
@@ -46,7 +46,7 @@ _MOST_SYNCS: Final = 500
 _IO_ERROR: Final = os.strerror(errno.EIO)
 
 
-class LogDrill(Drill):
+class LogDrill(StorageDrill):
     """`_histories` has the present history last, and before it those that a power cut can bring back."""
 
     subject = "a log"
@@ -89,13 +89,13 @@ class LogDrill(Drill):
         self._last_read: tuple[answers.Read, Buffer] | None = None
 
     def run(self, actions: int) -> None:
-        """See `Drill.run`. The limits for large reads and many keys are tiny."""
+        """See `StorageDrill.run`. The limits for large reads and many keys are tiny."""
         keys = self.stream.pick([100, 100, 2])
         self.limits = NodeLimits(unbounded_read_bytes=100, cleaner_keys=keys, cleaner_write_bytes=150)
         super().run(actions)
 
     def begin(self) -> Mapping[Callable[[], None], int]:
-        """See `Drill.begin`."""
+        """See `StorageDrill.begin`."""
         config, pick = self._config, self.stream.pick
         self._open()
         for action in (self._append, self._append, self._append, self._catch_up, self._append)[: pick([0, 3, 5, 5])]:
@@ -110,7 +110,7 @@ class LogDrill(Drill):
         }  # fmt: skip
 
     def do(self, action: Callable[[], None]) -> None:
-        """See `Drill.do`. A crash often follows the rare changes of files, before or after their first sync."""
+        """See `StorageDrill.do`. A crash often follows the rare changes of files, before or after their first sync."""
         self._now = self._now._replace(wall_ms=self._now.wall_ms + self.stream.pick([0, 10, 100]))
         self._losses.now_ms = self._now.wall_ms
         self._changed = False
