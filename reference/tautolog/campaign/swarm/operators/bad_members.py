@@ -12,7 +12,7 @@ from typing import Any, Final
 
 import attrs
 
-from tautolog.campaign.swarm.operators.operator import ClusterView, error_of
+from tautolog.campaign.swarm.operators.operator import ClusterUnderTest, error_of
 from tautolog.campaign.swarm.operators.zombies import Zombies
 from tautolog.core.groups.classic.subscription import read_assignment, write_assignment
 from tautolog.core.groups.consumer import patterns
@@ -82,7 +82,7 @@ class BadMembers(Zombies):
 
     name = "crowd"  # stored plans have this name
 
-    def __init__(self, cluster: ClusterView, stream: Stream) -> None:
+    def __init__(self, cluster: ClusterUnderTest, stream: Stream) -> None:
         super().__init__(cluster, stream)
         self._members: list[_Member] = []
         self._steps = self._joined_count = 0

@@ -16,7 +16,7 @@ from tautolog.campaign.swarm.operators.inspection import Inspection
 from tautolog.campaign.swarm.operators.members import Members
 from tautolog.campaign.swarm.operators.mistakes import Mistakes
 from tautolog.campaign.swarm.operators.offsets import Offsets, ShareOffsets
-from tautolog.campaign.swarm.operators.operator import Asker, ClusterView, Operator
+from tautolog.campaign.swarm.operators.operator import Asker, ClusterUnderTest, Operator
 from tautolog.campaign.swarm.operators.pipelines import Pipelines
 from tautolog.campaign.swarm.operators.records import Records
 from tautolog.campaign.swarm.operators.rivals import OtherRival, Rival
@@ -96,7 +96,7 @@ class Operators:
         self._mix = mix
         world = self._world = participants.world
         world.joins_produce_requests = True
-        self._cluster = ClusterView(
+        self._cluster = ClusterUnderTest(
             world, participants.brokers, mix.settings, participants.shared.topics, participants.shared.unclean
         )
         self._mechanism = world.choices.stream("workload/mechanism").pick(logins.MECHANISMS)

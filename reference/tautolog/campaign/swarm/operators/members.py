@@ -12,7 +12,7 @@ from typing import Any, Final
 
 import attrs
 
-from tautolog.campaign.swarm.operators.operator import UNCERTAIN, ClusterView, Operator, error_of
+from tautolog.campaign.swarm.operators.operator import UNCERTAIN, ClusterUnderTest, Operator, error_of
 from tautolog.core.groups.classic.subscription import write_assignment
 from tautolog.protocol.errors import ErrorCode
 from tautolog.protocol.messages import consumer_group_heartbeat as consumer
@@ -70,7 +70,7 @@ class Members(Operator):
 
     name = "members"
 
-    def __init__(self, cluster: ClusterView, stream: Stream) -> None:
+    def __init__(self, cluster: ClusterUnderTest, stream: Stream) -> None:
         super().__init__(cluster, stream)
         self.kind = stream.pick(["consumer", "consumer", "classic", "share", "streams"])
         self.group = self.topic = f"{self.name}-{self.kind}"

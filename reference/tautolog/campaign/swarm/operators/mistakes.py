@@ -7,7 +7,7 @@ from copy import copy
 from typing import Any, Final
 
 from tautolog.campaign.swarm.operators.logins import GUEST
-from tautolog.campaign.swarm.operators.operator import DENIED, ClusterView, Operator
+from tautolog.campaign.swarm.operators.operator import DENIED, ClusterUnderTest, Operator
 from tautolog.core.metadata.names import METADATA_TOPIC, OFFSETS_TOPIC
 from tautolog.protocol.errors import ErrorCode as Error
 from tautolog.protocol.messages import add_raft_voter as voters
@@ -310,7 +310,7 @@ class Mistakes(Operator):
 
     name = "mistakes"
 
-    def __init__(self, cluster: ClusterView, stream: Stream) -> None:
+    def __init__(self, cluster: ClusterUnderTest, stream: Stream) -> None:
         super().__init__(cluster, stream)
         self._topic = topic = next(iter(cluster.topics))
         self._rows = [*_of_topics(topic), *_of_configs(topic), *_of_groups(topic), *_of_transactions(), *_of_cluster()]

@@ -16,7 +16,7 @@ from typing import Any, ClassVar, Final, NamedTuple
 import attrs
 
 from tautolog.campaign.swarm.operators.logins import GUEST
-from tautolog.campaign.swarm.operators.operator import DENIED, UNCERTAIN, ClusterView, Operator, error_of
+from tautolog.campaign.swarm.operators.operator import DENIED, UNCERTAIN, ClusterUnderTest, Operator, error_of
 from tautolog.core.channel import TRY_MS
 from tautolog.protocol.messages._base import Message
 from tautolog.sim.choices import Stream
@@ -66,7 +66,7 @@ class ModelBasedOperator(Operator):
     blank: ClassVar[Any] = None
     """The state of a new subject. States are replaced, never changed."""
 
-    def __init__(self, cluster: ClusterView, stream: Stream) -> None:
+    def __init__(self, cluster: ClusterUnderTest, stream: Stream) -> None:
         super().__init__(cluster, stream)
         self.subjects: list[Subject] = []
 

@@ -44,7 +44,7 @@ UNCERTAIN: Final = frozenset(
 DENIED: Final = frozenset(code for code in ErrorCode if code.name.endswith("_AUTHORIZATION_FAILED"))
 
 
-class ClusterView(NamedTuple):
+class ClusterUnderTest(NamedTuple):
     """The cluster of a run. `topics` are those of the workload, and `settings` the configs of the brokers."""
 
     world: World
@@ -109,7 +109,7 @@ def error_of(answer: Any) -> int:
 class Asker:
     """Sends requests, and checks their answers. It outlives the process that runs its scripts."""
 
-    def __init__(self, cluster: ClusterView, stream: Stream) -> None:
+    def __init__(self, cluster: ClusterUnderTest, stream: Stream) -> None:
         self.cluster = cluster
         self.stream = stream
         self._last: tuple[int, Any, int] = (1, None, 0)

@@ -10,7 +10,7 @@ from typing import Any, Final
 
 import attrs
 
-from tautolog.campaign.swarm.operators.operator import ClusterView, error_of
+from tautolog.campaign.swarm.operators.operator import ClusterUnderTest, error_of
 from tautolog.campaign.swarm.operators.zombies import Zombies
 from tautolog.core.metadata.image import Topic
 from tautolog.protocol.errors import ErrorCode
@@ -46,7 +46,7 @@ class Pipelines(Zombies):
     focus = None
     partitions = len(_PARTITIONS)
 
-    def __init__(self, cluster: ClusterView, stream: Stream) -> None:
+    def __init__(self, cluster: ClusterUnderTest, stream: Stream) -> None:
         super().__init__(cluster, stream)
         self._identity = -1, 0
         self._sequences = dict.fromkeys(_PARTITIONS, 0)

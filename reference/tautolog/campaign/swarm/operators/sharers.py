@@ -13,7 +13,7 @@ from typing import Any, Final
 import attrs
 
 from tautolog.campaign.swarm.operators.bad_members import BadMembers
-from tautolog.campaign.swarm.operators.operator import ClusterView, error_of
+from tautolog.campaign.swarm.operators.operator import ClusterUnderTest, error_of
 from tautolog.campaign.swarm.operators.transactors import Transactors
 from tautolog.campaign.swarm.operators.zombies import Zombies
 from tautolog.core.configs.definitions import Resource
@@ -68,7 +68,7 @@ class Sharers(Zombies):
 
     name = "sharers"
 
-    def __init__(self, cluster: ClusterView, stream: Stream) -> None:
+    def __init__(self, cluster: ClusterUnderTest, stream: Stream) -> None:
         super().__init__(cluster, stream)
         self._members = [_Member(f"member-{number}") for number in range(3)]
         self._assigned = False

@@ -5,7 +5,7 @@ from __future__ import annotations
 from typing import Any, Final
 
 from tautolog.campaign.swarm.operators.offsets import fetch_offsets
-from tautolog.campaign.swarm.operators.operator import TRANSACTION, ClusterView, Operator, error_of
+from tautolog.campaign.swarm.operators.operator import TRANSACTION, ClusterUnderTest, Operator, error_of
 from tautolog.core.metadata.names import OFFSETS_TOPIC
 from tautolog.protocol.errors import ErrorCode
 from tautolog.protocol.messages import txn_offset_commit as committing
@@ -35,7 +35,7 @@ class Transactions(Operator):
 
     name = "own-transactions"
 
-    def __init__(self, cluster: ClusterView, stream: Stream) -> None:
+    def __init__(self, cluster: ClusterUnderTest, stream: Stream) -> None:
         super().__init__(cluster, stream)
         self._topic = next(iter(cluster.topics))
         self._identities: list[tuple[int, int]] = []

@@ -12,7 +12,7 @@ from typing import Any, Final
 import attrs
 
 from tautolog.campaign.swarm.operators.offsets import fetch_offsets
-from tautolog.campaign.swarm.operators.operator import ClusterView, error_of
+from tautolog.campaign.swarm.operators.operator import ClusterUnderTest, error_of
 from tautolog.campaign.swarm.operators.zombies import Zombies
 from tautolog.core.metadata.image import Topic
 from tautolog.core.metadata.names import TRANSACTIONS_TOPIC
@@ -61,7 +61,7 @@ class Transactors(Zombies):
 
     name = "transactors"
 
-    def __init__(self, cluster: ClusterView, stream: Stream) -> None:
+    def __init__(self, cluster: ClusterUnderTest, stream: Stream) -> None:
         super().__init__(cluster, stream)
         self._producers = [
             _Producer(f"{self.name}-{one}", stream.happens(odds)) for one, odds in [(1, 900_000), (2, 200_000)]

@@ -13,7 +13,7 @@ from typing import Any, ClassVar, Final
 import attrs
 
 from tautolog.campaign.swarm.features import Focus
-from tautolog.campaign.swarm.operators.operator import ClusterView, Operator
+from tautolog.campaign.swarm.operators.operator import ClusterUnderTest, Operator
 from tautolog.core.coordinator.journal import coordinator_of
 from tautolog.core.metadata.image import Image, Topic
 from tautolog.core.metadata.names import OFFSETS_TOPIC
@@ -40,7 +40,7 @@ class Zombies(Operator):
     partitions: ClassVar[int] = 1
     """Those of its own topic."""
 
-    def __init__(self, cluster: ClusterView, stream: Stream) -> None:
+    def __init__(self, cluster: ClusterUnderTest, stream: Stream) -> None:
         super().__init__(cluster, stream)
         self._sent: list[tuple[int, Message, int]] = []
         self._timestamp = 0
