@@ -25,4 +25,5 @@ def test_each_order_is_charged_once(world):
         time.sleep(0.25)
     producer.close()
     world.healed()
-    cluster.assert_processed("orders", charged, id="id")
+    # If the broker loses its power during a rebalance, kafka-python waits five minutes for its response.
+    cluster.assert_processed("orders", charged, id="id", timeout=400)

@@ -33,6 +33,7 @@ def blocks_plain_callers(method: Callable[Parameters, Coroutine[Any, Any, Any]])
 
     @functools.wraps(method)
     def call(*arguments: Parameters.args, **options: Parameters.kwargs) -> Any:
+        __tracebackhide__ = True
         coroutine = method(*arguments, **options)
         if not _is_plain() or _is_blocked.get():
             return coroutine
