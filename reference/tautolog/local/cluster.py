@@ -99,6 +99,8 @@ class Cluster:
             )
             self.brokers[number] = BrokerProcess(number, options, self._write, self.proxy.refuse)
         self._ports = own_ports or ports
+        self._needed_until = 0.0
+        """Members that were removed need the brokers until then: see `leftovers`."""
         self._numbers = count(1)
         self._outcomes: dict[int, asyncio.Future[Outcome]] = {}
         self._calls = Calls(lambda number, outcome: self._outcomes.pop(number).set_result(outcome))
@@ -110,6 +112,7 @@ class Cluster:
 
     async def stop(self) -> None:
         """End everything, and delete the data."""
+        await asyncio.sleep(max(0, self._needed_until - asyncio.get_running_loop().time()))
         await self.programs.close()
         await self._each(self.brokers, lambda broker: broker.end(signal.SIGKILL))
         self._calls.close()
@@ -277,7 +280,15 @@ class Cluster:
         names = [str(topic.name) for topic in topics if not topic.is_internal]
         if names:
             await self._ask(DELETE_TOPICS, DeleteTopicsRequest(topic_names=names, timeout_ms=TIMEOUT_MS))
-        return all([await leftovers.remove(partial(self._ask_one, number)) for number in self._answering()])
+        return all(
+            [
+                await leftovers.remove(partial(self._ask_one, number), self._removed_members)
+                for number in self._answering()
+            ]
+        )
+
+    def _removed_members(self) -> None:
+        self._needed_until = asyncio.get_running_loop().time() + leftovers.NOTICE_S
 
     async def _ask_one(self, number: int, key: int, version: int, body: Message) -> Any:
         return await self._ask((key, (version, version)), body, number)

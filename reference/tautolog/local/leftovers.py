@@ -26,10 +26,12 @@ Ask = Callable[[int, int, Message], Awaitable[Any]]
 
 LEAVING: Final = -1
 TRANSACTION_TIMEOUT_MS: Final = 1000
+NOTICE_S: Final = 5.5
+"""By default, a member hears of its removal within this time, from a heartbeat or an automatic commit. Then it commits no more."""
 
 
-async def remove(ask: Ask) -> bool:
-    """Clean one broker. Return False if a group that is no consumer group still has members."""
+async def remove(ask: Ask, removed_members: Callable[[], None]) -> bool:
+    """Clean one broker, and call `removed_members` if there were any. Return False if a group that is no consumer group still has members."""
     listed = await ask(api_keys.LIST_TRANSACTIONS, 0, ListTransactionsRequest(state_filters=["Ongoing"]))
     for transaction in listed.transaction_states:
         await ask(
@@ -40,6 +42,8 @@ async def remove(ask: Ask) -> bool:
         return True
     others = []
     for group in groups:
+        if group.group_state.lower() not in {"empty", "dead"}:
+            removed_members()
         if group.group_type.lower() == "classic":
             await _empty_classic_group(ask, group.group_id)
         elif group.group_type.lower() == "consumer":

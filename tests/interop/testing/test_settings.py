@@ -30,12 +30,14 @@ def run(pytester, code, *options):
 
 def test_clients_that_a_test_leaves_open_do_not_block_the_next_one(pytester):
     code = """
+import atexit, time
 import pytest
 from confluent_kafka import Consumer, Producer, TopicPartition
 OPEN = []
+atexit.register(time.sleep, 3.5)  # librdkafka would never end if it began a commit now
 
 def consumer_of(kafka, protocol="classic"):
-    config = {"group.id": "billing", "group.protocol": protocol, "auto.offset.reset": "earliest", "enable.auto.commit": False}
+    config = {"group.id": "billing", "group.protocol": protocol, "auto.offset.reset": "earliest", "auto.commit.interval.ms": 3000}
     OPEN.append(Consumer({"bootstrap.servers": kafka.bootstrap} | config))
     return OPEN[-1]
 
