@@ -149,9 +149,9 @@ class _Copier:
         return self._copies[id(value)]
 
     def _copy(self, value: Any) -> Any:
-        if isinstance(value, ModuleType):
+        if issubclass(type(value), ModuleType):
             return self._package(value.__name__) if self._of_test.get(value.__name__) is value else value
-        if isinstance(value, FunctionType | type) and value.__module__ in self._of_test:
+        if issubclass(type(value), FunctionType | type) and value.__module__ in self._of_test:
             if "<" in value.__qualname__:
                 return value
             module = self._module(value.__module__)
@@ -162,13 +162,13 @@ class _Copier:
         if id(value) in self._places:
             owner, name = self._places[id(value)]
             return getattr(self._module(owner), name, value)
-        if isinstance(value, MethodType):
+        if issubclass(type(value), MethodType):
             owner = self.copy(value.__self__)
             return value if owner is value.__self__ else getattr(owner, value.__name__)
         if type(value) is partial:
             options = {name: self.copy(one) for name, one in value.keywords.items()}
             return partial(self.copy(value.func), *map(self.copy, value.args), **options)
-        return self._function(value) if isinstance(value, FunctionType) else value
+        return self._function(value) if issubclass(type(value), FunctionType) else value
 
     def _package(self, name: str) -> ModuleType:
         """A module, with those below it that the test has imported: it may say `shop.billing.main()` after `import shop.billing`."""
@@ -205,7 +205,7 @@ class _Copier:
     def _may_refer(self, value: Any, user: FunctionType) -> bool:
         """The search does not follow the functions of libraries."""
         return (
-            not isinstance(value, FunctionType)
+            not issubclass(type(value), FunctionType)
             or value.__module__ == user.__module__
             or value.__module__ in self._of_test
         )

@@ -62,7 +62,7 @@ def _last_name(node: ast.AST) -> str:
 
 
 def _collects_results(value: Any) -> bool:
-    return isinstance(value, list | set | dict | deque | int) and value is not False and not value
+    return issubclass(type(value), list | set | dict | deque | int) and value is not False and not value
 
 
 def may_collect_results(name: str) -> bool:
@@ -82,7 +82,7 @@ def used_modules(file: str, package: str) -> dict[str, bool]:
         module, value = first, sys.modules.get(first)
         for part in rest:
             value = inspect.getattr_static(value, part, None)
-            if isinstance(value, ModuleType):
+            if issubclass(type(value), ModuleType):
                 module = value.__name__
         found[module] = found.get(module, False) or changes or _collects_results(value)
     return found

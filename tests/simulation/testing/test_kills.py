@@ -77,6 +77,16 @@ def test_module_that_the_test_changes_is_shared(project, change):
     """)
 
 
+def test_lazy_object_of_the_test_is_not_evaluated(project):
+    assert not project.failure("""
+        from django.conf import settings
+
+        def test(world):
+            assert world.host("billing").run(lambda: settings.configure(PRICE=7) or settings.PRICE).result() == 7
+            assert not settings.configured
+    """)
+
+
 def test_failure_names_the_setting_that_shares_a_module(project):
     project.write(bank="_seen = []\ndef charge(): _seen.append(1)\ndef charges(): return _seen")
     test = """

@@ -21,7 +21,7 @@ from tautolog.sim.programs.threads import interruptions, running
 STATEFUL_LIBRARIES: Final = frozenset({"django", "asgiref", "prometheus_client"})
 """Django has the settings, the models and the connections, and asgiref its threads. The last one refuses a metric that was defined before."""
 _TEST_FILES: Final = ("test_*.py", "*_test.py", "conftest.py")
-_bootstrap: Final[Any] = importlib._bootstrap  # type: ignore[attr-defined]  # noqa: SLF001  # no hook surrounds an import
+_bootstrap: Final[Any] = importlib._bootstrap  # noqa: SLF001  # no hook surrounds an import
 
 
 def _library_folders() -> tuple[str, ...]:

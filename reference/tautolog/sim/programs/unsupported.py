@@ -2,7 +2,7 @@
 
 from __future__ import annotations
 
-import _multiprocessing
+import _multiprocessing  # type: ignore[import-not-found]  # it has no stubs
 import contextlib
 import importlib
 import inspect

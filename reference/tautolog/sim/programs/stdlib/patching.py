@@ -48,7 +48,8 @@ def redirect(function: Any, substitute: Callable[..., Any]) -> Callable[[], None
 
     def exchange() -> None:
         _ = function, original  # both must live as long as their memory is used
-        first, second = one[:], other[:]
+        first: list[Any] = one[:]
+        second: list[Any] = other[:]
         first[3], second[3] = second[3], first[3]  # each keeps its weak references
         one[:], other[:] = second, first  # each at once, because a real thread may call the function
 

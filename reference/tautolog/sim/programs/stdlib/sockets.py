@@ -261,11 +261,11 @@ class Socket(socket.socket):
         """Whether calls wait."""
         return self._timeout != 0
 
-    def setsockopt(self, level: int, name: int, value: Any, *_: Any) -> None:  # type: ignore[override]  # one signature for both forms
+    def setsockopt(self, level: int, name: int, value: Any, *_: Any) -> None:
         """Keep the option."""
         self._options[level, name] = value
 
-    def getsockopt(self, level: int, name: int, *_: Any) -> Any:  # type: ignore[override]  # same
+    def getsockopt(self, level: int, name: int, *_: Any) -> Any:
         """The pending error, or an option that was set."""
         if (level, name) == (socket.SOL_SOCKET, socket.SO_ERROR):
             return self._open().take_error()
@@ -359,11 +359,11 @@ class Socket(socket.socket):
         while view:
             view = view[self.send(view, flags) :]
 
-    def sendto(self, data: Any, *_: Any) -> int:  # type: ignore[override]  # one signature for both forms
+    def sendto(self, data: Any, *_: Any) -> int:
         """Send bytes. The address means nothing."""
         return self.send(data)
 
-    def sendmsg(self, buffers: Any, *_: Any) -> int:  # type: ignore[override]  # same
+    def sendmsg(self, buffers: Any, *_: Any) -> int:
         """Send several pieces."""
         return self.send(b"".join(buffers))
 
