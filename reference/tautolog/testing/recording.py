@@ -188,7 +188,7 @@ def wrap_kafka_python(library: ModuleType) -> None:
 def wrap_confluent(library: ModuleType) -> None:
     """Put subclasses in the place of `Producer` and `Consumer`, because their methods are written in C and cannot be replaced."""
     producer, consumer = library.Producer, library.Consumer
-    if producer in _recorded or not isinstance(producer, type):  # a test may have put a mock in its place
+    if producer in _recorded or not isinstance(library.Producer, type):  # a test may have put a mock in its place
         return
 
     def keeping_config(kind: Any) -> Callable[..., None]:

@@ -21,7 +21,7 @@ def substitute(methods: Mapping[type, Mapping[str, Any]]) -> None:
             names.update({name: subclasses[id(value)] for name, value in names.items() if id(value) in subclasses})
 
 
-def _derive(original: type, methods: Mapping[str, Any]) -> type:
+def _derive(original: Any, methods: Mapping[str, Any]) -> type:
     def create(cls: Any, *_: Any, **__: Any) -> Any:
         return original.__new__(cls if cls.__dictoffset__ and cls.__weakrefoffset__ else _with_attributes(cls))
 

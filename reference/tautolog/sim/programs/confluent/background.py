@@ -67,7 +67,7 @@ class Node(ClusterClient):
         base, most = base or self.settings["retry.backoff.ms"], most or self.settings["retry.backoff.max.ms"]
         return super().backoff_ms(attempt, base=base, most=most)
 
-    def call(self, address: Destination, key: int, build: Build, finish: Finish, **options: Any) -> int:  # type: ignore[override]  # the same options
+    def call(self, address: Destination, key: int, build: Build, finish: Finish, **options: Any) -> int:
         """Send a request. Its timeout is `socket.timeout.ms`."""
         options.setdefault("timeout_ms", self.settings["socket.timeout.ms"])
         return super().call(address, key, build, finish, **options)

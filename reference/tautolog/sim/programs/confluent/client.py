@@ -7,7 +7,7 @@ from collections.abc import Callable
 from typing import Any, ClassVar, Final
 
 from confluent_kafka import KafkaError, KafkaException
-from confluent_kafka.admin import BrokerMetadata, ClusterMetadata, PartitionMetadata, TopicMetadata
+from confluent_kafka.admin._metadata import BrokerMetadata, ClusterMetadata, PartitionMetadata, TopicMetadata
 
 from tautolog.protocol.messages._base import ZERO_UUID, Message
 from tautolog.protocol.messages.api_keys import METADATA
@@ -37,7 +37,7 @@ class Client:
     closed_text: ClassVar[str]
     _background: Background | None = None
 
-    def __init__(self, outer: Callable[[], Any], config: dict[str, Any] | None = None, **more: Any) -> None:
+    def __init__(self, outer: Callable[[], Any], config: Any = None, **more: Any) -> None:
         if not isinstance(config, dict) and (config is not None or not more):
             raise TypeError("expected configuration dict")
         self.outer = outer

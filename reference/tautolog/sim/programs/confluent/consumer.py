@@ -116,7 +116,8 @@ class Consumer(Client):
         self._is_closing = True
         node, group = self.node, self.node.group
         try:
-            self.background.run(lambda: (group.count_poll(1), group.subscribe([])))
+            self.background.run(lambda: group.count_poll(1))
+            self.unsubscribe()
             self._serve_until(lambda: not group.awaited and not group.is_leaving)
             self.background.run(lambda: node.remove(list(node.assigned)))
             self._serve_until(lambda: not node.commits.open)
@@ -136,7 +137,7 @@ class Consumer(Client):
 
     def subscribe(
         self,
-        topics: list[str],
+        topics: Any,
         on_assign: Callback | None = None,
         on_revoke: Callback | None = None,
         on_lost: Callback | None = None,
@@ -158,7 +159,12 @@ class Consumer(Client):
     def assign(self, partitions: list[TopicPartition]) -> None:
         """Replace the assignment."""
         node, offsets = self.node, offsets_of(partitions)
-        self._change(lambda: (node.remove(list(node.assigned)), node.add(offsets)), incremental=False)
+
+        def replace() -> None:
+            node.remove(list(node.assigned))
+            node.add(offsets)
+
+        self._change(replace, incremental=False)
 
     def unassign(self) -> None:
         """Remove all partitions."""

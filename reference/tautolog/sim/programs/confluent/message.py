@@ -113,7 +113,8 @@ def topic_partition(
     partition: tuple[str, int], offset: int, metadata: str | None = None, error: int = 0
 ) -> TopicPartition:
     """A partition with an offset, for the application."""
-    made = (_FailedPartition if error else TopicPartition)(*partition, offset, *([metadata] if metadata else []))
+    texts: list[Any] = [metadata] if metadata else []
+    made = (_FailedPartition if error else TopicPartition)(*partition, offset, *texts)
     if error:
         made.error = KafkaError(int(error))
     return made

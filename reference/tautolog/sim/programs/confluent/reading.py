@@ -306,8 +306,17 @@ class _Fetcher(Fetcher):
             kind = TIMESTAMP_LOG_APPEND_TIME if batch.log_append_time else TIMESTAMP_CREATE_TIME
             for one in records:
                 if one.offset >= position.fetch_offset:
-                    fields = one.key, one.value, list(one.headers) or None, (kind, one.timestamp_ms)
-                    message = Message(*place, one.offset, *fields, leader_epoch=batch.leader_epoch)
+                    headers, timestamp = list(one.headers) or None, (kind, one.timestamp_ms)
+                    message = Message(
+                        topic,
+                        partition,
+                        one.offset,
+                        one.key,
+                        one.value,
+                        headers,
+                        timestamp,
+                        leader_epoch=batch.leader_epoch,
+                    )
                     events.append(Fetched(place, one.offset, one.offset + 1, message))
             if batch.is_control and next_offset > position.fetch_offset:
                 events.append(Fetched(place, batch.base_offset, next_offset, None))

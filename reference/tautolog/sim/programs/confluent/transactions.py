@@ -93,7 +93,10 @@ class Transacting(Sending, TransactionalProducer):
             )
             for topic, indexes in by_topic_name(offsets).items()
         ]
-        commit = TxnOffsetCommitRequest(self._name, member.group_id, *identity, *member[1:], topics)
+        group_id, generation, member_id, instance_id = member
+        commit = TxnOffsetCommitRequest(
+            self._name, group_id, self.producer_id, self.epoch, generation, member_id, instance_id, topics
+        )
 
         def added(result: Any) -> None:
             if result.error:
