@@ -82,3 +82,8 @@ def test_entry_that_does_not_fit_its_class_is_refused():
         Probe(Partition, Partition.append)
     with pytest.raises(TypeError, match="a list is no Log"):
         probes.LOG_APPEND.around([], print)
+
+
+def test_probe_finds_a_method_that_a_test_has_replaced(monkeypatch):
+    monkeypatch.setattr(Broker, "leave", lambda *_: None)
+    assert Probe(Broker, Broker.leave).name == "leave"

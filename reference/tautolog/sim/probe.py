@@ -20,10 +20,12 @@ class Probe(Generic[Owner, T]):
     """A method of the class `owner` that returns a `T`. Several observers of one object nest, and the last one runs first."""
 
     def __init__(self, owner: type[Owner], method: Callable[..., T]) -> None:
-        self.name = method.__name__
+        # A test may have replaced the method by a function with another name.
+        names = [name for base in owner.__mro__ for name, member in vars(base).items() if member is method]
+        if not names:
+            raise TypeError(f"{owner.__name__} has no method {method.__name__}")
+        self.name = names[0]
         self._owner = owner
-        if getattr(owner, self.name, None) is not method:
-            raise TypeError(f"{owner.__name__} has no method {self.name}")
         if not owner.__dictoffset__:
             raise TypeError(f"{owner.__name__} has only slots, so its method {self.name} cannot be observed")
 

@@ -8,6 +8,8 @@ that depends on it. Prefer a public fact of the core, or an effect, to a new ent
 """
 
 # ruff: noqa: SLF001  # this table is the one place for private names
+# The table names abstract classes, and creates no object of them.
+# mypy: disable-error-code="type-abstract"
 
 from __future__ import annotations
 
