@@ -10,9 +10,12 @@ from tautolog.core.metadata.disks import is_offline
 from tautolog.core.quorum import reader
 from tautolog.net.monitor.health import why_not_ready
 from tautolog.net.server.node import Fsync
+from tautolog.protocol.messages.metadata import MetadataRequest, MetadataRequestTopic
 from tautolog.sim.choices import Seeded
 from tautolog.sim.clients.admin import Admin
-from tautolog.sim.cluster import Cluster, Topic
+from tautolog.sim.clients.link import Destination
+from tautolog.sim.clients.scripts import Ask, ScriptClient
+from tautolog.sim.cluster import PORT, Cluster, Topic
 from tautolog.sim.scheduler import MILLISECOND
 from tautolog.sim.world import World
 
@@ -119,6 +122,24 @@ def test_broker_hands_over_and_returns(fault, role, settings, fsync):
         assert lab.until(lab.is_whole, 20_000)
         assert (bad.runs, bad.node.problems.now()) == (1, [])
         assert bad.node.replicas.get("orders", index).log_end_offset == 3
+
+
+def test_broker_with_a_stalled_disk_names_the_other_leaders_at_once():
+    answers = []
+
+    def script(host):
+        answers.append((yield Ask(Destination(host, PORT), MetadataRequest([MetadataRequestTopic(name="orders")]), 9)))
+
+    with Brokers(3, {"disk.stall.timeout.ms": "500"}, Fsync.ALWAYS) as lab:
+        bad, producer = lab.follower, lab.producer()
+        assert lab.sent(producer, b"before", partition=lab.led_by(bad)).outcome == "ok"
+        lab.fault("disk-stall", bad.name, for_ms=12_000)
+        lab.send(producer, b"not synced", partition=lab.led_by(bad))
+        assert lab.until(lambda: bad.node.disk.problem, 2000)
+        asker = ScriptClient(lab.world.choices.stream("asker"), script(bad.host), client_id="", request_timeout_ms=99)
+        lab.world.add_client("asker", lambda _: asker).start()
+        assert lab.until(lambda: answers, 100)
+        assert len(answers[0].topics[0].partitions) == 3
 
 
 def test_group_gets_another_coordinator():
