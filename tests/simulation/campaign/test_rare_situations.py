@@ -22,8 +22,9 @@ def test_run_reports_the_situations_that_its_faults_cause():
 @needs_minutes(30)
 def test_campaign_reaches_every_situation():
     missing = size({Situation.TRUNCATION}, set(Situation))
+    swarm = attrs.evolve(PROFILES["swarm"], all_features=False)  # the situations of drills do not count
     for seed in range(1000):
-        missing -= set(run_seed(seed, PROFILES["swarm"]).reached)
+        missing -= set(run_seed(seed, swarm).reached)
         if not missing:
             break
     assert missing == set()

@@ -9,7 +9,7 @@ A separate controller keeps the metadata, so each outage ends in a comparison of
 
 from __future__ import annotations
 
-from typing import Final
+from typing import Any, Final
 
 from tautolog.campaign.swarm.drills.clusters.observed import ObservedCluster
 from tautolog.campaign.swarm.drills.clusters.writer import Writer
@@ -20,6 +20,7 @@ from tautolog.sim.choices import Stream
 from tautolog.sim.cluster import CONTROLLER_ID
 from tautolog.sim.disk import Directory
 from tautolog.sim.guarantees import Guarantee
+from tautolog.sim.stepped.cluster import SteppedProcess
 
 _TOPIC: Final = "events"
 _BROKERS: Final = (1, 2, 3)
@@ -38,11 +39,16 @@ class HealingDrill(ObservedCluster):
             "min.insync.replicas": 2,
             "log.flush.offset.checkpoint.interval.ms": stream.pick([60_000, 500]),
         }
+        self._missing: dict[int, set[str]] = {}
         super().__init__(stream, (CONTROLLER_ID, *_BROKERS), settings, checked=False)
         self.voters = self.voters[:1]
         self.processes[CONTROLLER_ID].settings["process.roles"] = "controller"
         self._writer = Writer(self, _TOPIC)
         self._copies: dict[int, Directory] = {}
+
+    def make_node(self, process: SteppedProcess, **options: Any) -> Any:
+        """Name the folders that are gone, as a server does from the list in its data directory."""
+        return super().make_node(process, missing_folders=self._missing.pop(process.node_id, ()), **options)
 
     def drill(self) -> None:
         """Raises `CheckFailed`, or the error that stops a broker."""
@@ -71,7 +77,9 @@ class HealingDrill(ObservedCluster):
             case 0:
                 process.replace_disk()
             case 1:
-                for path in [one for one in process.disk.files() if one.startswith(_TOPIC)]:
+                paths = [one for one in process.disk.files() if one.startswith(_TOPIC)]
+                self._missing[node_id] = {path.partition("/")[0] for path in paths}
+                for path in paths:
                     process.disk.remove(path)
                 process.disk.sync_all()
                 process.disk.close()
