@@ -31,7 +31,7 @@ def replay() -> None:
         subprocess.run([*TAUTOLOG, "replay", REPLAYED, "--html", page], check=False)  # noqa: S603  # its exit code is 1
         browser = ["chromium", "--headless", "--no-sandbox", "--hide-scrollbars", f"--user-data-dir={folder}/profile"]
         picture = [
-            "--window-size=1150,1640",
+            "--window-size=1200,1900",
             "--force-device-scale-factor=1.1",
             f"--screenshot={IMAGES / 'replay.png'}",
         ]
