@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+from abc import ABC, abstractmethod
 from collections.abc import Callable, Iterable, Mapping, Sequence
 from typing import Any, Final
 
@@ -32,7 +33,7 @@ _QUIET: Final = {
 """The first election comes soon, and an idle cluster takes few steps."""
 
 
-class ObservedCluster(DrillCluster):
+class ObservedCluster(DrillCluster, ABC):
     """Brokers that sync always. The checks look at them each `look_ms`. Without `checked`, only the drill itself does."""
 
     def __init__(
@@ -49,6 +50,10 @@ class ObservedCluster(DrillCluster):
         self.checks: list[Check] = [TimersAreSet()] if checked else []
         self._look_ms = look_ms
         self.after(look_ms, self._look)
+
+    @abstractmethod
+    def drill(self) -> None:
+        """Raises `CheckFailed`, or the error that stops a broker."""
 
     def make_node(self, process: SteppedProcess, **options: Any) -> Any:
         """See `SteppedCluster.make_node`."""

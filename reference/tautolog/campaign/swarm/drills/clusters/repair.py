@@ -162,8 +162,8 @@ class RepairDrill(ObservedCluster):
         process.start()
         self.wait(self.unsettled)
         files = {path: data for path, data in process.disk.durable_files(METADATA_FOLDER).items() if data}
-        newest = max([path for path in files if path.endswith(".checkpoint")], default=None)
-        path = stream.pick([*(one for one in files if one.endswith(".log")), *[newest] * (newest is not None)])
+        newest = sorted(path for path in files if path.endswith(".checkpoint"))[-1:]
+        path = stream.pick([*(one for one in files if one.endswith(".log")), *newest])
         process.disk.rot(path, stream.between(61, 66), 1 << stream.below(8))
         self.run(_FOUND_MS + 3000)
         process.kill()

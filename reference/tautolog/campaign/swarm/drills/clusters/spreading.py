@@ -20,6 +20,7 @@ from tautolog.core.configs.definitions import Resource
 from tautolog.core.controller.spreading import NEXT_MS
 from tautolog.core.metadata import cordons, displaced
 from tautolog.core.metadata.features import SUPPORTED
+from tautolog.core.metadata.publisher import Metadata
 from tautolog.core.runtime.node import CONTROLLERS, ITSELF, Answer, Call, Failure, FailureKind, Peer
 from tautolog.protocol.messages import alter_partition as proposing
 from tautolog.protocol.messages import describe_log_dirs as dirs
@@ -38,6 +39,10 @@ _SIZE: Final = 1000
 _Placement: TypeAlias = dict[TopicPartition, list[int]]
 
 _same = partial(expect, guarantee=Guarantee.PLACEMENT)
+
+
+def _has_grown(metadata: Metadata, end_offset: int) -> bool:
+    return metadata.end_offset > end_offset
 
 
 class SpreadingDrill(ObservedCluster):
@@ -224,9 +229,7 @@ class SpreadingDrill(ObservedCluster):
             before, metadata = self._placement(), self.up[CONTROLLER_ID].node.metadata
             deadline_ms = self.now_ms + within_ms
             while self._placement() == before and self.now_ms < deadline_ms:
-                self.run(
-                    deadline_ms - self.now_ms, lambda known=metadata.end_offset, its=metadata: its.end_offset > known
-                )
+                self.run(deadline_ms - self.now_ms, partial(_has_grown, metadata, metadata.end_offset))
             if (during := self._placement()) == before:
                 break
             copies = [key for key in before if len(during[key]) > len(before[key])]

@@ -10,6 +10,7 @@ import logging
 import signal
 import sys
 import warnings
+from abc import ABC, abstractmethod
 from collections.abc import Callable, Iterator, Mapping, Sequence
 from contextlib import contextmanager
 from typing import Any, Final
@@ -44,7 +45,7 @@ _BROKER: Final = {
 }
 
 
-class WorkerDrill:
+class WorkerDrill(ABC):
     """A subclass has `worker`, `script` and `look`. `sent` has the records of `SOURCE` by their numbers, each with its partition."""
 
     has_faults: bool
@@ -66,17 +67,17 @@ class WorkerDrill:
         self._errors: list[Exception] = []
         self._logs: dict[TopicPartition, _Log] = {}
 
+    @abstractmethod
     def worker(self) -> Worker:
         """Create the worker for one start of a host."""
-        raise NotImplementedError
 
+    @abstractmethod
     def script(self) -> None:
         """Run the drill."""
-        raise NotImplementedError
 
+    @abstractmethod
     def look(self) -> None:
         """Check the committed records. No transaction is between its markers now."""
-        raise NotImplementedError
 
     @classmethod
     def drill(cls, stream: Stream) -> None:
