@@ -12,6 +12,7 @@ import warnings
 from typing import Final
 
 from tautolog.client.errors import InvalidInput
+from tautolog.protocol.records import codecs
 
 LOWEST: Final = "3.0.11"
 """The first version that the commands work with. Older ones cannot add partitions, or hang after a refused record."""
@@ -29,10 +30,26 @@ def require() -> None:
         found = "it cannot be imported"
     else:
         if _numbers(kafka.__version__) >= _numbers(LOWEST):
+            _provide_lz4()
             return
         found = f"version {kafka.__version__} is installed"
     advice = f"run pip install 'kafka-python>={LOWEST}', or install Tautolog in an environment of its own"
     raise InvalidInput(f"this command needs kafka-python {LOWEST} or newer, but {found}: {advice}")
+
+
+def _provide_lz4() -> None:
+    """Give the library the broker's lz4 if it has none: the package `lz4` has no wheel for Python 3.15.
+
+    It has no hook for a codec, so its two functions are set in each module that has imported them.
+    """
+    from kafka import codec
+    from kafka.record import default_records, legacy_records
+
+    if not codec.has_lz4():
+        codec.lz4 = codecs  # `has_lz4` only asks whether this is None
+        for module in (codec, default_records, legacy_records):
+            module.lz4_encode = lambda data: bytes(codecs.compress(codecs.Codec.lz4, data))
+            module.lz4_decode = lambda data: bytes(codecs.decompress(codecs.Codec.lz4, data))
 
 
 def _numbers(version: str) -> list[int]:

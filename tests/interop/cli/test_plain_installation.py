@@ -11,7 +11,7 @@ from tautolog.cli.main import COMMANDS
 from tautolog.common.extras import EXTRAS
 from tautolog.local.ports import free_port
 
-HIDDEN = [*EXTRAS, "crc32c", "cryptography", "dask", "uvloop", "confluent_kafka"]
+HIDDEN = [*EXTRAS, "crc32c", "cryptography", "dask", "lz4", "uvloop", "confluent_kafka"]
 PROGRAM = f"""
 import io, json, sys
 

@@ -41,6 +41,11 @@ class Codec(IntEnum):
     zstd = 4
 
 
+def compress(codec: Codec, body: Buffer) -> Buffer:
+    """Return the records of a batch with this compression."""
+    return finish(_compressed(memoryview(body), codec, None)) if codec else body
+
+
 def decompress(compression: int, body: Buffer, most_bytes: int = MOST_BYTES) -> Buffer:
     """Return the records of a batch without their compression. Raises `RecordsError`, also if they have more than `most_bytes`."""
     if not compression:
