@@ -2,6 +2,9 @@
 
 Kafka allows both, and the library can encode them, but `KafkaProducer.send` refuses them. So `send` gets a placeholder. The library
 calls its serializer after its checks, and the serializer turns each placeholder into null.
+
+A `Link` could send such a record, but not with the library's guarantees: a retry without a duplicate needs a producer id, sequence
+numbers and their recovery, and users tune its batches with `-X`.
 """
 
 from __future__ import annotations
