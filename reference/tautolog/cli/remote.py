@@ -15,6 +15,7 @@ from tautolog.cli.errors import Usage
 from tautolog.client import config_names
 from tautolog.client import configs as client_config
 from tautolog.client.cluster import Cluster
+from tautolog.client.errors import ClientError
 from tautolog.common import values
 
 BOOTSTRAP: Final = "127.0.0.1:9092"
@@ -46,7 +47,16 @@ def cluster_options(command: Callable[..., Any]) -> Callable[..., Any]:
         addresses = bootstrap if source is ParameterSource.COMMANDLINE else given
         if "://" in addresses:  # otherwise an SSL:// in the file still asks for security
             from_file.pop("bootstrap.servers", None)
-        return command(*args, cluster=Cluster(addresses, by_hand, from_file, printing.problem), **kwargs)
+        cluster = Cluster(addresses, by_hand, from_file, printing.problem)
+        failed = False
+        try:
+            return command(*args, cluster=cluster, **kwargs)
+        except (ClientError, click.ClickException):
+            failed = True  # perhaps before it has opened its clients
+            raise
+        finally:
+            if not failed:
+                cluster.warn_of_unused()
 
     wrapped.__doc__ = command.__doc__
     wrapped.__name__ = command.__name__

@@ -20,7 +20,6 @@ from tautolog.client.connection import Connection
 from tautolog.client.errors import LOG_WARNING, Failed, InvalidInput, Warn
 from tautolog.client.protocol import Session, name_of_code
 from tautolog.common import values
-from tautolog.common.extras import how_to_install
 from tautolog.net.security import tls
 from tautolog.net.security.settings import SettingsError
 from tautolog.protocol.errors import ErrorCode, ProtocolError
@@ -36,14 +35,16 @@ NEXT_SECONDS: Final = 0.5
 ANSWER_SECONDS: Final = 5.0
 """The timeout for the first answer, when all addresses are asked."""
 TIMEOUT_SECONDS: Final = 10.0
-"""The time for retries after a temporary error, such as a missing coordinator."""
+"""The time for retries after a temporary error, such as a missing coordinator. A larger `request.timeout.ms` extends it."""
+BACKOFF_MS: Final = 100
+"""The default of `retry.backoff.ms`."""
 LIMIT_HINT: Final = "it may also have reached a limit of connections"
 _CLOSED: Final = (ssl.SSLEOFError, ConnectionResetError, BrokenPipeError, ProtocolError)
 """The peer has closed the connection. The error depends on whether our request arrived before that."""
 BROKEN: Final = (OSError, ProtocolError, LoginError, SettingsError)
 """The errors of a `Connection`."""
-_OF_CONNECTIONS: Final = ("client.id", "request.timeout.ms", "proxy.url", "socks5.proxy")
-"""The client configs, other than those for security, that a `Connection` uses."""
+_OF_CONNECTIONS: Final = ("client.id", "request.timeout.ms", "retry.backoff.ms", "proxy.url", "socks5.proxy")
+"""The client configs, other than those for security, that a `Link` and its connections use."""
 
 
 class Cluster:
@@ -71,6 +72,8 @@ class Cluster:
         self.name = ",".join(f"{host}:{port}" for host, port in self.addresses)
         self._by_hand = by_hand.keys()
         self._checked = False
+        self._unused: list[str] = []
+        """The names after `-X` that only a producer or a consumer uses, until one of them has got them."""
 
     def __str__(self) -> str:
         return self.name
@@ -152,12 +155,30 @@ class Cluster:
 
     def timeout_ms(self, default: int) -> int:
         """Return the client config `request.timeout.ms`."""
-        timeout = self.config("request.timeout.ms") or str(default)
-        if not timeout.isdecimal() or not 0 < int(timeout) < 2**31:
-            raise InvalidInput(
-                f"the client config request.timeout.ms: {timeout!r} is not a number from 1 to {2**31 - 1}"
-            )
-        return int(timeout)
+        return self._milliseconds("request.timeout.ms", default, least=1)
+
+    @property
+    def backoff_seconds(self) -> float:
+        """The pause before a request is repeated."""
+        return self._milliseconds("retry.backoff.ms", BACKOFF_MS, least=0) / 1000
+
+    @property
+    def retry_seconds(self) -> float:
+        """How long a request is repeated."""
+        return max(TIMEOUT_SECONDS, self.timeout_ms(1) / 1000)
+
+    def _milliseconds(self, name: str, default: int, *, least: int) -> int:
+        text = self.config(name) or str(default)
+        number = int(config_names.typed(name, text, int))
+        if not least <= number < 2**31:
+            raise InvalidInput(f"the client config {name}: {text!r} is not a number from {least} to {2**31 - 1}")
+        return number
+
+    def warn_of_unused(self) -> None:
+        """Name the configs after `-X` that have had no effect. Only its end tells which clients a command opens."""
+        for name in self._unused:
+            if name in self.properties:  # or else the command has taken it, or has said that it ignores it
+                self.warn(f"-X: this command does not use {name}")
 
     def config(self, name: str) -> str | None:
         """Return the value of a client config, by its name in Java."""
@@ -197,6 +218,7 @@ class Cluster:
             **client_config.tuning(client.DEFAULT_CONFIG, config, self.properties, by_hand),
             **({} if self.security is None else client_config.for_kafka_python(self.security)),
         }
+        self._unused = [name for name in self._unused if name.replace(".", "_") not in options]
         if self._proxy is None:
             options["bootstrap_servers"] = "{}:{}".format(*self._first_to_answer())
         try:
@@ -205,12 +227,6 @@ class Cluster:
             raise InvalidInput(f"the client refuses its configuration: {error}") from None
         except (KafkaError, OSError):
             raise Failed(self.why_silent()) from None
-        except RuntimeError as error:
-            if "compression codec not found" not in str(error):
-                raise
-            raise InvalidInput(
-                f"this command needs {options['compression_type']}: {how_to_install('codecs')}"
-            ) from None
 
     def _check_names(self) -> None:
         """Refuse a name after `-X` that no client has, and name those of the file. Either may be a typing error."""
@@ -224,6 +240,8 @@ class Cluster:
                 raise InvalidInput(f"-X {name}: the client has no config with this name")
             if not _is_client_config(name) or name in client_config.UNUSED or name.endswith("serializer"):
                 self.warn(f"-X: this command does not use {name}")
+            else:
+                self._unused.append(name)
         client_config.unused(unknown, self.warn)
 
     def _first_to_answer(self) -> tuple[str, int]:

@@ -18,7 +18,7 @@ from concurrent.futures import ThreadPoolExecutor
 from contextlib import closing, contextmanager, suppress
 from typing import Any, Final, TypeVar
 
-from tautolog.client.cluster import BROKEN, TIMEOUT_SECONDS, Cluster, is_temporary
+from tautolog.client.cluster import BROKEN, Cluster, is_temporary
 from tautolog.client.errors import Failed
 from tautolog.client.protocol import FIND_COORDINATOR, METADATA, Api
 from tautolog.protocol.errors import ErrorCode
@@ -32,7 +32,6 @@ CHANGE_MS: Final = 30_000
 FIRST: Final = -2
 """In place of a node id: the broker that answered at a bootstrap address."""
 MOST_THREADS: Final = 32
-RETRY_SECONDS: Final = 0.1
 
 Result = TypeVar("Result")
 
@@ -196,10 +195,10 @@ class Link:
                 if getattr(answer, "error_code", 0) != ErrorCode.NOT_CONTROLLER:
                     return answer
                 failure = Unanswered(f"{self.cluster} has no active controller")
-            deadline = deadline or time.monotonic() + TIMEOUT_SECONDS
+            deadline = deadline or time.monotonic() + self.cluster.retry_seconds
             if not retry or time.monotonic() > deadline:
                 raise failure
-            time.sleep(0.2)
+            time.sleep(self.cluster.backoff_seconds)
             self.metadata([])
 
     @property
@@ -228,19 +227,18 @@ class Link:
         return outcome
 
     def retrying(self, call: Callable[[], Result]) -> Result:
-        """Repeat a call for `TIMEOUT_SECONDS` while it raises `NotYet` or `Unanswered`. The brokers are looked up again each time."""
-        deadline = time.monotonic() + TIMEOUT_SECONDS
+        """Repeat a call for `Cluster.retry_seconds` while it raises `NotYet` or `Unanswered`. The brokers are looked up again each time."""
+        deadline = time.monotonic() + self.cluster.retry_seconds
         while True:
             try:
                 return call()
             except Unsupported:
                 raise
             except (NotYet, Unanswered):
-                if (
-                    time.monotonic() > deadline or not self._brokers
-                ):  # then the cause is a config, such as a missing login
+                # If no broker has ever answered, the cause is a config, such as a missing login.
+                if time.monotonic() > deadline or not self._brokers:
                     raise
-            time.sleep(RETRY_SECONDS)
+            time.sleep(self.cluster.backoff_seconds)
             with suppress(Unanswered):
                 self.metadata([])
 

@@ -1,5 +1,6 @@
 """The commands' own connections: through a proxy, across a restart, and beside an old kafka-python."""
 
+import re
 import select
 import socket
 import sys
@@ -7,15 +8,20 @@ import threading
 from contextlib import suppress
 from types import SimpleNamespace
 
+import lz4.frame
 import pytest
 from click.testing import CliRunner
+from kafka.record import MemoryRecords
 
+from support.command import command
 from support.raw_client import RawClient
 from tautolog.cli.main import tautolog
 from tautolog.client.cluster import Cluster
 from tautolog.client.connection import receive
 from tautolog.client.link import connect
 from tautolog.client.reading.fetching import TopicReader
+from tautolog.protocol.records.batch import HEADER_SIZE, parse
+from tautolog.protocol.records.codecs import Codec
 
 
 @pytest.mark.parametrize("library", [SimpleNamespace(__version__="2.2.15"), None])
@@ -43,11 +49,34 @@ def test_command_that_needs_a_newer_kafka_python_says_so(broker, monkeypatch, tm
     assert f"{topic}-2" not in runner.invoke(tautolog, "topic list").output
 
 
-def test_missing_codec_is_named(broker, monkeypatch):
+def test_lz4_works_without_its_package(broker, monkeypatch, tmp_path):
     for name in ("lz4", "lz4f", "lz4framed"):
         monkeypatch.setattr(f"kafka.codec.{name}", None)
-    result = CliRunner().invoke(tautolog, f"produce a --compression lz4 --bootstrap {broker.bootstrap}")
-    assert (result.exit_code, "needs lz4: run pip install '.[codecs]'" in result.output) == (64, True), result.exception
+    for module in ("codec", "record.default_records", "record.legacy_records"):
+        monkeypatch.setattr(f"kafka.{module}.lz4_encode", None)
+        monkeypatch.setattr(f"kafka.{module}.lz4_decode", None)
+    value = b"a" * 200_000  # more than one block
+    where = tmp_path.name, "--bootstrap", broker.bootstrap
+    assert command("produce", *where, "--compression", "lz4", stdin=value)[0] == 0
+    with RawClient(broker.address) as client:
+        stored = bytes(client.fetch(tmp_path.name, 0).records)
+    assert parse(stored).compression == Codec.lz4
+    assert lz4.frame.get_frame_info(stored[HEADER_SIZE:])["block_linked"] is False
+    assert [record.value for record in MemoryRecords(stored).next_batch()] == [value]
+
+
+@pytest.mark.parametrize(
+    ("line", "unused"),
+    [
+        ("topic list", ["linger.ms", "reconnect.backoff.ms", "session.timeout.ms"]),
+        ("produce tuned", ["session.timeout.ms"]),
+    ],
+)
+def test_config_that_no_client_of_a_command_has_used_is_named(broker, line, unused):
+    names = "linger.ms", "reconnect.backoff.ms", "session.timeout.ms", "retry.backoff.ms", "request.timeout.ms"
+    options = "".join(f" -X {name}=5000.5" for name in names)
+    result = CliRunner().invoke(tautolog, f"{line} --bootstrap {broker.bootstrap}{options}")
+    assert (result.exit_code, re.findall(r"does not use (\S+)", result.stderr)) == (0, unused), result.output
 
 
 @pytest.mark.parametrize("scheme", ["http", "socks5", "socks5h"])

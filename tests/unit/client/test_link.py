@@ -20,8 +20,8 @@ from tautolog.protocol.messages.offset_fetch import OffsetFetchResponse
 class TwoBrokers(Cluster):
     """`chosen` is the controller, the coordinator and the leader. It changes with each of the `answers`, which may be an error."""
 
-    def __init__(self, *answers):
-        super().__init__("broker:1", {})
+    def __init__(self, *answers, configs=()):
+        super().__init__("broker:1", dict(configs))
         self.answers, self.asked, self.chosen = list(answers), [], 1
 
     def first_connection(self, answer_ms):
@@ -48,8 +48,11 @@ class TwoBrokers(Cluster):
 
 
 @pytest.fixture(autouse=True)
-def _no_pause(monkeypatch):
-    monkeypatch.setattr(links, "RETRY_SECONDS", 0)
+def pauses(monkeypatch):
+    """The pauses of the links. Only they move their clock."""
+    made = []
+    monkeypatch.setattr(links, "time", SimpleNamespace(sleep=made.append, monotonic=lambda: sum(made)))
+    return made
 
 
 def topic_deleted(code):
@@ -75,6 +78,31 @@ def test_request_follows_the_coordinator_until_a_lasting_refusal():
     )
     assert groups.delete(Link(cluster, 1000), ["g"]) == ([], ["group g still has members on broker:1"])
     assert cluster.asked == [1, 2]
+
+
+def groups_deleted(**codes):
+    return delete_groups.DeleteGroupsResponse(0, [delete_groups.DeletableGroupResult(*one) for one in codes.items()])
+
+
+def test_retries_follow_the_client_configs(pauses):
+    answers = [topic_deleted(ErrorCode.NOT_CONTROLLER)] * 5
+    cluster = TwoBrokers(
+        *answers, topic_deleted(0), configs={"retry.backoff.ms": "4000", "request.timeout.ms": "30000"}
+    )
+    assert (topics.delete_topics(Link(cluster, 1000), ["orders"]), pauses) == ((["orders"], []), [4] * 5)
+
+
+def test_groups_of_one_coordinator_share_a_request_and_only_refused_ones_are_repeated():
+    cluster = TwoBrokers(
+        groups_deleted(a=0, b=ErrorCode.NOT_COORDINATOR, c=ErrorCode.NON_EMPTY_GROUP), groups_deleted(b=0)
+    )
+    assert groups.delete(Link(cluster, 1000), "abc") == (["a", "b"], ["group c still has members on broker:1"])
+
+
+def test_coordinator_that_is_down_costs_one_wait_for_all_its_groups(pauses):
+    cluster = TwoBrokers(*[TimeoutError("timed out")] * 5000)
+    deleted, refusals = groups.delete(Link(cluster, 1000), [f"g{number}" for number in range(20)])
+    assert (deleted, len(refusals), round(sum(pauses))) == ([], 20, 10)
 
 
 def test_error_instead_of_committed_offsets_is_not_read_as_no_offset():

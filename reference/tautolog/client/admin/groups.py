@@ -3,14 +3,13 @@
 from __future__ import annotations
 
 import time
-from collections.abc import Sequence
-from functools import partial
+from collections.abc import Iterator, Sequence
 from typing import Any, Final
 
 from tautolog.client import positions
 from tautolog.client.cluster import TIMEOUT_SECONDS, is_temporary
 from tautolog.client.errors import Failed
-from tautolog.client.link import Link
+from tautolog.client.link import Link, NotYet, Unanswered
 from tautolog.client.positions import Position
 from tautolog.client.protocol import LATEST, OFFSET_FETCH, Api
 from tautolog.client.reading import groups, partitions
@@ -27,6 +26,7 @@ from tautolog.protocol.topic_partition import TopicPartition, by_topic_name
 ALTER_SHARE_OFFSETS: Final = Api(api_keys.ALTER_SHARE_GROUP_OFFSETS, 0, 0)
 DELETE_GROUPS: Final = Api(api_keys.DELETE_GROUPS, 0, 2)
 OFFSET_COMMIT: Final = Api(api_keys.OFFSET_COMMIT, 2, 8)
+DELETED_AT_ONCE: Final = 100
 
 
 def list_groups(link: Link) -> list[tuple[str, str | None, str | None, str]]:
@@ -83,22 +83,59 @@ def reset(
 
 
 def delete(link: Link, names: Sequence[str]) -> tuple[list[str], list[str]]:
-    """Delete groups without members. Return the deleted ones, and a message for each other one."""
+    """Delete groups without members. Return the deleted ones, and a message for each other one.
 
-    def ask(name: str) -> None:
-        (result,) = link.ask(link.coordinator(name), DELETE_GROUPS, DeleteGroupsRequest([name])).results
-        link.expect(f"group {name}", result.error_code)
+    All groups share the time for retries, so a coordinator that is down costs it once.
+    """
+    deleted: set[str] = set()
+    failures: dict[str, Failed] = {}
+
+    def is_open(name: str) -> bool:
+        failure = failures.get(name)
+        return name not in deleted and (failure is None or type(failure) in {NotYet, Unanswered})
+
+    def attempt() -> None:
+        by_coordinator: dict[int, list[str]] = {}
+        for name in filter(is_open, dict.fromkeys(names)):
+            try:
+                by_coordinator.setdefault(link.coordinator(name), []).append(name)
+            except Unanswered:  # the next group would wait as long
+                raise
+            except Failed as error:
+                failures[name] = error
+        for node_id, its in by_coordinator.items():
+            for name, failure in _delete_at(link, node_id, its):
+                if failure is None:
+                    deleted.add(name)
+                else:
+                    failures[name] = failure
+        if any(map(is_open, names)):
+            raise NotYet(f"{link.cluster} has left out some groups")
 
     link.metadata([])  # a cluster that does not answer is one failure, and not one for each group
-    deleted, refusals = [], []
-    for name in dict.fromkeys(names):
+    try:
+        link.retrying(attempt)
+    except (NotYet, Unanswered) as error:
+        failures = dict.fromkeys(names, error) | failures
+    unique = dict.fromkeys(names)
+    return [one for one in unique if one in deleted], [failures[one].message for one in unique if one not in deleted]
+
+
+def _delete_at(link: Link, node_id: int, names: list[str]) -> Iterator[tuple[str, Failed | None]]:
+    """Delete groups at their coordinator, and yield each one with its failure."""
+    for start in range(0, len(names), DELETED_AT_ONCE):
         try:
-            link.retrying(partial(ask, name))
-        except Failed as error:
-            refusals.append(error.message)
-        else:
-            deleted.append(name)
-    return deleted, refusals
+            answer = link.ask(node_id, DELETE_GROUPS, DeleteGroupsRequest(names[start : start + DELETED_AT_ONCE]))
+        except Unanswered as error:
+            yield from ((name, type(error)(f"group {name}: {error.message}")) for name in names[start:])
+            return
+        for result in answer.results:
+            try:
+                link.expect(f"group {result.group_id}", result.error_code)
+            except Failed as error:
+                yield result.group_id, error
+            else:
+                yield result.group_id, None
 
 
 def _read(link: Link, name: str) -> groups.Group | None:

@@ -11,7 +11,7 @@ from uuid import UUID
 from tautolog.client import positions
 from tautolog.client.admin.configs import DESCRIBE_CONFIGS, TOPIC
 from tautolog.client.errors import Failed, InvalidInput
-from tautolog.client.link import RETRY_SECONDS, Link, Unanswered
+from tautolog.client.link import Link, Unanswered
 from tautolog.client.protocol import CREATE_TOPICS, Api
 from tautolog.client.reading.partitions import NOBODY, of_topic, remote_sizes, sizes
 from tautolog.protocol.errors import ErrorCode
@@ -145,7 +145,7 @@ def _wait_for_leaders(link: Link, name: str) -> None:
             led = found.partitions and all(one.leader_id != NOBODY and not one.error_code for one in found.partitions)
             if led or found.error_code == ErrorCode.TOPIC_AUTHORIZATION_FAILED:
                 return
-        time.sleep(RETRY_SECONDS)
+        time.sleep(link.cluster.backoff_seconds)
     link.cluster.warn(f"topic {name} is created, but some partitions have no leader yet")
 
 
