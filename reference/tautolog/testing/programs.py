@@ -150,7 +150,8 @@ class _Copier:
 
     def _copy(self, value: Any) -> Any:
         if issubclass(type(value), ModuleType):
-            return self._package(value.__name__) if self._of_test.get(value.__name__) is value else value
+            name = value.__name__
+            return self._package(name) if self._of_test.get(name) is value else value
         if issubclass(type(value), FunctionType | type) and value.__module__ in self._of_test:
             if "<" in value.__qualname__:
                 return value

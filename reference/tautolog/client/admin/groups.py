@@ -33,7 +33,7 @@ def list_groups(link: Link) -> list[tuple[str, str | None, str | None, str]]:
     """Return the name, the state, the type and the protocol of each group. An old broker tells neither the state nor the type."""
 
     def ask() -> dict[str, Any]:
-        found = {}
+        found: dict[str, Any] = {}
         for broker in link.metadata([]).brokers:
             answer = link.ask(broker.node_id, groups.LIST_GROUPS, ListGroupsRequest())
             link.expect("the list of groups", answer.error_code)

@@ -1,4 +1,6 @@
-"""Tiered storage: old segments of a topic in an object store. A segment moves there in these steps:
+"""Tiered storage: old segments of a topic in an object store.
+
+A segment moves there in these steps:
 
 1. The log begins a new segment, and `tiering.py` looks at its partition.
 2. When the old segment is below the last stable offset, the leader checks its batches and puts them into the store

@@ -95,7 +95,7 @@ class Program:
         __tracebackhide__ = True
         if find_spec("psutil") is None:
             raise ModuleNotFoundError(f"kafka.run() needs psutil: {how_to_install('testing')}", name="psutil")
-        if not isinstance(instances, int) or instances < 1:
+        if type(instances) is not int or instances < 1:
             raise ValueError(f"instances={instances!r}: expected a number from 1 on")
         command = [command] if isinstance(command, os.PathLike) else command
         words = command.split() if isinstance(command, str) else [str(word) for word in command]

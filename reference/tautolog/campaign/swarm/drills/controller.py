@@ -107,7 +107,8 @@ class ControllerDrill:
 
     @property
     def _image(self) -> Image:
-        return self._controller.node.controller.image
+        image: Image = self._controller.node.controller.image
+        return image
 
     def _recover(self) -> None:
         self._nodes.start_node(CONTROLLER_ID)
