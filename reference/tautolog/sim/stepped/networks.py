@@ -7,6 +7,7 @@
 from __future__ import annotations
 
 from collections import deque
+from collections.abc import Callable
 from functools import partial
 from typing import Any, Final
 
@@ -69,11 +70,11 @@ class OrderedCalls:
 class _Channel:
     """One connection. The other node gets a request when it has answered the one before."""
 
-    def __init__(self, sender: SteppedProcess, to: int, forget: Action) -> None:
+    def __init__(self, sender: SteppedProcess, to: int, forget: Callable[[], object]) -> None:
         self._sender, self._life = sender, sender.life
         self._cluster = sender.cluster
         self._to = to
-        self._forget: Action | None = forget
+        self._forget: Callable[[], object] | None = forget
         self._calls: deque[Call] = deque()
         self._peer = self._cluster.new_peer()
         self.target: tuple[SteppedProcess, int] | None = None

@@ -77,7 +77,7 @@ class Program:
         self._folder = folder
         self._is_open = False
         self._passed: Callable[[int, int, int], None] = lambda *_: None
-        self._repeat = options.repeat
+        self._repeat: Callable[[int], str] = options.repeat
         self._start(command, env, cwd, instances)
 
     def __repr__(self) -> str:
