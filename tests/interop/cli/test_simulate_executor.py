@@ -11,7 +11,7 @@ from tautolog.cli.evidence.simulate import simulate
 
 
 def run(*arguments):
-    ended = CliRunner().invoke(simulate, ["--profile", "calm", "--json", *arguments], standalone_mode=False)
+    ended = CliRunner().invoke(simulate, ["--profile", "small", "--json", *arguments], standalone_mode=False)
     if ended.exception is not None:
         raise ended.exception
     return json.loads(ended.stdout)

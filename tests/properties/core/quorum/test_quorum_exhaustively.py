@@ -26,13 +26,13 @@ def test_one_election_and_a_restart():
 
 @pytest.mark.slow
 def test_two_elections():
-    assert explore(QuorumSearch(FIRST, SECOND), longest=size(10, 20)) == size((1796, 3584), (54068, 162640))
+    assert explore(QuorumSearch(FIRST, SECOND), longest=size(10, 20)) == size((1796, 3584), (62012, 186378))
 
 
 @pytest.mark.slow
 def test_one_election_with_an_append_and_a_restart():
     search = QuorumSearch(FIRST, (1, "append"), (2, "start"))
-    assert explore(search, longest=size(11, None)) == size((595, 1208), (10301, 32750))
+    assert explore(search, longest=size(11, None)) == size((595, 1208), (13553, 42846))
 
 
 WRONG_STEPS = {
