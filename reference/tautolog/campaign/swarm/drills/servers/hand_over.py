@@ -63,7 +63,8 @@ class HandOverDrill:
                 cluster.ask(requests.place_topic(name, [replicas], timeout_ms=5000), 7, good)
             cluster.world.run_for(50)
             self._harmless()
-            for relapses in range(self._stream.between(1, 2)):
+            # A sync of one stall may end during the next one, which then has no exact beginning.
+            for relapses in range(1 if self._kind is DiskProblemKind.STALLED else self._stream.between(1, 2)):
                 self._hand_over(good, GOOD_ROUNDS[0] << relapses)
 
     def _write(self, topic: str, node_id: int) -> int | None:
