@@ -8,8 +8,13 @@ from __future__ import annotations
 
 import logging
 import re
+import sys
 import warnings
-from typing import Final
+from collections.abc import Iterator
+from contextlib import contextmanager
+from importlib.util import find_spec
+from types import SimpleNamespace
+from typing import Any, Final
 
 from tautolog.client.errors import InvalidInput
 from tautolog.protocol.records import codecs
@@ -23,33 +28,39 @@ def require() -> None:
     logger = logging.getLogger("kafka")
     logger.handlers, logger.propagate = [logging.NullHandler()], False
     try:
-        with warnings.catch_warnings():
+        with warnings.catch_warnings(), _with_lz4():
             warnings.simplefilter("ignore")
             import kafka
     except ImportError:  # also version 2.0.2 on Python 3.12
         found = "it cannot be imported"
     else:
         if _numbers(kafka.__version__) >= _numbers(LOWEST):
-            _provide_lz4()
             return
         found = f"version {kafka.__version__} is installed"
     advice = f"run pip install 'kafka-python>={LOWEST}', or install Tautolog in an environment of its own"
     raise InvalidInput(f"this command needs kafka-python {LOWEST} or newer, but {found}: {advice}")
 
 
-def _provide_lz4() -> None:
-    """Give the library the broker's lz4 if it has none: the package `lz4` has no wheel for Python 3.15.
+@contextmanager
+def _with_lz4() -> Iterator[None]:
+    """Let the block import `lz4.frame`. The package has no wheel for Python 3.15, and then the broker's codec stands in for it.
 
-    It has no hook for a codec, so its two functions are set in each module that has imported them.
+    kafka-python looks for it once, when it is imported, and has no public way to get a codec. Afterwards no code finds the stand-in.
     """
-    from kafka import codec
-    from kafka.record import default_records, legacy_records
-
-    if not codec.has_lz4():
-        codec.lz4 = codecs  # `has_lz4` only asks whether this is None
-        for module in (codec, default_records, legacy_records):
-            module.lz4_encode = lambda data: bytes(codecs.compress(codecs.Codec.lz4, data))
-            module.lz4_decode = lambda data: bytes(codecs.decompress(codecs.Codec.lz4, data))
+    if "kafka" in sys.modules or find_spec("lz4") is not None:
+        yield
+        return
+    frame = SimpleNamespace(
+        compress=lambda data, **_: bytes(codecs.compress(codecs.Codec.lz4, data)),
+        decompress=lambda data: bytes(codecs.decompress(codecs.Codec.lz4, data)),
+    )
+    modules: dict[str, Any] = {"lz4": SimpleNamespace(frame=frame), "lz4.frame": frame}
+    sys.modules.update(modules)
+    try:
+        yield
+    finally:
+        for name in modules:
+            del sys.modules[name]
 
 
 def _numbers(version: str) -> list[int]:

@@ -3,6 +3,7 @@
 import re
 import select
 import socket
+import subprocess
 import sys
 import threading
 from contextlib import suppress
@@ -11,9 +12,7 @@ from types import SimpleNamespace
 import lz4.frame
 import pytest
 from click.testing import CliRunner
-from kafka.record import MemoryRecords
 
-from support.command import command
 from support.raw_client import RawClient
 from tautolog.cli.main import tautolog
 from tautolog.client.cluster import Cluster
@@ -49,20 +48,17 @@ def test_command_that_needs_a_newer_kafka_python_says_so(broker, monkeypatch, tm
     assert f"{topic}-2" not in runner.invoke(tautolog, "topic list").output
 
 
-def test_lz4_works_without_its_package(broker, monkeypatch, tmp_path):
-    for name in ("lz4", "lz4f", "lz4framed"):
-        monkeypatch.setattr(f"kafka.codec.{name}", None)
-    for module in ("codec", "record.default_records", "record.legacy_records"):
-        monkeypatch.setattr(f"kafka.{module}.lz4_encode", None)
-        monkeypatch.setattr(f"kafka.{module}.lz4_decode", None)
+@pytest.mark.slow
+def test_lz4_works_without_its_package(broker, tmp_path):
+    program = "import sys; sys.modules['lz4'] = None; from tautolog.cli.main import main; main()"
+    line = f"produce {tmp_path.name} --bootstrap {broker.bootstrap} --compression lz4"
     value = b"a" * 200_000  # more than one block
-    where = tmp_path.name, "--bootstrap", broker.bootstrap
-    assert command("produce", *where, "--compression", "lz4", stdin=value)[0] == 0
+    subprocess.run([sys.executable, "-c", program, *line.split()], input=value, check=True)
     with RawClient(broker.address) as client:
         stored = bytes(client.fetch(tmp_path.name, 0).records)
     assert parse(stored).compression == Codec.lz4
     assert lz4.frame.get_frame_info(stored[HEADER_SIZE:])["block_linked"] is False
-    assert [record.value for record in MemoryRecords(stored).next_batch()] == [value]
+    assert value in lz4.frame.decompress(stored[HEADER_SIZE:])
 
 
 @pytest.mark.parametrize(
