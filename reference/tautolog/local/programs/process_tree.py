@@ -49,12 +49,16 @@ class ProcessTree:
         """The exit code of the first process, or None while it runs."""
         return self._first.poll()
 
+    def _has_its_id(self) -> bool:
+        """Whether the id of the first process still names this session and group. Once all of them have ended, it can be given anew."""
+        return self._first.returncode is None or not psutil.pid_exists(self._first.pid)
+
     def members(self) -> list[psutil.Process]:
         """Return the processes that have not ended, and collect the adopted ones that have."""
         for process in psutil.Process().children(recursive=True):  # a parent comes before its children
             with suppress(psutil.Error, OSError):
                 if process not in self._known and (
-                    os.getsid(process.pid) == self._first.pid
+                    (os.getsid(process.pid) == self._first.pid and self._has_its_id())
                     or process.parent() in self._known
                     or process.environ().get(MARK) == self._mark
                 ):
@@ -87,8 +91,9 @@ class ProcessTree:
         """Send a signal to each process once. The process group comes first, because the search for the others takes milliseconds."""
         if self._is_gone:
             return
-        with suppress(ProcessLookupError, PermissionError):  # macOS refuses a signal for a group of zombies
-            os.killpg(self._first.pid, number)
+        if self._has_its_id():
+            with suppress(ProcessLookupError, PermissionError):  # macOS refuses a signal for a group of zombies
+                os.killpg(self._first.pid, number)
         for process in self.members():
             with suppress(psutil.Error, OSError):
                 if os.getpgid(process.pid) != self._first.pid:
