@@ -8,7 +8,9 @@ from __future__ import annotations
 
 import time
 from base64 import b64decode
-from collections.abc import Callable, Iterable
+from collections.abc import Callable, Iterable, Iterator
+from contextlib import contextmanager
+from contextvars import ContextVar
 from typing import Any, Final, NamedTuple
 
 LIMIT_S: Final = 60.0
@@ -17,6 +19,9 @@ SETTLE_S: Final = 1.0
 """How long a record may be invisible. It is acknowledged before the followers have it (`acks=1`), or before the marker of its
 transaction is written."""
 POLL_S: Final = 0.01
+Hidden = dict[tuple[str, int], int]
+"""The partitions whose last records an open transaction has hidden from a read, each with its end offset."""
+_hidden: ContextVar[Hidden] = ContextVar("hidden")
 
 
 class Record(NamedTuple):
@@ -54,10 +59,30 @@ def read_all(
         while end < written and time.monotonic() < settled:
             time.sleep(POLL_S)
             start, end, _ = _answer(ask, "offsets", topic, partition, committed)
+        if committed and end < written:
+            _hidden.get({})[topic, partition] = written
         while start < end:
             start, rows = _answer(ask, "fetch", topic, partition, start, end, committed)
             found += [_record(topic, partition, row) for row in rows]
     return found
+
+
+@contextmanager
+def noting_hidden() -> Iterator[Hidden]:
+    """Collect what the reads inside of the block could not see. They may be deep in a function of the user."""
+    hidden: Hidden = {}
+    token = _hidden.set(hidden)
+    try:
+        yield hidden
+    finally:
+        _hidden.reset(token)
+
+
+def until_visible(ask: Callable[..., Any], hidden: Hidden) -> None:
+    """Wait for the end of the transactions that hide these records. At the latest, the broker aborts them after their timeout."""
+    for (topic, partition), written in hidden.items():
+        while _answer(ask, "offsets", topic, partition, True)[1] < written:  # noqa: FBT003  # it goes through JSON
+            time.sleep(10 * POLL_S)
 
 
 def _answer(ask: Callable[..., Any], command: str, topic: str, partition: int, *arguments: object) -> Any:

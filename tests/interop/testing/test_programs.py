@@ -8,12 +8,14 @@ import signal
 import subprocess
 import sys
 from pathlib import Path
+from threading import Timer
 
 import psutil
 import pytest
 from confluent_kafka import Producer
 
 from support.served import wait_for
+from tautolog.local.programs.process_tree import ProcessTree
 from tautolog.testing import Kafka
 from tautolog.testing.application.check import Duplicated, Lost, Unfinished
 
@@ -133,6 +135,55 @@ def test_own_faults_and_the_assertion_for_own_records(billing, kafka, tmp_path):
         kafka.assert_processed("orders", tmp_path / "charged", allow="duplicates")
 
 
+def test_result_behind_an_open_transaction_is_not_missing(kafka):
+    """An instance that hangs keeps its transaction open, and that hides what the others have committed after it."""
+    hanging = Producer({"bootstrap.servers": kafka.bootstrap, "transactional.id": "hanging"})
+    hanging.init_transactions()
+    hanging.begin_transaction()
+    hanging.produce(kafka.topic("invoices", exact=True), "aborted", partition=0)
+    hanging.flush()
+    producer = Producer({"bootstrap.servers": kafka.bootstrap})
+    for topic in (kafka.topic("orders", exact=True), "invoices"):
+        producer.produce(topic, "apples", partition=0)
+    producer.flush()
+    expiry, reads = Timer(0.5, hanging.abort_transaction), []
+
+    def invoices():
+        reads.append([one.value for one in kafka.records("invoices", "read_committed")])
+        if len(reads) == 2:
+            expiry.start()
+        return reads[-1]
+
+    try:
+        kafka.assert_processed("orders", invoices, timeout=0.05)
+    finally:
+        expiry.join()
+
+
+def test_lazy_results_that_fail_are_read_again(kafka):
+    """A query of Django runs only when its rows are read."""
+    producer = Producer({"bootstrap.servers": kafka.bootstrap})
+    producer.produce(kafka.topic("orders", exact=True), "apples")
+    producer.flush()
+    errors = [OSError("the table is locked")]
+
+    def rows():
+        if errors:
+            raise errors.pop()
+        yield "apples"
+
+    kafka.assert_processed("orders", rows, allow="duplicates")
+
+
+def test_instance_that_cannot_start_causes_a_warning(kafka, tmp_path):
+    kafka.topic("orders", exact=True)
+    second_waits = ["sh", "-c", 'test $TAUTOLOG_INSTANCE = 1 && exec "$@"; sleep 600', "sh"]
+    program = kafka.run([*second_waits, *BILLING, "commit-last"], cwd=tmp_path, instances=2)
+    arguments = {"faults": "kill", "moments": "after_commit", "allow": "duplicates", "seeds": 1}
+    with pytest.warns(UserWarning, match="1 of the instances"):
+        program.assert_survives("orders", tmp_path / "charged", **arguments)
+
+
 def test_bad_arguments_and_a_program_that_never_fetches_are_named(kafka, tmp_path):
     with pytest.raises(RuntimeError, match="no-such-program cannot be started"):
         kafka.run(["no-such-program"])
@@ -182,6 +233,17 @@ def test_faults_and_the_end_reach_all_descendants(tmp_path):
         second = family(tmp_path, 6)
         program.pause()
     assert not any(one.is_running() for one in second)
+
+
+def test_no_signal_reaches_a_process_that_has_got_the_id_of_an_ended_one(tmp_path):
+    with (tmp_path / "output").open("wb") as output:
+        tree = ProcessTree(["true"], os.environ, str(tmp_path), output, "mark")
+    wait_for(lambda: tree.code is not None)
+    with subprocess.Popen(["sleep", "600"], start_new_session=True) as stranger:
+        tree._first.pid = stranger.pid
+        tree.send(signal.SIGKILL)
+        stranger.terminate()
+    assert stranger.returncode == -signal.SIGTERM
 
 
 def test_no_process_outlives_a_test_that_is_killed(tmp_path):

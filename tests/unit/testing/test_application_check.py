@@ -2,6 +2,10 @@
 
 from __future__ import annotations
 
+import sqlite3
+from collections import Counter
+from contextlib import closing
+
 import pytest
 
 from tautolog.history.consumption import Event
@@ -100,6 +104,17 @@ def test_results_without_an_order_are_refused_unless_it_does_not_matter():
     assert verdict(SAME_KEY, set("abc"), allow="reordering")[0] == "passes"
     with pytest.raises(TypeError, match="returned None"):
         verdict(SAME_KEY, None)
+
+
+def test_counts_by_id_are_refused_because_their_keys_hide_a_duplicate():
+    with pytest.raises(TypeError, match="a Counter, which cannot show a duplicate"):
+        verdict(SAME_KEY, Counter("abcc"))
+
+
+def test_row_that_is_no_tuple_is_an_id():
+    with closing(sqlite3.connect(":memory:")) as database:
+        database.row_factory = sqlite3.Row
+        assert verdict(SAME_KEY, database.execute("VALUES ('a'), ('b'), ('c')").fetchall())[0] == "passes"
 
 
 def test_error_of_the_results_is_raised_when_waiting_does_not_help():

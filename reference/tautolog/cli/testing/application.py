@@ -7,6 +7,7 @@ import shutil
 import subprocess
 import sys
 import tempfile
+import warnings
 from collections.abc import Callable
 from pathlib import Path
 from typing import TYPE_CHECKING, Any, Final
@@ -68,7 +69,7 @@ def _names(_context: click.Context, _option: click.Parameter, texts: tuple[str, 
     "--timeout",
     type=option_types.Amount("seconds", 1, 86_400),
     default=30,
-    help="How long the program may need to start, and for one result.",
+    help="How long the program may need to start, for one result, and for one commit.",
 )
 @click.option("--json", "as_json", is_flag=True, help="Print one JSON document.")
 def test(**options: Any) -> int:
@@ -147,23 +148,30 @@ def _run(program: Program, results: Results, options: dict[str, Any]) -> int:
     program.report_to(on_passed, _repeat)
     code, failure, struck = DONE, None, {}
     try:
-        struck = program.assert_survives(
-            options["topic"],
-            results,
-            value=options["value"],
-            key=options["key"],
-            headers=pairs(options["headers"], "--header"),
-            id=options["field"],
-            allow=options["allow"],
-            seeds=(options["seeds"] or SEEDS) if options["seed"] is None else [options["seed"]],
-            faults=options["faults"] or FAULTS,
-            moments=options["moments"] or MOMENTS,
-            timeout=options["timeout"],
-        )
+        with warnings.catch_warnings(record=True) as caught:
+            warnings.simplefilter("always", UserWarning)
+            struck = program.assert_survives(
+                options["topic"],
+                results,
+                value=options["value"],
+                key=options["key"],
+                headers=pairs(options["headers"], "--header"),
+                id=options["field"],
+                allow=options["allow"],
+                seeds=(options["seeds"] or SEEDS) if options["seed"] is None else [options["seed"]],
+                faults=options["faults"] or FAULTS,
+                moments=options["moments"] or MOMENTS,
+                timeout=options["timeout"],
+            )
     except NotProcessed as error:
         code, failure = UNKNOWN if isinstance(error, Unfinished) else VIOLATED, str(error)
+    said = [str(one.message) for one in caught]
+    for text in said:
+        printing.problem(text)
     if options["as_json"]:
-        printing.show_json({"outcome": OUTCOMES[code], "passed_seeds": passed, **counts, "failure": failure})
+        printing.show_json(
+            {"outcome": OUTCOMES[code], "passed_seeds": passed, **counts, "failure": failure, "warnings": said}
+        )
     elif failure is None:
         moments = [moment for moment in MOMENTS if any(moment == one for _, one in struck)]
         printing.line(f"holds, with faults at these moments: {', '.join(moments)}")

@@ -48,6 +48,8 @@ class Program:
         self._striking = self._struck = 0
         self._failures = dict.fromkeys(self._numbers, 0)
         """How often each instance has ended by itself since it committed, or since a fault."""
+        self._unused = instances
+        """The lowest number of instances that had no connection at one time."""
         self._seen: set[str] = set()
         self._readers: dict[Place, Run] = {}
         self._starts: dict[Place, int] = {}
@@ -76,6 +78,7 @@ class Program:
             "striking": bool(self._striking),
             "struck": self._struck,
             "failures": min(self._failures.values()),
+            "unused": self._unused,
             "seen": sorted(self._seen),
             "reads": [(*place, offset) for place, offset in self._starts.items()],
         }
@@ -142,6 +145,7 @@ class Program:
         """Look at a message of a run, which the proxy holds until this returns."""
         if run.has_ended:
             return
+        self._unused = min(self._unused, sum(not one.connections for one in self.runs.values()))
         if exchange.key in FETCHES and exchange.answer is None:
             for place in exchange.places:
                 if self._readers.get(place) is not run:

@@ -8,7 +8,8 @@ from __future__ import annotations
 
 import json
 from collections import Counter
-from collections.abc import Callable, Iterable, Mapping
+from collections.abc import Callable, Iterable, Mapping, Sequence
+from collections.abc import Set as AbstractSet
 from typing import Any, NamedTuple
 
 from tautolog.testing.last_read import Record
@@ -22,11 +23,13 @@ def as_text(value: object) -> str:
 
     >>> {as_text(one) for one in (7, "7", b"7", (7,), "7\n")}
     {'7'}
+    >>> {as_text(one) for one in ((7, b"kg"), ["7", "kg"])}
+    {'7, kg'}
     """
-    if isinstance(value, tuple | list) and len(value) == 1:
-        return as_text(value[0])
     if isinstance(value, bytes | bytearray | memoryview):
         return bytes(value).decode(errors="backslashreplace").strip()
+    if isinstance(value, Sequence) and not isinstance(value, str):  # the rows of sqlite3 and SQLAlchemy are no tuples
+        return ", ".join(map(as_text, value))
     return json.dumps(value) if isinstance(value, dict) else str(value).strip()
 
 
@@ -48,11 +51,21 @@ def id_of(record: Record, how: Id) -> str | None:
     return None if found is None else as_text(found)
 
 
+def complete(results: Any) -> Any:
+    """Read lazy results now, such as a cursor or a query of Django, because their errors come only then."""
+    is_lazy = isinstance(results, Iterable) and not isinstance(results, str | bytes | AbstractSet | Mapping)
+    return list(results) if is_lazy else results
+
+
 def ids_of(results: Any, how: Id) -> list[str]:
     """Return the ids in what the user's function has returned. A text has one in each line."""
     __tracebackhide__ = True
     if isinstance(results, str | bytes):
         results = [line for line in results.splitlines() if line.strip()]
+    if isinstance(results, Mapping):  # its keys would pass, although its values may count a record twice
+        raise TypeError(
+            f"the results are a {type(results).__name__}, which cannot show a duplicate: return a list with an id for each result"
+        )
     if not isinstance(results, Iterable):
         raise TypeError(f"the function for the results returned {results!r:.80}: expected a list of ids or values")
     found = (id_of(one, how) if isinstance(one, Record) else as_text(one) for one in results)

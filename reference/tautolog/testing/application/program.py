@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 import os
+import warnings
 from collections.abc import Callable, Iterable, Mapping, Sequence
 from contextlib import suppress
 from importlib.util import find_spec
@@ -162,7 +163,8 @@ class Program:
     ) -> dict[tuple[str, str], int]:
         """Send records to a topic, cause faults in the program, and assert that it has processed each record once and in order.
 
-        Returns how often each fault has struck at each moment. A moment that the program does not have is left out.
+        Returns how often each fault has struck at each moment. A moment that the program does not have is left out. It warns
+        if a fault has waited for its moment in vain, or if an instance has not run beside the others.
 
         Args:
             topic: the topic that the program reads.
@@ -177,7 +179,7 @@ class Program:
             faults: some of `kill`, `stop`, `pause` and `cut_off`. In each seed, the first of them strikes at each moment.
             moments: some of `after_fetch`, `before_commit`, `after_commit`, `before_produce`, `after_produce`, `in_transaction`
                 and `in_rebalance`.
-            timeout: how many seconds the program may need to start, and from one result to the next.
+            timeout: how many seconds the program may need to start, from one result to the next, and from one commit to the next.
 
         """
         __tracebackhide__ = True
@@ -205,6 +207,8 @@ class Program:
         except NotProcessed as error:
             add_lines(error, self._folder, *again)
             raise
+        for text in survival.warnings():
+            warnings.warn(text, stacklevel=2)
         return dict(survival.struck)
 
     # for the fixtures and the command

@@ -11,9 +11,9 @@ from pathlib import Path
 from typing import Any, Final
 
 from tautolog.history.consumption import Event
-from tautolog.testing.application.check import Check, NotProcessed, require_function
-from tautolog.testing.application.comparison import Id
-from tautolog.testing.last_read import Record
+from tautolog.testing.application.check import Check, Lost, NotProcessed, Unfinished, require_function
+from tautolog.testing.application.comparison import Id, complete
+from tautolog.testing.last_read import Hidden, Record, noting_hidden, until_visible
 
 Results = Callable[[], Any] | os.PathLike[str]
 """A function that returns the processed ids, or a file with one in each line."""
@@ -31,7 +31,8 @@ def reader(results: Results) -> Callable[[], Any]:
         return lambda: path.read_bytes() if path.exists() else b""
     if inspect.iscoroutinefunction(results):
         raise TypeError("results: with real brokers, expected a plain function; call asyncio.run() in it")
-    return require_function(results)
+    function = require_function(results)
+    return lambda: complete(function())
 
 
 class Watcher:
@@ -52,19 +53,37 @@ class Watcher:
         self._ask = ask
         self._position = 0
         self._look_s = 0.0
+        self._hidden: Hidden = {}
+        self._waited_at = -1
+        """How many records had a result at the last wait for a transaction. A program that aborts for ever must not hold the check."""
         ask("programs.forget_failures")
 
     def look(self, records: Callable[[], Iterable[Record]]) -> bool:
         """Return whether the application is done, or raise `NotProcessed`.
 
         The events come first: a program writes a result before it commits, so no commit is seen without its results.
+        But the open transaction of one instance hides what others have committed after it. So a missing result counts only when
+        that transaction has ended.
         """
         __tracebackhide__ = True
-        began = time.monotonic()
         self._position, events = self._ask("programs.events", self._position)
         self.check.add(Event(*one) for one in events)
         try:
-            results = self.results()
+            return self._compare(records)
+        except (Lost, Unfinished):
+            if not self._hidden or self._waited_at == self.check.comparison.processed:
+                raise
+        self._waited_at = self.check.comparison.processed
+        until_visible(self._ask, self._hidden)
+        self.check.excuse(time.monotonic())
+        return self._compare(records)
+
+    def _compare(self, records: Callable[[], Iterable[Record]]) -> bool:
+        __tracebackhide__ = True
+        began = time.monotonic()
+        try:
+            with noting_hidden() as self._hidden:
+                results = self.results()
         except Exception as error:  # noqa: BLE001  # the check raises it, now or after the timeout
             self.check.failed_to_read(time.monotonic(), error)
             return False

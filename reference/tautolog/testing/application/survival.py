@@ -21,7 +21,8 @@ from tautolog.testing.last_read import Record
 MOST_AT_ONCE: Final = 24
 """The most records between two looks, unless the topic has more partitions."""
 MOMENT_S: Final = 7.0
-"""How long a fault waits for its moment, while the program makes progress. Most clients commit every 5 s."""
+"""How long a fault waits for its moment while the program makes progress, unless the timeout is longer. Most clients commit every 5 s."""
+COMMITS: Final = frozenset({"before_commit", "after_commit"})
 FAILURES: Final = 5
 """After so many ends in a row that no fault has caused, waiting for a program makes no sense."""
 
@@ -75,8 +76,9 @@ class Survival:
         self._compared = 0
         """How many of them the last comparison had. While the results cannot be read, no more are sent."""
         self._state: dict[str, Any] = {}
-        self._never: set[str] = set()
-        """The moments for which a fault has waited in vain, and which the program has never had."""
+        self._moment_s = max(MOMENT_S, timeout_s)
+        self._missed: set[str] = set()
+        """The moments for which a fault has waited in vain. No other fault waits for them."""
 
     def begin(self, partitions: int, earlier: Callable[[], list[Record]]) -> None:
         """Wait until the program reads the topic, since a new group may begin at its end. Note which ids are from earlier."""
@@ -143,23 +145,38 @@ class Survival:
     def _may_come(self, moment: str) -> bool:
         """A member of a group may commit only every few seconds. The other moments have come with the first results, or never will."""
         seen = self._state["seen"]
-        return moment in seen or (moment.endswith("_commit") and "in_rebalance" in seen and moment not in self._never)
+        return moment not in self._missed and (moment in seen or (moment in COMMITS and "in_rebalance" in seen))
+
+    def warnings(self) -> list[str]:
+        """Say in which ways the seeds that have passed prove less than the user expects."""
+        found = []
+        if missed := sorted(self._missed - {moment for _, moment in self.struck}):
+            found.append(
+                f"{', '.join(missed)} did not come within {self._moment_s:g} s, so no fault has struck there. If that is rare "
+                "in this program, choose a longer timeout. If it never happens, choose the other moments."
+            )
+        if unused := self._state["unused"]:
+            found.append(
+                f"{unused} of the instances never had a connection to Kafka beside the others. "
+                "Do the instances need the same port or file?"
+            )
+        return found
 
     def _strike(self, planned: Planned) -> bool:
         """Keep the program busy until the fault has struck and has ended. Return False if its moment did not come."""
         __tracebackhide__ = True
-        struck, deadline = self._state["struck"], time.monotonic() + MOMENT_S
+        struck, deadline = self._state["struck"], time.monotonic() + self._moment_s
         processed = self._check.comparison.processed
         self._control("arm", planned.fault, planned.moment, self._check.topic, planned.share)
         while self._refresh()["struck"] == struck:
             if self._state["striking"]:  # a paused program may hold the lock of its results
-                deadline = time.monotonic() + MOMENT_S
+                deadline = time.monotonic() + self._moment_s
                 time.sleep(POLL_S)
                 self._check.excuse(time.monotonic())
             elif time.monotonic() > deadline and self._check.comparison.processed > processed + self._load.round:
                 self._control("arm")
                 if not self._refresh()["striking"] and self._state["struck"] == struck:
-                    self._never.add(planned.moment)
+                    self._missed |= COMMITS if planned.moment in COMMITS else {planned.moment}
                     return False
             else:
                 self._work()

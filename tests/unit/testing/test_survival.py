@@ -1,0 +1,87 @@
+"""What `assert_survives` waits for, and what it says that it could not try. The program and the clock are imitated."""
+
+from __future__ import annotations
+
+import pytest
+
+from tautolog.testing.application import real, survival
+from tautolog.testing.application.load import Load
+from tautolog.testing.application.real import Watcher
+from tautolog.testing.application.survival import Survival
+
+COMMITS = ["before_commit", "after_commit"]
+
+
+class Member:
+    """A member of a group that processes each record at once, and commits after `commit_s`."""
+
+    def __init__(self, commit_s, unused):
+        self.now = 0.0
+        self.done = []
+        self.state = {
+            "striking": False,
+            "struck": 0,
+            "failures": 0,
+            "unused": unused,
+            "seen": ["in_rebalance"],
+            "reads": [("orders", 0, 0)],
+        }
+        self._commit_s = commit_s
+        self._strike_at = None
+
+    def monotonic(self):
+        return self.now
+
+    def sleep(self, _seconds):
+        self.now += 1
+        if self._strike_at is not None and self.now >= self._strike_at:
+            self._strike_at = None
+            self.state["struck"] += 1
+
+    def control(self, command, _fault=None, moment=None, *_):
+        if command == "arm":
+            self._strike_at = moment and self.now + self._commit_s * (moment in COMMITS)
+        return dict(self.state)
+
+    def ask(self, command, *arguments):
+        if command != "produce":
+            return 0, []
+        first = len(self.done)
+        self.done += range(first + 1, first + 1 + len(arguments[-1]))
+        return first
+
+
+@pytest.fixture
+def survive(monkeypatch):
+    def run(commit_s, unused=0):
+        member = Member(commit_s, unused)
+        member.state["seen"].append("after_fetch")
+        for module in (real, survival):
+            monkeypatch.setattr(module, "time", member)
+        watcher = Watcher(member.ask, "orders", lambda: member.done, None, (), 30)
+        seeds = Survival(member.control, watcher, Load(member.ask, "orders", 1, "{n}", None, {}), 30)
+        seeds.begin(1, list)
+        for seed in range(2):
+            seeds.run(seed, ["kill"], ["after_fetch", *COMMITS])
+        return seeds, member.now
+
+    return run
+
+
+def test_fault_waits_for_a_rare_commit(survive):
+    """Without a commit, each record comes again after a kill, which hides a commit before the work."""
+    seeds, _ = survive(commit_s=15)
+    assert [seeds.struck["kill", moment] for moment in COMMITS] == [2, 2]
+    assert seeds.warnings() == []
+
+
+def test_commit_that_does_not_come_is_awaited_once_and_named(survive):
+    seeds, seconds = survive(commit_s=600)
+    [warning] = seeds.warnings()
+    assert "after_commit, before_commit did not come within 30 s" in warning
+    assert seconds < 60
+
+
+def test_instance_that_never_connects_is_named(survive):
+    [warning] = survive(commit_s=1, unused=1)[0].warnings()
+    assert "1 of the instances" in warning
