@@ -25,5 +25,4 @@ def test_each_order_is_charged_once(world):
         time.sleep(0.25)
     producer.close()
     world.healed()
-    # If the broker loses its power during a rebalance, kafka-python waits five minutes for its response.
-    cluster.assert_processed("orders", charged, id="id", timeout=400)
+    cluster.assert_processed("orders", charged, id="id")

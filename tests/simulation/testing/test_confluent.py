@@ -99,7 +99,7 @@ def test_transactions_copy_each_record_once_under_faults(world):
         copies.extend(message.value() for message in consumer.consume(100, 0.1))
         return copies
 
-    kafka.assert_processed("orders", copied, timeout=400)
+    kafka.assert_processed("orders", copied)
 
 
 REFUSED = {

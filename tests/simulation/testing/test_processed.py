@@ -4,10 +4,14 @@ from __future__ import annotations
 
 import asyncio
 import re
+import time
+from contextlib import nullcontext
 
 import pytest
 from aiokafka import AIOKafkaConsumer, AIOKafkaProducer
+from confluent_kafka import Consumer, Producer
 
+from tautolog.testing.application.check import Lost
 from tautolog.testing.exploring import Explorer
 from tautolog.testing.run import Settings
 
@@ -78,3 +82,38 @@ def test_duplicate_fails_unless_it_is_allowed(tmp_path):
 @pytest.mark.slow
 def test_slow_application_passes_although_it_needs_longer_than_the_timeout(tmp_path):
     assert failure(scenario(commit_first=True, work_s=20, kills=False, timeout=25), tmp_path) == ""
+
+
+@pytest.mark.slow
+@pytest.mark.parametrize("loses", [False, True])
+def test_join_that_a_power_cut_has_taken_is_awaited_but_a_loss_is_not(tmp_path, loses):
+    def test(world):
+        cluster, charged = world.kafka(topics={"orders": 1}), []
+        address = {"bootstrap.servers": cluster.bootstrap}
+
+        def charge():
+            consumer = Consumer({**address, "group.id": "billing", "auto.offset.reset": "earliest"})
+            consumer.subscribe(["orders"])
+            while True:
+                if (order := consumer.poll(60)) is not None and not (loses and order.value() == b"1"):
+                    charged.append(order.value())
+
+        def send(*orders):
+            producer = Producer(address)
+            for order in orders:
+                producer.produce("orders", order, "alice")
+            producer.flush()
+
+        send("1", "2")
+        host = world.host("billing").run(charge)
+        time.sleep(6)
+        host.restart()  # its join waits until the session of the first run has ended
+        send("3")
+        time.sleep(1)
+        cluster.brokers[0].power_off()
+        cluster.brokers[0].restart()
+        with pytest.raises(Lost) if loses else nullcontext():
+            cluster.assert_processed("orders", lambda: charged)
+        assert world.now < 30 if loses else world.now > 300
+
+    assert failure(test, tmp_path) == ""

@@ -9,6 +9,7 @@ from typing import Any, Final
 
 from tautolog.client.traffic import Conversation, Traffic
 from tautolog.history.consumption import Event
+from tautolog.protocol.messages import api_keys
 from tautolog.protocol.records.control import ControlType, read_end_marker
 from tautolog.protocol.records.record import batch_records
 from tautolog.sim.cluster import Cluster
@@ -22,6 +23,9 @@ from tautolog.testing.last_read import Record, as_record
 
 SETTLE_S: Final = 15.0
 POLL_S: Final = 1.0
+JOINING: Final = frozenset({api_keys.JOIN_GROUP, api_keys.SYNC_GROUP})
+JOIN_MARGIN_S: Final = 5.0
+"""A client waits for the response to these requests for its rebalance timeout and this time."""
 
 
 class Observer:
@@ -37,6 +41,8 @@ class Observer:
         self._seconds = 0.0
         self._traffic = Traffic(lambda: self._seconds)
         self._conversations: dict[Connection, Conversation] = {}
+        self._joins: dict[Connection, tuple[float, float]] = {}
+        """The rebalance timeout of each connection that has joined a group, and the end of its last wait, in seconds."""
         world.network.observers.append(self._sent)
         on_end = world.on_end
 
@@ -70,8 +76,28 @@ class Observer:
         if server in self._brokers and client not in self._brokers:
             if pipe.connection not in self._conversations:
                 self._conversations[pipe.connection] = Conversation(self._traffic, self._actor(client))
-            conversation = self._conversations[pipe.connection]
-            self._keep(partial(conversation.sent if pipe.to_listener else conversation.answered, data))
+            answered = self._conversations[pipe.connection].answered
+            self._keep(partial(self._asked, pipe.connection, data) if pipe.to_listener else partial(answered, data))
+
+    def _asked(self, connection: Connection, data: bytes) -> None:
+        for exchange in self._conversations[connection].sent(data):
+            if exchange.key in JOINING:
+                timeout_s = self._joins.get(connection, (0.0, 0.0))[0]
+                if exchange.key == api_keys.JOIN_GROUP:
+                    timeout_s = max(exchange.request.rebalance_timeout_ms, exchange.request.session_timeout_ms) / 1000
+                self._joins[connection] = timeout_s, self._seconds + timeout_s + JOIN_MARGIN_S
+
+    def _awaits_lost_join(self) -> bool:
+        """Whether a client still waits for a join that has vanished with the power of its broker.
+
+        It sends nothing meanwhile, so TCP does not tell it, and it waits for `max.poll.interval.ms`. Real clients do the same.
+        """
+        return any(
+            connection.knows == [True, False]
+            and self._world.now_ns / SECOND < end_s
+            and any(exchange.key in JOINING for exchange in self._conversations[connection].waiting)
+            for connection, (_, end_s) in self._joins.items()
+        )
 
     def _events(self, position: int) -> tuple[int, list[Event]]:
         self._note_faults()
@@ -90,6 +116,8 @@ class Observer:
         while True:
             position, events = self._events(position)
             check.add(events)
+            if self._awaits_lost_join():
+                check.excuse(self._world.now_ns / SECOND)
             try:
                 found = results()
                 found = await found if inspect.isawaitable(found) else found

@@ -28,7 +28,6 @@ class Command(BaseCommand):
             "group.id": "warehouse",
             "auto.offset.reset": "earliest",
             "session.timeout.ms": 10_000,
-            "max.poll.interval.ms": 60_000,  # it also waits so long for a broker that loses its power during a rebalance
             # The bug is librdkafka's default: a background thread commits all that `consume` has returned, processed or not.
             "enable.auto.commit": settings.BUG == "auto-commit",
         })  # fmt: skip
