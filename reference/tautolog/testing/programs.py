@@ -47,8 +47,11 @@ class Launcher:
                     self._used[name] = self._used.get(name, False) or is_shared
             modules.share(name for name, is_shared in self._used.items() if is_shared)
         is_command = isinstance(main, str) and ":" not in main
+        start = main
+        if is_command and main.endswith(".py") and (self.folder.project / main).is_file():
+            start = str(self.folder.project / main)  # its imports must find the modules that the test has
         return Launch(
-            (_by_name if isinstance(main, str) else _by_function)(main, arguments, modules),
+            (_by_name if isinstance(main, str) else _by_function)(start, arguments, modules),
             modules,
             [main, *map(str, arguments)] if is_command else [host],
             {**os.environ, **{name: str(value) for name, value in env.items()}},

@@ -3,8 +3,10 @@
 from __future__ import annotations
 
 import fcntl
+import io
 import os
 import queue
+import shutil
 import sqlite3
 import threading
 from concurrent.futures import ThreadPoolExecutor
@@ -226,6 +228,54 @@ def test_each_seed_has_its_own_files_and_databases(project):
     assert not project.failure(test, seeds=3)
     assert (project.root / "data/orders").read_text(encoding="utf-8") == "old"
     assert not list(project.root.glob("new*"))
+
+
+def write(path):
+    Path(path).write_text("new", encoding="utf-8")
+
+
+def attach(name):
+    database = sqlite3.connect("own.db")
+    database.execute("ATTACH ? AS old", [str(name)])
+    database.execute("DROP TABLE old.old")
+
+
+CHANGES = {
+    "chdir": lambda _: (os.chdir("shop"), write("orders")),
+    "resolve": lambda _: write(Path("shop/orders").resolve()),
+    "rename": lambda _: write(Path("shop").rename("moved") / "orders"),
+    "rmtree": lambda _: shutil.rmtree("shop"),
+    "chmod": lambda _: Path("shop/orders").chmod(0o400),
+    "symlink": lambda _: Path("shop/link").symlink_to("orders"),
+    "keywords": lambda _: os.remove(path="shop/orders"),  # noqa: PTH107  # it is under test
+    "FileIO": lambda _: io.FileIO("shop/orders", "w").close(),
+    "compiled code": lambda _: sqlite3.connect(":memory:").execute("VACUUM INTO 'state/copy.db'"),
+    "attach": lambda root: (attach("shop/shop.db"), attach(root / "shop/shop.db")),
+    "unlink database": lambda root: (root / "shop/shop.db").unlink(),
+    "copy database": lambda root: shutil.copy("shop/orders", root / "shop/shop.db"),
+}
+
+
+def test_no_change_reaches_the_project(project):
+    """`shop` has code, so it begins as a link. `state` has only data."""
+    project.write(shop__billing="")
+    (project.root / "state").mkdir()
+    (project.root / "shop/orders").touch()
+    with closing(sqlite3.connect(project.root / "shop/shop.db")) as database:
+        database.execute("CREATE TABLE old (id)")
+    backup = shutil.copytree(project.root, project.root / ".backup")
+
+    def content(root):
+        return {one.name: (one.stat().st_mode, one.read_bytes()) for one in root.glob("[a-z]*/*")}
+
+    wrong = []
+    for name, change in CHANGES.items():
+        if project.failure(lambda _, change=change: change(project.root)) or content(project.root) != content(backup):
+            wrong.append(name)
+            for folder in "shop", "state":
+                shutil.rmtree(project.root / folder)
+                shutil.copytree(backup / folder, project.root / folder)
+    assert wrong == []
 
 
 def in_sqlite(table, number):

@@ -1,17 +1,56 @@
 """The working directory of one seed. It shows the files of the project, and nothing that a run writes there reaches the project.
 
-Each entry begins as a link to the project's entry. Before the first change, the link is replaced by a copy.
+Small files and folders of data are copied at once, because compiled code can change them unnoticed. Each other entry begins as a link
+to the project's entry. Before Python changes it, or could learn that it is a link, the link is replaced by a copy.
 """
 
 from __future__ import annotations
 
 import os
+import re
 import shutil
+import stat
 import tempfile
+from contextlib import suppress
+from io import FileIO
 from pathlib import Path
-from typing import Any
+from typing import Any, Final
 
 from tautolog.sim.programs.threads import interruptions
+
+MOST_FILES: Final = 500
+MOST_BYTES: Final = 20 << 20
+"""An entry of the project with more is not copied at once."""
+_SQLITE: Final = b"SQLite format 3\0"
+_JOURNAL: Final = re.compile(r"-(wal|shm|journal)$")
+
+
+def _is_small_data(entry: Path) -> bool:
+    """Code and the hidden entries of tools are no data. Nor is anything with a link, whose target a copy would share."""
+    if entry.name.startswith(".") or entry.name == "__pycache__":
+        return False
+    found, size = [entry], 0
+    try:
+        for path in found:
+            status = path.lstat()
+            size += status.st_size
+            if stat.S_ISDIR(status.st_mode):
+                found += path.iterdir()
+            elif not stat.S_ISREG(status.st_mode) or path.suffix == ".py":
+                return False
+            if len(found) > MOST_FILES or size > MOST_BYTES:
+                return False
+    except OSError:
+        return False
+    return True
+
+
+def _is_database(path: str) -> bool:
+    with suppress(OSError):
+        if Path(path).is_file():
+            with FileIO(path) as file:
+                return file.read(len(_SQLITE)) == _SQLITE
+    return False
 
 
 class Folder:
@@ -26,6 +65,12 @@ class Folder:
         self._links: dict[Path, Path] = {}
         self._databases: dict[Path, Path] = {}
         self._link_entries(project, self.path)
+        for link, entry in list(self._links.items()):
+            if not self._place.is_relative_to(entry) and _is_small_data(entry):
+                del self._links[link]
+                link.unlink()
+                with suppress(OSError):  # another process may remove it meanwhile
+                    (shutil.copytree if entry.is_dir() else shutil.copy2)(entry, link)
 
     def enter(self) -> None:
         """Make it the working directory of this process, which also gets its own temporary files."""
@@ -52,11 +97,24 @@ class Folder:
                         shutil.copy2(original, step)
         return path.is_relative_to(self._place)
 
-    def copy_of(self, name: Any) -> Any:
-        """This seed's copy, if the file is a database outside of the folder. Otherwise the name itself."""
-        if not self._databases or not isinstance(name, str | os.PathLike):
+    def prepare_move(self, name: Any) -> None:
+        """Copy all that is still a link in this file or folder. At its new place, nobody would know the links."""
+        path = Path(os.path.abspath(os.fsdecode(name)))  # noqa: PTH100  # as above
+        self.prepare_change(path)
+        while links := [link for link in self._links if link.is_relative_to(path)]:
+            for link in links:
+                self.prepare_change(link)
+
+    def copy_of(self, name: Any, *, to_change: bool = False) -> Any:
+        """This seed's copy, if the file is a database outside of the folder, or its journal. Otherwise the name itself."""
+        if not (self._databases or to_change) or not isinstance(name, str | os.PathLike):
             return name
-        return self._databases.get(Path(os.path.abspath(name)), name)  # noqa: PTH100  # as above
+        path = os.path.abspath(os.fsdecode(name))  # noqa: PTH100  # as above
+        database = _JOURNAL.sub("", path)
+        if to_change and not Path(path).is_relative_to(self._place) and _is_database(database):
+            self.database(database)
+        own = self._databases.get(Path(database))
+        return name if own is None else f"{own}{path.removeprefix(database)}"
 
     def database(self, name: Any) -> Path:
         """The file that this seed uses for a database. One outside of the folder is copied, because seeds run at the same time."""

@@ -23,6 +23,11 @@ from tautolog.sim.programs.unsupported import stop
 RETRY_SECONDS: Final = 0.01
 """A thread that waits for the lock of a file tries it so often."""
 _WRITING: Final = os.O_WRONLY | os.O_RDWR | os.O_CREAT
+_CHANGED_PATH: Final = {
+    "open": 0, "os.chdir": 0, "os.chmod": 0, "os.chown": 0, "os.link": 1, "os.mkdir": 0, "os.remove": 0, "os.rename": 1, "os.rmdir": 0,
+    "os.symlink": 1, "os.truncate": 0, "os.utime": 0, "os.setxattr": 0, "os.removexattr": 0,
+}  # fmt: skip
+"""Python's audit events that can change a file, and the argument with its name. After `chdir`, each relative name could."""
 _real_open: Final = [os.open]  # in a list, so that it is not replaced
 _descriptors: Final[dict[int, tuple[OpenFiles, os.stat_result]]] = {}
 """The process that has opened each descriptor last, and its file."""
@@ -84,8 +89,8 @@ def install(folder: Folder) -> None:
         writes = not set(mode).isdisjoint("wax+")
         is_log = sys._getframe(1).f_globals.get("__name__", "").partition(".")[0] == "logging"  # noqa: SLF001  # the caller
         if is_log:  # its handler belongs to all processes, and a line of a log takes no time
-            folder.prepare_change(file)
             return open_file(file, mode, *arguments, **options)
+        file = folder.copy_of(file, to_change=writes)
         if writes:
             prepare(file, {})
             effect(f"before {_name(file)} is opened for writing")
@@ -119,7 +124,7 @@ def install(folder: Folder) -> None:
         def change(*arguments: Any, **options: Any) -> Any:
             if _files() is None or not arguments:
                 return real(*arguments, **options)
-            arguments = (*map(folder.copy_of, arguments[:paths]), *arguments[paths:])
+            arguments = (*(folder.copy_of(path, to_change=True) for path in arguments[:paths]), *arguments[paths:])
             for path in arguments[:paths]:
                 prepare(path, options)
             effect(f"before os.{name} of {_name(arguments[0])}")
@@ -132,8 +137,33 @@ def install(folder: Folder) -> None:
     for name in ("rename", "replace", "link"):
         changing(name, 2)
     redirect(os.stat, lambda real, path, **options: real(folder.copy_of(path), **options))  # for `exists`
+    _protect_project(folder)
     _install_writes()
     _install_locks()
+
+
+def _protect_project(folder: Folder) -> None:
+    """Let no call reach the project through a link. An audit hook sees each, however the program has got the function."""
+
+    def audit(event: str, arguments: tuple[Any, ...]) -> None:
+        if event in _CHANGED_PATH and running.thread is not None and (event != "open" or arguments[2] & _WRITING):
+            if event in {"os.rename", "os.link"}:
+                folder.prepare_move(arguments[0])
+            if not isinstance(path := arguments[_CHANGED_PATH[event]], int):
+                folder.prepare_change(path)
+
+    def lstat(real: Callable[..., Any], path: Any, **options: Any) -> Any:  # for `resolve` and `rmtree`
+        if running.thread is not None and options.get("dir_fd") is None:
+            folder.prepare_change(path)
+        return real(path, **options)
+
+    def change_copy(real: Callable[..., Any], path: Any, *arguments: Any, **options: Any) -> Any:  # for `shutil.copy`
+        return real(folder.copy_of(path), *arguments, **options)
+
+    sys.addaudithook(audit)
+    redirect(os.lstat, lstat)
+    redirect(os.chmod, change_copy)
+    redirect(os.utime, change_copy)
 
 
 def _install_writes() -> None:

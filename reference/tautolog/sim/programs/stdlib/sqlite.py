@@ -28,6 +28,9 @@ _FIRST_WORD: Final = re.compile(r"(?:\s+|--[^\n]*|/\*.*?\*/)*(\w*)", re.DOTALL)
 _CHANGES: Final = frozenset({"INSERT", "UPDATE", "DELETE", "REPLACE"})
 """The statements before which `sqlite3` begins a transaction, unless `isolation_level` is None."""
 _DEFINITIONS: Final = frozenset({"CREATE", "DROP", "ALTER"})
+_ATTACH: Final = re.compile(
+    r"""\s*ATTACH\s+(?:DATABASE\s+)?(?:'([^']*)'|"([^"]*)"|\?|:(\w+))(?=\s+AS\b)""", re.IGNORECASE
+)
 _ARGUMENTS: Final = ("database", "timeout", "detect_types", "isolation_level", "check_same_thread", "factory", "cached_statements", "uri")  # fmt: skip
 _execute: Final = sqlite3.Cursor.execute
 _close: Final = sqlite3.Connection.close
@@ -88,6 +91,17 @@ def _own_database(folder: Folder, database: Any, *, uri: bool) -> Any:
     if parts.path in {"", ":memory:"} or "mode=memory" in parts.query:
         return database
     return f"file:{quote(str(folder.database(unquote(parts.path))))}?{parts.query}"
+
+
+def _own_attachment(folder: Folder, sql: Any, parameters: Any) -> tuple[Any, Any]:
+    """Let `ATTACH` name this seed's copy of its database."""
+    found = _ATTACH.match(sql) if isinstance(sql, str) and running.thread is not None else None
+    if found is None:
+        return sql, parameters
+    name = found[1] if found[1] is not None else found[2]
+    if name is None:
+        name = parameters[found[3] if isinstance(parameters, dict) else 0]
+    return f"ATTACH ?{sql[found.end() :]}", [str(_own_database(folder, name, uri=True))]
 
 
 def _run(connection: sqlite3.Connection, sql: Any, action: Callable[[], Any]) -> Any:
@@ -199,10 +213,10 @@ def install(folder: Folder) -> None:
     put(kind, "commit", lambda self: _run(self, "COMMIT", lambda: commit(self)))
     for name in ("execute", "executemany", "executescript"):
         put(kind, name, lambda self, *arguments, name=name: getattr(kind.cursor(self), name)(*arguments))
-    _install_cursor()
+    _install_cursor(folder)
 
 
-def _install_cursor() -> None:
+def _install_cursor(folder: Folder) -> None:
     kind: Any = sqlite3.Cursor
     many, script = kind.executemany, kind.executescript
 
@@ -210,6 +224,7 @@ def _install_cursor() -> None:
     def execute(self: sqlite3.Cursor, sql: Any, parameters: Any = (), /) -> Any:
         if self.connection in _uses:
             _uses[self.connection].cursors[self] = None
+        sql, parameters = _own_attachment(folder, sql, parameters)
         return _run(self.connection, sql, lambda: _execute(self, sql, parameters))
 
     @replaces(kind)
