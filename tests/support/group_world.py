@@ -88,6 +88,9 @@ class GroupWorld(PartOfBroker):
         for name, partitions in topics:
             self.controller.make(name, partitions)
 
+    def answer(self, request, message):
+        self.reply(request.token, message)
+
     def boot(self, *topics):
         """Start the coordinator on the existing log."""
         self.timers = Timers()

@@ -1,6 +1,7 @@
 """The files that each release wrote open whole. The worker's stores are in `tests/interop/worker/test_stored_state.py`."""
 
 import json
+import re
 import shutil
 import tarfile
 
@@ -105,7 +106,10 @@ def test_data_directory_grows_into_a_cluster_that_survives_its_loss(file, tmp_pa
     shutil.rmtree(tmp_path / "data" / "1")
     with Served(tmp_path, settings, brokers=3) as cluster:
         bootstrap = "--bootstrap", cluster.bootstrap
-        assert command("cluster", "health", "--wait", 60, *bootstrap) == (0, "the cluster is healthy\n")
+        code, health = command("cluster", "health", "--wait", 60, *bootstrap)
+        # If broker 1 has stopped last, it was the only in-sync replica, and nobody can know that it took no more records.
+        doubt = r"warning: .* without the log that broker 1 has lost: acknowledged records may be gone.*\n.*\n"
+        assert (code, re.sub(doubt, "", health)) == (0, "the cluster is healthy\n")
         assert_has_the_orders("orders", *bootstrap)
         (group,) = document("group", "describe", "billing", *bootstrap)
         assert [row["committed"] for row in group["partitions"]] == [1, 1]

@@ -74,4 +74,4 @@ def test_exception_ends_only_its_job(runtime, contained):
 @pytest.mark.parametrize("kind", [SyncFailed, InvariantBroken])
 def test_failed_sync_and_broken_invariant_stop_the_node(runtime, kind):
     with pytest.raises(kind):
-        runtime.slices.start("a", work([], "a", 1, kind()))
+        runtime.slices.start("a", work([], "a", 1, kind("it fails")))

@@ -11,7 +11,10 @@ from collections.abc import Sequence
 from tautolog.core.errors import IllegalChange
 from tautolog.core.metadata.image import Image
 from tautolog.core.metadata.records import MetadataRecord, ProducerIdsRecord, RegisterBrokerRecord, RemoteLogRecord
+from tautolog.core.runtime.reloading import Part
 from tautolog.protocol.topic_partition import TopicIdPartition
+
+CHANGES = Part.QUORUM
 
 
 def check_records(image: Image, records: Sequence[MetadataRecord]) -> None:
