@@ -117,6 +117,14 @@ def test_row_that_is_no_tuple_is_an_id():
         assert verdict(SAME_KEY, database.execute("VALUES ('a'), ('b'), ('c')").fetchall())[0] == "passes"
 
 
+def test_results_in_two_partitions_are_not_said_to_be_processed_in_the_wrong_order():
+    first, second, third = SAME_KEY
+    check, results = Check("orders", None, (), TIMEOUT, SETTLE), [second, third, first._replace(partition=1)]
+    check.look(0, results, SAME_KEY)
+    with pytest.raises(Reordered, match=r"'a' has its result in another partition than 'c'"):
+        check.look(1, results, SAME_KEY)
+
+
 def test_error_of_the_results_is_raised_when_waiting_does_not_help():
     check = Check("orders", None, (), TIMEOUT, SETTLE)
     check.failed_to_read(0, OSError("locked"))

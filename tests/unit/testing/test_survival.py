@@ -5,6 +5,7 @@ from __future__ import annotations
 import pytest
 
 from tautolog.testing.application import real, survival
+from tautolog.testing.application.check import Unfinished
 from tautolog.testing.application.load import Load
 from tautolog.testing.application.real import Watcher
 from tautolog.testing.application.survival import Survival
@@ -80,6 +81,15 @@ def test_commit_that_does_not_come_is_awaited_once_and_named(survive):
     [warning] = seeds.warnings()
     assert "after_commit, before_commit did not come within 30 s" in warning
     assert seconds < 60
+
+
+def test_program_that_ends_before_its_first_fetch_is_not_asked_for_its_address(monkeypatch):
+    member = Member(1, 0)
+    member.state |= {"failures": 2, "reads": [], "seen": []}
+    monkeypatch.setattr(survival, "time", member)
+    watcher = Watcher(member.ask, "orders", list, None, (), 30)
+    with pytest.raises(Unfinished, match="It has ended by itself"):
+        Survival(member.control, watcher, Load(member.ask, "orders", 1, "{n}", None, {}), 30).begin(1, list)
 
 
 def test_instance_that_never_connects_is_named(survive):

@@ -16,7 +16,7 @@ from collections.abc import Set as AbstractSet
 from typing import Any, Final
 
 from tautolog.history.consumption import Event
-from tautolog.testing.application.comparison import Comparison, Id, id_of, ids_of
+from tautolog.testing.application.comparison import Comparison, Id, complete, id_of, ids_of
 from tautolog.testing.application.story import Story, tell
 from tautolog.testing.last_read import Record
 
@@ -95,6 +95,7 @@ class Check:
         self._events: list[Event] = []
         self._committed: dict[int, dict[str, int]] = {}
         self._ended: set[str] = set()
+        self._results: Any = ()
         self._progress: object = None
         self._moved_at: float | None = None
         self._suspected: dict[tuple[type[NotProcessed], str], float] = {}
@@ -129,6 +130,7 @@ class Check:
             name = id_of(record, self.how)
             if name is not None and name not in self.ignored:
                 expected.setdefault(name, []).append(record)
+        results = self._results = complete(results)
         done = [one for one in ids_of(results, self.how) if one not in self.ignored]
         found = self.comparison = Comparison(expected, sorted(done) if isinstance(results, AbstractSet) else done)
         progress = found.processed, [sorted(groups.items()) for groups in self._committed.values()]
@@ -217,11 +219,19 @@ class Check:
             early = next(one.early for one in found.reorderings if one.late == name)
             what = f"was processed after {early!r:.80}, which follows it at offset {found.records[early][0].offset}"
             advice = "Both have the same key. If their order does not matter, allow reordering."
+            if self._place_of_result(name) != self._place_of_result(early):
+                what = f"has its result in another partition than {early!r:.80}, so the two have no order"
+                advice = "Both have the same key. Give their results the same key too, or allow reordering."
         if others:
             named = ", ".join(f"{one!r:.40}" for one in others[:NAMED])
             advice += f"\nThe same happened to {len(others)} more: {named}{', …' * (len(others) > NAMED)}"
         story = tell(f"record {name!r:.80} {what}", records, self._events)
         return kind(f"{story}\n{advice}", story)
+
+    def _place_of_result(self, name: str) -> tuple[str, int] | None:
+        """Where the first result of an id is, if the results are the records of a topic."""
+        records = (one for one in self._results if isinstance(one, Record) and id_of(one, self.how) == name)
+        return next(((one.topic, one.partition) for one in records), None)
 
     def _why_lost(self, record: Record) -> str:
         receivers = self._receivers(record)

@@ -97,6 +97,8 @@ class Survival:
         check.ignored |= set(ids_of(self._first_results(), check.how))
 
     def _advice(self) -> str:
+        if self._state["failures"]:
+            return "It has ended by itself: its output may say why."
         if others := sorted({topic for topic, *_ in self._state["reads"]} - {self._check.topic}):
             return f"It reads {', '.join(others)}."
         if "in_rebalance" in self._state["seen"]:
