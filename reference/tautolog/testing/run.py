@@ -29,7 +29,7 @@ from tautolog.sim.programs.folder import Folder
 from tautolog.sim.programs.injector import DEFAULT, KILLED, Injector
 from tautolog.sim.programs.modules import Modules
 from tautolog.sim.programs.pinning import pinned, replace_everywhere, running_loop
-from tautolog.sim.programs.stdlib import files, locks, selecting, signals, sockets, sqlite, threads
+from tautolog.sim.programs.stdlib import files, locks, logs, selecting, signals, sockets, sqlite, threads
 from tautolog.sim.programs.threads import leave_process
 from tautolog.sim.programs.unsupported import CannotSimulate, missing_extra, place_of, refuse, refuse_library
 from tautolog.sim.scheduler import SECOND
@@ -137,7 +137,7 @@ def files_of(test: Test) -> list[tuple[str, str]]:
     return [(names["__file__"], names.get("__package__") or "") for names in found if names.get("__file__")]
 
 
-def _simulate_python(world: World, modules: Modules, folder: Folder) -> None:
+def _simulate_python(world: World, modules: Modules, folder: Folder, log: _Log) -> None:
     """Connect Python and its libraries to this world, for the rest of this process."""
     sys.path[:] = map(os.path.abspath, sys.path)
     folder.enter()
@@ -145,6 +145,7 @@ def _simulate_python(world: World, modules: Modules, folder: Folder) -> None:
     _pins[0].__enter__()
     gc.disable()
     locks.install()
+    logs.install(log)
     signals.install()
     files.install(folder)
     sqlite.install(folder)
@@ -176,7 +177,7 @@ def run(
     main = Application(world.machine(TEST), TEST, Launch(lambda: test(simulated)))
     world.add(main)
     error: BaseException | None = None
-    _simulate_python(world, modules, folder)
+    _simulate_python(world, modules, folder, log)
     main.start()
     assert main.main is not None
     try:

@@ -4,6 +4,7 @@ from __future__ import annotations
 
 import fcntl
 import io
+import logging
 import os
 import queue
 import shutil
@@ -14,6 +15,7 @@ from contextlib import closing
 from pathlib import Path
 
 import pytest
+import redis
 
 from tautolog.sim import plan as plans
 from tautolog.testing.exploring import Explorer
@@ -157,6 +159,29 @@ def test_kill_releases_everything_and_runs_nothing(project):
     assert not project.failure(test)
 
 
+def test_each_run_has_its_own_handlers_of_logging(project):
+    def program(name):
+        logging.basicConfig(filename=f"{name}.log", format="%(message)s")
+        audit = logging.getLogger("audit")
+        audit.addHandler(logging.FileHandler("audit.log"))
+        wait(1)
+        audit.warning(name)
+
+    def test(world):
+        one, other = (world.host(name).run(program, name) for name in "ab")
+        wait(0.5)
+        logging.getLogger("audit").addHandler(logging.FileHandler("test.log"))
+        one.result(), other.result()
+        one.restart()
+        one.result()
+        lines = ["".join(sorted(Path(f"{name}.log").read_text().split())) for name in ("audit", "test", "a", "b")]
+        pytest.fail(" ".join(lines))
+
+    found = project.failure(test)
+    assert "Failed: aab aab aa b\n" in found
+    assert "b warning: audit: b" in found
+
+
 def test_pool_that_hosts_share_works_after_a_kill_and_an_exit(project):
     pool = ThreadPoolExecutor(1)
 
@@ -292,8 +317,15 @@ def in_file(name, number):
     return set(map(int, Path(name).read_text().split()))
 
 
+def in_redis(name, number):
+    with redis.Redis("redis") as client:
+        if number is not None:
+            client.sadd(name, number)
+        return set(map(int, client.smembers(name)))
+
+
 @pytest.mark.slow
-@pytest.mark.parametrize("add", [in_sqlite, in_file])
+@pytest.mark.parametrize("add", [in_sqlite, in_file, in_redis])
 def test_kill_falls_between_two_effects_and_the_plan_repeats_it(project, add):
     def program():
         for number in sorted(set(range(10)) - add("seen", None)):
@@ -301,7 +333,10 @@ def test_kill_falls_between_two_effects_and_the_plan_repeats_it(project, add):
             add("charged", number)
 
     def test(world):
+        if add is in_redis:
+            world.redis()
         world.host("billing").run(program).result()
+        world.healed()
         assert add("charged", None) == set(range(10))
 
     assert "billing warning: is killed " in project.failure(test, seeds=20, faults=("kill",))

@@ -9,13 +9,14 @@ import asyncio
 import errno
 import itertools
 import os
+import re
 import socket
 from collections import deque
 from collections.abc import Callable
 from typing import Any, Final
 
 from tautolog.sim.programs.stdlib.patching import put
-from tautolog.sim.programs.threads import Threads, Waiters, current_thread, running, switch_point, wait_until
+from tautolog.sim.programs.threads import Threads, Waiters, current_thread, effect, running, switch_point, wait_until
 from tautolog.sim.programs.unsupported import stop
 from tautolog.sim.transport import SimServer, SimTransport
 
@@ -23,6 +24,12 @@ FIRST_DESCRIPTOR: Final = 1 << 20
 """Above those of real files."""
 BUFFER_BYTES: Final = 64 * 1024
 """The most bytes that one call sends, and the unread bytes at which a socket takes no more."""
+_REDIS_PORT: Final = 6379
+_REDIS_COMMAND: Final = re.compile(rb"\*\d+\r\n\$\d+\r\n(\w+)\r\n")
+_REDIS_READS: Final = re.compile(
+    rb"AUTH|CLIENT|HELLO|PING|SELECT|[HM]?GET(ALL)?|H?EXISTS|S(IS)?MEMBERS?|LRANGE|LLEN|TTL"
+)
+"""Frequent commands that change nothing. They would use up the aimed kills."""
 _descriptors: Final = itertools.count(FIRST_DESCRIPTOR)
 _RealSocket: Final = socket.socket
 
@@ -351,6 +358,10 @@ class Socket(socket.socket):
             raise _error(endpoint.take_error() or errno.EPIPE)
         part = bytes(view[:BUFFER_BYTES])
         endpoint.write(part)
+        if endpoint.transport is not None and endpoint.transport.peer[1] == _REDIS_PORT:
+            command = _REDIS_COMMAND.match(part)
+            if command and not _REDIS_READS.fullmatch(command[1]):
+                effect(f"after it has sent {command[1].decode()} to Redis")
         return len(part)
 
     def sendall(self, data: Any, flags: int = 0, /) -> None:
