@@ -202,7 +202,8 @@ class Run:
             prepare_world(self.world, [broker.name for broker in self.participants.brokers])
         self.checks = checks or self._usual_checks()
         self._checks = self._make_checks()
-        self.participants.on_answer = self._heard
+        if not self._healing:  # its clients may get any error, also from a clone that is none of the brokers
+            self.participants.on_answer = self._heard
         self.participants.wanted = clients
         self.brokers = [broker.name for broker in self.participants.brokers]
         self.world.on_report = self._reported
