@@ -6,7 +6,7 @@ import time
 
 import confluent_kafka
 from confluent_kafka import KafkaError
-from confluent_kafka.admin import NewPartitions, NewTopic
+from confluent_kafka.admin import ConfigResource, NewPartitions, NewTopic
 from confluent_kafka.serialization import IntegerDeserializer, IntegerSerializer, StringDeserializer, StringSerializer
 
 from support.confluent.observer import PATIENCE_S, fail, scenario, with_faults
@@ -175,6 +175,10 @@ def topics(o):
     last = found.topics[name].partitions[2]
     o.see("list", list(found.brokers), found.topics[name].error, last.id, last.leader, last.replicas, last.isrs)
     o.see("one", list(o.producer().list_topics(name, PATIENCE_S).topics))
+    known, unknown = admin.describe_configs([ConfigResource("topic", one) for one in (name, f"{name}-2")]).values()
+    for config in map(known.result().get, ("retention.ms", "cleanup.policy")):
+        o.see("config", config.name, config.value, config.source, bool(config.is_default), sorted(config.synonyms))
+    o.call("configs of no topic", unknown.result)
     o.call("delete", admin.delete_topics([name])[name].result)
     o.call("delete again", admin.delete_topics([name])[name].result)
     o.see("missing", o.consumer().list_topics(name, PATIENCE_S).topics[name].error)

@@ -1,4 +1,4 @@
-"""The compiled base of `AdminClient`: it creates, grows and deletes topics. Its subclass makes a future for each topic."""
+"""The compiled base of `AdminClient`: it creates, grows, describes and deletes topics. Its subclass makes a future for each topic."""
 
 from __future__ import annotations
 
@@ -7,9 +7,10 @@ from concurrent.futures import Future
 from typing import Any, Final
 
 from confluent_kafka import KafkaError
+from confluent_kafka.admin import ConfigEntry, ConfigResource, ConfigSource, ResourceType
 
 from tautolog.protocol.messages._base import Message
-from tautolog.protocol.messages.api_keys import CREATE_PARTITIONS, CREATE_TOPICS, DELETE_TOPICS
+from tautolog.protocol.messages.api_keys import CREATE_PARTITIONS, CREATE_TOPICS, DELETE_TOPICS, DESCRIBE_CONFIGS
 from tautolog.protocol.messages.create_partitions import (
     CreatePartitionsAssignment,
     CreatePartitionsRequest,
@@ -22,9 +23,11 @@ from tautolog.protocol.messages.create_topics import (
     CreateTopicsRequest,
 )
 from tautolog.protocol.messages.delete_topics import DeleteTopicsRequest
+from tautolog.protocol.messages.describe_configs import DescribeConfigsRequest, DescribeConfigsResource
 from tautolog.sim.programs.confluent.client import Client, error_of, seconds_of
 from tautolog.sim.programs.confluent.settings import failure
 from tautolog.sim.programs.threads import current_thread
+from tautolog.sim.programs.unsupported import stop
 
 OPERATION_S: Final = 60
 """How long a broker waits for the result by default."""
@@ -76,7 +79,7 @@ class Admin(Client):
             for one in topics
         ]
         body = CreateTopicsRequest(wanted, _operation_ms(operation_timeout), validate_only)
-        self._request(CREATE_TOPICS, body, "topics", future, request_timeout)
+        self._request(CREATE_TOPICS, body, lambda answer: _errors(answer.topics), future, request_timeout)
 
     def create_partitions(
         self,
@@ -97,17 +100,27 @@ class Admin(Client):
             for one in topics
         ]
         body = CreatePartitionsRequest(wanted, _operation_ms(operation_timeout), validate_only)
-        self._request(CREATE_PARTITIONS, body, "results", future, request_timeout)
+        self._request(CREATE_PARTITIONS, body, lambda answer: _errors(answer.results), future, request_timeout)
 
     def delete_topics(
         self, topics: list[str], future: Future[Any], *, request_timeout: float = -1, operation_timeout: float = -1
     ) -> None:
         """Delete topics."""
         body = DeleteTopicsRequest(topic_names=list(topics), timeout_ms=_operation_ms(operation_timeout))
-        self._request(DELETE_TOPICS, body, "responses", future, request_timeout)
+        self._request(DELETE_TOPICS, body, lambda answer: _errors(answer.responses), future, request_timeout)
 
-    def _request(self, key: int, body: Message, field: str, future: Future[Any], timeout: float) -> None:
-        """Send a request to any broker. `field` is the list of topics in the answer."""
+    def describe_configs(self, resources: list[Any], future: Future[Any], *, request_timeout: float = -1) -> None:
+        """Read the configs of topics."""
+        if any(one.restype is not ResourceType.TOPIC for one in resources):
+            stop("confluent_kafka.AdminClient.describe_configs of anything but topics")
+        wanted = [DescribeConfigsResource(one.restype.value, one.name, None) for one in resources]
+        body = DescribeConfigsRequest(wanted, include_synonyms=True)
+        self._request(DESCRIBE_CONFIGS, body, _configs, future, request_timeout)
+
+    def _request(
+        self, key: int, body: Message, read: Callable[[Any], Any], future: Future[Any], timeout: float
+    ) -> None:
+        """Send a request to any broker. `read` makes the result from the answer."""
         node, threads, results = self.node, current_thread().threads, list[Any]()
 
         def finish(result: Any) -> None:
@@ -118,7 +131,7 @@ class Admin(Client):
                 threads.start(lambda: set_it(result))
 
         def accept(answer: Any) -> bool:
-            finish({one.name: error_of(one.error_code, one.error_message) for one in getattr(answer, field)})
+            finish(read(answer))
             return True
 
         def begin() -> None:
@@ -128,6 +141,31 @@ class Admin(Client):
 
         self._unfinished += (finish,)
         self.background.run(begin)
+
+
+def _errors(topics: list[Any]) -> dict[str, Any]:
+    return {one.name: error_of(one.error_code, one.error_message) for one in topics}
+
+
+def _configs(answer: Any) -> dict[ConfigResource, dict[str, ConfigEntry]]:
+    found = {}
+    for result in answer.results:
+        error = error_of(result.error_code, result.error_message)
+        found[ConfigResource(result.resource_type, result.resource_name, error=error)] = {
+            config.name: ConfigEntry(
+                config.name,
+                config.value,
+                config.config_source,
+                is_read_only=config.read_only,
+                is_default=config.config_source == ConfigSource.DEFAULT_CONFIG.value,
+                is_sensitive=config.is_sensitive,
+                synonyms={
+                    one.name: ConfigEntry(one.name, one.value, one.source, is_synonym=True) for one in config.synonyms
+                },
+            )
+            for config in result.configs
+        }
+    return found
 
 
 def _operation_ms(timeout: float) -> int:
