@@ -99,7 +99,7 @@ def test_fastapi_with_a_plain_endpoint_and_sqlalchemy(project):
                 return count
 
         def main():
-            uvicorn.run(app, host="0.0.0.0", port=80, loop="asyncio")
+            uvicorn.run(app, host="0.0.0.0", port=80)
         """
     )
     assert not project.failure("""

@@ -53,6 +53,8 @@ _REFUSED_WHEN_IMPORTED: Final = {
     "eventlet": ("monkey_patch",),
 }
 """More of them. Their sockets are compiled code, or they replace the threads themselves."""
+_UVICORN: Final = "uvicorn.config"
+"""By default it takes uvloop if that is installed. The application has not asked for it, so it gets asyncio's loop."""
 _NEW_PROCESSES: Final = ("fork", "forkpty", "system", "posix_spawn", "posix_spawnp", "execv", "execve")
 _ASK_THE_SYSTEM: Final = frozenset({"platform", "uuid", "ctypes.util"})
 """Modules that start a command to learn a fact about the machine."""
@@ -192,13 +194,17 @@ def refuse(project: Path) -> dict[int, Any]:
     for name in ("acquire", "__enter__"):
         put(_multiprocessing.SemLock, name, acquire)
     substitutes = {id(value): _substitute(name, value, stop) for name, value in _found()}
-    for name in _REFUSED_WHEN_IMPORTED.keys() & sys.modules.keys():
+    for name in {*_REFUSED_WHEN_IMPORTED, _UVICORN} & sys.modules.keys():
         substitutes |= refuse_library(name)
     return substitutes
 
 
 def refuse_library(name: str) -> dict[int, Any]:
     """Refuse the use of a module that is loaded, if it cannot be simulated. Return the substitutes for its functions."""
+    if name == _UVICORN:
+        names = vars(sys.modules[name])
+        loops = names.get("LOOP_FACTORIES") or names.get("LOOP_SETUPS") or {}  # the second is older
+        loops["auto"] = loops.get("asyncio")
     substitutes = {}
     for dotted in _REFUSED_WHEN_IMPORTED.get(name, ()):
         *path, last = dotted.split(".")
