@@ -10,6 +10,8 @@ import queue
 import shutil
 import sqlite3
 import threading
+import time
+import uuid
 from concurrent.futures import ThreadPoolExecutor
 from contextlib import closing
 from pathlib import Path
@@ -223,6 +225,28 @@ def test_locked_database_is_awaited_in_simulated_time(project, journal):
         assert (database.execute("SELECT id FROM orders").fetchall(), round(world.now)) == ([(1,), (2,), (3,)], 10)
 
     assert not project.failure(test)
+
+
+def test_sqlite_and_uuid1_have_the_simulated_clock_and_chance(project):
+    def test(world):
+        database = sqlite3.connect("shop.db")
+        database.executescript("""
+            CREATE TABLE leases (since DEFAULT CURRENT_TIMESTAMP); CREATE INDEX days ON leases (date(since));
+            INSERT INTO leases DEFAULT VALUES;
+        """)
+        expired = "SELECT count(*) FROM leases WHERE since < datetime('now', '-30 seconds')"
+        assert database.execute(expired).fetchone() == (0,)
+        wait(32)
+        assert database.execute(expired).fetchone() == (1,)
+        seconds, day = database.execute("SELECT strftime('%s'), date('2020-02-28', '+1 day')").fetchone()
+        assert (int(seconds), day) == (int(time.time()), "2020-02-29")
+        with (project.root / ".drawn").open("a") as file:
+            print(database.execute("SELECT random(), randomblob(8), time()").fetchone(), uuid.uuid1(), file=file)
+
+    assert not project.failure(test)
+    assert not project.failure(test)
+    first, second = (project.root / ".drawn").read_text().splitlines()
+    assert first == second
 
 
 def test_connections_that_a_program_forgets_are_closed(project):

@@ -32,6 +32,7 @@ import socket
 import sys
 import threading
 import time
+import uuid
 import warnings
 from collections.abc import Callable, Iterator
 from contextlib import ExitStack, contextmanager
@@ -44,6 +45,7 @@ from tautolog.sim.programs.threads import running, switch_point
 from tautolog.sim.world import World
 
 _SECOND_NS: Final = 1_000_000_000
+_MAC_ADDRESS: Final = 0x02_00_00_00_00_01
 
 
 def running_loop() -> SimLoop | None:
@@ -107,6 +109,8 @@ def pinned(world: World) -> Iterator[None]:
         _pin_datetime(undo)
         _pin_aiokafka(undo)
         undo.callback(redirect(os.urandom, urandom))
+        for name, value in ("_generate_time_safe", None), ("_last_timestamp", None), ("_node", _MAC_ADDRESS):
+            _replace(undo, uuid, name, value)  # the compiled `uuid1` reads the real clock and the real machine
         _replace(undo, random.Random, "seed", seed)
         _replace(undo, threading.Thread, "start", start)
         gc.collect()

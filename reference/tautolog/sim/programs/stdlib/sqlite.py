@@ -18,6 +18,7 @@ from urllib.parse import quote, unquote, urlsplit
 from weakref import WeakKeyDictionary
 
 from tautolog.sim.programs.folder import Folder
+from tautolog.sim.programs.stdlib import sql_functions
 from tautolog.sim.programs.stdlib.patching import put, replaces
 from tautolog.sim.programs.threads import SimThread, Threads, effect, running, sleep, switch_point
 
@@ -178,6 +179,7 @@ def install(folder: Folder) -> None:
     create, commit, leave = kind.__init__, kind.commit, kind.__exit__
     _uses[sqlite3.connect(":memory:")] = _Use(None, 0, one_thread=False)
     [unused] = _references()
+    plain = sqlite3.connect(":memory:")
 
     @replaces(kind, "__init__")
     def connect(self: sqlite3.Connection, *arguments: Any, **options: Any) -> None:
@@ -192,6 +194,7 @@ def install(folder: Folder) -> None:
         create(self, **options)
         with suppress(sqlite3.Error):  # the real disk would only make the run slow
             _execute(sqlite3.Cursor(self), "PRAGMA synchronous = OFF")
+        sql_functions.replace_in(self, plain)
         _uses[self] = use
         thread.threads.part(_close_at_end)
 
