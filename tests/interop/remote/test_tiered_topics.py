@@ -148,5 +148,5 @@ def test_brokers_take_more_than_their_disks_hold(s3, tmp_path):
             ask(cluster, "topic", "create", TOPIC, *options)
             write(cluster, numbers)
             assert_has(cluster, numbers)
-            assert partition(cluster)["remote_bytes"] > 0.9 * written
+            wait_for(lambda: partition(cluster)["remote_bytes"] > 0.9 * written)
             wait_for(lambda: problems(cluster) == set())

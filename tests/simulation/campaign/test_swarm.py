@@ -94,6 +94,8 @@ def test_page_shows_when_and_where_a_triggered_fault_struck():
 def test_ctrl_c_ends_a_campaign_with_its_workers_and_prints_its_totals(tmp_path):
     """The log has a line of progress at the start and after each seed, so that the test need not wait a minute for one."""
     program = f"import {campaigns.__name__} as it, tautolog.cli.main as cli; it.PROGRESS_SECONDS = 0; cli.main()"
+    # A shell ignores Ctrl-C for a job in the background, and its children inherit that.
+    program = f"import signal; signal.signal(signal.SIGINT, signal.default_int_handler); {program}"
     count = size(1, 3)
     command = [
         sys.executable,
