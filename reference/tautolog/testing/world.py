@@ -216,4 +216,6 @@ class SimulatedWorld:
 
 
 def _runs(process: Any) -> bool:
+    if isinstance(process, Program) and process.awaits_start:
+        return False
     return process.state is State.RUNNING or (isinstance(process, Program) and process.has_finished)

@@ -8,6 +8,7 @@ import logging
 import os
 import queue
 import shutil
+import signal
 import sqlite3
 import threading
 import time
@@ -182,6 +183,27 @@ def test_each_run_has_its_own_handlers_of_logging(project):
     found = project.failure(test)
     assert "Failed: aab aab aa b\n" in found
     assert "b warning: audit: b" in found
+
+
+@pytest.mark.parametrize("stop_s", [20, None])
+def test_healed_waits_for_a_slow_stop_and_one_that_hangs_is_killed(project, stop_s):
+    steps = []
+
+    def program():
+        stopping = threading.Event()
+        signal.signal(signal.SIGTERM, lambda *_: stopping.set())
+        steps.append("runs")
+        stopping.wait()
+        wait(stop_s)
+        steps.append("has stopped")
+
+    def test(world):
+        world.host("service").run(program)
+        world.healed()
+        wait(1)
+        assert steps == (["runs", "has stopped", "runs"] if stop_s else ["runs", "runs"])
+
+    assert not project.failure(test, faults=("stop",), fault_seconds=5, most_faults=1)
 
 
 def test_pool_that_hosts_share_works_after_a_kill_and_an_exit(project):

@@ -29,9 +29,12 @@ from tautolog.sim.programs.stdlib.signals import Handlers
 from tautolog.sim.programs.stdlib.threads import Exit
 from tautolog.sim.programs.threads import Threads, running, without_running_loop
 from tautolog.sim.programs.unsupported import place_of_error
+from tautolog.sim.scheduler import SECOND
 
 EXECUTOR_THREADS: Final = 8
 """The threads of `asyncio.to_thread`. Python's own number depends on the processors of the real machine."""
+STOP_SECONDS: Final = 30
+"""A program that must start again is killed if it has not stopped after this time, as in Kubernetes."""
 _NO_LOOP: Final = ("no running event loop", "no current event loop", "within an async function")
 """What asyncio and aiokafka say if they are used outside of a coroutine."""
 
@@ -177,6 +180,18 @@ class Application(Program):
                 raise
         self._needs_loop = True
         return self._launch.main()
+
+    def start(self) -> None:
+        """Start the program. If it is still stopping, it gets `STOP_SECONDS` for that."""
+        super().start()
+        if self.awaits_start:
+            self.site.scheduler.after(STOP_SECONDS * SECOND, self._end_stop, self.runs)
+
+    def _end_stop(self, run: int) -> None:
+        if run == self.runs and self.awaits_start:
+            self.site.on_report(self.name, "warning", f"is killed, because it has not stopped in {STOP_SECONDS} s")
+            self.kill()
+            self.start()
 
     def ports(self) -> list[int]:
         """The ports on which this process accepts connections."""

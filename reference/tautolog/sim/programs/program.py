@@ -41,6 +41,11 @@ class Program(Process):
             self.has_finished = self._is_stopping = self._starts_again = False
             super().start()
 
+    @property
+    def awaits_start(self) -> bool:
+        """Whether it is still stopping, and starts again afterwards."""
+        return self._starts_again and self.state is not State.DOWN
+
     def signal(self, number: int) -> None:
         """Send a signal."""
         if self.state is not State.DOWN:
