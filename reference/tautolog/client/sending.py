@@ -120,9 +120,10 @@ class CountingSender:
         failure = self._failure
         if failure is None:
             return
-        if isinstance(failure, KafkaTimeoutError):  # kafka-python does not say which error it got again and again
-            raise Failed(f"{self._cluster} did not acknowledge a record in time. {HINT}")
         code = getattr(failure, "errno", None)
+        # When its time is over, kafka-python reports a timeout, or the last error if that arrives just then.
+        if isinstance(failure, KafkaTimeoutError) or code == ErrorCode.KAFKA_STORAGE_ERROR:
+            raise Failed(f"{self._cluster} did not acknowledge a record in time. {HINT}")
         missing = f"the user needs the permission Write on topic {self._topic}"
         # a user that may write to no topic gets no producer id; kafka-python reports this only as text
         if "ClusterAuthorizationFailed" in str(failure):
@@ -131,6 +132,6 @@ class CountingSender:
             raise Failed(self._cluster.refusal("a record", code, missing))
         if code is None or code == ErrorCode.UNKNOWN_SERVER_ERROR:
             raise Failed(f"{self._cluster} did not accept a record: {failure}")
-        text = str(failure.args[0]) if failure.args else ""
+        text = str(failure.args[0] or "") if failure.args else ""
         what = f"topic {self._topic}" if code == ErrorCode.UNKNOWN_TOPIC_OR_PARTITION else "a record"
         raise Failed(self._cluster.refusal(what, code, text))

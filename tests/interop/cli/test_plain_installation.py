@@ -61,6 +61,7 @@ QUICK = {
     "route routes.toml": "worker",
     "demo": "worker",
     "prove": "prove",
+    "test --topic orders --results done.txt -- true": "testing",
     "experiment burst --tcp": "worker",
     **{f"experiment {name} --set no=1": 64 for name in ("broker-crash", "burst", "cut-off-consumer", "systems")},
 }
