@@ -7,7 +7,12 @@ from concurrent.futures import Future
 from typing import Any, Final
 
 from confluent_kafka import KafkaError
-from confluent_kafka.admin import ConfigEntry, ConfigResource, ConfigSource, ResourceType
+from confluent_kafka.admin import (  # type: ignore[attr-defined]  # documented, but not marked as exports
+    ConfigEntry,
+    ConfigResource,
+    ConfigSource,
+    ResourceType,
+)
 
 from tautolog.protocol.messages._base import Message
 from tautolog.protocol.messages.api_keys import CREATE_PARTITIONS, CREATE_TOPICS, DELETE_TOPICS, DESCRIBE_CONFIGS

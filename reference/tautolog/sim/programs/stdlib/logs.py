@@ -25,6 +25,7 @@ def _handlers(logger: logging.Logger) -> Handlers:
     if thread is None or thread.uninterrupted or thread.threads.on_effect is None:  # only hosts have effects
         return common
     loggers = thread.threads.part(_of_process)
+    own: list[logging.Handler]
     own, seen = loggers.get(logger) or loggers.setdefault(logger, ([], []))
     if seen != common:
         own[:] = [one for one in own if one in common or one not in seen] + [one for one in common if one not in seen]
