@@ -105,7 +105,7 @@ def _signature(subject: str, function: Any, *, method: bool = False) -> Iterator
         return
     if isinstance(function, type) and hasattr(function, "__members__"):  # Python's versions differ in enumerations
         return
-    if inspect.iscoroutinefunction(function):
+    if inspect.iscoroutinefunction(function) or inspect.iscoroutinefunction(inspect.unwrap(function)):
         yield f"{subject} is awaited"
     old = getattr(vars(function).get("__init__", function), "old_keywords", {})
     for place, one in enumerate(parameters, 1):

@@ -113,10 +113,10 @@ class Result(OldResult):
     """The faults that have begun, each with its real time and its machines."""
     handlers: Collection[str] = ()
     """The handlers of requests that have run. Only `tautolog.campaign.coverage` measures them."""
-    preconditions: Mapping[str, int] = attrs.field(factory=dict)
-    """In the same way, how often the precondition of each check was true."""
     lines: Mapping[str, Collection[int]] = attrs.field(factory=dict)
     """In the same way, the lines that have run in each loaded file of the core."""
+    preconditions: Mapping[str, int] = attrs.field(factory=dict)
+    """In the same way, how often the precondition of each check was true."""
 
     @property
     def outcome(self) -> Outcome:

@@ -119,7 +119,7 @@ class SimulatedWorld:
     """The first argument of a simulated test. A plain test calls the `async` methods without `await`."""
 
     def __init__(
-        self, world: World, injector: Injector, make_broker: Callable[..., Broker], launcher: Launcher
+        self, world: World, injector: Injector, make_broker: Callable[..., Broker], launcher: Launcher | None = None
     ) -> None:
         self._launcher = launcher
         self._world = world
@@ -136,7 +136,7 @@ class SimulatedWorld:
     @property
     def folder(self) -> Path:
         """The working directory of the test and all hosts. It belongs to this seed, and begins with the files of the project."""
-        return self._launcher.folder.path
+        return Path.cwd() if self._launcher is None else self._launcher.folder.path
 
     def host(self, name: str) -> Host:
         """The host of this name. The first call creates it. Other hosts find it by its name: `http://NAME:8080/`."""
