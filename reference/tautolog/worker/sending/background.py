@@ -127,6 +127,8 @@ def _running_loop() -> _Loop | None:
         errors: list[Exception] = []
         try:
             if key[1]:
+                # The first hub imports modules. Two threads that do so at once wait for ever for a lock that needs a hub.
+                sys.modules["gevent"].get_hub()
                 sys.modules["gevent.monkey"].get_original("_thread", "start_new_thread")(_serve, (key, errors))
             else:
                 threading.Thread(target=_serve, args=(key, errors), name="worker.send", daemon=True).start()
