@@ -5,6 +5,8 @@ from __future__ import annotations
 import subprocess
 import time
 
+import psutil
+
 TIMEOUT_S = 120.0
 """The longest time that a test waits for a process. It is long, because it matters only when something is broken."""
 
@@ -16,6 +18,14 @@ class Program(subprocess.Popen):
         if error is not None:
             self.kill()
         super().__exit__(error, *rest)
+
+
+def is_alive(pid):
+    """A zombie has ended. It may stay for good, because the process that adopts an orphan need not collect it."""
+    try:
+        return psutil.Process(pid).status() != psutil.STATUS_ZOMBIE
+    except psutil.NoSuchProcess:
+        return False
 
 
 def wait_for(condition):

@@ -5,21 +5,13 @@ import signal
 import subprocess
 import sys
 import threading
-from pathlib import Path
 
 import pytest
 
 from support.served import Program as Owner
-from support.served import wait_for
+from support.served import is_alive, wait_for
 from tautolog.local.process import Fork, Program, StartError
 from tautolog.local.served import Served
-
-
-def runs(pid):
-    try:
-        return Path(f"/proc/{pid}/stat").read_text("ascii").rpartition(") ")[2][0] != "Z"
-    except (FileNotFoundError, ProcessLookupError):
-        return False
 
 
 def script(tmp_path, text):
@@ -56,9 +48,9 @@ def test_a_process_that_ignores_the_signal_is_killed(tmp_path):
 def test_the_server_of_a_script_ends_with_it(tmp_path):
     server = script(tmp_path, """sh -c 'trap "" TERM; echo $$; exec sleep 200' & wait""")
     child = int(server.output.readline())
-    assert runs(child)
+    assert is_alive(child)
     server.end()
-    wait_for(lambda: not runs(child))
+    wait_for(lambda: not is_alive(child))
 
 
 def test_a_process_outlasts_the_thread_that_started_it(tmp_path):
@@ -92,7 +84,7 @@ def test_brokers_end_when_their_owner_is_killed(tmp_path):
         owner.kill()
     assert len(pids) == 3
     try:
-        wait_for(lambda: not any(map(runs, pids)))
+        wait_for(lambda: not any(map(is_alive, pids)))
     finally:
-        for pid in filter(runs, pids):
+        for pid in filter(is_alive, pids):
             os.kill(pid, signal.SIGKILL)

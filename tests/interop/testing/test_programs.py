@@ -14,7 +14,7 @@ import psutil
 import pytest
 from confluent_kafka import Producer
 
-from support.served import wait_for
+from support.served import is_alive, wait_for
 from tautolog.local.programs.process_tree import ProcessTree
 from tautolog.testing import Kafka
 from tautolog.testing.application.check import Duplicated, Lost, Unfinished
@@ -235,6 +235,24 @@ def test_faults_and_the_end_reach_all_descendants(tmp_path):
     assert not any(one.is_running() for one in second)
 
 
+@pytest.mark.parametrize("number", [signal.SIGKILL, signal.SIGTERM])
+def test_first_signal_reaches_a_child_that_is_known_only_by_its_parent(tmp_path, monkeypatch, number):
+    with (tmp_path / "output").open("wb") as output:
+        tree = ProcessTree(["sh", "-c", FAMILY], os.environ, str(tmp_path), output, str(tmp_path))
+    children = family(tmp_path)
+    wait_for(lambda: children[2].name() == "sleep")
+    killpg = os.killpg
+
+    def parent_ends_at_once(group, sent):
+        killpg(group, sent)
+        wait_for(lambda: sent != number or not is_alive(group))
+
+    monkeypatch.setattr(os, "killpg", parent_ends_at_once)
+    tree.send(number)
+    wait_for(lambda: not any(is_alive(one.pid) for one in children))
+    wait_for(lambda: not tree.members())
+
+
 def test_no_signal_reaches_a_process_that_has_got_the_id_of_an_ended_one(tmp_path):
     with (tmp_path / "output").open("wb") as output:
         tree = ProcessTree(["true"], os.environ, str(tmp_path), output, "mark")
@@ -252,4 +270,4 @@ def test_no_process_outlives_a_test_that_is_killed(tmp_path):
     with subprocess.Popen([sys.executable, "-c", code], cwd=tmp_path, stdin=subprocess.PIPE, env=environment) as test:
         children = family(tmp_path)
         test.send_signal(signal.SIGKILL)
-    wait_for(lambda: not any(one.is_running() for one in children))
+    wait_for(lambda: not any(is_alive(one.pid) for one in children))

@@ -11,12 +11,11 @@ import pickle
 import signal
 import subprocess
 import sys
-from pathlib import Path
 
 import pytest
 
 from support import computing, generic_events
-from support.served import TIMEOUT_S
+from support.served import TIMEOUT_S, is_alive
 from support.sizes import size
 from support.workers import QUICK, Environment, running, until
 from tautolog.local.python import TAUTOLOG
@@ -182,13 +181,6 @@ def handle(message: Message[Task]):
     compute(message)
 """
 MAIN = "if __name__ == '__main__':\n    asyncio.run(worker.run())\n"
-
-
-def is_alive(pid):
-    try:
-        return ") Z" not in Path(f"/proc/{pid}/stat").read_text(encoding="utf-8")
-    except OSError:
-        return False
 
 
 @contextlib.contextmanager

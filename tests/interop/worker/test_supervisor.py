@@ -15,7 +15,7 @@ from pathlib import Path
 
 import pytest
 
-from support.served import TIMEOUT_S, wait_for
+from support.served import TIMEOUT_S, is_alive, wait_for
 from support.workers import QUICK, Environment
 
 APP = f"""
@@ -47,7 +47,7 @@ class Supervised:
         return found
 
     def left(self):
-        return [pid for pid in self.seen if Path(f"/proc/{pid}").exists()]
+        return [pid for pid in self.seen if is_alive(int(pid))]
 
 
 @pytest.fixture

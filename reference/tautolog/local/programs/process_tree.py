@@ -88,16 +88,26 @@ class ProcessTree:
         return any(map(has, asked)) or any(has(one) for one in self.members() if one not in asked)
 
     def send(self, number: signal.Signals) -> None:
-        """Send a signal to each process once. The process group comes first, because the search for the others takes milliseconds."""
+        """Send a signal to each process once.
+
+        The search comes before the signal, because a child with another session and environment is known only by its parent. It takes
+        milliseconds, so a process group that must do nothing more is stopped first.
+        """
         if self._is_gone:
             return
-        if self._has_its_id():
-            with suppress(ProcessLookupError, PermissionError):  # macOS refuses a signal for a group of zombies
-                os.killpg(self._first.pid, number)
-        for process in self.members():
+        if number in {signal.SIGKILL, signal.SIGSTOP}:
+            self._send_to_group(signal.SIGSTOP)
+        members = self.members()
+        self._send_to_group(number)
+        for process in members:
             with suppress(psutil.Error, OSError):
                 if os.getpgid(process.pid) != self._first.pid:
                     process.send_signal(number)
+
+    def _send_to_group(self, number: signal.Signals) -> None:
+        if self._has_its_id():
+            with suppress(ProcessLookupError, PermissionError):  # macOS refuses a signal for a group of zombies
+                os.killpg(self._first.pid, number)
 
     async def kill(self) -> None:
         """Kill all processes, and wait until they have closed their files."""
