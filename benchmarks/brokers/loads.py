@@ -6,7 +6,7 @@ import resource
 import selectors
 import signal
 import time
-from collections.abc import Iterator, Mapping
+from collections.abc import Callable, Iterator, Mapping
 from concurrent.futures import ThreadPoolExecutor
 from contextlib import ExitStack, contextmanager
 from functools import partial
@@ -98,17 +98,23 @@ def delay(size: int, rate: int) -> Load:
             consumer.receive()  # now both have their connections
             with meter:
                 arrivals = pool.submit(_arrivals, consumer, size, count)
-                began = time.perf_counter()
-                schedule = [began + (number + 1) / rate for number in range(count)]
-                for due in schedule:
-                    time.sleep(max(0.0, due - time.perf_counter()))
-                    producer.send(1)
+                schedule = on_schedule(lambda _: producer.send(1), count, rate)
                 delays = sorted(1000 * (came - due) for came, due in zip(arrivals.result(), schedule, strict=True))
             sent_requests = requests(producer.statistics(), "Produce") + requests(consumer.statistics(), "Fetch")
         figures = {f"p{percent}, ms": percentile(delays, percent) for percent in (50, 99, 99.9)}
         return Work(count, count * size, sent_requests, figures)
 
     return without_preparation(turn)
+
+
+def on_schedule(send: Callable[[int], object], count: int, rate: int) -> list[float]:
+    """Call `send` with each number below `count`, `rate` times in a second. Return the times at which the calls were due."""
+    began = time.perf_counter()
+    schedule = [began + (number + 1) / rate for number in range(count)]
+    for number, due in enumerate(schedule):
+        time.sleep(max(0.0, due - time.perf_counter()))
+        send(number)
+    return schedule
 
 
 def _arrivals(consumer: Consumer, size: int, count: int) -> list[float]:

@@ -10,11 +10,13 @@ import signal
 from typing import NamedTuple
 
 from benchmarks.brokers import coordinators, failover, loads
+from benchmarks.brokers.everyday import everyday
 from tautolog.experiments.systems import loads as queue_loads
-from tautolog.experiments.systems.harness import Load
+from tautolog.experiments.systems.harness import CORES, Load
 
 ONE, THREE, QUEUES = "one-broker", "three-brokers", "queues"
 DELAYS = ("p50, ms", "p99, ms", "p99.9, ms")
+EVERYDAY = ("p50, ms", "p99, ms", CORES)
 
 
 class Row(NamedTuple):
@@ -73,6 +75,7 @@ def rows(scale: float = 1.0) -> list[Row]:
     requests, records = ("requests/s",), ("records/s",)
     single, delay = "one record of 100 B in a request, 100 under way", "producer to consumer, 1,000 records/s of 1 KB"
     pause = "longest time without an acknowledgement after"
+    many = "40 producers, 10 groups, 12 partitions, 500 records/s of 300 B"
     stored = max(1000, int(400_000 * scale))
     return [
         Row("single", ONE, single, _single("1"), requests, warm_share=12),
@@ -80,6 +83,8 @@ def rows(scale: float = 1.0) -> list[Row]:
         Row("produce-1mb", ONE, "batches of 1 MB, records of 1 KB", _batches(1000, 1_000_000, "1")),
         Row("produce-100b", ONE, "batches of 1 MB, records of 100 B", _batches(100, 1_000_000, "1"), records),
         Row("delay", ONE, delay, loads.delay(1000, 1000), DELAYS, warm_share=3),
+        Row("everyday", ONE, many, everyday(500), EVERYDAY, overhead_s=2, warm_share=5),
+        Row("everyday-2000", ONE, "the same, 2,000 records/s", everyday(2000), EVERYDAY, overhead_s=2, warm_share=3),
         Row("consume-1kb", ONE, "consume, records of 1 KB", loads.consume(1000, stored)),
         Row("defaults", ONE, "default settings of librdkafka", _defaults()),
         Row("partitions", ONE, "defaults, 100 partitions", _defaults(partitions=100), overhead_s=1.2, warm_share=2),
@@ -116,6 +121,7 @@ def rows(scale: float = 1.0) -> list[Row]:
         Row("start", ONE, "start until the first answer", loads.start, ("s",), 0, 2.5, warm_share=0),
         Row("three-single", THREE, single, _single("all"), requests, overhead_s=1.5, warm_share=20),
         Row("three-delay", THREE, delay, loads.delay(1000, 1000), DELAYS, overhead_s=1, warm_share=3),
+        Row("three-everyday", THREE, many, everyday(500), EVERYDAY, overhead_s=2.5, warm_share=5),
         Row(
             "three-1mb",
             THREE,

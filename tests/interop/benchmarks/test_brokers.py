@@ -6,7 +6,7 @@ import time
 
 import pytest
 from benchmarks import __main__ as command
-from benchmarks.brokers import librdkafka, loads, results, servers, topics
+from benchmarks.brokers import everyday, librdkafka, loads, results, servers, topics
 from benchmarks.brokers.rows import rows
 
 from tautolog.experiments.systems.harness import Meter, without_preparation
@@ -43,6 +43,25 @@ def test_a_pause_of_the_producer_counts_for_each_record_that_it_delays(brokers, 
     monkeypatch.setattr(librdkafka.Producer, "send", send_late)
     with loads.delay(100, 1000)(brokers) as turn:
         assert turn(0.1, Meter(brokers)).figures["p50, ms"] >= 200
+
+
+def test_the_everyday_load_has_its_figures_and_fails_if_the_last_group_gets_a_record_twice(brokers, monkeypatch):
+    monkeypatch.setattr(everyday, "PRODUCERS", 2)
+    monkeypatch.setattr(everyday, "GROUPS", 2)
+    check, checked = everyday.check, []
+
+    def check_and_repeat(received, count):
+        checked.append(len(received))
+        check([*received[:-1], received[0]] if len(checked) == 4 else received, count)
+
+    monkeypatch.setattr(everyday, "check", check_and_repeat)
+    (row,), meter = [row for row in rows() if row.name == "everyday"], Meter(brokers)
+    with row.load(brokers) as turn:
+        sample = meter.sample(turn(0.02, meter))
+        assert all(sample.figure(name) > 0 for name in row.figures)
+        with pytest.raises(OSError, match="a group did not get each record once"):
+            turn(0.02, meter)
+    assert checked == [10] * 4
 
 
 @pytest.mark.slow

@@ -58,7 +58,7 @@ def test_benchmark_measures_its_rows(module, tmp_path):
 @pytest.mark.parametrize(
     ("module", "arguments", "lines"),
     [
-        *size([], [("benchmarks", "--seconds 0.02 --alone", 27)]),
+        *size([], [("benchmarks", "--seconds 0.02 --alone", 30)]),
         *size([], [("benchmarks.checkers", "--scale 0.002 --only CAS same queue log-memory log-file Kafka edn", 11)]),
         ("benchmarks.worker", "--messages 200 --only faststream --profile", 1),
     ],

@@ -21,6 +21,8 @@ import attrs
 from tautolog.experiments.systems import usage
 from tautolog.local.process import until
 
+CORES: Final = "server, cores"
+"""The figure for the processor time that the server uses in a second."""
 WARM_TURN_S: Final = 1.0
 STEADY_GAIN: Final = 1.05
 """A server is still getting faster if its last two turns beat all earlier ones by more than this factor."""
@@ -77,11 +79,12 @@ class Sample:
         """Return a figure by its name, which ends with its unit."""
         work = self.work
         counts = {"MB/s": work.payload_bytes / 1e6, "records/s": work.records, "requests/s": work.requests}
+        counts[CORES] = self.server_s
         return counts[name] / self.seconds if name in counts else work.figures[name]
 
 
 def more_is_better(figure: str) -> bool:
-    """Whether a figure is a rate. The others are times, or counts of failures."""
+    """Whether a figure is a rate. The others are times, cores, or counts of failures."""
     return figure.endswith("/s")
 
 

@@ -1,0 +1,109 @@
+"""The load of most systems: many clients that each send or read little, with the default settings of librdkafka.
+
+Each record goes into a request of its own and reaches each group with a fetch of its own, so the cost of a request decides. One group
+is timed. The others fetch in librdkafka's threads, and are read after the measurement, because Python would otherwise be the limit.
+"""
+
+from __future__ import annotations
+
+import time
+from collections.abc import Iterable, Sequence
+from concurrent.futures import ThreadPoolExecutor
+from contextlib import ExitStack, closing
+
+from confluent_kafka import Consumer, Message, Producer, TopicPartition
+
+from benchmarks.brokers.librdkafka import CHUNK, values
+from benchmarks.brokers.loads import on_schedule
+from benchmarks.brokers.servers import Brokers
+from benchmarks.brokers.topics import Topic, new_topic
+from tautolog.experiments.systems.client import TIMEOUT_S
+from tautolog.experiments.systems.harness import Load, Meter, Work, without_preparation
+from tautolog.experiments.systems.loads import percentile
+
+PRODUCERS, GROUPS, PARTITIONS = 40, 10, 12
+SIZE, NUMBER_SIZE = 300, 8
+"""A value begins with the number of its record."""
+PRODUCING = {"enable.idempotence": True, "delivery.report.only.error": True, "log_level": 0}
+CONSUMING = {"queued.min.messages": 10_000_000, "queued.max.messages.kbytes": 2_000_000, "log_level": 0}
+"""A consumer that nobody reads must go on fetching."""
+
+
+def everyday(rate: int) -> Load:
+    """The producers take turns to send `rate` records in a second, on a schedule as in `loads.delay`. Each group reads all of them."""
+
+    def turn(brokers: Brokers, seconds: float, meter: Meter) -> Work:
+        count = max(1, round(rate * seconds))
+        with new_topic(brokers, PARTITIONS) as topic, ExitStack() as stack:
+            producers = [_producer(brokers.bootstrap, stack) for _ in range(PRODUCERS)]
+            groups = [_consumer(brokers.bootstrap, topic, number, stack) for number in range(GROUPS)]
+            _connect(producers, groups, topic)
+            pool = stack.enter_context(ThreadPoolExecutor(1))
+
+            def send(number: int) -> None:
+                key, value = record(number)
+                producers[number % PRODUCERS].produce(topic.name, value, key)
+
+            with meter:
+                reading = pool.submit(_receive, groups[0], count)
+                schedule = on_schedule(send, count, rate)
+                timed = reading.result()
+            for received in (timed, *(_receive(group, count) for group in groups[1:])):
+                check([(message.key(), message.value()) for message, _ in received], count)
+            sent = [bytes(SIZE), *(record(number)[1] for number in range(count))]
+            topic.check(PRODUCERS * PARTITIONS + count, sent)
+        delays = sorted(1000 * (came - schedule[_number(message.value())]) for message, came in timed)
+        return Work(count, count * SIZE, figures={f"p{part}, ms": percentile(delays, part) for part in (50, 99)})
+
+    return without_preparation(turn)
+
+
+def record(number: int) -> tuple[bytes, bytes]:
+    """The key and the value of a record."""
+    return b"key-%d" % (number % CHUNK), number.to_bytes(NUMBER_SIZE) + values(SIZE - NUMBER_SIZE)[number % CHUNK]
+
+
+def _number(value: bytes) -> int:
+    return int.from_bytes(value[:NUMBER_SIZE])
+
+
+def check(received: Iterable[tuple[bytes, bytes]], count: int) -> None:
+    """Raise `OSError` unless these are the first `count` records, each once."""
+    if sorted(received, key=lambda one: _number(one[1])) != list(map(record, range(count))):
+        raise OSError("a group did not get each record once")
+
+
+def _producer(bootstrap: str, stack: ExitStack) -> Producer:
+    producer = stack.enter_context(Producer({"bootstrap.servers": bootstrap, **PRODUCING}))
+    stack.callback(producer.purge)  # after an error, records may still wait, and its end would wait for them
+    return producer
+
+
+def _consumer(bootstrap: str, topic: Topic, number: int, stack: ExitStack) -> Consumer:
+    """The only consumer of a group. It commits offsets, but assigns its partitions itself, so that no turn waits for a rebalance."""
+    settings = {"bootstrap.servers": bootstrap, "group.id": f"{topic.name}-{number}", **CONSUMING}
+    consumer = stack.enter_context(closing(Consumer(settings)))
+    consumer.assign([TopicPartition(topic.name, index, 0) for index in range(PARTITIONS)])
+    return consumer
+
+
+def _connect(producers: Sequence[Producer], groups: Sequence[Consumer], topic: Topic) -> None:
+    """Send a record from each producer through each partition to each group. Then all have their ids, connections and coordinators."""
+    for producer in producers:
+        for index in range(PARTITIONS):
+            producer.produce(topic.name, bytes(SIZE), partition=index)
+    for group in groups:
+        group.committed([TopicPartition(topic.name, 0)], TIMEOUT_S)
+        _receive(group, PRODUCERS * PARTITIONS)
+
+
+def _receive(consumer: Consumer, count: int) -> list[tuple[Message, float]]:
+    """The next records, each with the time at which it was read."""
+    received: list[tuple[Message, float]] = []
+    while len(received) < count:
+        if (message := consumer.poll(TIMEOUT_S)) is None:
+            raise TimeoutError(f"a group got {len(received)} of {count} records")
+        if message.error():
+            raise OSError(f"a consumer got the error {message.error()}")
+        received.append((message, time.perf_counter()))
+    return received
