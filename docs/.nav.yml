@@ -75,7 +75,6 @@ nav:
   - For contributors:
       - ARCHITECTURE.md
       - reference/faults.md
-      - reference/operators.md
       - reference/simulator-checks.md
       - reference/models.md
       - reference/traces.md

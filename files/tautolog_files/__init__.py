@@ -1,4 +1,7 @@
-"""Opens files as people save them. The broker, the checkers and the model checker all use it, so it imports none of them."""
+"""Opens files as people save them. The broker, the checkers and the model checker all use it, so it imports none of them.
+
+This package is outside of the broker, because the checkers and the model checker read files, too, and must not import the broker.
+"""
 
 from tautolog_files.decoding import utf8_pieces
 from tautolog_files.documents import MAX_DEPTH, json_objects, parse_json, parse_toml, read_json, read_toml

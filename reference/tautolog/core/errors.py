@@ -1,4 +1,10 @@
-"""The exceptions of the core. A refused request is an error code (`tautolog.protocol.errors`), and never an exception."""
+"""The exceptions of the core. A refused request is an error code (`tautolog.protocol.errors`), and never an exception.
+
+After an `IllegalChange`, the part starts again from its log: a partition is opened again, a leader starts its replication again, a
+coordinator loads its groups, transactions or share-partitions, and a node resigns as the controller or fetches the metadata again.
+`InvariantBroken` stops the node. It is for the order of the offsets in a log, the whole batches of a segment, and the epochs and votes of
+the quorum.
+"""
 
 from tautolog.protocol.errors import ProtocolError
 

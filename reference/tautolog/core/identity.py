@@ -10,6 +10,18 @@ A node that names none is new, or runs an older release, and works with each nod
 needs a field for it, and no connection can outlive a check.
 
 This module also words the problems, for both sides. `tautolog.core.peers` finds them.
+
+Some choices need a reason:
+
+* Nodes compare themselves with a request of its own (CompareNodes), because heartbeats go only to the controller. Its clock can be the
+  wrong one, and a refused node must still learn why.
+* The founding is a config record, because older releases store and copy that. So a rolling upgrade needs no step of its own.
+* The second process with an id refuses itself, because the controller sees only registrations, and a clone has the first one's directory
+  id and vote.
+* A node keeps committed metadata and waits, where it would set records aside. Otherwise the epochs of partitions would go back, and the
+  older metadata may have a shorter retention.
+* A refused node keeps running, so that `cluster health` can name it. An init system would start it again, and it would have forgotten the
+  first process.
 """
 
 from __future__ import annotations

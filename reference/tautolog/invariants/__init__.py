@@ -1,4 +1,21 @@
-"""Checks that look into the brokers while they run. They report the wrong step itself, long before a client could see its damage."""
+"""Checks that look into the brokers while they run. They report the wrong step itself, long before a client could see its damage.
+
+They see a broker through its effects, its public state, the names of its timers, and the table in `sim/probes.py`. They ask the simulated
+disk, and not the broker, whether data is durable. A run makes limits tiny by giving its nodes other `NodeLimits`.
+
+* An unclean election may lose committed records. After it, the replicas are compared only from the end of the new leader's log on. It
+  must not lose a record that is published in the object store.
+* After a fault that lets a disk return wrong bytes, the checks stay on, and read the intact batches of that disk.
+* A run ends only when the cluster is healthy, because the protections against data loss must not stop it after faults that its guarantees
+  cover. Only records that are set aside after an unclean election or behind damaged bytes may wait for an operator.
+* With tiered storage, a run ends only when the store has each complete segment, one description of each partition, and no other object.
+
+All profiles have these checks, and `swarm` keeps them with `--without`. Only a fixed workload with a mistake on purpose has those of
+`basic.py` instead: a control, a run with `--without`, and `power-cut` without `--fsync always`.
+
+To add a check, write a `Rule` (`observer.py`) and list it in `steps.py`. Choose its guarantee from `sim/guarantees.py`, and add a bug
+that it finds to `benchmarks/bug_sets/steps.toml`. If it needs a method or a private field of the broker, add a line to `sim/probes.py`.
+"""
 
 from __future__ import annotations
 

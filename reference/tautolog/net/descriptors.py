@@ -1,6 +1,10 @@
 """Divides the file descriptors of a process, so that no use can take those of another one.
 
 Without this, idle connections on one port keep the broker from opening a segment, and a sync that cannot open its file stops the node.
+
+When the listener for nodes has used its share, it closes the oldest connection that has sent no real request. A quarter of the clients'
+share is reserved for their listeners in equal parts. A listener may borrow what the others do not use; when one needs its reserve, an
+idle connection of the fullest listener is closed.
 """
 
 from __future__ import annotations

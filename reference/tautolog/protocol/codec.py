@@ -8,6 +8,8 @@ are ignored, because librdkafka sends some.
 `bytes`, strings and ids are copied out of the frame. A record set is a view of the frame: it is writable if the
 frame is, and valid until the buffer changes. When a message is encoded, record sets are not copied but become
 separate chunks.
+
+Unknown tagged fields are skipped.
 """
 
 from __future__ import annotations

@@ -1,4 +1,8 @@
-"""Tools for tests of applications that use Kafka. Each name is loaded when it is used first, so importing the package costs nothing."""
+"""Tools for tests of applications that use Kafka. Each name is loaded when it is used first, so importing the package costs nothing.
+
+The fixtures ask their brokers without `Link`, because it blocks, and the process that forks the brokers must have no threads. The code
+that runs seeds in other processes is here, because these are processes of pytest.
+"""
 
 from __future__ import annotations
 

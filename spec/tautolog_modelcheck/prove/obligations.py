@@ -7,6 +7,9 @@
 
 The answer `unknown` counts as a failure. If initiation or consecution fails, the result has a counterexample, which the
 reference evaluator has confirmed.
+
+If a model has invariants with `only_for`, the explorer finds the states for vacuity. A relation of kind `history` exists only for the
+auxiliary invariants. `explore` and `conform` leave it out, so it adds no states.
 """
 
 from __future__ import annotations

@@ -2,6 +2,8 @@
 
 Nothing is left out when it strikes. A mistake often comes after the brokers have ended in turn, because the last one that has run is the one
 that the cluster trusts most.
+
+The faults of directories kill the process and do not restart its machine, because a broker that sees a reboot distrusts its files anyway.
 """
 
 from __future__ import annotations

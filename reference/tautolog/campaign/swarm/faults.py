@@ -5,6 +5,10 @@ trigger, which is a time or an event, and some faults that strike the machines a
 causes the event of the next one: a crash is followed by an election, a recovery and a change of the in-sync replicas.
 
 A seed has only some kinds of faults and scenarios, so that each of them comes several times. All durations follow the timeouts of the run.
+
+The focus and the features of a seed add faults: full and stalled disks, failed writes of coordinators, disks that are replaced in turn,
+outages of the object store, and clients that stay dead. A seed with the focus `moves` has only short delays and errors, because a client
+that waits for a timeout does little else.
 """
 
 from __future__ import annotations

@@ -13,4 +13,10 @@ When the leader of a partition crashes:
 4. If the fenced broker still runs, its requests have an old epoch, and the others refuse them.
 
 If the crashed broker was the active controller, the voters notice this in the same way, and elect another controller first.
+
+While the operating system ends a process, it can still accept a connection and reset it. So the controller connects again and again,
+until the broker sends a heartbeat. A new controller does this with every broker.
+
+The followers of a crashed leader notice the crash, too. When a client asks them for the leader, they respond when the controller has
+chosen another one, or after one second. If they named the crashed leader, or none, librdkafka would ask again up to a second later.
 """

@@ -13,6 +13,14 @@ An unclean election does not wait for replicas that are away. Only an operator's
 If an election has to do without such a replica, the metadata keeps that loss until an operator accepts it.
 
 The reports are only in the memory of the active controller. The brokers send them again to the next one.
+
+The *most complete* log has the newest point that a replica knows to be committed. Among those, it is that of a replica that should be
+complete, or one that continues it. The newest epoch alone is no proof, because a leader can commit records of an older epoch without
+writing any.
+
+The metadata keeps what a follower that returns much later needs: lost and crashed replicas, losses that no operator has accepted, and the
+last elections that were not provably clean, each with the end of the winner's log. If a replica is away, such an election skips 100
+leader epochs: that replica may have records of the next epochs, because the metadata may be an older copy, too.
 """
 
 from __future__ import annotations

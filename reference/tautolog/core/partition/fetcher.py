@@ -9,6 +9,9 @@ the epoch of the follower's last record with its own log, and returns where the 
 whether the follower may believe that.
 
 A partition that waits for the throttle leaves the session, so the fetches of the other partitions go on.
+
+A follower gives up a fetch after `replica.socket.timeout.ms` without a byte. If this config is not set, the follower first tries a new
+connection after 3 s, because a dead connection delays all commits. That second fetch has the default of 30 s.
 """
 
 from __future__ import annotations

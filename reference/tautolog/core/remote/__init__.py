@@ -14,4 +14,16 @@ A segment moves there in these steps:
 A fetch below the local log reads from a cache (`reading.py`). If the range is not there, the fetch waits for it as for new
 records (`cache.py`). A replica whose log ends before the remote end, or has other records there, continues at that end with the
 producers from the store (`restarting.py`). If it is elected, it leads only after that.
+
+Some choices need a reason:
+
+* Only segments below the last stable offset are uploaded. So the index of a segment names all its aborted transactions, and a read with
+  `read_committed` needs no other segment.
+* A segment has parts of 8 MiB, and there is no multipart upload. So each put is one request from memory, no step is long, and a crash
+  leaves only objects that a list shows.
+* The leader continues the producer states of the last remote segment with the batches that it uploads, because a log keeps only its
+  newest snapshots.
+* DeleteRecords needs the controller, and objects go only after the start offset has moved. Otherwise a new leader, or an upload under
+  way, could bring records back.
+* By default a segment has at most 128 MiB, because only a complete segment can leave the disk.
 """

@@ -7,6 +7,9 @@ claims, and only one of the two puts succeeds.
 
 The record comes before the put, and names the content that the put replaces. So after a lost answer or a crash, the store has one of
 two contents that the next controller knows. `core/controller/claims.py` renews the claim, and `claim_view` reads it on each broker.
+
+The claim is named after the oldest topic at the first claim, and not after the cluster id: clusters with one configured id may share a
+prefix, and a copy from before the first claim knows that topic.
 """
 
 from __future__ import annotations

@@ -4,6 +4,8 @@ Each replica had deleted its own copies of remote records, at its own time and a
 fills the difference. If the leader served records that an in-sync follower lacks, they would vanish with the next clean election. So the
 leader begins where the latest of its followers begins, before that follower's position counts. This gives up only records that were
 remote and beyond the local retention of a replica, and the operator has asked for their deletion.
+
+The follower cannot fetch these records instead, because a log grows only at its end, and to begin again would drop its committed records.
 """
 
 from __future__ import annotations

@@ -10,6 +10,20 @@ Four tasks do it, so that one refused request stops only its own:
 A restore is easiest if a new start is described before the segments below it go, and if the marks come in order after the state. So the
 tasks wait for each other, but only for `PATIENCE_MS`: a full store takes no description until something is deleted. A restore then
 reports a gap, and names the offsets that it can restore.
+
+The leader lists the folder after an election, and then with growing pauses. An upload that its image does not have is *garbage* if the
+image has a later leader epoch, or the same epoch and a later end. Both only grow, so the controller can never accept this upload. A later
+epoch is never touched. Therefore an old image is as safe as a new one, and no rule depends on a clock. Garbage goes when the broker has
+read its own claim again after the list, because the uploads of a later holder cannot be in that list.
+
+A deleted topic leaves a record in the metadata. One broker removes its folder, and looks again until it has found nothing for a day. A
+put that arrives even later stays in the store. Switching tiered storage off does the same for the uploads of earlier epochs, and begins a
+new leader epoch.
+
+After `tautolog recover`, the store may have published segments that the metadata lacks. They are not garbage: they stay until the start
+offset passes them. If the leader has deleted its local copies of them, it publishes them again. If it finds none, the next segment has a
+gap, and the broker's log names its offsets. So does `cluster health`, until that broker restarts or the start offset passes them. A topic
+id that the metadata does not know is never touched.
 """
 
 from __future__ import annotations

@@ -2,6 +2,8 @@
 
 If such a message waits behind records, a slow disk or one large request looks like a dead node. So these messages have their own
 connections, and never wait for a sync of data.
+
+Forwarded requests have a connection of their own, too. A call fails only when no byte has moved for its timeout.
 """
 
 from __future__ import annotations
