@@ -51,6 +51,9 @@ class Memory:
             position %= max(1, len(kept) - length)
         return memoryview(kept)[position : position + length]
 
+    def without_waiting(self, attempt):
+        return attempt()
+
     def size(self, path):
         return self.files[path][0] if path in self.files else 0
 

@@ -11,6 +11,7 @@ random decision, so the same calls with the same chance leave the same bytes.
 | failed sync | `fail("sync", pattern)` | raises `SyncFailed`, and the unsynced writes never become durable: later syncs succeed without them, as on Linux |
 | bit rot | `rot(path, position, mask)` | changes one stored byte, silently |
 | bit rot on read | `rot_reads(pattern)` | the next matching reads have one bit flipped; the stored bytes stay right |
+| cold reads | `system.page_cache` | some reads would wait for the disk, so a thread does them (`tautolog.sim.page_cache`) |
 | misdirected write | `misdirect(pattern)` | the next matching append lands somewhere in its file, with zeros where it should be |
 
 A sync takes no time here. The simulated machine decides when its parts are done (`Machine.schedule`), and so how slow its disk is.
@@ -23,12 +24,13 @@ import errno
 from collections.abc import Callable, Iterator, Sequence
 from contextlib import contextmanager
 from hashlib import sha256
-from typing import Final, Literal, NamedTuple, TypeAlias
+from typing import Final, Literal, NamedTuple, TypeAlias, TypeVar
 
 from tautolog.core.errors import InvariantBroken
 from tautolog.core.runtime.limits import SHIPPED, NodeLimits
-from tautolog.core.runtime.ports import StorageError
+from tautolog.core.runtime.ports import Extent, StorageError
 from tautolog.net.disk import storage as shipped
+from tautolog.net.disk.cold_reads import ColdRead
 from tautolog.net.disk.directory import OWN
 from tautolog.net.disk.reserve import ReservingStorage
 from tautolog.net.disk.unsynced import SYNC_THREADS
@@ -44,6 +46,8 @@ Operation: TypeAlias = Literal["append", "read", "truncate", "replace", "remove"
 Event: TypeAlias = Literal["create", "truncate", "replace", "remove", "rename", "sync-begin", "fsync", "sync-end"]
 
 _ROOT: Final = str(ROOT)
+
+T = TypeVar("T")
 
 
 class _LoseEverything:
@@ -205,7 +209,14 @@ class SimDisk:
         if self.checks:
             true = max(min(length, self.checks.length(path) - position), 0)
             self.checks.agrees(path, "the length of a read", len(data), true)
+            may_differ = self.system.page_cache is None or self._damaged or self._spoiled
+            if not may_differ and data != self._file(path).content[position : position + length]:
+                raise InvariantBroken(f"a read of {path} at position {position} has returned bytes that are not there")
         return data
+
+    def without_waiting(self, attempt: Callable[[], T]) -> T:
+        """Call `attempt`. Meanwhile, `read` raises `NotCached` if its bytes are not in memory."""
+        return attempt() if self.storage is None else self.storage.without_waiting(attempt)
 
     def size(self, path: str) -> int:
         """The length in bytes; 0 for a file that does not exist."""
@@ -311,6 +322,18 @@ class SimDisk:
         if self.storage is None or (sync is not None and sync.storage is not self.storage):
             return True
         return self.storage.end_sync(None if sync is None else sync.shipped)
+
+    def begin_read(self, extent: Extent) -> ColdRead | None:
+        """Prepare a read for a thread. None means that there is no room for it now. Raises `StorageError` without a file."""
+        return (self.storage or self.open()).begin_read(extent)
+
+    def end_read(self, read: ColdRead) -> None:
+        """The thread of a read has ended."""
+        (self.storage or self.open()).end_read(read)
+
+    def age_reads(self, milliseconds: int) -> bool:
+        """Some time has passed. Return whether the result of any read is still kept."""
+        return self.storage is not None and self.storage.age_reads(milliseconds)
 
     def close(self) -> None:
         """End the use of the disk by one process. The next process does not know which writes were not synced."""

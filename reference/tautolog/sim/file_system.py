@@ -19,8 +19,9 @@ from typing import Any, Final, NamedTuple, TypeVar
 
 from tautolog.core.errors import InvariantBroken
 from tautolog.protocol.messages._base import Buffer
-from tautolog.sim.disk_faults import DiskFault, DiskFaults
+from tautolog.sim.disk_faults import DiskFault, DiskFaults, path_of
 from tautolog.sim.inodes import File, Folder, Move, RandomNumbers, power_cut
+from tautolog.sim.page_cache import PageCache
 
 T = TypeVar("T")
 _SIZE: Final = 1 << 30
@@ -64,6 +65,8 @@ class FileSystem:
         self.most_descriptors = 1024
         self.short_every = 0
         """One of this many reads and writes moves only half of its bytes. 0 means none."""
+        self.page_cache: PageCache | None = None
+        """None means that it has all files."""
         self.refused_truncations = 0
         self.changes = 0
         """The number of the latest change."""
@@ -134,6 +137,17 @@ class FileSystem:
     def pread(self, descriptor: int, length: int, position: int, /) -> bytes:
         """Read up to `length` bytes."""
         file = self._file(descriptor)
+        if self.page_cache is not None and not self.page_cache.in_thread:
+            self.page_cache.waits[path_of(file)] = None
+        return self._read(file, length, position)
+
+    def pread_cached(self, descriptor: int, length: int, position: int, /) -> bytearray:
+        """Read up to `length` bytes, as far as the page cache has them."""
+        file = self._file(descriptor)
+        length = length if self.page_cache is None else self.page_cache.cached(length)
+        return bytearray(self._read(file, length, position) if length else b"")
+
+    def _read(self, file: File, length: int, position: int) -> bytes:
         data = bytes(file.content[position : position + length])
         if self.faults:
             self._check("read", file)

@@ -25,6 +25,7 @@ from contextlib import suppress
 from heapq import heappop, heappush
 from typing import Any, Final, NoReturn, TypeVar
 
+from tautolog.net.disk.cold_reads import ColdRead
 from tautolog.sim.disk import Sync
 from tautolog.sim.machine import Machine, Tenant
 from tautolog.sim.scheduler import MICROSECOND, SECOND
@@ -391,9 +392,11 @@ class SimLoop(SocketLoop):
     def run_in_executor(self, executor: Any, func: Callable[..., T], *args: Any) -> asyncio.Future[T]:  # noqa: ARG002  # there are no threads
         """Call a function as in a thread. It takes as long as a sync of the machine's disk, and does not block the loop.
 
-        A sync of many files takes several times as long.
+        A sync of many files takes several times as long. The page cache has the time of a read.
         """
         owner = getattr(func, "__self__", None)
+        if isinstance(owner, ColdRead):
+            return self._read_in_thread(owner)
         duration_ns = self.machine.schedule(owner, self.call_now) if isinstance(owner, Sync) else self.machine.sync_ns
         future: SimFuture[T] = self.create_future()
 
@@ -408,6 +411,25 @@ class SimLoop(SocketLoop):
                 future.set_result(result)
 
         self.scheduler.after(duration_ns, lambda _: self.call_now(work))
+        return future
+
+    def _read_in_thread(self, read: ColdRead) -> asyncio.Future[Any]:
+        cache, future = self.machine.disk.system.page_cache, self.create_future()
+        assert cache is not None, "without it, no read needs a thread"
+        taken_ns, ended_ns = cache.times_ns(read.extent.path)
+
+        def take(_: None) -> None:
+            if not self._closed:
+                cache.in_thread = True
+                read.run()
+                cache.in_thread = False
+                self.scheduler.after(ended_ns - taken_ns, lambda _: self.call_now(end))
+
+        def end(_: None) -> None:
+            if not future.cancelled():
+                future.set_result(None)
+
+        self.scheduler.after(taken_ns, take)
         return future
 
     def set_default_executor(self, executor: Any) -> None:

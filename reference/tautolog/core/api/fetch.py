@@ -8,6 +8,7 @@ Kafka answers UNKNOWN_SERVER_ERROR.
 
 from __future__ import annotations
 
+from tautolog.core.api._sliced import in_slices
 from tautolog.core.repair import copies
 from tautolog.core.runtime.control import METADATA_TOPIC_ID
 from tautolog.core.runtime.node import CONTROLLERS, Peer, Request
@@ -23,6 +24,7 @@ def handle(broker: Services, peer: Peer, request: Request) -> FetchResponse | No
         if body.topics and body.topics[0].topic_id == METADATA_TOPIC_ID:
             return broker.quorum.fetch(body, request.token)
         if body.replica_state.replica_id == copies.REPLICA_ID:
-            return broker.repairs.answer(body)
+            in_slices(broker, peer, "a copy for a repair", broker.repairs.answering(body, request.token))
+            return None
         return broker.replicas.replication.fetch(body, request.token)
     return broker.fetches.take(peer, request, body)

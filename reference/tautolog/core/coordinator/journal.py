@@ -25,14 +25,16 @@ from tautolog.core.metadata.publisher import Changes, Metadata
 from tautolog.core.partition import leadership
 from tautolog.core.partition.partition import Committed, Partition
 from tautolog.core.partition.replicas import Replicas
+from tautolog.core.runtime.disk_reads import awaiting_disk
 from tautolog.core.runtime.node import Token
-from tautolog.core.runtime.ports import StorageError
+from tautolog.core.runtime.ports import NotCached, StorageError
 from tautolog.core.runtime.reloading import Part
 from tautolog.core.runtime.runtime import Runtime
 from tautolog.core.runtime.slices import Job, Work
 from tautolog.core.runtime.timers import Timer
 from tautolog.protocol.errors import ErrorCode
-from tautolog.protocol.messages._base import Message
+from tautolog.protocol.messages._base import Buffer, Message
+from tautolog.protocol.records.batch import Batch
 from tautolog.protocol.records.errors import RecordsError
 from tautolog.protocol.records.record import Pair
 
@@ -220,22 +222,29 @@ class Journal:
         """Read a partition to its end. Raises `StorageError` or `RecordsError` if it cannot be read completely."""
         log = self._sources[index]
         offset = log.start_offset
-        while True:
-            partition = self._replicas.get(self._topic, index)
-            if partition is None or partition.log is not log:
-                raise StorageError("the partition was closed")
-            found, size = [], 0
+        while found := (
+            yield from awaiting_disk(self._runtime.storage, partial(self._next_batches, index, log, offset))
+        ):
+            yield KIBIBYTE * (sum(batch.size for batch, _ in found) >> 10)
+            for batch, chunk in found:
+                yield from replay.adding(batch, chunk, offset)
+            offset = found[-1][0].next_offset
+
+    def _next_batches(self, index: int, log: Log, offset: int) -> list[tuple[Batch, Buffer]]:
+        partition = self._replicas.get(self._topic, index)
+        if partition is None or partition.log is not log:
+            raise StorageError("the partition was closed")
+        found, size = [], 0
+        try:
             for batch, chunk in log.batches(offset):  # a new reader each time: the cleaner replaces files
                 found.append((batch, chunk))
                 size += batch.size
                 if size >= self._runtime.limits.journal_read_bytes:
                     break
+        except NotCached:
             if not found:
-                return
-            yield KIBIBYTE * (size >> 10)
-            for batch, chunk in found:
-                yield from replay.adding(batch, chunk, offset)
-            offset = found[-1][0].next_offset
+                raise
+        return found
 
     def _report_skipped(self, where: str, replay: Replay) -> None:
         for reason in replay.reasons:

@@ -14,6 +14,7 @@ import json
 import re
 from base64 import urlsafe_b64decode
 from collections.abc import Iterator
+from functools import partial
 from typing import Final, NamedTuple
 
 from tautolog.common.steps import FILE, bytes_cost
@@ -23,6 +24,7 @@ from tautolog.core.log.compaction import SWAP
 from tautolog.core.log.scan import PIECE, scan
 from tautolog.core.log.segment import LOG, offsets_of
 from tautolog.core.log.survey import BATCH_START
+from tautolog.core.runtime.disk_reads import awaiting_disk
 from tautolog.core.runtime.ports import Storage
 from tautolog.core.runtime.slices import Work
 from tautolog.protocol.messages._base import Buffer
@@ -102,7 +104,7 @@ def describe(storage: Storage, folder: str, first_offset: int, end_offset: int, 
 def copying(storage: Storage, source: str, position: int, end: int, target: str) -> Work:
     """Append the bytes of `source` from `position` to `end` to `target`. Raises `StorageError`."""
     for start in range(position, end, PIECE):
-        piece = storage.read(source, start, min(PIECE, end - start))
+        piece = yield from awaiting_disk(storage, partial(storage.read, source, start, min(PIECE, end - start)))
         storage.append(target, piece)
         yield FILE + 2 * bytes_cost(len(piece))
 

@@ -95,7 +95,7 @@ def choose(
         else:
             yield from segment.loading_times()
             dirty += segment.size
-            overdue = overdue or now_ms - segment.first_timestamp > config.max_compaction_lag_ms
+            overdue = overdue or now_ms - (yield from segment.reading_first_timestamp()) > config.max_compaction_lag_ms
         yield ENTRY
     if dirty and (overdue or dirty > config.min_cleanable_dirty_ratio * (clean + dirty)):
         return chosen

@@ -28,11 +28,21 @@ from typing import Final, TypeAlias
 
 from tautolog.common.steps import ENTRY, FILE, RECORD, SPAN, Steps, bytes_cost, removal_cost
 from tautolog.core.log.config import LogConfig
-from tautolog.core.log.integrity import Found
 from tautolog.core.log.producers import ProducerStates
 from tautolog.core.log.rewriting import cleaned_batch, emptied, with_horizon
 from tautolog.core.log.scan import scan
-from tautolog.core.log.segment import INDEX, LOG, MAX_RELATIVE_OFFSET, TIMEINDEX, Report, Segment, file_name, offsets_of
+from tautolog.core.log.segment import (
+    INDEX,
+    LOG,
+    MAX_RELATIVE_OFFSET,
+    TIMEINDEX,
+    Found,
+    Report,
+    Segment,
+    file_name,
+    offsets_of,
+)
+from tautolog.core.runtime.disk_reads import DiskIterator
 from tautolog.core.runtime.limits import SHIPPED, NodeLimits
 from tautolog.core.runtime.ports import Storage, StorageError
 from tautolog.protocol.messages._base import Buffer
@@ -135,7 +145,7 @@ class Cleaner:
         known_to: int,
         replace: Callable[[list[Segment], Segment], None],
         renamed: Callable[[], None],
-        batches: Callable[[Segment, int], Iterator[Found]],
+        batches: Callable[[Segment, int], DiskIterator[Found]],
         limits: NodeLimits,
     ) -> None:
         self._limits = limits
@@ -184,7 +194,9 @@ class Cleaner:
             if end <= dirty_from:
                 continue
             yield FILE
-            for _, batch, chunk in self._batches(segment, dirty_from):
+            batches = self._batches(segment, dirty_from)
+            while found := (yield from batches.next()):
+                _, batch, chunk = found
                 yield RECORD + bytes_cost(batch.size)
                 mapped_to = batch.next_offset
                 if not batch.is_control and not self._producers.was_aborted(batch):
@@ -304,7 +316,9 @@ class Cleaner:
         dropped: tuple[Batch, Buffer] | None = None
         for segment in group:
             yield FILE
-            for _, batch, chunk in self._batches(segment, segment.base_offset):
+            batches = self._batches(segment, segment.base_offset)
+            while found := (yield from batches.next()):
+                _, batch, chunk = found
                 cleaned, less = yield from self._cleaned(batch, chunk)
                 # The last batch of the file stays, so it is a change only if another one follows, or if it loses records.
                 changed = changed or dropped is not None or (less and cleaned is not None)

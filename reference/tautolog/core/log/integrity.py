@@ -13,15 +13,16 @@ from bisect import bisect_right
 from collections.abc import Callable, Iterator
 from contextlib import suppress
 from struct import Struct
-from typing import Final, NamedTuple, Protocol, TypeAlias
+from typing import Final, NamedTuple, Protocol
 
 from tautolog.core.log.config import LogConfig
 from tautolog.core.log.epochs import NO_EPOCH, EpochCache
 from tautolog.core.log.scan import PIECE, regular_batches, scan
-from tautolog.core.log.segment import MAX_RELATIVE_OFFSET, Segment
+from tautolog.core.log.segment import MAX_RELATIVE_OFFSET, Found, Segment
+from tautolog.core.runtime.disk_reads import DiskIterator
 from tautolog.core.runtime.ports import Storage, StorageError
 from tautolog.protocol.messages._base import Buffer
-from tautolog.protocol.records.batch import HEADER_SIZE, Batch, check
+from tautolog.protocol.records.batch import HEADER_SIZE, check
 from tautolog.protocol.records.errors import RecordsError
 
 FILE: Final = "damaged-offsets"
@@ -34,9 +35,6 @@ _SMALL_BATCH: Final = 128 << 10
 """For a larger batch, the checksum costs more than the code around it."""
 _MOST_SUSPICIONS: Final = 64
 
-Found: TypeAlias = tuple[int, Batch, Buffer]
-"""As in `scan`: the position in the file, the header, and the buffer for `batch.position`."""
-
 
 class BatchPlace(NamedTuple):
     """Where a batch should begin: its position, its lowest possible offset, and the epoch of the batch before it, if known."""
@@ -44,6 +42,12 @@ class BatchPlace(NamedTuple):
     position: int
     offset: int
     epoch: int = NO_EPOCH
+
+
+def place_after(found: Found) -> BatchPlace:
+    """Return where the next batch should begin."""
+    position, batch, _ = found
+    return BatchPlace(position + batch.size, batch.next_offset, batch.leader_epoch)
 
 
 class Damage(NamedTuple):
@@ -228,10 +232,9 @@ class Integrity:
                     raise
             if ended is None:
                 break
-            position, batch, _ = ended
-            self._remember(segment, BatchPlace(position + batch.size, batch.next_offset, batch.leader_epoch))
+            self._remember(segment, place_after(ended))
             rest = memoryview(buffer)[first:last]
-            return (rest if len(rest) == size else b"".join([*parts, rest])), batch.next_offset
+            return (rest if len(rest) == size else b"".join([*parts, rest])), ended[1].next_offset
         return b"", offset
 
     def _read_regular(self, offset: int, max_bytes: int, end_offset: int) -> tuple[Buffer, int] | None:
@@ -267,15 +270,19 @@ class Integrity:
         if len(self._places) > _PLACES_KEPT:
             del self._places[next(iter(self._places))]
 
-    def batches(self, segment: Segment, offset: int, piece: int = PIECE) -> Iterator[Found]:
-        """Yield the batches of a segment from the one that contains `offset`, or the next one. Raises `StorageError`."""
+    def batches(self, segment: Segment, offset: int, piece: int = PIECE, after: Found | None = None) -> Iterator[Found]:
+        """Yield the batches of a segment from the one that contains `offset`, or the next one. Raises `StorageError`.
+
+        `after` is the last batch of an earlier call, which this one continues.
+        """
         known = [damage for damage in self.damages if damage.segment is segment]
         behind = [damage.end for damage in known if damage.end.offset <= offset]
         ahead = known[len(behind)] if len(behind) < len(known) else None
-        reached = max(offset, segment.base_offset)
+        reached = max(offset, segment.base_offset) if after is None else after[1].next_offset
         if ahead is None or offset < ahead.start.offset:
             try:
-                place = self._start(segment, offset, behind[-1] if behind else BatchPlace(0, segment.base_offset))
+                earliest = behind[-1] if behind else BatchPlace(0, segment.base_offset)
+                place = self._start(segment, offset, earliest) if after is None else place_after(after)
                 for found in self.walk(segment, place, None if ahead is None else ahead.start.position, piece):
                     if found[1].next_offset > offset:
                         reached = found[1].next_offset
@@ -310,6 +317,16 @@ class Integrity:
             if segment.entry_is_right(position, relative):
                 return BatchPlace(position, self._uncovered(segment, position)[0]), right
             right = False
+
+    def walking(
+        self, segment: Segment, place: BatchPlace, end: int | None = None, piece: int = PIECE
+    ) -> DiskIterator[Found]:
+        """`walk` for work in slices."""
+
+        def begin(last: Found | None) -> Iterator[Found]:
+            return self.walk(segment, place if last is None else place_after(last), end, piece)
+
+        return DiskIterator(self.storage, begin)
 
     def walk(self, segment: Segment, place: BatchPlace, end: int | None = None, piece: int = PIECE) -> Iterator[Found]:
         """Yield the batches from `place` to the position `end`, or to the end of the segment, which may grow meanwhile.

@@ -44,7 +44,7 @@ from tautolog.core.log.dropping import Dropped
 from tautolog.core.log.epochs import FILE as EPOCHS_FILE
 from tautolog.core.log.epochs import EpochCache
 from tautolog.core.log.index import TIME_ENTRY
-from tautolog.core.log.integrity import DamagedData, Found, Integrity, Watch
+from tautolog.core.log.integrity import DamagedData, Integrity, Watch
 from tautolog.core.log.lookup import TimestampOffset, first_at, newest
 from tautolog.core.log.lost_end import LostEnd
 from tautolog.core.log.producers import ProducerStates
@@ -53,12 +53,14 @@ from tautolog.core.log.recovery import Recovery, replay_producers
 from tautolog.core.log.reindexing import Reindexing
 from tautolog.core.log.retention import FUTURE_MS, count_expired, loading_candidates, newest_ms
 from tautolog.core.log.rolling import must_roll
-from tautolog.core.log.segment import MAX_RELATIVE_OFFSET, Report, Segment
+from tautolog.core.log.scan import PIECE
+from tautolog.core.log.segment import MAX_RELATIVE_OFFSET, Found, Report, Segment
 from tautolog.core.log.snapshots import Snapshots
 from tautolog.core.log.work import BATCH_COST, LIMIT, RecoveryWork
 from tautolog.core.runtime.clock import BEFORE_ALL_MS
+from tautolog.core.runtime.disk_reads import DiskIterator, DiskReads, awaiting_disk
 from tautolog.core.runtime.limits import NodeLimits
-from tautolog.core.runtime.ports import Instant, Storage, StorageError, WhenDurable
+from tautolog.core.runtime.ports import Instant, NotCached, Storage, StorageError, WhenDurable
 from tautolog.core.runtime.slices import Work
 from tautolog.core.runtime.timers import Action
 from tautolog.protocol.messages._base import Buffer
@@ -68,6 +70,8 @@ from tautolog.protocol.records.record import Record, batch_records
 
 _SCANNED_MUCH: Final = 1 << 20
 """If a start has scanned more than this, the log gets a new checkpoint at once."""
+_COLD_BYTES: Final = 4 * PIECE
+"""The limit of a read that needs the disk. Each attempt reads and checks all earlier pieces again."""
 
 
 class Log:
@@ -87,7 +91,10 @@ class Log:
         when_durable: WhenDurable,
         work: RecoveryWork | None = None,
         watch: Watch | None = None,
+        disk_reads: DiskReads | None = None,
     ) -> None:
+        self.disk_reads = disk_reads or DiskReads(storage, lambda _read: None)
+        """Those of its node. A log without them must not wait for one."""
         self.folder = folder
         self.config = config
         """The owner may replace it at any time."""
@@ -450,6 +457,22 @@ class Log:
             self.integrity.suspect(offset)
             raise
 
+    def read_cached(self, offset: int, max_bytes: int, end_offset: int, *, at_least_one: bool) -> Buffer:
+        """`read` for a request. Raises `NotCached` instead of waiting for the disk; then the caller uses `disk_reads.begin`."""
+        try:
+            attempt = partial(self.read, offset, max_bytes, end_offset, at_least_one=at_least_one)
+            return self.disk_reads.attempt((self.folder, offset), attempt)
+        except NotCached:
+            if max_bytes <= _COLD_BYTES:
+                raise
+        return self.read_cached(offset, _COLD_BYTES, end_offset, at_least_one=at_least_one)
+
+    def reading(self, offset: int, max_bytes: int, end_offset: int) -> Steps[Buffer]:
+        """`read_checked` of at least one batch, for work in slices."""
+        return awaiting_disk(
+            self._storage, partial(self.read_checked, offset, max_bytes, end_offset, at_least_one=True)
+        )
+
     @property
     def unchecked_from(self) -> int:
         """The first offset of the recent data: this process has just checked it, and appended it to the active segment."""
@@ -468,10 +491,10 @@ class Log:
         return records
 
     def read_ahead(self, offset: int, max_bytes: int, end_offset: int) -> None:
-        """Do a `read` now, and keep its result in `ahead` until somebody asks for it. An earlier result stays for its reader."""
+        """Do a `read_cached` now, and keep its result in `ahead` until somebody asks for it. An earlier result stays for its reader."""
         if self.ahead is None and offset >= self.start_offset:
             end = min(end_offset, self.end_offset)
-            if records := self.read(offset, max_bytes, end, at_least_one=False):
+            if records := self.read_cached(offset, max_bytes, end, at_least_one=False):
                 self.ahead = Ahead(offset, max_bytes, end, self._reader.version, records, self.read_end)
 
     @property
@@ -519,14 +542,17 @@ class Log:
         Records below `start_offset` do not count: a tiered log keeps them for a moment after its start has moved in the metadata.
         """
         segments, peaks = self._segments, self._reader.peaks
-        if timestamp is None:
-            found = yield from restarting(lambda: newest(segments, max(start_offset, self.start_offset)), self._version)
-        else:
-            found = yield from restarting(
-                lambda: first_at(segments, peaks, timestamp, max(start_offset, self.start_offset)), self._version
+
+        def search() -> Steps[TimestampOffset | None]:
+            start = max(start_offset, self.start_offset)
+            found = (
+                yield from newest(segments, start) if timestamp is None else first_at(segments, peaks, timestamp, start)
             )
-        if found is not None and self.start_offset <= found.offset < self.unchecked_from:
-            self.read_checked(found.offset, 0, self.end_offset, at_least_one=True)
+            if found is not None and self.start_offset <= found.offset < self.unchecked_from:
+                yield from self.reading(found.offset, 0, self.end_offset)
+            return found
+
+        found = yield from restarting(search, self._version)
         for damage in self.integrity.unrepaired:
             if timestamp is None or found is None or damage.start.offset <= found.offset:
                 raise DamagedData(damage.segment, damage.start, damage.why)  # the right record may be there
@@ -906,10 +932,10 @@ class Log:
         self._cleaned_to, self.purged_to = cleaner.cleaned_to, min(cleaner.cleaned_to, cleaner.purged_to)
         self._write_checkpoint(self._written)
 
-    def _to_clean(self, segment: Segment, offset: int) -> Iterator[Found]:
+    def _to_clean(self, segment: Segment, offset: int) -> DiskIterator[Found]:
         """Damage below the start of the log does not stop the cleaner, which drops it."""
         ends = [damage.end.offset for damage in self.integrity.damages if damage.end.offset <= self.start_offset]
-        return self.integrity.batches(segment, max([offset, *ends]))
+        return DiskIterator(self._storage, partial(self.integrity.batches, segment, max([offset, *ends]), PIECE))
 
     def _forget_aborted(self, markers: set[int]) -> None:
         """Forget aborted transactions without records, also in the snapshots. A later round can then remove their markers."""

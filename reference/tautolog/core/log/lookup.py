@@ -7,7 +7,6 @@ from __future__ import annotations
 
 from bisect import bisect_left
 from collections.abc import Sequence
-from itertools import islice
 from typing import NamedTuple
 
 from tautolog.common.steps import ENTRY, FILE, RECORD, SPAN, Steps, bytes_cost
@@ -44,7 +43,9 @@ def first_at(
             continue
         older = segment.times.before(timestamp)
         yield FILE
-        for _, batch, chunk in segment.walk(max(start_offset, segment.base_offset + older)):
+        batches = segment.walking(max(start_offset, segment.base_offset + older))
+        while walked := (yield from batches.next()):
+            _, batch, chunk = walked
             yield RECORD + bytes_cost(batch.size) + mend(chunk, batch)
             if batch.max_timestamp >= timestamp:
                 found = yield from search_batch(batch, chunk, start_offset, timestamp, first=True)
@@ -67,12 +68,18 @@ def newest(segments: Sequence[Segment], start_offset: int) -> Steps[TimestampOff
             continue
         yield FILE
         # the largest timestamp may be below the start of the log, or in a batch that the cleaner has emptied: then search all batches
-        largest = [] if segment.base_offset < start_offset else list(islice(segment.walk(offset), 1))
-        for _, batch, chunk in largest if largest and largest[0][1].record_count else segment.walk(start_offset):
+        walked = None if segment.base_offset < start_offset else (yield from segment.walking(offset).next())
+        others = None
+        if walked is None or not walked[1].record_count:
+            others = segment.walking(start_offset)
+            walked = yield from others.next()
+        while walked is not None:
+            _, batch, chunk = walked
             yield RECORD + bytes_cost(batch.size) + mend(chunk, batch)
             least = 0 if best is None else best.timestamp + (batch.base_offset > best.offset)
             if batch.max_timestamp >= least:
                 best = (yield from search_batch(batch, chunk, start_offset, least, first=False)) or best
+            walked = None if others is None else (yield from others.next())
     return best
 
 

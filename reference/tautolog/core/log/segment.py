@@ -9,13 +9,15 @@ segments are read when they are used, and freed when they are no longer used. Mi
 from __future__ import annotations
 
 from collections.abc import Callable, Iterator
+from functools import partial
 from itertools import islice
 from struct import Struct
 from typing import Final, TypeAlias
 
-from tautolog.common.steps import FILE, RECORD, bytes_cost, finish
+from tautolog.common.steps import FILE, RECORD, Steps, bytes_cost, finish
 from tautolog.core.log.index import OFFSET_ENTRY, TIME_ENTRY, OffsetIndex, TimeIndex
 from tautolog.core.log.scan import scan
+from tautolog.core.runtime.disk_reads import DiskIterator, awaiting_disk
 from tautolog.core.runtime.ports import Storage, StorageError
 from tautolog.core.runtime.slices import Work
 from tautolog.protocol.messages._base import Buffer
@@ -24,6 +26,8 @@ from tautolog.protocol.records.errors import RecordsError
 from tautolog.protocol.records.timestamps import DAY_MS, doubtful, mend
 
 Report: TypeAlias = Callable[[str, str], None]
+Found: TypeAlias = tuple[int, Batch, Buffer]
+"""As in `scan`: the position in the file, the header, and the buffer for `batch.position`."""
 
 LOG: Final = ".log"
 INDEX: Final = ".index"
@@ -172,6 +176,10 @@ class Segment:
             )
         return self._first_timestamp
 
+    def reading_first_timestamp(self) -> Steps[int]:
+        """`first_timestamp` for work in slices."""
+        return awaiting_disk(self._storage, lambda: self.first_timestamp)
+
     def forget_first_timestamp(self) -> None:
         """It may have been read from a damaged header."""
         self._first_timestamp = None
@@ -285,19 +293,27 @@ class Segment:
         self._used = True
         if self._loaded:
             return
+        if why := (yield from awaiting_disk(self._storage, self._load_files)):
+            yield from self.rebuilding(why)
+        else:
+            yield 2 * FILE + (len(self.index) + len(self.times)) // 4
+
+    def _load_files(self) -> str:
+        """Return why the indexes must be built again, if they must."""
+        if self._loaded:  # by another step, while this one has waited for the disk
+            return ""
         index = self._read(INDEX, self._storage.size(self.path(INDEX))) if self._indexed else None
         times = self._read(TIMEINDEX, self._storage.size(self.path(TIMEINDEX))) if self._indexed else None
         if index is None or times is None:
-            yield from self.rebuilding("missing")
-        elif not self.index.load(index, self.size) or not self.times.load(times) or self._lacks_times():
+            return "missing"
+        if not self.index.load(index, self.size) or not self.times.load(times) or self._lacks_times():
             self.index, self.times = OffsetIndex(), TimeIndex()
-            yield from self.rebuilding("damaged")
-        else:
-            self._loaded = True
-            self._last_indexed = self.index.last_position
-            self._max_timestamp, relative = self.times.last
-            self._max_offset = self.base_offset + relative
-            yield 2 * FILE + (len(self.index) + len(self.times)) // 4
+            return "damaged"
+        self._loaded = self._used = True
+        self._last_indexed = self.index.last_position
+        self._max_timestamp, relative = self.times.last
+        self._max_offset = self.base_offset + relative
+        return ""
 
     def _lacks_times(self) -> bool:
         return not len(self.times) and any(first.max_timestamp >= 0 for first in self._headers(0, HEADER_SIZE))
@@ -310,13 +326,13 @@ class Segment:
         """
         yield from self.loading()
         if not self._times_checked:
-            if self._has_wrong_times():
+            if (yield from awaiting_disk(self._storage, self._has_wrong_times)):
                 yield from self.rebuilding("has wrong timestamps")
             self._times_checked = True
             yield FILE
 
     def _has_wrong_times(self) -> bool:
-        if self._max_timestamp > self.modified_ms + DAY_MS:
+        if self.largest[0] > self.modified_ms + DAY_MS:
             for _, batch, chunk in islice(self.walk(self._max_offset), 1):
                 mend(chunk, batch)
                 if batch.max_timestamp < self._max_timestamp:
@@ -356,12 +372,17 @@ class Segment:
 
     def rebuilding(self, why: str) -> Work:
         """`rebuild` in slices. The new indexes grow in a second object, because other steps use this one meanwhile."""
-        self._report("warning" if why == "damaged" else "info", f"{self.log_path}: index {why}, built again")
         new = Segment(self._storage, self._report, self.folder, self.base_offset, interval=self.interval, now_ms=0)
         damage, lowest = None, self.base_offset
+
+        def rest(_: Found | None) -> Iterator[Found]:
+            return scan(self._storage, self.log_path, new.size, self.size, verify=False)
+
         try:
             while new.size < self.size:
-                for position, batch, chunk in scan(self._storage, self.log_path, new.size, self.size, verify=False):
+                batches = DiskIterator(self._storage, rest)
+                while found := (yield from batches.next()):
+                    position, batch, chunk = found
                     if not lowest <= batch.base_offset <= batch.last_offset <= self.base_offset + MAX_RELATIVE_OFFSET:
                         raise RecordsError(f"offset {batch.base_offset} follows {lowest - 1}")  # noqa: TRY301  # as `scan` does
                     cost, lowest = mend(chunk, batch), batch.next_offset
@@ -371,6 +392,7 @@ class Segment:
             damage = StorageError(f"{self.log_path} is damaged at position {new.size}: {error}")
             if self._loaded:  # the old entries still find the batches behind the damage
                 raise damage from None
+        self._report("warning" if why == "damaged" else "info", f"{self.log_path}: index {why}, built again")
         self._files_in_doubt, self._has_files = True, False
         for suffix in (INDEX, TIMEINDEX):
             self._storage.remove(self.path(suffix))
@@ -397,10 +419,17 @@ class Segment:
 
     # finding a batch
 
-    def walk(self, offset: int) -> Iterator[tuple[int, Batch, Buffer]]:
-        """Yield all batches from the one that contains `offset`, or the next one, in the form of `scan`."""
+    def walking(self, offset: int) -> DiskIterator[Found]:
+        """`walk` for work in slices."""
+        return DiskIterator(self._storage, partial(self.walk, offset))
+
+    def walk(self, offset: int, after: Found | None = None) -> Iterator[Found]:
+        """Yield all batches from the one that contains `offset`, or the next one. `after` is where an earlier walk has ended."""
         self.load()
-        start, upper, known = self.index.around(offset - self.base_offset)
+        if after is None:
+            start, upper, known = self.index.around(offset - self.base_offset)
+        else:
+            start, upper, known = after[0] + after[1].size, -1, -1
         if known >= 0 and not self.entry_is_right(start, known):
             self.rebuild("damaged")
             start, upper, known = self.index.around(offset - self.base_offset)

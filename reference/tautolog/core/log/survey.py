@@ -9,13 +9,16 @@ from __future__ import annotations
 import re
 from collections.abc import Iterator
 from contextlib import suppress
+from functools import partial
 from itertools import islice
 from typing import Final, NamedTuple
 
 from tautolog.common.steps import FILE, RECORD, Steps, bytes_cost
-from tautolog.core.log.integrity import BatchPlace, Damage, DamagedData, Found, Integrity
-from tautolog.core.log.segment import MAX_RELATIVE_OFFSET, Segment
+from tautolog.core.log.integrity import BatchPlace, Damage, DamagedData, Integrity, place_after
+from tautolog.core.log.segment import MAX_RELATIVE_OFFSET, Found, Segment
+from tautolog.core.runtime.disk_reads import DiskIterator, awaiting_disk
 from tautolog.core.runtime.ports import StorageError
+from tautolog.protocol.messages._base import Buffer
 from tautolog.protocol.records.batch import HEADER, HEADER_SIZE, Batch
 from tautolog.protocol.records.timestamps import mend
 
@@ -53,11 +56,15 @@ def surveying(integrity: Integrity, offset: int, max_bytes: int) -> Steps[Survey
             return False
         return not any(damage.start.position < place.position <= damage.end.position for damage in known)
 
+    def rest(_: Found | None) -> Iterator[Found]:
+        return _walk(integrity, segment, place, min(max_bytes + _SECTORS, _PIECE))
+
     ended = False
     while not ended and not is_enough():
+        batches = DiskIterator(integrity.storage, rest)
         try:
-            for position, batch, chunk in _walk(integrity, segment, place, min(max_bytes + _SECTORS, _PIECE)):
-                place = BatchPlace(position + batch.size, batch.next_offset, batch.leader_epoch)
+            while walked := (yield from batches.next()):
+                (position, batch, chunk), place = walked, place_after(walked)
                 cost = mend(chunk, batch)
                 seen[batch.last_offset - segment.base_offset] = position, batch.max_timestamp
                 yield cost + check_cost(batch.size)
@@ -82,9 +89,10 @@ def surveying(integrity: Integrity, offset: int, max_bytes: int) -> Steps[Survey
 
 def _rebuilding(integrity: Integrity, segment: Segment, why: str) -> Steps[None]:
     """Indexes must not be built from damaged headers, so the whole segment is checked first."""
+    batches = integrity.walking(segment, BatchPlace(0, segment.base_offset), piece=_PIECE)
     try:
-        for _, batch, _ in integrity.walk(segment, BatchPlace(0, segment.base_offset), piece=_PIECE):
-            yield check_cost(batch.size)
+        while found := (yield from batches.next()):
+            yield check_cost(found[1].size)
     except DamagedData as error:
         integrity.suspect(error.place.offset)
     else:
@@ -100,13 +108,20 @@ def _beginning(integrity: Integrity, segment: Segment, offset: int) -> Steps[tup
             if offset < damage.end.offset or offset == damage.start.offset:
                 return damage.start, True
             earliest = damage.end
+
+    def indexed(wanted: int) -> Steps[tuple[BatchPlace, bool]]:
+        return awaiting_disk(integrity.storage, partial(integrity.indexed_place, segment, wanted, earliest))
+
+    def is_intact(place: BatchPlace) -> Steps[bool]:
+        return awaiting_disk(integrity.storage, partial(_is_intact, integrity, segment, place, 1))
+
     try:
         yield from segment.loading()
-        place, right = integrity.indexed_place(segment, offset, earliest)
+        place, right = yield from indexed(offset)
         # An index entry confirms only the last offset of its batch. If that batch is bad, the range may begin before it.
-        while place != earliest and not _is_intact(integrity, segment, place, 1):
+        while place != earliest and not (yield from is_intact(place)):
             relative = segment.index.position_before(place.position, MAX_RELATIVE_OFFSET)[1]
-            place = integrity.indexed_place(segment, segment.base_offset + relative, earliest)[0]
+            place, _ = yield from indexed(segment.base_offset + relative)
             yield FILE
     except StorageError:
         return earliest, True
@@ -119,8 +134,7 @@ def _walk(integrity: Integrity, segment: Segment, place: BatchPlace, piece: int)
     while True:
         try:
             for found in integrity.walk(segment, place, piece=HEADER_SIZE if alone else piece):
-                position, batch, _ = found
-                place = BatchPlace(position + batch.size, batch.next_offset, batch.leader_epoch)
+                place = place_after(found)
                 yield found
         except DamagedData:
             raise
@@ -145,11 +159,11 @@ def _is_intact(integrity: Integrity, segment: Segment, place: BatchPlace, count:
 def _end_of_damage(integrity: Integrity, segment: Segment, start: BatchPlace) -> Steps[BatchPlace]:
     """Return the first place after `start` at which intact batches follow, or the end of the segment."""
     position, piece = start.position + 1, _PIECE
-    stated = _header(integrity, segment, start.position)
+    header = yield from _reading(integrity, segment, start.position, HEADER_SIZE)
+    stated = Batch(start.position, *HEADER.unpack_from(header)) if header and len(header) == HEADER_SIZE else None
     while position < segment.size:
-        try:
-            data = integrity.storage.read(segment.log_path, position, piece + HEADER_SIZE)
-        except StorageError:
+        data = yield from _reading(integrity, segment, position, piece + HEADER_SIZE)
+        if data is None:
             position, piece = position + (piece if piece == _SECTORS else 0), _SECTORS
             yield FILE
             continue
@@ -157,7 +171,8 @@ def _end_of_damage(integrity: Integrity, segment: Segment, start: BatchPlace) ->
             at = position + match.start()
             if match.start() < piece and match.start() + HEADER_SIZE <= len(data):
                 batch = Batch(at, *HEADER.unpack_from(data, match.start()))
-                if _continues(integrity, segment, start, stated, batch):
+                continues = partial(_continues, integrity, segment, start, stated, batch)
+                if (yield from awaiting_disk(integrity.storage, continues)):
                     return BatchPlace(at, batch.base_offset)
                 yield check_cost(min(batch.size, segment.size))
         position += piece
@@ -165,12 +180,15 @@ def _end_of_damage(integrity: Integrity, segment: Segment, start: BatchPlace) ->
     return BatchPlace(segment.size, integrity.end_of(segment))
 
 
-def _header(integrity: Integrity, segment: Segment, position: int) -> Batch | None:
-    with suppress(StorageError):
-        data = integrity.storage.read(segment.log_path, position, HEADER_SIZE)
-        if len(data) == HEADER_SIZE:
-            return Batch(position, *HEADER.unpack_from(data))
-    return None
+def _reading(integrity: Integrity, segment: Segment, position: int, length: int) -> Steps[Buffer | None]:
+    """Return None if the disk cannot read these bytes. If it only does not answer, this raises, because that is no damage."""
+
+    def attempt() -> Buffer | None:
+        with suppress(StorageError):
+            return integrity.storage.read(segment.log_path, position, length)
+        return None
+
+    return awaiting_disk(integrity.storage, attempt)
 
 
 def _continues(integrity: Integrity, segment: Segment, start: BatchPlace, stated: Batch | None, batch: Batch) -> bool:

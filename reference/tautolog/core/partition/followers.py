@@ -4,6 +4,7 @@ A session has the position of the follower in each partition, and the partitions
 request has only partitions whose position has changed (KIP-227), and the answer has only partitions with news. So the cost of a
 fetch depends on the changes and not on the number of partitions. A fetch without news waits for the next append, or for
 `replica.fetch.wait.max.ms`. Records that the throttle holds back are no news until it has room again.
+Nor are records that are only on the disk, until a thread has read them.
 """
 
 from __future__ import annotations
@@ -11,7 +12,7 @@ from __future__ import annotations
 from collections.abc import Callable, Mapping
 from functools import partial
 from itertools import islice
-from typing import Final
+from typing import Final, NamedTuple
 
 from tautolog.core.configs.broker import BrokerConfig
 from tautolog.core.configs.throttles import FOLLOWER_REPLICAS
@@ -22,7 +23,7 @@ from tautolog.core.partition.results import NO_DIVERGENCE, NO_LEADER, NO_SNAPSHO
 from tautolog.core.partition.throttles import Throttle, is_listed
 from tautolog.core.remote import switching_off
 from tautolog.core.runtime.node import Token
-from tautolog.core.runtime.ports import StorageError
+from tautolog.core.runtime.ports import NotCached, StorageError
 from tautolog.core.runtime.protections import Protection
 from tautolog.core.runtime.runtime import Runtime
 from tautolog.core.runtime.timers import Timer
@@ -103,6 +104,17 @@ class FollowerSession:
     def invalidate(self) -> None:
         """Refuse the next fetch, so that the follower begins a new session and names all its partitions again."""
         self.epoch = -1
+
+
+class _AfterRead(NamedTuple):
+    """A replica that waits for the disk. It is a value, so it waits only once, however many appends wake it."""
+
+    session: FollowerSession
+    partition: Partition
+
+    def complete(self) -> None:
+        if self.partition in self.session.positions:
+            self.session.notify(self.partition)
 
 
 class Followers:
@@ -304,6 +316,9 @@ class Followers:
                 continue
             try:
                 records = self._read(session, partition, wanted.fetch_offset, min(left, limit))
+            except NotCached as missing:
+                records = b""
+                log.disk_reads.begin(missing).waiting[_AfterRead(session, partition)] = None
             except StorageError as error:
                 if not isinstance(error, DamagedData):  # the repair reports that once
                     self._runtime.report("error", f"{partition.log.folder} cannot be read for a follower: {error}")
@@ -334,7 +349,7 @@ class Followers:
         """Return the next records for a follower, or none if it must wait for the throttle."""
         log, throttle = partition.log, self._throttle
         if not throttle.covers(partition):
-            return log.read(offset, max_bytes, log.end_offset, at_least_one=True)
+            return log.read_cached(offset, max_bytes, log.end_offset, at_least_one=True)
         if self._must_wait(session, partition):
             self._held[session, partition] = None
             self._look_later()
@@ -342,7 +357,7 @@ class Followers:
         self._held.pop((session, partition), None)
         in_sync = _is_in_sync(session, partition)
         limit = max_bytes if in_sync else min(max_bytes, throttle.free_bytes())
-        records = log.read(offset, limit, log.end_offset, at_least_one=True)
+        records = log.read_cached(offset, limit, log.end_offset, at_least_one=True)
         throttle.count(len(records), in_sync=in_sync)
         return records
 

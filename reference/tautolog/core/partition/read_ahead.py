@@ -9,12 +9,11 @@ The memory is bounded: `MOST_LOGS` logs keep one result each, for at most `KEPT_
 
 from __future__ import annotations
 
-from contextlib import suppress
 from functools import partial
 from typing import Final
 
 from tautolog.core.log.log import Log
-from tautolog.core.runtime.ports import StorageError
+from tautolog.core.runtime.ports import NotCached, StorageError
 from tautolog.core.runtime.runtime import Runtime
 
 LARGEST: Final = 2 << 20
@@ -40,8 +39,12 @@ class ReadAhead:
 
     def _read(self, log: Log, offset: int, max_bytes: int, end_offset: int) -> None:
         if log in self._logs:
-            with suppress(StorageError):  # the fetch reads again, and reports it
+            try:
                 log.read_ahead(offset, max_bytes, end_offset)
+            except NotCached as missing:  # the fetch finds the result of this read, or waits for it
+                log.disk_reads.begin(missing)
+            except StorageError:  # the fetch reads again, and reports it
+                pass
 
     def _drop_all(self) -> None:
         logs, self._logs = self._logs, {}

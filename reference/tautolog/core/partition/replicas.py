@@ -264,7 +264,16 @@ class Replicas:
         runtime, key = self._runtime, (topic.name, index)
         folder = folder_of(topic.name, topic.topic_id, index)
         when_durable = partial(self._maintenance.when_durable, key)
-        log = Log(runtime.storage, folder, self.log_config(topic), runtime.report, when_durable, self._work, self.watch)
+        log = Log(
+            runtime.storage,
+            folder,
+            self.log_config(topic),
+            runtime.report,
+            when_durable,
+            self._work,
+            self.watch,
+            runtime.disk_reads,
+        )
         try:
             self._folders.make_room(folder)
             restorable = len(topic.partitions[index].replicas) > 1 or self.replication.reports.possible

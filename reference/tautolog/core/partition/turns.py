@@ -3,6 +3,8 @@
 A few kilobytes of a request can cost seconds: a compressed batch with millions of records, or a search by time in many partitions. Such
 requests wait in one line, so that only one of them holds decompressed records. The connections take turns, so a client waits for
 one request of each other client, and not for all of them. Most requests are short and never join the line.
+
+While a request waits for the disk, its connection is out of the line.
 """
 
 from __future__ import annotations
@@ -10,10 +12,10 @@ from __future__ import annotations
 from collections import Counter, OrderedDict, deque
 from collections.abc import Callable
 from functools import partial
-from itertools import accumulate
 from typing import NamedTuple
 
-from tautolog.common.steps import FILE
+from tautolog.common.steps import FILE, Steps
+from tautolog.core.runtime.disk_reads import Pause
 from tautolog.core.runtime.node import Disconnect, Peer
 from tautolog.core.runtime.runtime import Runtime
 from tautolog.core.runtime.slices import Job, Work
@@ -26,6 +28,14 @@ class _Turn(NamedTuple):
     then: Action | None
 
 
+def _until_pause(work: Work) -> Steps[Pause | None]:
+    for cost in work:
+        if type(cost) is Pause:
+            return cost
+        yield cost
+    return None
+
+
 class Turns:
     """The line of one broker. `waiting` counts the requests of each connection in it."""
 
@@ -34,6 +44,7 @@ class Turns:
         self._runtime = runtime
         self._line: OrderedDict[int, deque[_Turn]] = OrderedDict()
         """The requests of each connection. The first one of the first connection runs."""
+        self._paused: dict[int, deque[_Turn]] = {}
         self._job: Job | None = None
 
     def now_or_later(self, peer: Peer, begin: Callable[[], Work], then: Action | None) -> bool:
@@ -43,16 +54,30 @@ class Turns:
         """
         work, short = begin(), self._runtime.limits.short_request_cost
         if peer.connection not in self.waiting:
-            if not any(spent > short for spent in accumulate(work)):
+            spent = 0
+            for cost in work:
+                spent += cost
+                if spent > short or type(cost) is Pause:
+                    break
+            else:
                 return True
-            if self._line:
-                work.close()  # it would keep its memory while it waits
+            # It would keep its memory while it waits. And after a pause, it would take its next turn for the end of the read.
+            if self._line or type(cost) is Pause:
+                work.close()
                 work = begin()
         self.waiting[peer.connection] += 1
-        self._line.setdefault(peer.connection, deque()).append(_Turn(peer, work, then))
+        requests = self._paused.get(peer.connection) or self._line.setdefault(peer.connection, deque())
+        requests.append(_Turn(peer, work, then))
+        self._serve_soon()
+        return False
+
+    def _serve_soon(self) -> None:
         if self._job is None or not self._job.running:
             self._job = self._runtime.slices.start("long requests", self._serve())
-        return False
+
+    def _resume(self, connection: int) -> None:
+        self._line[connection] = self._paused.pop(connection)
+        self._serve_soon()
 
     def _serve(self) -> Work:
         # This step has done enough, and the caller must first copy what it has borrowed.
@@ -61,7 +86,10 @@ class Turns:
             requests = next(iter(self._line.values()))
             peer, work, then = requests[0]
             try:
-                yield from work
+                if (pause := (yield from _until_pause(work))) is not None:
+                    self._paused[peer.connection] = self._line.pop(peer.connection)
+                    self._runtime.disk_reads.after(pause, partial(self._resume, peer.connection))
+                    continue
             except Exception as error:  # noqa: BLE001  # a failure ends only this request
                 then = partial(self._failed, peer, error)
             requests.popleft()

@@ -115,7 +115,7 @@ class Upload:
         chunk_bytes, part_bytes = _sizes(log)
         offset = max(name.base_offset, log.start_offset)
         yield from self._task.taking_slot()
-        while records := log.read_checked(offset, chunk_bytes, end_offset, at_least_one=True):
+        while records := (yield from log.reading(offset, chunk_bytes, end_offset)):
             offset = log.read_end
             yield from self._adding(records, offset)
             del records  # a refused upload may wait for long
@@ -184,7 +184,7 @@ class Upload:
         offset = max(self._name.base_offset, log.start_offset)
         for chunk in self._chunks:
             if chunk.part == part:
-                records = log.read_checked(offset, chunk.size, chunk.end_offset, at_least_one=True)
+                records = yield from log.reading(offset, chunk.size, chunk.end_offset)
                 if (len(records), crc32c(records)) != (chunk.size, chunk.crc):
                     raise StorageError(f"the records from offset {offset} on have changed during their upload")
                 data.write(records)

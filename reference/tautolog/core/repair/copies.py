@@ -11,11 +11,12 @@ from __future__ import annotations
 from collections.abc import Callable, Generator
 from typing import Final, NamedTuple, TypeAlias, TypeVar, cast
 
-from tautolog.common.steps import bytes_cost
+from tautolog.common.steps import Steps, bytes_cost
 from tautolog.core.partition.partition import Partition
 from tautolog.core.partition.results import failed
+from tautolog.core.runtime.disk_reads import awaiting_disk
 from tautolog.core.runtime.node import Address, Durable, Failure, Outcome
-from tautolog.core.runtime.ports import StorageError
+from tautolog.core.runtime.ports import Storage, StorageError
 from tautolog.core.runtime.runtime import Runtime
 from tautolog.core.runtime.timers import Action
 from tautolog.protocol.errors import ErrorCode
@@ -58,7 +59,9 @@ class Copy(NamedTuple):
     aborted: bool
 
 
-def answer(body: FetchRequest, find: Callable[[bytes, int], Partition | None]) -> FetchResponse:
+def answering(
+    storage: Storage, body: FetchRequest, find: Callable[[bytes, int], Partition | None]
+) -> Steps[FetchResponse]:
     """Answer a request for a copy.
 
     The answer says where `last_fetched_epoch` ends here, and names each aborted batch instead of each aborted transaction.
@@ -66,20 +69,19 @@ def answer(body: FetchRequest, find: Callable[[bytes, int], Partition | None]) -
     if len(body.topics) != 1 or len(body.topics[0].partitions) != 1:
         return FetchResponse(0, ErrorCode.INVALID_REQUEST)
     topic_id, wanted = body.topics[0].topic_id, body.topics[0].partitions[0]
-    return FetchResponse(
-        0, 0, 0, [FetchableTopicResponse("", topic_id, [_read(find(topic_id, wanted.partition), wanted)])]
-    )
+    try:
+        data = yield from awaiting_disk(storage, lambda: _read(find(topic_id, wanted.partition), wanted))
+    except StorageError:
+        data = failed(wanted.partition, ErrorCode.KAFKA_STORAGE_ERROR)
+    return FetchResponse(0, 0, 0, [FetchableTopicResponse("", topic_id, [data])])
 
 
 def _read(partition: Partition | None, wanted: FetchPartition) -> PartitionData:
     if partition is None:
         return failed(wanted.partition, ErrorCode.UNKNOWN_TOPIC_ID)
     log = partition.log
-    try:
-        size = min(wanted.partition_max_bytes, MOST_BYTES)
-        records = log.read_checked(max(wanted.fetch_offset, log.start_offset), size, log.end_offset, at_least_one=True)
-    except StorageError:
-        return failed(wanted.partition, ErrorCode.KAFKA_STORAGE_ERROR)
+    size = min(wanted.partition_max_bytes, MOST_BYTES)
+    records = log.read_checked(max(wanted.fetch_offset, log.start_offset), size, log.end_offset, at_least_one=True)
     aborted = filter(log.producers.was_aborted, batches(records)) if log.producers.aborted else ()
     return PartitionData(
         wanted.partition,

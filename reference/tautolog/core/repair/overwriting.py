@@ -6,12 +6,13 @@ and the disk replaces a bad sector when it is written.
 
 from __future__ import annotations
 
-from collections.abc import Iterator
+from functools import partial
 
 from tautolog.common.steps import FILE, bytes_cost
 from tautolog.core.log.integrity import BatchPlace, Damage
 from tautolog.core.log.log import Log
 from tautolog.core.repair.copies import Copy, NoCopy, Repairing, RepairSource
+from tautolog.core.runtime.disk_reads import awaiting_disk
 from tautolog.core.runtime.ports import StorageError
 from tautolog.protocol.records.batch import HEADER, HEADER_SIZE, Batch, check
 
@@ -20,7 +21,7 @@ _LARGEST_SEGMENT = 2**31 - 1
 
 def overwriting(log: Log, damage: Damage, source: RepairSource) -> Repairing[bool]:
     """Write as much of the range as `source` has. Return False if it has other batches there. Raises `NoCopy` and `StorageError`."""
-    place, end = damage.start, damage.end
+    place, end, storage = damage.start, damage.end, log.integrity.storage
     while place.offset < end.offset:
         at_end = end.position >= damage.segment.size and damage.segment.complete  # the file may have lost its end
         copies = yield from source.fetching(place.offset, _LARGEST_SEGMENT if at_end else end.position - place.position)
@@ -31,13 +32,14 @@ def overwriting(log: Log, damage: Damage, source: RepairSource) -> Repairing[boo
         copies = [copy for copy in copies if copy.batch.next_offset <= end.offset]
         if not log.integrity.may_have_gaps(place.offset) and copies and not _has_own_epoch(log, copies[0].batch):
             raise NoCopy("has other records at these offsets")
-        same = _complete(log, damage, place, copies, grows=at_end) or list(_recognised(log, damage, place, copies))
+        same = _complete(log, damage, place, copies, grows=at_end) or (
+            yield from awaiting_disk(storage, partial(_recognised, log, damage, place, copies))
+        )
         if not same:
             return False
         data, last = b"".join(copy.data for copy in same), same[-1].batch
-        if (
-            _stored(log, damage, place.position, len(data)) != data
-        ):  # a power cut could spoil even a write of the same bytes
+        stored = yield from awaiting_disk(storage, partial(_stored, log, damage, place.position, len(data)))
+        if stored != data:  # a power cut could spoil even a write of the same bytes
             log.overwrite(damage.segment, place.position, data)
         place = BatchPlace(place.position + len(data), last.next_offset)
         yield FILE + 2 * bytes_cost(len(data))
@@ -68,9 +70,9 @@ def _complete(log: Log, damage: Damage, place: BatchPlace, copies: list[Copy], *
     return found if fits and not log.integrity.may_have_gaps(place.offset) else []
 
 
-def _recognised(log: Log, damage: Damage, place: BatchPlace, copies: list[Copy]) -> Iterator[Copy]:
-    """Yield the copies that the damaged bytes prove to be theirs: either the stored checksum or the stored records are still right."""
-    position, offset, _ = place
+def _recognised(log: Log, damage: Damage, place: BatchPlace, copies: list[Copy]) -> list[Copy]:
+    """Return the copies that the damaged bytes prove to be theirs: either the stored checksum or the stored records are still right."""
+    found, (position, offset, _) = [], place
     for copy in copies:
         batch = copy.batch
         if position + batch.size > damage.end.position or not _has_own_epoch(log, batch):
@@ -83,7 +85,8 @@ def _recognised(log: Log, damage: Damage, place: BatchPlace, copies: list[Copy])
         placed = batch.base_offset in {offset, header.base_offset}
         if placed and (header.crc == batch.crc or check(stored, 0, batch)):
             position, offset = position + batch.size, batch.next_offset
-            yield copy
+            found.append(copy)
+    return found
 
 
 def _stored(log: Log, damage: Damage, position: int, size: int) -> bytes:

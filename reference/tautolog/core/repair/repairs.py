@@ -24,13 +24,13 @@ from tautolog.core.repair.copies import NoCopy, Repairing, RepairSource
 from tautolog.core.repair.merging import Merge
 from tautolog.core.repair.overwriting import overwriting
 from tautolog.core.repair.replacing import Replacement
-from tautolog.core.runtime.node import CONTROLLERS, Durable
+from tautolog.core.runtime.node import CONTROLLERS, Durable, Token
 from tautolog.core.runtime.ports import StorageError
 from tautolog.core.runtime.problems import OwnProblem
 from tautolog.core.runtime.runtime import Runtime
 from tautolog.core.runtime.slices import Work
 from tautolog.core.runtime.timers import TimerName
-from tautolog.protocol.messages.fetch import FetchRequest, FetchResponse
+from tautolog.protocol.messages.fetch import FetchRequest
 from tautolog.protocol.topic_partition import TopicPartition
 
 PAUSE_MS: Final = 250, 10_000
@@ -86,9 +86,9 @@ class Repairs:
         """The number of damaged ranges."""
         return sum(len(case.log.integrity.unrepaired) for case in self._cases.values() if self._is_open(case))
 
-    def answer(self, body: FetchRequest) -> FetchResponse:
+    def answering(self, body: FetchRequest, token: Token) -> Work:
         """Give another replica a copy of some batches."""
-        return copies.answer(body, self._find)
+        self._runtime.reply(token, (yield from copies.answering(self._runtime.storage, body, self._find)))
 
     def _find(self, topic_id: bytes, index: int) -> Partition | None:
         topic = self._metadata.image.by_id.get(topic_id)

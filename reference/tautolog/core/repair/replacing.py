@@ -65,7 +65,11 @@ class Replacement:
 
         storage.remove(path)
         try:
-            for batch, data in self._merged(segment, copies):
+            for item in self._merged(segment, copies):
+                if isinstance(item, int):
+                    yield item
+                    continue
+                batch, data = item
                 rest = data if keeps is None else (yield from keeps(batch, data))
                 changed = changed or rest is not data
                 yield check_cost(batch.size) if rest is None else add(rest)
@@ -85,13 +89,14 @@ class Replacement:
                     storage.remove(path)
             raise
 
-    def _merged(self, segment: Segment, copies: dict[int, memoryview]) -> Iterator[tuple[Batch, Buffer]]:
+    def _merged(self, segment: Segment, copies: dict[int, memoryview]) -> Iterator[tuple[Batch, Buffer] | int]:
+        """Yield the batches, and between them the pauses for the disk."""
         integrity, place = self._log.integrity, BatchPlace(0, segment.base_offset)
         for damage in [*(known for known in integrity.damages if known.segment is segment), None]:
             try:
-                for _, batch, chunk in integrity.walk(
-                    segment, place, segment.size if damage is None else damage.start.position
-                ):
+                batches = integrity.walking(segment, place, segment.size if damage is None else damage.start.position)
+                while found := (yield from batches.next()):
+                    _, batch, chunk = found
                     place = BatchPlace(0, batch.next_offset)
                     data = memoryview(chunk)[batch.position : batch.position + batch.size]
                     yield parse(data), data

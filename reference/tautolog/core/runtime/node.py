@@ -13,7 +13,7 @@ to sync files, and one sync can release many effects (group commit). A node that
 effect.
 
 A node sends a request to another node with a `Call`. It gets exactly one outcome: an answer or a failure. A `StoreCall` is
-the same for the object store.
+the same for the object store, and a `DiskRead` for bytes that are not in the page cache.
 """
 
 from __future__ import annotations
@@ -25,6 +25,7 @@ from typing import Any, Final, TypeAlias
 
 import attrs
 
+from tautolog.core.runtime.ports import Extent
 from tautolog.core.runtime.store_calls import StoreRequest
 from tautolog.protocol.errors import ErrorCode
 from tautolog.protocol.messages._base import Message
@@ -233,6 +234,18 @@ class StoreCall:
     after: Durable = Durable.NOTHING
 
 
+@attrs.frozen
+class DiskRead:
+    """Let a thread read `extent` for the storage. The caller passes its one outcome to `disk_answered`, after a time limit at the latest.
+
+    A node has at most one open for each extent. `again` says that its reader has already waited for another one.
+    """
+
+    extent: Extent
+    again: bool
+    after: Durable = Durable.NOTHING
+
+
 class Answer:
     """The answer of the other node, in this `version`.
 
@@ -282,6 +295,6 @@ class Left:
 
 
 Effect: TypeAlias = (
-    Reply | FirstReplies | Report | Contained | Disconnect | Mute | Synced | Call | StoreCall | Ready | Left
+    Reply | FirstReplies | Report | Contained | Disconnect | Mute | Synced | Call | StoreCall | DiskRead | Ready | Left
 )
 Outcome: TypeAlias = Answer | Failure

@@ -6,11 +6,12 @@
 from __future__ import annotations
 
 from collections.abc import Callable
-from typing import NamedTuple, Protocol, TypeAlias
+from typing import NamedTuple, Protocol, TypeAlias, TypeVar
 
 from tautolog.core.runtime.timers import Action
 from tautolog.protocol.messages._base import Buffer
 
+T = TypeVar("T")
 WhenDurable: TypeAlias = Callable[[Action], None]
 """Runs an action in a later step, when all writes until now are durable."""
 
@@ -49,10 +50,28 @@ class SyncFailed(Exception):  # noqa: N818  # it is a state of the disk
     """
 
 
+class Extent(NamedTuple):
+    """Some bytes of a file."""
+
+    path: str
+    position: int
+    length: int
+
+
+class NotCached(Exception):  # noqa: N818  # it is no error
+    """A read of `extent` would wait for the disk. This is not a `StorageError`, because nobody may take it for damage."""
+
+    def __init__(self, extent: Extent) -> None:
+        super().__init__(extent)
+        self.extent = extent
+        self.reader = "", -1
+        """Who has missed it: see `tautolog.core.runtime.disk_reads`."""
+
+
 class Storage(Protocol):
     """One node's disk: files with relative paths such as `orders-0/00000000000000000000.log`.
 
-    A call does not wait for the disk. The server syncs later, and then notifies the node (`tautolog.core.runtime.node.Synced`). After a
+    A write does not wait for the disk. The server syncs later, and then notifies the node (`tautolog.core.runtime.node.Synced`). After a
     crash of the process, all changes are still there. After a power cut, each change since the last sync may be lost, independently
     of the others. Appended bytes may be lost in part. A truncation, a new file, a removal, a renaming or a replacement may be
     undone.
@@ -71,6 +90,9 @@ class Storage(Protocol):
 
     def read(self, path: str, position: int, length: int) -> Buffer:
         """Return up to `length` bytes from `position`, fewer only at the end of the file. Raises `StorageError` without a file."""
+
+    def without_waiting(self, attempt: Callable[[], T]) -> T:
+        """Call `attempt`. Meanwhile, `read` raises `NotCached` if its bytes are not in memory. At other times it waits for them."""
 
     def size(self, path: str) -> int:
         """Return the length in bytes, or 0 if the file does not exist."""

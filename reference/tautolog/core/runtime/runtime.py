@@ -15,6 +15,7 @@ from typing import Final, NamedTuple, TypeAlias
 from tautolog.core.configs.loggers import Loggers
 from tautolog.core.errors import InvariantBroken
 from tautolog.core.runtime.clock import Clock
+from tautolog.core.runtime.disk_reads import DiskReads
 from tautolog.core.runtime.limits import SHIPPED, NodeLimits
 from tautolog.core.runtime.node import (
     Address,
@@ -33,7 +34,7 @@ from tautolog.core.runtime.node import (
     Synced,
     Token,
 )
-from tautolog.core.runtime.ports import Chance, Instant, NewerDataError, Storage, SyncFailed
+from tautolog.core.runtime.ports import Chance, Extent, Instant, NewerDataError, Storage, SyncFailed
 from tautolog.core.runtime.problems import Problems
 from tautolog.core.runtime.protections import Protection
 from tautolog.core.runtime.queues import RecordQueue
@@ -96,8 +97,9 @@ class Runtime:
         self.forbids: Callable[[str], str] = lambda _channel: ""
         """Why no request may leave on a channel. `tautolog.core.identity` sets this and `founding_id`."""
         self.timers = Timers(limits)
-        self.slices = Slices(self.timers, lambda: self.now, self.contain, self.recover)
         self.outbox: list[Effect] = []
+        self.disk_reads = DiskReads(storage, lambda read: self.outbox.append(read))  # noqa: PLW0108  # a check may replace the list
+        self.slices = Slices(self.timers, lambda: self.now, self.contain, self.recover, self.disk_reads)
         self.kept_records = RecordQueue(limits)
         """The server serves no Produce request of a connection that has too many here."""
         self.loggers = Loggers()
@@ -205,6 +207,15 @@ class Runtime:
             self._store_calls.pop(number)(outcome)
         except Exception as error:  # noqa: BLE001  # a failure stays where it happened
             self.recover("the work after an answer of the object store", error)
+
+    def disk_answered(self, now: Instant, extent: Extent, timed_out: bool) -> None:  # noqa: FBT001  # a step has no keywords
+        """A `DiskRead` has its outcome. The storage has its bytes or its error, unless the file has changed."""
+        self.now = self.clock.read(now)
+        for action in self.disk_reads.end(extent, timed_out=timed_out):
+            try:
+                action()
+            except Exception as error:  # noqa: BLE001  # a failure stays where it happened
+                self.recover("the work after a read from the disk", error)
 
     def wake(self, now: Instant) -> None:
         """Run all timers that have expired."""

@@ -14,6 +14,8 @@ count things, not time, because the core has no clock. They are chosen so that o
 
 The only exception is `Slices.urgent`, a second budget for the work that commits wait for.
 
+Work that needs bytes from the disk yields a `Pause`, and has no turn until a thread has read them (`tautolog.core.runtime.disk_reads`).
+
 After each `yield`, anything may have changed: a leader, a config, the topic. Work either checks this, or its owner cancels it.
 """
 
@@ -21,9 +23,10 @@ from __future__ import annotations
 
 from collections import deque
 from collections.abc import Callable, Generator
-from functools import cached_property
+from functools import cached_property, partial
 from typing import Final, TypeAlias
 
+from tautolog.core.runtime.disk_reads import DiskReads, Pause
 from tautolog.core.runtime.ports import Instant
 from tautolog.core.runtime.timers import Action, Timer, Timers
 
@@ -57,7 +60,16 @@ class Job:
 class Slices:
     """The long work of one node. Jobs take turns, so that a long compaction does not delay the load of a coordinator."""
 
-    def __init__(self, timers: Timers, now: Callable[[], Instant], contain: Contain, recover: Contain) -> None:
+    def __init__(
+        self,
+        timers: Timers,
+        now: Callable[[], Instant],
+        contain: Contain,
+        recover: Contain,
+        disk_reads: DiskReads | None = None,
+    ) -> None:
+        self._disk_reads = disk_reads
+        self._paused: dict[Job, None] = {}
         self._timers = timers
         self._now = now
         self._contain = contain
@@ -73,12 +85,12 @@ class Slices:
 
         They have their own budget, because a new leader must not wait for its turn behind fifty coordinators that load.
         """
-        return Slices(self._timers, self._now, self._contain, self._recover)
+        return Slices(self._timers, self._now, self._contain, self._recover, self._disk_reads)
 
     @property
     def busy(self) -> bool:
-        """Whether some work waits for its next slice."""
-        return bool(self._jobs)
+        """Whether some work waits for its next slice, or for the disk."""
+        return bool(self._jobs or self._paused)
 
     def start(self, what: str, work: Work, failed: Action | None = None) -> Job:
         """Do as much of `work` now as the budget of this step allows, and the rest in later steps.
@@ -88,10 +100,17 @@ class Slices:
         """
         job = Job(what, work, failed)
         self._advance(job)
-        if job.running:
+        self._queue(job)
+        return job
+
+    def _queue(self, job: Job) -> None:
+        if job.running and job not in self._paused:
             self._jobs.append(job)
             self._continue_soon()
-        return job
+
+    def _resume(self, job: Job) -> None:
+        del self._paused[job]
+        self._queue(job)
 
     def _has_budget(self) -> bool:
         """Steps in the same millisecond share a budget, so that the frequent steps without long work need not reset it."""
@@ -108,8 +127,12 @@ class Slices:
                 cost = next(job.work, None)  # may start other jobs, which spend the same budget
                 if cost is None:
                     job.work = None
-                else:
-                    self._left -= cost
+                    break
+                self._left -= cost
+                if type(cost) is Pause and self._disk_reads is not None:
+                    self._paused[job] = None
+                    self._disk_reads.after(cost, partial(self._resume, job))
+                    break
         except Exception as error:  # noqa: BLE001  # a failure stays in its job
             job.work = None
             if job.failed is None:
@@ -128,7 +151,7 @@ class Slices:
             while self._jobs and self._has_budget():
                 job = self._jobs.popleft()
                 self._advance(job)
-                if job.running:
+                if job.running and job not in self._paused:
                     self._jobs.append(job)
         finally:  # the other jobs continue even if a `failed` raises
             if self._jobs:

@@ -21,7 +21,7 @@ from tautolog.core.partition.partition import Partition
 from tautolog.core.remote.cache import NotLoaded
 from tautolog.core.remote.reading import RemoteReads
 from tautolog.core.runtime.node import Answer, Outcome
-from tautolog.core.runtime.ports import StorageError
+from tautolog.core.runtime.ports import NotCached, StorageError
 from tautolog.core.runtime.reloading import Part
 from tautolog.core.runtime.runtime import Runtime
 from tautolog.core.share.in_flight import Undeliverable
@@ -59,10 +59,10 @@ Then: TypeAlias = Callable[[int | None], None]
 
 
 class _Pause(NamedTuple):
-    """The batch at `offset` is on its way from the object store."""
+    """The batch at `offset` is on its way from the object store or the disk."""
 
     offset: int
-    missing: NotLoaded
+    missing: NotLoaded | NotCached
 
 
 class DeadLetters:
@@ -129,6 +129,9 @@ class DeadLetters:
                 letters, last = self._letters(group_id, source, runs)
             except NotLoaded as missing:
                 missing.entry.then.append(again)
+                return
+            except NotCached as missing:
+                source.log.disk_reads.begin(missing).then.append(again)
                 return
             except (StorageError, RecordsError) as error:
                 ended(last, ErrorCode.KAFKA_STORAGE_ERROR, str(error))
@@ -200,7 +203,7 @@ def _records(
 ) -> Iterator[tuple[Undeliverable, Record] | _Pause]:
     """The records that the log has at these offsets. Each batch is read once. Markers of transactions are left out.
 
-    They end with a pause if the next batch must come from the object store.
+    They end with a pause if the next batch must come from the object store or the disk.
     """
     last_offsets = [run.last_offset for run in runs]
     read_to = source.log_start_offset
@@ -208,7 +211,7 @@ def _records(
         offset = max(read_to, runs[at].first_offset)
         try:
             found = _batch_at(source, offset, remote)
-        except NotLoaded as missing:
+        except (NotLoaded, NotCached) as missing:
             yield _Pause(offset, missing)
             return
         if found is None:
@@ -228,7 +231,7 @@ def _batch_at(source: Partition, offset: int, remote: RemoteReads) -> tuple[Batc
     old = remote.read(source, offset, 0, log.end_offset, at_least_one=True) if offset < log.start_offset else None
     if old is not None and old.records:
         return parse(old.records), old.records
-    return next(log.batches(max(offset, log.start_offset)), None)
+    return log.disk_reads.attempt((log.folder, offset), lambda: next(log.batches(max(offset, log.start_offset)), None))
 
 
 def _decoded(chunk: Buffer, batch: Batch) -> Iterator[Record]:

@@ -27,6 +27,7 @@ from tautolog.core.remote import searching
 from tautolog.core.runtime.ports import StorageError
 from tautolog.core.runtime.reloading import Part
 from tautolog.core.runtime.runtime import Runtime
+from tautolog.core.runtime.slices import Work
 from tautolog.core.runtime.timers import Timer, TimerName
 from tautolog.core.share.batches import NO_OFFSET, Batch, Stored, overlay
 from tautolog.core.share.dead_letters import DeadLetters
@@ -213,16 +214,22 @@ class ShareLeader:
             else:
                 then(end_offset if found is None else min(found.offset, end_offset))
 
-        try:
-            local = partition.log.lookup_timestamp(timestamp, partition.log_start_offset)
-        except (StorageError, RecordsError) as problem:
-            then(str(problem))
-            return
-        if segments := searching.candidates(partition, timestamp, local):
-            search = searching.Search(partition, segments, timestamp, local, searched)
-            self._replicas.searches.add(search, self._config.get_int(searching.TIMEOUT))
-        else:
-            searched(local)
+        def work() -> Work:
+            log = partition.log
+            try:
+                local = yield from log.searching(timestamp, partition.log_start_offset)
+            except (StorageError, RecordsError) as problem:
+                then(str(problem))
+                return
+            if partition.log is not log:  # a closed log has no records, and the group would skip them all
+                then("its log was opened again")
+            elif segments := searching.candidates(partition, timestamp, local):
+                search = searching.Search(partition, segments, timestamp, local, searched)
+                self._replicas.searches.add(search, self._config.get_int(searching.TIMEOUT))
+            else:
+                searched(local)
+
+        self._runtime.slices.start("the search for the start of a share group", work())
 
     def _begin_at(self, shared: SharePartition, state: Stored, offset: int | str) -> None:
         """The start is stored before the first fetch. Otherwise the next leader could choose a later one, and records would be lost."""

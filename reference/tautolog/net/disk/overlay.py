@@ -7,13 +7,16 @@ and replaced bytes need memory. The directory must not change while the overlay 
 from __future__ import annotations
 
 import os
+from collections.abc import Callable
 from pathlib import Path
-from typing import NamedTuple, TypeAlias
+from typing import NamedTuple, TypeAlias, TypeVar
 
 from tautolog.core.runtime.ports import StorageError
 from tautolog.net.disk.directory import OWN
 from tautolog.net.disk.storage import replacements
 from tautolog.protocol.messages._base import Buffer
+
+T = TypeVar("T")
 
 
 class _File(NamedTuple):
@@ -57,6 +60,10 @@ class Overlay:
                 raise StorageError(f"{path}: {error.strerror}") from error
         start = max(position - file.length, 0)
         return data + file.tail[start : start + length - len(data)]
+
+    def without_waiting(self, attempt: Callable[[], T]) -> T:
+        """Call `attempt`. Its reads may wait, because there is no client."""
+        return attempt()
 
     def size(self, path: str) -> int:
         """Return the length in bytes, or 0 if the file does not exist."""

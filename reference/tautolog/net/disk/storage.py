@@ -1,6 +1,6 @@
 """The core's storage in files.
 
-It keeps the guarantees of `tautolog.core.runtime.ports.Storage`: no call waits for the disk, a failed call changes nothing, and synced data
+It keeps the guarantees of `tautolog.core.runtime.ports.Storage`: no write waits for the disk, a failed call changes nothing, and synced data
 survives a power cut. It also decides which files stay open.
 
 The storage tracks the size of every file. If an append fails, the file is truncated to its tracked size. If that fails too, the
@@ -10,8 +10,9 @@ bytes after the tracked size are never read, and the next append overwrites them
 process ends before that, the next process finds both files. It uses the new one if its checksum is right, and else the old one.
 If such a file cannot be renamed or deleted, the later contents of `NAME` keep their numbers, so that the next process finds the newest.
 
-Syncs may run in other threads while the event loop continues to write (`begin_sync`, `Sync.run`, `end_sync`). Only `Sync.run` may be
-called in another thread. It syncs many files at the same time, because each of them mostly waits for the disk.
+Syncs may run in other threads while the event loop continues to write (`begin_sync`, `Sync.run`, `end_sync`). `Sync.run` syncs many
+files at the same time, because each of them mostly waits for the disk. Reads of bytes that are not in the page cache work in the same way
+(`begin_read`, `ColdRead.run`, `end_read`). Only these two `run` methods may be called in another thread.
 
 All system calls go through `tautolog.net.disk.system`, so the simulator runs this module as it is.
 """
@@ -27,36 +28,41 @@ from collections.abc import Callable, Iterable, Iterator
 from concurrent.futures import wait
 from functools import partial
 from pathlib import Path
+from typing import TypeVar
 
 from tautolog.core.runtime.limits import SHIPPED, NodeLimits
-from tautolog.core.runtime.ports import StorageError, StorageFull, SyncFailed
+from tautolog.core.runtime.ports import Extent, NotCached, StorageError, StorageFull, SyncFailed
 from tautolog.net.disk import inventory
+from tautolog.net.disk.cold_reads import ColdRead, KeptReads
 from tautolog.net.disk.directory import OWN
-from tautolog.net.disk.system import REAL, System, missing_folders, read_file, write_all, write_file
+from tautolog.net.disk.system import NO_NOWAIT, REAL, System, missing_folders, read_file, write_all, write_file
 from tautolog.net.disk.unsynced import SYNC_THREADS, Unsynced, parent
 from tautolog.protocol.messages._base import Buffer
 from tautolog.protocol.records.crc32c import crc32c
 
 FULL = frozenset({errno.ENOSPC, errno.EDQUOT, errno.EFBIG})
 """The errors of a full disk, a quota and a file size limit."""
+RECENT_BYTES = 4 << 20
+"""If the system cannot say what its page cache has, so many of the last bytes that this process has appended to a file count as cached."""
+_LARGE_BYTES = 256 << 10
 
-
+T = TypeVar("T")
 _REPLACEMENT = re.compile(r"(.+)~(\d+)~([0-9a-f]{8})")
 
 
 class _File:
-    """An open file. `pins` is the number of running syncs that need its descriptor. `gone` means: close it after them.
+    """An open file. `pins` is the number of running syncs and reads that need its descriptor. `gone` means: close it after them.
 
-    A `new` file was created by the append that runs now.
+    A `new` file was created by the append that runs now. `nowait` means that its file system may be able to read without waiting.
     """
 
-    __slots__ = ("descriptor", "dirty", "gone", "new", "path", "pins", "size", "used")
+    __slots__ = ("descriptor", "dirty", "gone", "new", "nowait", "opened_size", "path", "pins", "size", "used")
 
     def __init__(self, path: str, descriptor: int, size: int) -> None:
         self.path = path
         self.descriptor = descriptor
-        self.size = size
-        self.used = True
+        self.size = self.opened_size = size
+        self.used = self.nowait = True
         self.pins = 0
         self.dirty = self.gone = self.new = False
 
@@ -139,6 +145,9 @@ class FileStorage:
         self._running: list[Sync] = []
         self._new_folders: dict[str, Sync | None] = {}  # with the sync that makes each one durable
         self._used_folders: set[str] = set()  # this process has opened a file in each, and has not removed it
+        self._reads: dict[ColdRead, _File] = {}  # those of threads
+        self._kept = KeptReads()
+        self._attempt: list[str] | None = None  # inside `without_waiting`: the files whose kept results it has used
         self.ended_syncs = 0
         try:
             _finish_replacements(system, self._root, self._threads)
@@ -194,6 +203,7 @@ class FileStorage:
         if position > file.size:
             raise StorageError(f"{path}: ends at {file.size}, before position {position}")
         file.new = False
+        self._changed(path)
         self._unsynced.add_file(path)
         try:
             write_all(self._system, file.descriptor, memoryview(data), position)
@@ -209,16 +219,102 @@ class FileStorage:
         length = min(length, file.size - position)
         if length <= 0:
             return b""
+        if self._attempt is None:
+            return self._read(file, position, length)
+        first: Buffer = b""
+        if path in self._kept.by_path:
+            self._attempt.append(path)
+            first = self._kept.find(path, position, length)
+            if len(first) == length:
+                return first
+        rest = self._read_cached(file, position + len(first), length - len(first))  # the file may have grown since
+        if rest is None:
+            raise NotCached(Extent(path, position, length))
+        return b"".join((first, rest)) if first else rest
+
+    def _read(self, file: _File, position: int, length: int) -> bytes:
+        """Read exactly these bytes, and wait for them. It changes nothing, so a thread may call it."""
         try:
             data = self._pread(file.descriptor, length, position)
             while len(data) < length:
                 more = self._pread(file.descriptor, length - len(data), position + len(data))
                 if not more:
-                    raise StorageError(f"{path}: ends at {position + len(data)}, before its {file.size} bytes")
+                    raise StorageError(f"{file.path}: ends at {position + len(data)}, before its {file.size} bytes")
                 data += more
         except OSError as error:
-            raise _refusal(path, error) from error
+            raise _refusal(file.path, error) from error
         return data
+
+    def _read_cached(self, file: _File, position: int, length: int) -> Buffer | None:
+        """The same, but the result is None if that would wait."""
+        if not file.nowait:
+            recent = position >= max(file.opened_size, file.size - RECENT_BYTES)
+            return self._read(file, position, length) if recent else None
+        pread, descriptor = self._system.pread_cached, file.descriptor
+        try:
+            # One byte spares a large buffer, and the time in which the kernel would begin to read all the others.
+            if length <= _LARGE_BYTES or pread(descriptor, 1, position + length - 1):
+                data = more = pread(descriptor, length, position)
+                while more and len(data) < length:
+                    more = pread(descriptor, length - len(data), position + len(data))
+                    data += more
+                if more:
+                    return data
+            # An empty result is not always the end of the file: Linux 5.9 and 5.10 give it in place of EAGAIN.
+            return None if self._system.size(descriptor) >= position + length else self._read(file, position, length)
+        except BlockingIOError:
+            return None
+        except OSError as error:
+            if error.errno not in NO_NOWAIT:
+                raise _refusal(file.path, error) from error
+        file.nowait = False
+        return self._read_cached(file, position, length)
+
+    def without_waiting(self, attempt: Callable[[], T]) -> T:
+        """Call `attempt`. Meanwhile, `read` raises `NotCached` if its bytes are not in memory."""
+        outer, self._attempt = self._attempt, []
+        try:
+            return attempt()
+        except StorageError:  # the bytes may be wrong, and the next reader must ask the disk again
+            for path in self._attempt:
+                self._kept.forget(path)
+            raise
+        finally:
+            self._attempt = outer
+
+    def begin_read(self, extent: Extent) -> ColdRead | None:
+        """Prepare a read for a thread. None means that there is no room for it now. Raises `StorageError` without a file."""
+        # With those of the syncs, some files must be left that can be closed.
+        if not self._kept.has_room or len(set(self._reads.values())) >= self._limit // 4:
+            return None
+        file = self._files.get(extent.path) or self._open(extent.path)
+        file.pins += 1
+        read = ColdRead(extent, file.size - extent.position, partial(self._read, file, extent.position))
+        self._reads[read] = file
+        return read
+
+    def end_read(self, read: ColdRead) -> None:
+        """The thread of a read has ended. Keep its result, unless the file has changed since `begin_read`."""
+        self._unpin(self._reads.pop(read))
+        if not read.stale:
+            self._kept.add(read)
+
+    def age_reads(self, milliseconds: int) -> bool:
+        """Some time has passed. Return whether the result of any read is still kept."""
+        self._kept.age(milliseconds)
+        return bool(self._kept.by_path)
+
+    def _changed(self, path: str) -> None:
+        """The bytes at this path may be other ones from now on. An append changes none that a read can have."""
+        self._kept.forget(path)
+        for read in self._reads:
+            read.stale |= read.extent.path == path
+
+    def _unpin(self, file: _File) -> None:
+        file.pins -= 1
+        if file.gone and not file.pins:
+            self._gone -= 1
+            self._system.close(file.descriptor)
 
     def size(self, path: str) -> int:
         """Return the length in bytes, or 0 if the file does not exist."""
@@ -237,6 +333,7 @@ class FileStorage:
         file = self._files.get(path) or self._open(path)
         if length >= file.size:
             return
+        self._changed(path)
         try:
             self._system.ftruncate(file.descriptor, length)
         except OSError as error:
@@ -255,6 +352,7 @@ class FileStorage:
             self._deleted(path + suffix)
             self._name_gone(path)
             raise _refusal(path, error) from error
+        self._changed(path)
         self._close(path)
         older = self._replacements.get(path)
         if older is not None and older != self._syncing.get(path):  # effects may wait for the sync of the older content
@@ -265,6 +363,7 @@ class FileStorage:
 
     def remove(self, path: str) -> None:
         """Delete a file, if it exists."""
+        self._changed(path)
         try:
             self._unlink(path)
             for suffix in self._left.get(path, ()):
@@ -294,6 +393,7 @@ class FileStorage:
             system.rename(source, destination)
         except OSError as error:
             raise _refusal(path, error) from error
+        self._changed(target)
         self._close(target)
         self._too_long.pop(target, None)
         self._unsynced.discard_file(target)
@@ -369,12 +469,8 @@ class FileStorage:
                 pass
             return True
         while sync.files:
-            file = sync.files.pop()
-            file.pins -= 1
             self._pins -= 1
-            if file.gone and not file.pins:
-                self._gone -= 1
-                self._system.close(file.descriptor)
+            self._unpin(sync.files.pop())
         for _ in range(min(len(sync.replaced), self._node_limits.renames_at_once)):
             path, suffix = sync.replaced.pop()
             if self._syncing.get(path) == suffix:
@@ -435,6 +531,7 @@ class FileStorage:
 
     def _move(self, old: str, new: str) -> None:
         """Note that a file has another path."""
+        self._changed(old)
         if old in self._files:
             self._files[new] = self._files.pop(old)
             self._files[new].path = new
@@ -485,7 +582,7 @@ class FileStorage:
             self._files.move_to_end(path)
 
     def _close(self, path: str) -> None:
-        """Close the descriptor of `path` if it is open. If a sync uses it, `end_sync` closes it."""
+        """Close the descriptor of `path` if it is open. If threads use it, it is closed when the last one has ended."""
         file = self._files.pop(path, None)
         if file is None:
             return

@@ -18,6 +18,10 @@ from typing import Final, Protocol
 from tautolog.common.durable import full_sync
 from tautolog.protocol.messages._base import Buffer
 
+NO_NOWAIT: Final = frozenset({errno.EOPNOTSUPP, errno.ENOTSUP, errno.ENOSYS, errno.EINVAL, errno.EPERM})
+"""The errors of a file system, a kernel and a sandbox without `RWF_NOWAIT`."""
+_NOWAIT: Final[int] = getattr(os, "RWF_NOWAIT", 0)
+
 
 class System(Protocol):
     """An operating system. The bytes of a file are durable after its `fsync`, and its name after the `fsync` of its folder."""
@@ -33,6 +37,12 @@ class System(Protocol):
 
     def pread(self, descriptor: int, length: int, position: int, /) -> bytes:
         """Read up to `length` bytes. The result is empty only at the end of the file."""
+
+    def pread_cached(self, descriptor: int, length: int, position: int, /) -> bytearray:
+        """`pread` of the bytes that are in the page cache. If the first one is not, it fails with EAGAIN, or its result is empty.
+
+        It fails with one of `NO_NOWAIT` if the system or the file system cannot do that.
+        """
 
     def ftruncate(self, descriptor: int, length: int, /) -> None:
         """Cut a file."""
@@ -100,6 +110,17 @@ class _Real:
 
     def close(self, descriptor: int) -> None:
         os.close(descriptor)
+
+    def pread_cached(self, descriptor: int, length: int, position: int) -> bytearray:
+        if _NOWAIT:
+            data = bytearray(length)
+            try:
+                count = os.preadv(descriptor, (data,), position, _NOWAIT)
+            except NotImplementedError:  # the C library has the flag, but not the call
+                pass
+            else:
+                return data if count == length else data[:count]
+        raise OSError(errno.EOPNOTSUPP, os.strerror(errno.EOPNOTSUPP))
 
     def ftruncate(self, descriptor: int, length: int) -> None:
         os.ftruncate(descriptor, length)

@@ -24,6 +24,7 @@ from tautolog.core.runtime.node import (
     Call,
     Contained,
     Disconnect,
+    DiskRead,
     Durable,
     Effect,
     FirstReplies,
@@ -38,7 +39,7 @@ from tautolog.core.runtime.node import (
     StoreCall,
     Synced,
 )
-from tautolog.core.runtime.ports import Instant, StorageError, SyncFailed
+from tautolog.core.runtime.ports import Extent, Instant, StorageError, SyncFailed
 from tautolog.core.runtime.queues import Queues, RecordQueue
 from tautolog.core.runtime.store_calls import StoreOutcome
 from tautolog.net.monitor.meter import Meter
@@ -86,6 +87,9 @@ class ServedNode(Protocol):
     def store_answered(self, now: Instant, number: int, outcome: StoreOutcome) -> None:
         """The `StoreCall` with this number has its outcome."""
 
+    def disk_answered(self, now: Instant, extent: Extent, timed_out: bool) -> None:  # noqa: FBT001  # a step has no keywords
+        """The `DiskRead` of this extent has its outcome."""
+
     def leave(self, now: Instant) -> None:
         """Prepare for a stop. The effect `Left` reports that no other node depends on this one any more."""
 
@@ -105,7 +109,7 @@ class Driver:
 
     `now()` reads the clocks. `say(level, text)` writes a line to the operator's log. `failed(error)` is called once with the error
     that stopped the node, which is also in `failure`. The server sets the functions for the other effects: `disconnect(peer,
-    reason)`, `call(call)`, `call_store(call)`, `ready()` and `left()`.
+    reason)`, `call(call)`, `call_store(call)`, `read_disk(read)`, `ready()` and `left()`.
     """
 
     def __init__(
@@ -126,6 +130,7 @@ class Driver:
         self.mute: Callable[[Peer, int], None] = lambda _peer, _milliseconds: None
         self.call: Callable[[Call], None] = lambda _call: None
         self.call_store: Callable[[StoreCall], None] = lambda _call: None
+        self.read_disk: Callable[[DiskRead], None] = lambda _read: None
         self.ready: Callable[[], None] = lambda: None
         self.left: Callable[[], None] = lambda: None
         self.meter: Meter | None = None
@@ -202,6 +207,10 @@ class Driver:
     def store_answered(self, number: int, outcome: StoreOutcome) -> None:
         """Pass the outcome of a call to the object store to the node."""
         self._step(self._node.store_answered, number, outcome)
+
+    def disk_answered(self, extent: Extent, timed_out: bool) -> None:  # noqa: FBT001  # as in the node
+        """Pass the outcome of a read from the disk to the node."""
+        self._step(self._node.disk_answered, extent, timed_out)
 
     def progress(self, mark: Any) -> None:
         """Notify the node that the answer to a call arrives in parts."""
@@ -357,6 +366,8 @@ class Driver:
                     self.isolate(error)
             elif type(effect) is StoreCall:
                 self.call_store(effect)
+            elif type(effect) is DiskRead:
+                self.read_disk(effect)
             elif type(effect) is Ready:
                 self.ready()
             elif type(effect) is Left:

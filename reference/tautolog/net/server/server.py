@@ -14,7 +14,8 @@ import asyncio
 import itertools
 import traceback
 from collections.abc import Callable, Sequence
-from typing import Any, NamedTuple
+from functools import partial
+from typing import Any, NamedTuple, cast
 
 from tautolog.core.runtime.node import CONTROLLERS, Peer
 from tautolog.core.runtime.ports import StorageError, SyncFailed
@@ -23,6 +24,7 @@ from tautolog.net.server.connection import Connection
 from tautolog.net.server.durability import SyncedStorage
 from tautolog.net.server.listener import Accept, Limits, Listener, Served
 from tautolog.net.server.node import Driver, Fsync, Now, Say, ServedNode
+from tautolog.net.server.read_threads import ReadingStorage, ReadThreads
 from tautolog.net.server.store_calls import Backend, StoreCalls
 
 BACKLOG_S = 1.0
@@ -86,6 +88,9 @@ class Server:
         self._store_calls = object_store and StoreCalls(object_store, self._driver.store_answered)
         if self._store_calls:
             self._driver.call_store = self._store_calls.send
+        # The storage of a node that reads nothing needs no methods for that.
+        self._reads = ReadThreads(cast("ReadingStorage", storage), self._driver.disk_answered, partial(say, "warning"))
+        self._driver.read_disk = self._reads.send
         number = itertools.count(1).__next__
         self._listeners = {
             endpoint.name: (Listener(endpoint.name, self._driver, endpoint.limits, number), endpoint)
@@ -125,6 +130,7 @@ class Server:
                 listener.abort()
         self._driver.close()
         self._calls.close()
+        self._reads.close()
         if self._store_calls:
             self._store_calls.close()
         self._storage.close()

@@ -184,7 +184,12 @@ def test_diverging_replica_is_no_copy():
 def test_earlier_release_gives_no_copy(monkeypatch):
     world, _ = filled(brokers=2)
     old = world.processes[world.second].broker
-    monkeypatch.setattr(old.repairs, "answer", lambda body: old.replicas.replication.fetch(body, None))
+
+    def as_for_a_follower(body, token):
+        old.reply(token, old.replicas.replication.fetch(body, None))
+        yield 0
+
+    monkeypatch.setattr(old.repairs, "answering", as_for_a_follower)
     world.flip(world.first, 2)
     world.fetch(2)
     world.run(100)

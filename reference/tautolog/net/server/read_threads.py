@@ -1,0 +1,147 @@
+"""Carries out the `DiskRead` effects of a node: each in a thread, with a time limit and exactly one outcome.
+
+Nobody can stop a thread that waits for a disk. So one file gets only a few of the threads, and the process does not wait for them at its end.
+"""
+
+from __future__ import annotations
+
+import _thread
+import asyncio
+from collections import Counter, OrderedDict
+from collections.abc import Callable
+from concurrent.futures import Executor, Future
+from contextlib import suppress
+from functools import partial
+from typing import Any, Final, Protocol, TypeVar
+
+from tautolog.core.runtime.node import DiskRead
+from tautolog.core.runtime.ports import Extent, StorageError
+from tautolog.net.disk.cold_reads import ColdRead
+
+MOST_THREADS: Final = 32
+MOST_OF_A_FILE: Final = 4
+TIMEOUT_S: Final = 30
+"""After this time, the cleaner and other work that takes one log after the other go on with the next log."""
+LOOK_MS: Final = 50
+
+T = TypeVar("T")
+
+
+class ReadingStorage(Protocol):
+    """The methods of `tautolog.net.disk.storage.FileStorage` for reads in threads."""
+
+    def begin_read(self, extent: Extent) -> ColdRead | None:
+        """Prepare a read for a thread. None means that there is no room for it now. Raises `StorageError` without a file."""
+
+    def end_read(self, read: ColdRead) -> None:
+        """The thread has ended. Keep its result."""
+
+    def age_reads(self, milliseconds: int) -> bool:
+        """Some time has passed. Return whether any result is still kept."""
+
+
+class _Unjoined(Executor):
+    """A new thread for each call. At its exit, Python would wait for the threads of a pool."""
+
+    def submit(self, fn: Callable[..., T], /, *args: Any, **kwargs: Any) -> Future[T]:
+        future: Future[T] = Future()
+        future.set_running_or_notify_cancel()
+
+        def run() -> None:
+            try:
+                future.set_result(fn(*args, **kwargs))
+            except Exception as error:  # noqa: BLE001  # the caller gets it
+                future.set_exception(error)
+
+        try:
+            _thread.start_new_thread(run, ())  # `Thread.start` blocks the loop until the thread runs
+        except RuntimeError:  # the system has no more threads, and a late answer is better than none
+            run()
+        return future
+
+
+class ReadThreads:
+    """The open reads of one node. `ended(extent, timed_out)` is never called inside of `send`. `warn` writes a line to the log."""
+
+    def __init__(
+        self, storage: ReadingStorage, ended: Callable[[Extent, bool], None], warn: Callable[[str], None]
+    ) -> None:
+        self._storage = storage
+        self._ended = ended
+        self._warn = warn
+        self._loop = asyncio.get_running_loop()
+        self._deadlines_s: dict[Extent, float] = {}  # of the reads without an outcome, the earliest first
+        self._queue: OrderedDict[Extent, None] = OrderedDict()
+        self._threads: dict[ColdRead, asyncio.Future[None]] = {}  # also those whose time is over
+        self._of_file: Counter[str] = Counter()
+        self._timer: asyncio.TimerHandle | None = None
+
+    def send(self, effect: DiskRead) -> None:
+        """Begin a read, or let it wait for its turn."""
+        extent = effect.extent
+        self._deadlines_s[extent] = self._loop.time() + TIMEOUT_S
+        self._queue[extent] = None
+        if effect.again:  # behind a long queue, the results of its earlier reads would be gone
+            self._queue.move_to_end(extent, last=False)
+        self._begin_next()
+        self._look_later()
+
+    def close(self) -> None:
+        """Give up all reads, without outcomes."""
+        self._deadlines_s.clear()
+        self._queue.clear()
+        if self._timer is not None:
+            self._timer.cancel()
+        for future in self._threads.values():
+            future.cancel()
+
+    def _begin_next(self) -> None:
+        while len(self._threads) < MOST_THREADS:
+            extent = next((one for one in self._queue if self._of_file[one.path] < MOST_OF_A_FILE), None)
+            if extent is None:
+                return
+            try:
+                read = self._storage.begin_read(extent)
+            except StorageError:  # the next attempt of the reader meets this error itself, if it still needs the file
+                del self._queue[extent]
+                self._loop.call_soon(self._end, extent)
+                continue
+            if read is None:
+                return
+            del self._queue[extent]
+            self._of_file[extent.path] += 1
+            future = self._threads[read] = self._loop.run_in_executor(_Unjoined(), read.run)
+            future.add_done_callback(partial(self._thread_ended, read))
+
+    def _thread_ended(self, read: ColdRead, future: asyncio.Future[None]) -> None:
+        if future.cancelled():
+            return
+        del self._threads[read]
+        self._of_file -= Counter([read.extent.path])
+        self._storage.end_read(read)
+        self._end(read.extent)
+        self._begin_next()
+        self._look_later()
+        future.result()  # a bug in the thread is a bug of the server
+
+    def _end(self, extent: Extent, *, timed_out: bool = False) -> None:
+        """A thread whose time is over may end a later read of the same bytes, which then needs no thread."""
+        with suppress(KeyError):
+            del self._queue[extent]
+        if self._deadlines_s.pop(extent, None) is not None:
+            self._ended(extent, timed_out)
+
+    def _look_later(self) -> None:
+        if self._timer is None:
+            self._timer = self._loop.call_later(LOOK_MS / 1000, self._look)
+
+    def _look(self) -> None:
+        self._timer, now_s = None, self._loop.time()
+        while self._deadlines_s and self._deadlines_s[extent := next(iter(self._deadlines_s))] <= now_s:
+            if extent not in self._queue:
+                self._warn(f"{extent.path}: the disk has not answered a read in {TIMEOUT_S} s")
+            self._end(extent, timed_out=True)
+        keeps = self._storage.age_reads(LOOK_MS)
+        self._begin_next()
+        if keeps or self._deadlines_s:
+            self._look_later()
