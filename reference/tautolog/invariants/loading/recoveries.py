@@ -73,6 +73,7 @@ _RULES: Final = Rules(
             *(
                 "_storage",
                 "_work",
+                "disk_reads",
                 "_reader",
                 "ahead",
                 "_rounds",
