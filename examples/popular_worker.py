@@ -5,7 +5,7 @@
 
 Even without a crash one exception is enough: it is logged, the loop goes on, and the next commit covers the message that failed,
 because a committed offset says that everything below it is done. `order_worker.py`, beside this file, does the same work and loses
-nothing; `docs/explanation/delivery.md` shows the shortest ways to the loss.
+nothing; `tautolog bugs DEDUP_KEY_AFTER_EFFECT` shows the shortest way to the loss.
 """
 
 from __future__ import annotations

@@ -30,7 +30,7 @@ OTHERS: dict[str, list[Other]] = {
             "stay until it is in sync again, so that it cannot miss them",
             "are removed after `delete.retention.ms`",
         ),
-        Other("Produce without records (null)", "INVALID_RECORD", "never answers"),
+        Other("Produce without records (null)", "INVALID_RECORD", "never responds"),
         Other("One partition twice in a Produce request", "appends both batches", "appends only the second one"),
         Other(
             "The first batch of a producer gets a temporary error, and the second one is under way",
@@ -40,7 +40,7 @@ OTHERS: dict[str, list[Other]] = {
         Other(
             "An unknown producer sends a sequence number above 0 to a partition that has never had a record",
             "is accepted, so that a producer continues in a topic that was created again",
-            "is accepted by 4.4; later versions answer OUT_OF_ORDER_SEQUENCE_NUMBER (KAFKA-15591)",
+            "is accepted by 4.4; later versions return OUT_OF_ORDER_SEQUENCE_NUMBER (KAFKA-15591)",
         ),
         Other(
             "The cleaner removes all records of the last batch of a segment",
@@ -49,7 +49,7 @@ OTHERS: dict[str, list[Other]] = {
         ),
         Other(
             "A fetch needs the object store for several partitions",
-            "is answered when the first records arrive; the next fetch gets the others",
+            "responds when the first records arrive; the next fetch gets the others",
             "waits for all of them (KAFKA-14915)",
         ),
         Other("Fetch, at the size limit", "ends with a whole batch", "cuts the last batch, and clients drop the rest"),
@@ -120,7 +120,7 @@ OTHERS: dict[str, list[Other]] = {
         Other("Anonymous clients of a cluster with users", "need `allow.anonymous.listeners`", "are served"),
         Other("The first user, if no client could connect afterwards", "POLICY_VIOLATION", "is created"),
         Other("PLAIN without users in `sasl.jaas.config`", "accepts the SCRAM users", "accepts nobody"),
-        Other("A frame before the login", "has at most 64 KB", "has at most 512 KB by default"),
+        Other("A frame before authentication", "has at most 64 KB", "has at most 512 KB by default"),
         Other("A changed file with a certificate", "is used at once", "is used after a change of the config"),
         Other("Rare attributes in a subject", "have a name, such as `emailAddress=`", "have a number and a hex value"),
     ],
@@ -137,11 +137,13 @@ OTHERS: dict[str, list[Other]] = {
     ],
     "Consumer groups": [
         Other("A request describes a group or a transaction twice", "one result", "one for each entry"),
-        Other("The first FindCoordinator", "creates the offsets topic, then answers", "COORDINATOR_NOT_AVAILABLE once"),
+        Other(
+            "The first FindCoordinator", "creates the offsets topic, then responds", "COORDINATOR_NOT_AVAILABLE once"
+        ),
         Other(
             "A member sends a second JoinGroup or SyncGroup, or leaves",
             "the first request gets an error",
-            "the first request gets no answer",
+            "the first request gets no response",
         ),
         Other("A JoinGroup names one protocol twice", "counts it once", "refuses all other members"),
         Other("A static member restarts in a full group", "gets its place back", "GROUP_MAX_SIZE_REACHED"),
@@ -230,7 +232,7 @@ OTHERS: dict[str, list[Other]] = {
             "only reports missing tags",
         ),
         Other(
-            "A heartbeat has an old epoch or old tasks, because an answer was lost",
+            "A heartbeat has an old epoch or old tasks, because a response was lost",
             "sends the assignment again",
             "sends it only if it changes again",
         ),
@@ -251,7 +253,7 @@ OTHERS: dict[str, list[Other]] = {
             "INVALID_REQUEST",
             "has no such limit",
         ),
-        Other("CreatePartitions with more than 10,000 partitions", "POLICY_VIOLATION", "does not answer for minutes"),
+        Other("CreatePartitions with more than 10,000 partitions", "POLICY_VIOLATION", "does not respond for minutes"),
         Other(
             "CreatePartitions while the first partition of the topic moves",
             "the new partitions get the replication factor that the move aims at",
@@ -259,12 +261,12 @@ OTHERS: dict[str, list[Other]] = {
         ),
         Other(
             "A broker with tiered partitions starts without an object store",
-            "serves the local records, answers KAFKA_STORAGE_ERROR for the others, and health says why",
+            "serves the local records, returns KAFKA_STORAGE_ERROR for the others, and health says why",
             "does not start (KAFKA-15267)",
         ),
         Other("Metadata 12-13 for a topic without name and id", "INVALID_REQUEST", "UNKNOWN_SERVER_ERROR"),
         Other("DescribeConfigs has more than four equal entries", "describes four of them", "describes each"),
-        Other("AlterConfigs names a resource twice", "INVALID_REQUEST", "never answers"),
+        Other("AlterConfigs names a resource twice", "INVALID_REQUEST", "never responds"),
         Other(
             "A new number of threads in a dynamic config",
             "is accepted",
@@ -277,7 +279,7 @@ OTHERS: dict[str, list[Other]] = {
         ),
         Other(
             "Metadata for a topic whose leader has just crashed",
-            "this answer and the next ones of the connection wait for the next leader, for at most one second",
+            "this response and the next ones of the connection wait for the next leader, for at most one second",
             "names the crashed leader",
         ),
         Other(
@@ -311,10 +313,8 @@ The page is generated by `python -m tools` from `tools/differences.py` and `test
 RECORDED = """
 ## In recorded conversations
 
-The tests compare these conversations with those of Apache Kafka, and allow only these differences:
+The tests repeat conversations that were recorded with Apache Kafka, and allow only these differences:
 
-| conversation | difference |
-|---|---|
 """
 
 
@@ -324,6 +324,5 @@ def render() -> str:
     for heading, others in OTHERS.items():
         parts += [f"\n## {heading}\n\n| case | Tautolog | Apache Kafka |\n|---|---|---|\n"]
         parts += [f"| {other.case} | {other.tautolog} | {other.kafka} |\n" for other in others]
-    recorded = dict.fromkeys((one.conversation, one.reason) for one in DIFFERENCES)
-    parts += [RECORDED, *(f"| `{conversation}` | {reason} |\n" for conversation, reason in recorded)]
+    parts += [RECORDED, *(f"- {reason}\n" for reason in dict.fromkeys(one.reason for one in DIFFERENCES))]
     return "".join(parts)

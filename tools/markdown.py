@@ -12,6 +12,11 @@ def table(columns: Sequence[str], rows: Sequence[Sequence[object]]) -> str:
     return "\n".join([lines[0], f"|{'---|' * len(columns)}", *lines[1:]]) if rows else ""
 
 
+def definitions(entries: Sequence[tuple[str, str]]) -> str:
+    """A list of names with their meanings. Unlike a table, it leaves a long meaning the whole width of the page."""
+    return "\n".join(f"- `{name}`: {prose(meaning)}" for name, meaning in entries)
+
+
 def _cell(value: object) -> str:
     """Escape the bars. GitHub needs that in code too, where MkDocs would show the backslash, so such code is written as HTML."""
     text = re.sub(r"`([^`]*)`", lambda code: f"<code>{code[1]}</code>" if "|" in code[1] else code[0], str(value))

@@ -11,7 +11,7 @@ from collections.abc import Iterator
 from importlib import import_module
 from typing import Any
 
-from tools.markdown import prose, table
+from tools.markdown import definitions, prose, table
 
 PUBLIC = {
     "tautolog.worker": "Handlers in a consumer group. Guide: [write a worker](../how-to/write-a-worker.md).",
@@ -58,7 +58,7 @@ INTERNAL = {
     "Kafka": {"begin_test", "end_test", "begin_shared_test", "end_shared_test", "report", "carry_out", "real_name"},
     "Program": {"report", "report_to", "require_working"},
     "Message": {"restore", "original_offset", "origin", "first_timestamp", "last_span"},
-    "Outbox": {"seal"},
+    "Outbox": {"seal", "is_for", "add", "trace"},
     "Host": {"process"},
 }
 """Class -> the members that only Tautolog uses."""
@@ -69,7 +69,8 @@ HEAD = """\
 Only the packages in this table are public, and in them the names on this page, those that other pages import, and those that a module
 exports with `__all__`. They [keep working](../how-to/upgrade-a-cluster.md#what-keeps-working) in later releases. All other modules, such as
 `tautolog.core`, `tautolog.sim` and `tautolog_checkers.report`, can change in any release. The page is generated from the docstrings by
-`python -m tools`. Of a class that has no constructor here, Tautolog creates the objects.
+`python -m tools`. Of a class that has no constructor here, Tautolog creates the objects. Long signatures leave out the types, which
+your editor shows.
 """
 SECTION = re.compile(r"^(Args|Attributes|Returns|Yields|Raises):\n((?: {4}.*\n?)+)", re.MULTILINE)
 WIDTH = 100
@@ -79,8 +80,8 @@ def render() -> str:
     """Return the page."""
     rows = [(f"[`{package}`](#{package.replace('.', '')})", purpose) for package, purpose in PUBLIC.items()]
     parts = [table(("package", "what it is for"), rows)]
-    for package, purpose in PUBLIC.items():
-        parts += [f"## {package}", purpose]
+    for package in PUBLIC:
+        parts += [f"## {package}"]
         for name in [*getattr(import_module(package), "__all__", ()), *MORE.get(package, ())]:
             parts += [f"### `{package}.{name}`", *_entry(f"{package}.{name}")]
         for path in HANDED_OUT.get(package, ()):
@@ -117,7 +118,7 @@ def _class(node: ast.ClassDef, found: type, *, created: bool) -> Iterator[str]:
     methods = [one for one in node.body if isinstance(one, ast.FunctionDef | ast.AsyncFunctionDef)]
     shown = [name for name in map(ast.unparse, node.bases) if not name.startswith(("Old", "_"))]  # old names, private
     text, hidden = _docstring(node), INTERNAL.get(node.name, set())
-    described = {name for cell in re.findall(r"^\| `(.+?)` \|", text, re.MULTILINE) for name in cell.split(", ")}
+    described = {name for cell in re.findall(r"^- `(.+?)`:", text, re.MULTILINE) for name in cell.split(", ")}
     fields = [ast.unparse(one).partition(" = ")[0] for one in node.body if isinstance(one, ast.AnnAssign)]
     fields += [one.name for one in found] if issubclass(found, enum.Enum) else []
     fields = [one for one in fields if one[0] != "_" and one.partition(":")[0] not in described | hidden]
@@ -132,7 +133,7 @@ def _class(node: ast.ClassDef, found: type, *, created: bool) -> Iterator[str]:
         if not method.name.startswith("_") and method.name not in hidden and (text := _docstring(method)):
             if same := re.fullmatch(r"See (`.+`)\.", text):
                 yield f"`{node.name}.{method.name}`: as {same[1]}."
-            elif "\n" in (signature := _signature(method, f"{node.name}.{method.name}")):
+            elif "\n" in (signature := _signature(method, f"{node.name}.{method.name}")) or "\n- " in text:
                 yield from (f"#### `{node.name}.{method.name}`", _code(signature), text)
             else:
                 yield f"**`{signature}`**: {text}"
@@ -143,6 +144,7 @@ def _code(text: str) -> str:
 
 
 def _signature(node: ast.FunctionDef | ast.AsyncFunctionDef, name: str) -> str:
+    """A signature that is too long for one line leaves out the types of its arguments."""
     returns = "None" if node.returns is None else ast.unparse(node.returns)
     if any(ast.unparse(one).endswith("property") for one in node.decorator_list):
         return f"{name}: {returns}"
@@ -155,12 +157,17 @@ def _signature(node: ast.FunctionDef | ast.AsyncFunctionDef, name: str) -> str:
     end = ")" if returns == "None" else f") -> {returns}"
     arguments = re.sub(r"(?<=\S)=(?=\S)", " = ", ast.unparse(node.args))
     if len(start + arguments + end) > WIDTH:
-        arguments = "".join(f"\n    {one}," for one in re.split(r", (?=\*|\w+: )", arguments)) + "\n"
+        for one in ast.walk(node.args):
+            if isinstance(one, ast.arg):
+                one.annotation = None
+        arguments = ast.unparse(node.args)
+    if len(start + arguments + end) > WIDTH:
+        arguments = "".join(f"\n    {one}," for one in re.split(r", (?=[*a-z])", arguments)) + "\n"
     return f"{start}{arguments}{end}"
 
 
 def _docstring(node: ast.ClassDef | ast.FunctionDef | ast.AsyncFunctionDef) -> str:
-    """A docstring in Google's style as Markdown. Its sections become tables, and its examples become code."""
+    """A docstring in Google's style as Markdown. Its sections become lists, and its examples become code."""
     text = SECTION.sub(
         lambda found: _section(found[1], textwrap.dedent(found[2])) + "\n", ast.get_docstring(node) or ""
     )
@@ -172,8 +179,8 @@ def _section(title: str, text: str) -> str:
     if title in {"Returns", "Yields"}:
         return f"{title}: {prose(text)}"
     entries = [entry.partition(": ") for entry in re.split(r"\n(?=\S)", text.strip())]
-    columns = {"Args": ("argument", "meaning"), "Attributes": ("attribute", "meaning"), "Raises": ("raises", "when")}
-    return table(columns[title], [(f"`{name}`", prose(meaning)) for name, _, meaning in entries if name != "draw"])
+    described = definitions([(name, meaning) for name, _, meaning in entries if name != "draw"])
+    return f"{'Arguments' if title == 'Args' else title}:\n\n{described}"
 
 
 def _constant(module: str, name: str, value: Any) -> str:

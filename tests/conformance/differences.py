@@ -33,11 +33,11 @@ _UNCOMMITTED = (
     "`offsets.commit.timeout.ms`. Kafka reads the last committed state, and has other retriable errors for changes."
 )
 _MEMBERS_IN_MEMORY = (
-    "Heartbeat and LeaveGroup of a classic group work while the log of the coordinator cannot commit. Kafka answers "
+    "Heartbeat and LeaveGroup of a classic group work while the log of the coordinator cannot commit. Kafka returns "
     "COORDINATOR_NOT_AVAILABLE."
 )
 _SHARE_OFFSETS = (
-    "While a coordinator loads, requests about the offsets of a share group get a retriable error. Kafka answers "
+    "While a coordinator loads, requests about the offsets of a share group get a retriable error. Kafka serves "
     "DescribeShareGroupOffsets without an error, and has another retriable error for changes."
 )
 
@@ -46,7 +46,7 @@ IN_BETWEEN: list[Difference] = [
     *_in_between(
         "markers_are_not_written",
         "With transaction version 1, a producer may abort a transaction that the markers of its last commit have kept from beginning. "
-        "Kafka, and here a new coordinator, answer INVALID_TXN_STATE, which is fatal for librdkafka.",
+        "Kafka, and here a new coordinator, return INVALID_TXN_STATE, which is fatal for librdkafka.",
         {"later: EndTxn 4 abort after 1 True": "NONE"},
     ),
     *_in_between("markers_of_a_fenced_producer_are_not_written", _UNCONFIRMED, _PRODUCE | _OFFSETS),
@@ -79,7 +79,7 @@ IN_BETWEEN: list[Difference] = [
     ),
     *_in_between(
         "coordinators_load",
-        "SyncGroup gets REBALANCE_IN_PROGRESS, so the member joins again. Kafka answers COORDINATOR_LOAD_IN_PROGRESS, which some "
+        "SyncGroup gets REBALANCE_IN_PROGRESS, so the member joins again. Kafka returns COORDINATOR_LOAD_IN_PROGRESS, which some "
         "clients do not expect there.",
         {"new: SyncGroup 5": "REBALANCE_IN_PROGRESS"},
     ),
@@ -112,12 +112,12 @@ IN_BETWEEN: list[Difference] = [
     ),
     *_in_between(
         "leader_does_not_know_of_its_move",
-        "An acknowledgement at a former leader gets NOT_LEADER_OR_FOLLOWER. Kafka answers UNKNOWN_TOPIC_OR_PARTITION.",
+        "An acknowledgement at a former leader gets NOT_LEADER_OR_FOLLOWER. Kafka returns UNKNOWN_TOPIC_OR_PARTITION.",
         {"gave: ShareAcknowledge 2": "NOT_LEADER_OR_FOLLOWER"},
     ),
     *_in_between(
         "topic_is_being_deleted",
-        "A Produce that waits gets NOT_LEADER_OR_FOLLOWER, and a share session UNKNOWN_TOPIC_ID. Kafka answers both with "
+        "A Produce that waits gets NOT_LEADER_OR_FOLLOWER, and a share session UNKNOWN_TOPIC_ID. In both cases, Kafka returns "
         "UNKNOWN_TOPIC_OR_PARTITION. Clients ask for metadata after each of them.",
         {"waiting: Produce": "NOT_LEADER_OR_FOLLOWER", "share: ShareFetch 2": "UNKNOWN_TOPIC_ID"},
     ),
@@ -126,7 +126,7 @@ IN_BETWEEN: list[Difference] = [
 DIFFERENCES: list[Difference] = [
     *IN_BETWEEN,
     *(
-        Difference("permissions_of_nobody", path, f"In a refusal, this unused field is {ours}. Kafka sends {theirs}.")
+        Difference("permissions_of_nobody", path, f"In a refusal, an unused field is {ours}. Kafka sends {theirs}.")
         for path, ours, theirs in (
             ("/*/join_group */protocol_name", "empty", "null"),
             ("/*/describe_client_quotas */entries", "empty", "null"),
@@ -138,7 +138,7 @@ DIFFERENCES: list[Difference] = [
         Difference(
             conversation,
             f"/{number}/EndTxnRequest 5/error_code",
-            "A commit in the epoch of an aborted transaction gets PRODUCER_FENCED. Kafka 4.4 answers INVALID_TXN_STATE, which ends a "
+            "A commit in the epoch of an aborted transaction gets PRODUCER_FENCED. Kafka 4.4 returns INVALID_TXN_STATE, which ends a "
             "Kafka Streams thread, and has changed this since (KAFKA-20785).",
         )
         for conversation, number in (("txn_end_repeated", 32), ("txn_timeout", 12))
@@ -151,17 +151,17 @@ DIFFERENCES: list[Difference] = [
     Difference(
         "topic_configs_altered",
         "/14/answer/*",
-        "An unknown operation gives INVALID_REQUEST and a message. Kafka answers UNKNOWN_SERVER_ERROR.",
+        "An unknown operation gives INVALID_REQUEST and a message. Kafka returns UNKNOWN_SERVER_ERROR.",
     ),
     Difference(
         "produce_compressed",
         "/2/answer/*",
-        "An unknown codec gives UNSUPPORTED_COMPRESSION_TYPE and a message. Kafka answers UNKNOWN_SERVER_ERROR.",
+        "An unknown codec gives UNSUPPORTED_COMPRESSION_TYPE and a message. Kafka returns UNKNOWN_SERVER_ERROR.",
     ),
     Difference(
         "compressed_records_are_read",
         "/1/answer/responses/0/partition_responses/0/error_code",
-        "Compressed records that cannot be read give INVALID_RECORD. Kafka answers UNKNOWN_SERVER_ERROR.",
+        "Compressed records that cannot be read give INVALID_RECORD. Kafka returns UNKNOWN_SERVER_ERROR.",
     ),
     Difference(
         "clients_limited_by_quotas",
@@ -184,7 +184,7 @@ DIFFERENCES: list[Difference] = [
     Difference(
         "consumer_group_commits_of_old_epochs",
         "/10/answer/groups/0/topics/0/partitions/1/committed_offset",
-        "The same: the commit was refused.",
+        "After such a refused commit, OffsetFetch returns the earlier offset.",
     ),
     Difference(
         "consumer_group_regular_expressions",
@@ -201,7 +201,7 @@ DIFFERENCES: list[Difference] = [
     Difference(
         "share_first_offset",
         "/12/answer/responses/0/partitions/0/error_code",
-        "`share.auto.offset.reset=by_duration:…`, and all records are older: the group begins at the end. Kafka answers OFFSET_NOT_AVAILABLE "
+        "`share.auto.offset.reset=by_duration:…`, and all records are older: the group begins at the end. Kafka returns OFFSET_NOT_AVAILABLE "
         "until there is a newer record.",
     ),
     Difference(

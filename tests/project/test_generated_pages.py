@@ -38,7 +38,7 @@ def test_each_option_is_described_for_its_command_unless_it_is_hidden():
     waiting, seen = [("tautolog", tautolog)], []
 
     def rows(title):
-        return re.findall(r"^\| ([`<].+?) \|", sections[title], re.MULTILINE)
+        return re.findall(r"^- (`.+?`):", sections[title], re.MULTILINE)
 
     while waiting:
         path, command = waiting.pop()

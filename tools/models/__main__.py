@@ -1,6 +1,6 @@
 """Renews what needs proofs: `python -m tools.models [MODEL...]`. This is slow.
 
-It analyses the models that have changed, or those that are named. Then it writes all pages, also `docs/explanation/delivery.md`.
+It analyses the models that have changed, or those that are named. Then it writes the pages that the repository keeps.
 """
 
 from __future__ import annotations
@@ -9,11 +9,8 @@ import sys
 
 from tautolog_modelcheck.analysis import analyze, fingerprint, save
 from tautolog_modelcheck.mutation import describe
-from tautolog_spec.bugs import BUGS
 from tautolog_spec.models import MODULES, load
-from tautolog_spec.models.delivery.designs import DESIGNS
 from tools import pages
-from tools.models.delivery_page import delivery_page
 from tools.models.stored import ANALYSES, stored_analyses
 
 
@@ -30,7 +27,7 @@ def main(names: list[str]) -> None:
         for result in analysis.mutants:
             if not result.by and result.part not in model.redundant:
                 sys.stderr.write(f"  {result.part}: {describe(result, {})}\n")
-    pages.write({**pages.render(), "explanation/delivery.md": delivery_page(DESIGNS, BUGS)})
+    pages.write(pages.render())
 
 
 if __name__ == "__main__":

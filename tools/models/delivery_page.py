@@ -19,7 +19,7 @@ from tautolog_spec.models.delivery.invariants import GUARANTEES
 
 HEAD = """# Delivery guarantees of a worker
 
-*Generated from the model [`delivery`](models/README.md), its proofs and its explorations. The proofs are about the model of each design,
+*Generated from the model [`delivery`](README.md), its proofs and its explorations. The proofs are about the model of each design,
 not about the code of `tautolog.worker`.*
 
 A worker reads a partition, applies the effect of each record to a sink, and commits offsets. It may crash between any two steps. It may

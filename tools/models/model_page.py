@@ -20,7 +20,7 @@ FEW_STATES = 25_000
 OVERVIEW = """# Proved, explored, simulated
 
 *Generated from the models in `spec/tautolog_spec/models/`. `make docs` adds a page for each model, with the text and the source of each
-guarantee, and one with the mutation tests.*
+guarantee, one that compares the designs of a worker, and one with the mutation tests.*
 
 - **Proved**: the guarantee holds for any number of replicas, epochs and offsets. The proof is by induction. z3 checks every obligation.
   `tautolog prove --smtlib DIR` writes the obligations as SMT-LIB files for other solvers.
@@ -29,9 +29,8 @@ guarantee, and one with the mutation tests.*
   question whether the broker behaves like the model, and for everything that the models leave out: bytes on disk, timers, network frames,
   clients.
 
-Proofs and explorations are about the model, not about the running broker. `tautolog conform` compares a recorded trace with a model.
-Such a [trace](../../reference/traces.md) is a sample of a run. If the broker does something that the model leaves out, the trace ends
-early and does not conform."""
+Proofs and explorations are about the model, not about the running broker. `tautolog conform` compares a recorded
+[trace](../../reference/traces.md), which is a sample of a run, with a model."""
 
 LEMMAS = (
     "A lemma holds before each step of one action. The prover derives it from the guard, the invariants and the earlier lemmas, "
@@ -226,7 +225,7 @@ def overview(models: list[Model]) -> str:
         rows.append((f"`{model.name}`", model.title, ", ".join(proved), ", ".join(explored)))
     every = sum(_obligations(model) for model in models if model.proved)
     closing = (
-        f"The tests check all {every:,} obligations. The answer `unknown` counts as a failure. "
+        f"The tests check all {every:,} obligations. The result `unknown` counts as a failure. "
         "Mutation tests remove each part of a model, and show which check needs it."
     )
     return f"{OVERVIEW}\n\n{table(('model', 'subject', 'proved', 'only explored'), rows)}\n\n{closing}\n"

@@ -4,8 +4,10 @@ Keywords become `Keyword`, which is written as a keyword again. Maps, vectors, l
 and frozenset. Tagged values become `Tagged`.
 
 Jepsen writes one operation in each line. Such files are read line by line, with a regular expression made from the first
-operations. It takes only lines that it understands completely. All other lines, and all other layouts, go through the general
-parser. Both give the same events.
+operations. This fast path takes only lines that match the expression exactly, because a guess could change a verdict. All other lines,
+and all other layouts, go through the general parser. Both give the same events.
+
+In a string, a CR is data, unless all lines of the file end with CR or all with CRLF.
 """
 
 from __future__ import annotations

@@ -1,4 +1,9 @@
-"""Histories of LiMo and PolyLin: `# @object atomic-queue`, then `[1] call add(5)`, `[1] return`, `[2] return empty`."""
+"""Histories of LiMo and PolyLin: `# @object atomic-queue`, then `[1] call add(5)`, `[1] return`, `[2] return empty`.
+
+The object is `queue`, `stack`, `set` or `register`, in any case and with or without `atomic-`. Another object is refused. Without
+`@object`, `push` or `pop` mean a stack, `read` or `write` a register, `insert` a set, and anything else a queue. The results `empty`,
+`-1`, `null`, `nil` and `none` mean that there was no value, unless the history also adds that value.
+"""
 
 from __future__ import annotations
 

@@ -8,6 +8,8 @@ An etcd log has lines `INFO  jepsen.util - 3 :invoke :cas [1 2]`. They are read 
 
 A key-value log has lines `{:process 0, :type :invoke, :f :append, :key "0", :value "x 0 0 y"}`. It is EDN, so a file
 with any other line is read as EDN.
+
+Other lines of an etcd log are skipped. A line that looks like a client's event, but has another form, is malformed.
 """
 
 from __future__ import annotations

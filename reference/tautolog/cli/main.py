@@ -47,7 +47,7 @@ SECTIONS = {
         "top": ("operating.top", "Show the busiest topics and clients, and the lag of groups."),
         "console": ("operating.console", "Serve a web page with topics, records, groups and dead letters."),
         "user": ("access.user", "Add, list and delete users."),
-        "acl": ("access.acl", "Add, list and delete permissions."),
+        "acl": ("access.acl", "Add, list and delete the ACLs for authorization."),
         "quota": ("access.quota", "Set, list and delete the quotas of users, client ids and addresses."),
         "tenant": ("access.tenant", "Add, list and delete tenants: users with their own prefix and quotas."),
         "features": ("operating.features", "Show and change the feature levels of a cluster."),

@@ -46,7 +46,7 @@ class Brokers:
         self._fault("restart")
 
     def pause(self) -> None:
-        """Freeze the process, as a long pause of a virtual machine does. Connections stay open, and nothing answers."""
+        """Freeze the process, as a long pause of a virtual machine does. Connections stay open, and nothing responds."""
         self._fault("pause")
 
     def cut_off(self) -> None:
@@ -54,7 +54,7 @@ class Brokers:
         self._fault("cut_off")
 
     def slow_down(self, seconds: float = 0.2) -> None:
-        """Delay each request and each answer."""
+        """Delay each request and each response."""
         self._fault("slow_down", seconds)
 
     def fill_disk(self) -> None:

@@ -18,7 +18,7 @@ if TYPE_CHECKING:
 class SchemaRegistry:
     """For `decode=`: reads the Avro, Protobuf and JSON Schema values of a Schema Registry. It needs the extra `schemas`.
 
-    While the registry is down or refuses the login, messages with a new schema wait. They lose no retry.
+    While the registry is down or refuses the credentials, messages with a new schema wait. They lose no retry.
 
     Args:
         urls: `http[s]://[USER:PASSWORD@]HOST[:PORT][/PATH]`. Commas separate several addresses of one registry.
@@ -35,7 +35,7 @@ class SchemaRegistry:
         self._loading = 0
 
     async def read(self, value: bytes, headers: Headers = ()) -> Decoded:
-        """Decode a value. Raises `Reject` if it is wrong, and `Retry` if the registry does not answer."""
+        """Decode a value. Raises `Reject` if it is wrong, and `Retry` if the registry does not respond."""
         try:
             try:
                 decoded = self._decoder.value(value, headers, load=False)

@@ -140,7 +140,7 @@ class Worker:
             timeout: The time after which a run fails. A plain handler cannot be stopped, so its key waits for it.
                 `/health` fails if a run lasts 10 seconds longer, or 5 minutes without `timeout`. `math.inf` allows any time.
             priority: Free handlers take the topic with the highest number first. Lower ones still get a tenth of the starts.
-            processes: Runs a plain handler in this number of processes, for work that needs the processor. `timeout` kills the process.
+            processes: Runs a plain handler in this number of processes, for CPU-bound work. `timeout` kills the process.
             first_delay: The delay before the first retry.
             longest_delay: The maximum delay before a retry.
             delayed: A message with the header `tautolog.deliver_at` waits until that time, and holds back no other message.

@@ -1,4 +1,18 @@
-"""Every recorded frame is decoded, and encoding gives the same bytes. The exceptions are listed here with their reason."""
+"""Every recorded frame is decoded, and encoding gives the same bytes. The exceptions are listed here with their reason.
+
+`tests/fixtures/frames/frames.jsonl.gz` has about two pairs of request and response for each API key and version, one without and one with
+an error code where both were seen. A proxy recorded them between unmodified clients (the Java clients 2.1 to 4.3, librdkafka,
+kafka-python, aiokafka, sarama, franz-go, kafka-go, kafkajs, Kafka's own tools and brokers) and clusters of Apache Kafka 4.3.0 with one
+and three nodes. The requests of the client `synthetic` were made up from the schemas, for what no client asks. Nothing inside a frame was
+changed. `tests/properties/protocol/` uses the frames as seeds, and `TAUTOLOG_FRAMES` may name a larger file of the same form.
+
+Each line is a JSON object:
+
+* `api`, `key` and `version` are those of the request, and `client` has sent it.
+* `request` and `response` are the frames in hex, without the four bytes of size. `response` is null where none came.
+* `errors` has the error codes in the response, each once and sorted.
+* `note` says what a synthetic request tries, or what is odd about a real one.
+"""
 
 from support import wire_frames
 from tautolog.protocol import codec, schema

@@ -2,6 +2,23 @@
 
 That cannot be decided when a plan is drawn, because events and roles choose the machines. It also keeps each plan within the guarantees
 that shrinking or a campaign makes from another one.
+
+* A fault that loses acknowledged records strikes only if `min.insync.replicas` is 2, and all other brokers are in sync again after their
+  unclean shutdowns, because KIP-966 covers one at a time. These faults are `wipe`, `bit-rot`, `misdirected-write`, and without `--fsync
+  always` also `power-off` and `sync-error`.
+* Any unclean shutdown needs that no other broker is still without such records.
+* `wipe` and a lasting fault of a broker need three brokers or more, no other one that has a lasting fault or waits for its vote, and no
+  earlier `remove-voter`. A majority of the voters must stay, and a broker with a new disk is not the voter that it was.
+* `remove-voter` needs that no other broker waits for its vote or has a lasting fault.
+
+The seeds draw only damage that a broker can notice, and none in the metadata log:
+
+* `damaged-segment` comes with the feature `damage`. It changes any field of a batch below the recovery point that is not recent. In the
+  last phase, each such batch must be repaired. If no replica has a good copy, the broker must report it, and the simulator puts the
+  original bytes back.
+* As `repairable` faults, `bit-rot` and `misdirected-write` change a partition's log behind its recovery point, while the machine has no
+  power.
+* `bit-rot-on-read` flips a bit of a record in a partition's log, but not while the broker opens logs.
 """
 
 from __future__ import annotations

@@ -112,7 +112,7 @@ def _options(command: Callable[..., None]) -> Callable[..., Any]:
 
 @click.group()
 def acl() -> None:
-    """Add, list and delete permissions (ACLs).
+    """Add, list and delete the ACLs for authorization.
 
     A PRINCIPAL is a user: alice or User:alice. '*' means all users.
     """

@@ -61,7 +61,7 @@ def list_(*, cluster: Cluster, as_json: bool) -> None:
 @click.option("--json", "as_json", is_flag=True, help="Print one JSON document.")
 @cluster_options
 def delete(name: str, *, cluster: Cluster, dry_run: bool, as_json: bool) -> None:
-    """Delete the user, the permissions and the quotas of the tenant NAME. Its topics and groups stay."""
+    """Delete the user, the ACLs and the quotas of the tenant NAME. Its topics and groups stay."""
     deleted = tenants.delete(cluster, name, dry_run=dry_run)
     if as_json:
         printing.show_json(_document(deleted) | {"dry_run": dry_run})

@@ -62,7 +62,7 @@ def list_users(*, cluster: Cluster, as_json: bool) -> None:
 @click.argument("name")
 @cluster_options
 def delete(name: str, *, cluster: Cluster) -> None:
-    """Delete the user NAME. Its open connections last until their logins expire."""
+    """Delete the user NAME. Its open connections last until they must authenticate again."""
     with connect(cluster, CHANGE_MS) as link:
         users.delete(link, name)
     printing.line(f"deleted user {name}")

@@ -58,7 +58,7 @@ def prove(
 ) -> int:
     """Prove the models. Without MODEL, prove all models that have a proof.
 
-    Exit codes: 0 proved, 1 there is a counterexample, 2 the solver found no answer.
+    Exit codes: 0 proved, 1 there is a counterexample, 2 the solver could not decide.
     """
     try:
         from tautolog_modelcheck.prove import obligations

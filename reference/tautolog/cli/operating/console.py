@@ -58,7 +58,7 @@ def console(
 ) -> None:
     """Serve a web page with the health, brokers, topics, records, groups, configs, ACLs and workers of a cluster.
 
-    Each visitor has the permissions of this command. So the page needs a token if the command has client configs or a login for the
+    Each visitor has the permissions of this command. So the page needs a token if the command has client configs or credentials for the
     registry, or if other machines can reach it. The printed address contains a random token. TAUTOLOG_CONSOLE_TOKEN sets your own.
     """
     from tautolog.client.reading.overview import OverviewReader

@@ -36,7 +36,7 @@ def observing_options(command: Callable[..., Any]) -> Callable[..., Any]:
         "--audit-log",
         metavar="FILE",
         type=option_types.Path(),
-        help="Append refused logins and requests to this file, not to the log.",
+        help="Append failures of authentication and authorization to this file, not to the log.",
     )
     @click.option(
         "--slow-request-ms", type=option_types.Milliseconds(1), help="Log each request that takes at least this time."
@@ -67,7 +67,7 @@ def observing_options(command: Callable[..., Any]) -> Callable[..., Any]:
         "--command-config",  # the name in the messages of all clients
         "console_config",
         type=option_types.Path(exists=True, dir_okay=False),
-        help="The client configs of the console, such as its login.",
+        help="The client configs of the console, such as its credentials.",
     )
     @functools.wraps(command)
     def wrapped(**options: Any) -> Any:

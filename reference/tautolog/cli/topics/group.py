@@ -39,10 +39,7 @@ def list_(*, cluster: Cluster, as_json: bool) -> None:
 @click.option("--json", "as_json", is_flag=True, help="Print one JSON document.")
 @cluster_options
 def describe(names: tuple[str, ...], *, cluster: Cluster, with_members: bool, as_json: bool) -> None:
-    """Show the committed offset, end and lag of each partition.
-
-    With --members, show the members and their partitions instead.
-    """
+    """Show the committed offset, end and lag of each partition."""
     with connect(cluster, CHANGE_MS) as link:
         documents = [groups.describe(link, name) for name in names]
     if as_json:

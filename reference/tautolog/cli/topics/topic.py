@@ -80,7 +80,7 @@ def list_(*, cluster: Cluster, internal: bool, as_json: bool) -> None:
 def describe(names: tuple[str, ...], *, cluster: Cluster, with_configs: bool, as_json: bool) -> None:
     """Show the leader, replicas and offsets of each partition.
 
-    A topic with remote storage also has the bytes on the disk of the leader, and those in the object store. With --configs, show the configs of the topic instead.
+    A topic with remote storage also has the bytes on the disk of the leader, and those in the object store.
     """
     with connect(cluster, CHANGE_MS) as link:
         documents = [topics.describe_topic(link, name) for name in names]

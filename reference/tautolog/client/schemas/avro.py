@@ -1,4 +1,8 @@
-"""Reads Avro with fastavro. Any producer chooses the bytes, so they must not be able to stop the process."""
+"""Reads Avro with fastavro. Any producer chooses the bytes, so they must not be able to stop the process.
+
+A schema is refused if it has an array of empty items, or a record with more than 200 values for each of its bytes, because a few bytes
+could then fill the memory. A value with more than 100 levels of records, arrays and maps counts as one that does not fit its schema.
+"""
 
 from __future__ import annotations
 

@@ -5,6 +5,8 @@ outlive its cause.
 
 A client gets them as the value of the broker config `tautolog.problems`, which DescribeConfigs returns only to a request that names it.
 So other clients see Kafka's answers, and a broker that does not know the name leaves it out.
+
+The value is a JSON list with `severity`, `kind`, `text`, `advice` and `partitions`. Describe on the cluster is enough to read it.
 """
 
 from __future__ import annotations

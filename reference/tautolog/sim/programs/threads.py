@@ -5,6 +5,8 @@ no fault strikes while a thread holds the lock of a library that all hosts share
 
 The threads of a process that has ended never run again. They are kept, because Python would run each `finally` when it frees them.
 `tautolog.sim.programs.stdlib` connects the standard library to this module.
+
+In a loop of `select` with timeouts below a millisecond, each wait grows up to 20 ms.
 """
 
 from __future__ import annotations

@@ -3,6 +3,9 @@
 The names of its tables and functions begin with `tautolog_` (`postgresql.sql`), so the database may also have your own tables. With
 the guarantee `inbox`, each run of a handler has a connection and a transaction of its own. The store adds the finished offsets to it,
 and checks the leases in the same statement. Transactions of one partition do not wait for each other.
+
+The commit checks the lease under a shared lock, and a new owner takes this lock alone. So a commit is either before the new owner's first
+read, or refused. The transaction begins by adding its ids, so they need no lease and no lookup of their own.
 """
 # ruff: noqa: S608  # a text with several statements takes no parameters: each value is a number, or comes from `literal`
 

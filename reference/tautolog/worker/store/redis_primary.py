@@ -2,6 +2,9 @@
 
 All keys of a store have one hash tag, so they are on one server also in a cluster. Each kind therefore gives a plain client for this
 server. The cluster client of redis-py is not used: it follows `ASK` to a node that has only a part of the keys that the scripts use.
+
+Sentinel is asked once a second, because a replaced primary accepts writes until Sentinel reaches it. If a transaction gets no response,
+the store makes sure that it cannot be executed later, and then reads whether it was.
 """
 
 from __future__ import annotations
