@@ -1,4 +1,4 @@
-"""A whole broker behind a real connection, without a socket. A test decides which bytes arrive together.
+"""A whole broker behind real connections, without a socket. A test decides which bytes arrive together.
 
 Syncs take no time. The time of day stands still, and the monotonic clock moves only while the connection waits.
 """
@@ -23,8 +23,8 @@ ADMIN = Peer(99, "/127.0.0.1", principal="User:admin")
 
 
 class _Transport(asyncio.Transport):
-    def __init__(self):
-        super().__init__({"peername": ("127.0.0.1", 4711)})
+    def __init__(self, host):
+        super().__init__({"peername": (host, 4711)})
         self.writes = []
 
     def write(self, data):
@@ -33,13 +33,14 @@ class _Transport(asyncio.Transport):
     def is_closing(self):
         return False
 
-    close = set_write_buffer_limits = pause_reading = resume_reading = lambda *_: None
+    abort = close = set_write_buffer_limits = pause_reading = resume_reading = lambda *_: None
 
 
 class PipedBroker(Stepper):
     """`runs` has the number of requests in each step of the connection, and `transport.writes` the answers."""
 
     meter = None
+    contained = 0
 
     def __init__(self, settings=None):
         disk = SimDisk()
@@ -50,6 +51,8 @@ class PipedBroker(Stepper):
             lambda: Instant(self.now_ms, WALL_MS),
         )
         self.now, self.run_length, self.say = self.instant, self.node.run_length, lambda *_: None
+        self.sharers, self.served = self.node.sharers, []
+        """`served` has the connection and the correlation id of the first request of each step, or of all that share it."""
         self.limits, self.queues = self.node.limits, Queues(self.node.kept_records)
         self.runs, self._turns, self._muted_until_ms = [], [], None
         self.step(self.node.start)
@@ -58,11 +61,24 @@ class PipedBroker(Stepper):
         async def listen():
             return Listener("PLAINTEXT", self, Limits(), itertools.count(1).__next__)
 
-        listener = asyncio.run(listen())
-        listener.loop = SimpleNamespace(call_soon=self._turns.append)
-        self.transport = _Transport()
-        self.connection = Connection(listener)
-        self.connection.connection_made(self.transport)
+        self._listener = listener = asyncio.run(listen())
+        listener.loop = listener.shared_runs.loop = SimpleNamespace(call_soon=self._turns.append)
+        self.connection, self.transport = self.connect()
+
+    def connect(self, host="127.0.0.1"):
+        """Return a new connection and its transport."""
+        connection, transport = Connection(self._listener), _Transport(host)
+        connection.connection_made(transport)
+        return connection, transport
+
+    def feed_together(self, arrivals):
+        """Let one piece of bytes arrive on each of these connections in one turn, and serve them."""
+        for connection, data in arrivals:
+            if not connection.closed:
+                connection.get_buffer(-1)[: len(data)] = data
+                connection.buffer_updated(len(data))
+        while self._turns or any(one._answers.open and not one.closed for one, _ in arrivals):
+            self._turns.pop(0)() if self._turns else self._wake()
 
     def ask(self, key, version, body):
         """Send a request as a super user, and return its answer."""
@@ -107,8 +123,14 @@ class PipedBroker(Stepper):
 
     def receive(self, _now, peer, request):
         self.runs.append(len(request.run) or 1)
+        self.served += [
+            (one.connection, one.correlation_id) for one in getattr(request.token, "requests", [request.token])
+        ]
         self.step(self.node.receive, peer, request)
         self.settle()
+
+    def contain(self, _what, error):
+        raise error
 
     def carry_out(self, effect):
         if type(effect) is Reply:
@@ -118,6 +140,6 @@ class PipedBroker(Stepper):
         elif type(effect) is Mute:
             self.connection._muted, self._muted_until_ms = True, self.now_ms + effect.milliseconds
         elif type(effect) is Disconnect:
-            self.connection.refuse("")
+            self._listener.disconnect(effect.peer, "")
         elif type(effect) is Contained:
             raise effect.error

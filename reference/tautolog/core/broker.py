@@ -9,13 +9,13 @@ If only the active controller can execute a request, the broker forwards it.
 
 from __future__ import annotations
 
-from collections.abc import Callable
+from collections.abc import Callable, Hashable
 from functools import partial
 from typing import Any, Final
 
 from tautolog.core import api
 from tautolog.core.api import _lists
-from tautolog.core.api._runs import run_length
+from tautolog.core.api._runs import may_share, run_length
 from tautolog.core.disk_state import needs_no_sync
 from tautolog.core.runtime import control
 from tautolog.core.runtime.node import CONTROLLERS, ITSELF, Disconnect, Durable, Left, Peer, Ready, Reply, Request
@@ -36,7 +36,8 @@ class Broker(Services):
         super().__init__(storage, chance, local=self._serve_itself, **options)
         self._handlers = api.for_clients()
         self._node_handlers: Callable[[], api.Table] = api.for_nodes
-        if self.config.get_str("authorizer.class.name"):
+        self._checks_permissions = bool(self.config.get_str("authorizer.class.name"))
+        if self._checks_permissions:
             from tautolog.core.permissions.guard import guarded  # noqa: PLC0415  # most brokers start without it
 
             self._handlers = guarded(self, self._handlers)
@@ -82,6 +83,12 @@ class Broker(Services):
         """Return how many Produce requests from the beginning of a run `receive` may get as one. This is not a step."""
         self.now = self.clock.read(now)
         return run_length(self, sender, message)
+
+    def sharers(self, sender: Peer, message: Request) -> Hashable:
+        """Return a value that is equal for the senders with whom a Produce request may share a run, or None. This is not a step."""
+        if not may_share(self, sender, message):
+            return None
+        return (sender.principal, sender.host) if self._checks_permissions else ()
 
     def _other(self, sender: Peer, message: Request) -> api.Handle | None:
         """Return the handler for a request of a node, or for a rare request of a client.

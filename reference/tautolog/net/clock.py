@@ -12,7 +12,8 @@ _NANOSECONDS = 1_000_000
 
 def now() -> Instant:
     """The machine's clocks at this moment, in milliseconds."""
-    return Instant(time.monotonic_ns() // _NANOSECONDS, time.time_ns() // _NANOSECONDS)
+    fields = time.monotonic_ns() // _NANOSECONDS, time.time_ns() // _NANOSECONDS
+    return tuple.__new__(Instant, fields)  # its constructor takes twice as long
 
 
 class SystemChance:

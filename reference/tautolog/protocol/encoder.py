@@ -13,6 +13,7 @@ from typing import Any, Final
 
 from tautolog.protocol.primitives import LARGEST_ANSWER, MAX_STRING, Malformed
 from tautolog.protocol.schema import Field, Message
+from tautolog.protocol.shared_parts import SHARED
 from tautolog.protocol.source import FORMATS, Fields, Source, present, tagged
 
 SEPARATE: Final = 4096
@@ -39,7 +40,7 @@ def encoder(api: str, message: Message, version: int) -> tuple[Callable[..., Any
 
 class _Encoder:
     def __init__(self, api: str, message: Message, version: int) -> None:
-        self.version = version
+        self.name, self.version = message.name, version
         self.flexible = version in message.flexible
         self.source = Source(api, "def encode(m0, out, chunks):", FAILURES, "0")
         self.source.names["SEPARATE"] = SEPARATE
@@ -123,7 +124,10 @@ class _Encoder:
             line(inner, f"for m{depth + 1} in {items}:", path)
             at = len(self.source.lines)
             self.check_size(inner + 1, path)
-            self.structure(field.fields, depth + 1, inner + 1, path)
+            if (self.name, field.type) in SHARED:
+                self.shared_structure(field, depth + 1, inner + 1, path)
+            else:
+                self.structure(field.fields, depth + 1, inner + 1, path)
             if len(self.source.lines) == at:
                 line(inner + 1, "pass", path)
         elif field.type in FORMATS and field.type != "uuid":
@@ -133,6 +137,17 @@ class _Encoder:
             self.check_size(inner + 1, path)
             self.primitive(field.type, "w", inner + 1, path, nullable=False)
             self.flush(inner + 1)
+
+    def shared_structure(self, field: Field, depth: int, indent: int, path: str) -> None:
+        """Write an element of an array that may keep its bytes (`tautolog.protocol.shared_parts`). Then it is in one chunk."""
+        line, part = self.source.line, f"m{depth}"
+        self.source.names["Shared"] = SHARED[self.name, field.type]
+        line(indent, f"is_shared = type({part}) is Shared", path)
+        line(indent, f"if is_shared and {self.version} in {part}.encoded:", path)
+        line(indent + 1, f"out += {part}.encoded[{self.version}]; continue", path)
+        line(indent, "begin = len(out)", path)
+        self.structure(field.fields, depth, indent, path)
+        line(indent, f"if is_shared: {part}.encoded[{self.version}] = bytes(out[begin:])", path)
 
     def check_size(self, indent: int, path: str) -> None:
         """Stop an answer that grows above its limit. A small request can name a large thing many times."""

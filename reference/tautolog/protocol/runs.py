@@ -1,10 +1,12 @@
-"""Decodes pipelined Produce requests as one *run*, and encodes their answers into one buffer.
+"""Decodes pipelined Produce requests as one *run*, and encodes their answers.
 
 A producer sends request after request with the same client id, `acks`, timeout and topic. Only the correlation id and the batches differ.
 So only the first request needs the whole decoder, and the batches of the others are added to its message. The answer to this message has
 a part for each batch, and is cut into the answers to the requests again.
 
 A frame that is different, incomplete or invalid ends the run. It is decoded later in the usual way, which also reports its error.
+
+The requests of different connections can be a run, too. `Shape.only_batch` reads each of them (`tautolog.net.server.shared_runs`).
 """
 
 from __future__ import annotations
@@ -33,6 +35,10 @@ MOST_BATCHES: Final = 128
 """The batches of one run. A request may name its partitions again as often, so the core refuses none of them for that."""
 MOST_BYTES: Final = 1 << 20
 """No request joins a run that would have more bytes."""
+SMALL_BYTES: Final = 64 << 10
+"""A run or a request up to this size is checked quickly, unless it is compressed."""
+BATCH_BYTES: Final = SMALL_BYTES // MOST_BATCHES
+"""Each batch counts this much more than its size, so a small run cannot have too many."""
 
 _START_OFFSET_SINCE: Final = 5
 _REMEMBERED: Final = 2048
@@ -47,7 +53,7 @@ _NUMBERS: Final = "ihqqq"
 """The index, the error, the base offset, the append time and the log start offset of a partition."""
 
 
-class _Shape(NamedTuple):
+class Shape(NamedTuple):
     """The bytes that the requests of a run share: before the correlation id, and from there to the end of the topic's name.
 
     `unpack` reads the size of a frame, these bytes with the correlation id, and the beginning of one batch. That takes `size` bytes.
@@ -58,6 +64,26 @@ class _Shape(NamedTuple):
     flexible: bool
     unpack: Callable[[Buffer, int], tuple[Any, ...]]
     size: int
+
+    def only_batch(self, frame: memoryview) -> tuple[int, PartitionProduceData] | None:
+        """Return the correlation id and the batch, if `frame` is one whole request of this shape with one batch below 16 KiB."""
+        key_and_version, shared, flexible, unpack, at = self
+        end = len(frame)
+        if end <= at + 3:
+            return None
+        size, its_key_and_version, correlation_id, its_shared, count, index, length = unpack(frame, 0)
+        if SIZE_BYTES + size != end or its_shared != shared or its_key_and_version != key_and_version:
+            return None
+        if flexible:  # as in `Run.extend`
+            if length > 0x7F:
+                length += (frame[at] << 7) - 0x80
+                at += 1
+            if frame[at - 1] > 0x7F or frame[-1] or frame[-2] or frame[-3]:
+                return None
+            count, length, end = count - 1, length - 1, end - 3
+        if count != 1 or length < 0 or at + length != end:
+            return None
+        return correlation_id, PartitionProduceData(index, frame[at:end])
 
 
 class Run:
@@ -71,7 +97,7 @@ class Run:
         self.counts = [len(self._batches)]
         self.ends = [end]
 
-    def extend(self, shape: _Shape, data: memoryview, frame_limit: int, most: int) -> None:
+    def extend(self, shape: Shape, data: memoryview, frame_limit: int, most: int) -> None:
         """Add the next frames of `data` that have this shape, until the run has `most` requests."""
         key_and_version, shared, flexible, unpack, head = shape
         batches, correlation_ids, counts, ends = self._batches, self.correlation_ids, self.counts, self.ends
@@ -129,15 +155,22 @@ def gather(
     most: int,
 ) -> Run | None:
     """Add the batches of the next requests to `body`, which is the first frame in `data`. None means that no request has joined it."""
+    shape = shape_of(version, client_id, body)
+    if shape is None:
+        return None
+    run = Run(body, correlation_id, SIZE_BYTES + int.from_bytes(data[:SIZE_BYTES]))
+    run.extend(shape, data[:MOST_BYTES], frame_limit, most)
+    return run if len(run.counts) > 1 else None
+
+
+def shape_of(version: int, client_id: str | None, body: ProduceRequest) -> Shape | None:
+    """Return what the next requests of a producer will have in common with this one, if it can begin a run."""
     if len(body.topic_data) != 1 or not body.topic_data[0].partition_data:
         return None
     topic = body.topic_data[0]
     if len(client_id or "") + len(body.transactional_id or "") + len(topic.name) > _LONGEST_NAMES:
         return None
-    shape = _shape(version, client_id, body.transactional_id, body.acks, body.timeout_ms, topic.name, topic.topic_id)
-    run = Run(body, correlation_id, SIZE_BYTES + int.from_bytes(data[:SIZE_BYTES]))
-    run.extend(shape, data[:MOST_BYTES], frame_limit, most)
-    return run if len(run.counts) > 1 else None
+    return _shape(version, client_id, body.transactional_id, body.acks, body.timeout_ms, topic.name, topic.topic_id)
 
 
 @lru_cache(_REMEMBERED)
@@ -149,14 +182,14 @@ def _shape(
     timeout_ms: int,
     name: str,
     topic_id: bytes,
-) -> _Shape:
+) -> Shape:
     """The shared bytes are those of a request without batches, up to their number."""
     empty = ProduceRequest(transactional_id, acks, timeout_ms, [TopicProduceData(name, topic_id, [])])
     frame = b"".join(encode_request(PRODUCE, version, 0, client_id, empty))
     flexible = request_codec(PRODUCE, version).flexible
     shared = frame[_CLIENT_ID_AT : -3 if flexible else -4]
     head = struct.Struct(f">i4si{len(shared)}s{'BiB' if flexible else 'iii'}")
-    return _Shape(frame[_KEY_AND_VERSION], shared, flexible, head.unpack_from, head.size)
+    return Shape(frame[_KEY_AND_VERSION], shared, flexible, head.unpack_from, head.size)
 
 
 def _batches_of(frame: memoryview) -> list[PartitionProduceData]:
@@ -182,14 +215,14 @@ def encode_answer(version: int, correlation_id: int, answer: ProduceResponse) ->
 
 def encode_answers(
     version: int, correlation_ids: list[int], counts: list[int], answer: ProduceResponse, wanted: range | None = None
-) -> bytes:
+) -> list[bytes]:
     """Return the frames that answer the `wanted` requests of a run, or all. Only the last request can have exceeded a quota."""
     (topic,) = answer.responses
     confirm = _confirmation(version, topic.name, topic.topic_id)
     parts = iter(topic.partition_responses)
     throttled = len(counts) - 1 if answer.throttle_time_ms else -1
     usual = version >= _START_OFFSET_SINCE
-    chunks: list[Buffer] = []
+    frames: list[bytes] = []
     numbered: Iterator[tuple[int, int]] = enumerate(counts)
     if wanted is not None:
         numbered = islice(numbered, wanted.start, wanted.stop)
@@ -197,7 +230,7 @@ def encode_answers(
     for number, count in numbered:
         part = next(parts)
         if count == 1 and usual and not part.error_code and number != throttled:
-            chunks.append(confirm(correlation_ids[number], part))
+            frames.append(confirm(correlation_ids[number], part))
             continue
         own = [part, *islice(parts, count - 1)]
         nodes = {node.node_id: node for node in answer.node_endpoints}
@@ -207,8 +240,8 @@ def encode_answers(
             answer.throttle_time_ms if number == throttled else 0,
             [nodes[leader] for leader in leaders if leader in nodes],
         )
-        chunks += encode_response(PRODUCE, version, correlation_ids[number], message)
-    return b"".join(chunks)
+        frames.append(b"".join(encode_response(PRODUCE, version, correlation_ids[number], message)))
+    return frames
 
 
 @lru_cache(_REMEMBERED)

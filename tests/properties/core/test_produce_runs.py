@@ -1,6 +1,6 @@
 """Any cut of the same Produce requests into runs gives the same answers and the same bytes on the disk.
 
-The requests go through a real connection. In the reference, each arrives alone.
+The requests go through real connections. In the reference, each arrives alone.
 """
 
 import random
@@ -189,3 +189,37 @@ def compare(kind, seed):
 def test_any_cut_gives_the_same_answers_and_files(kind, seed):
     lengths = Counter(length for case in range(4 * seed, 4 * seed + 4) for length in compare(kind, case))
     assert max(lengths) > 1
+
+
+def compare_connections(kind, seed):
+    """Return the lengths of the runs. The reference serves the requests one by one, in the order in which the broker has got them."""
+    rng = random.Random(f"connections {kind} {seed}")
+    configs = CONFIGS[(seed + KINDS.index(kind)) % len(CONFIGS)]
+    together, ids, _ = prepared(kind, configs)
+    alone = prepared(kind, configs)[0]
+    ends = [(together.connect(), alone.connect()) for _ in range(8)]
+    producers = [Producer(rng, kind, ids, (7 + number, 0)) for number in range(len(ends))]
+    for producer in producers:
+        producer.version, producer.topic, producer.acks = producers[0].version, "orders", -1
+    frames = {}
+    for number in range(12):
+        arrivals = []
+        for producer, ((connection, _), (twin, _)) in zip(producers, ends, strict=True):
+            frames[connection, number] = twin, producer.frame(number)
+            arrivals.append((connection, frames[connection, number][1]))
+        together.served.clear()
+        together.feed_together(rng.sample(arrivals, len(arrivals)))
+        invalid = [(one, number) for one, _ in arrivals if (one, number) not in together.served]
+        for key in together.served + invalid:
+            alone.feed_together([frames[key]])
+    assert set(alone.runs) == {1}
+    for (connection, transport), (twin, its_transport) in ends:
+        assert (b"".join(transport.writes), connection.closed) == (b"".join(its_transport.writes), twin.closed)
+    assert result(together) == result(alone)
+    return together.runs
+
+
+@pytest.mark.parametrize("seed", seeds(1, 20))
+@pytest.mark.parametrize("kind", ["plain", "idempotent", "acls", "full disk", "small segments"])
+def test_connections_that_share_a_run_get_the_same_answers_and_files(kind, seed):
+    assert max(length for case in range(3 * seed, 3 * seed + 3) for length in compare_connections(kind, case)) > 2

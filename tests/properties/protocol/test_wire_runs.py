@@ -87,4 +87,4 @@ def test_answers_are_those_of_single_requests(version, requests, throttle_ms):
     expected = [b"".join(encode_response(PRODUCE, version, *one)) for one in enumerate(singles)]
     assert [b"".join(encode_answer(version, *one)) for one in enumerate(singles)] == expected
     whole = answer([leader for leaders in requests for leader in leaders], throttle_ms)
-    assert encode_answers(version, numbers, list(map(len, requests)), whole) == b"".join(expected)
+    assert b"".join(encode_answers(version, numbers, list(map(len, requests)), whole)) == b"".join(expected)

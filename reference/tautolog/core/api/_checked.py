@@ -11,19 +11,18 @@ from tautolog.protocol.errors import ErrorCode
 from tautolog.protocol.messages._base import Buffer
 from tautolog.protocol.messages.produce import ProduceRequest
 from tautolog.protocol.records.batch import COMPRESSION_MASK, TRANSACTIONAL
+from tautolog.protocol.runs import BATCH_BYTES, SMALL_BYTES
 from tautolog.protocol.topic_partition import TopicPartition
 
 MOST_REPEATS: Final = 128
 """So many batches of a request may be for a partition that it has named before."""
-_SMALL_BYTES: Final = 64 << 10
-_BATCH_BYTES: Final = _SMALL_BYTES // MOST_REPEATS
-"""Each batch counts this much more than its size, so a small request cannot have too many repeats."""
 _CHECKSUM_SHIFT: Final = 12
 """The checksum of 4 KiB costs one unit."""
 _PAUSE_AFTER: Final = 500
 """A pause after each small batch would cost a tenth of its check."""
 _ATTRIBUTES_AT: Final = 22
 """The position of the lower byte of the attributes in the header of a batch."""
+_PRODUCER_ID: Final = slice(43, 51)
 _REPEATED: Final = InvalidBatch(
     ErrorCode.INVALID_REQUEST, "The request names its partitions too often", before_log=True
 )
@@ -36,15 +35,20 @@ def survey(body: ProduceRequest) -> tuple[bool, bool]:
         for data in topic.partition_data:
             records = data.records or b""
             length = len(records)
-            size += length + _BATCH_BYTES
+            size += length + BATCH_BYTES
             if length > _ATTRIBUTES_AT:
                 attributes |= records[_ATTRIBUTES_AT]
-    return size <= _SMALL_BYTES and not attributes & COMPRESSION_MASK, attributes & TRANSACTIONAL != 0
+    return size <= SMALL_BYTES and not attributes & COMPRESSION_MASK, attributes & TRANSACTIONAL != 0
 
 
 def is_transactional(records: Buffer | None) -> bool:
     """Whether the header of a batch says that it is transactional. Nothing else is checked."""
     return records is not None and len(records) > _ATTRIBUTES_AT and records[_ATTRIBUTES_AT] & TRANSACTIONAL != 0
+
+
+def same_producer(records: Buffer | None, other: Buffer | None) -> bool:
+    """Whether the headers of two batches name the same producer id. Nothing else is checked."""
+    return records is not None and other is not None and records[_PRODUCER_ID] == other[_PRODUCER_ID]
 
 
 def checking_all(broker: Services, body: ProduceRequest) -> Steps[list[Checked | None]]:

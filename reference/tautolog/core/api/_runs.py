@@ -1,4 +1,4 @@
-"""Decides how many pipelined Produce requests are one *run*, which the broker handles in one step.
+"""Decides which Produce requests are one *run*, which the broker handles in one step.
 
 A run looks like one request with all their batches (`tautolog.protocol.runs`). A few rules are about a request and not about a batch. A
 run ends where such a rule could give another result for it than for its single requests: at the request that exceeds a quota, before one
@@ -8,6 +8,9 @@ The requests of a run have the same version, client id, transactional id, `acks`
 1 MiB. A single request is a run of one, so there is no second path, and any division into runs gives the same answers and files
 (`tests/properties/core/test_produce_runs.py`). Permissions, the quota and the write happen once for a run; each batch has its own checks
 and its offset. A run that the ACLs refuse is one line in the audit log.
+
+In a *shared* run, each request comes from another connection, and has one batch for the same partition. The broker sees only the first
+sender. So requests share a run only if no rule can tell their senders apart (`may_share`).
 """
 
 from __future__ import annotations
@@ -17,6 +20,7 @@ from itertools import accumulate
 
 from tautolog.core.api._checked import is_transactional, survey
 from tautolog.core.api._verified import continues_transaction
+from tautolog.core.metadata.names import INTERNAL
 from tautolog.core.quotas import PRODUCED
 from tautolog.core.runtime.node import CONTROLLERS, Peer, Request
 from tautolog.core.services import Services
@@ -48,6 +52,25 @@ def run_length(broker: Services, peer: Peer, request: Request) -> int:
     if not body.acks:  # a request is appended as a whole, even after a refused batch
         length = min(length, sum(end == number for number, end in enumerate(ends, 1)))
     return max(length, 1)
+
+
+def may_share(broker: Services, peer: Peer, request: Request) -> bool:
+    """Whether a request with one topic is appended at once, and treated alike for all senders with the same permissions."""
+    body = request.body
+    assert isinstance(body, ProduceRequest)
+    # Quotas, the throttle of a tiered topic, and the closed connection after a refusal with acks=0 each concern one sender.
+    if peer.listener == CONTROLLERS or broker.image.quotas or not body.acks or body.transactional_id is not None:
+        return False
+    topic = body.topic_data[0]
+    known = broker.image.by_id.get(topic.topic_id)
+    partition = broker.replicas.partitions.get(
+        (topic.name if known is None else known.name, topic.partition_data[0].index)
+    )
+    if partition is None or partition.topic in INTERNAL or partition.log.config.remote_storage_enable:
+        return False
+    # If the run had to wait for its turn, later requests of its connections could overtake it.
+    small, transactional = survey(body)
+    return small and not transactional and peer.connection not in broker.replicas.turns.waiting
 
 
 def _of_one_partition(batches: list[PartitionProduceData]) -> int:

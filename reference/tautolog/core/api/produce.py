@@ -15,7 +15,8 @@ The max timestamp in the header of a batch is corrected. Compressed records that
 While the uploads of a tiered topic are behind, its producers are throttled. If they stand still and the disk is short, its records get
 KAFKA_STORAGE_ERROR.
 
-Pipelined requests for one topic are handled together, with one write for each partition. Their answers are the same as one by one,
+Pipelined requests for one topic, and the small requests that many connections send at the same time, are handled together, with one
+write for each partition. Their answers are the same as one by one,
 and none waits for a later request.
 """
 
@@ -30,7 +31,7 @@ from typing import Final
 
 from tautolog.common.steps import FILE, Steps, finish
 from tautolog.core.api._acks import ALL, Awaited, DelayedAnswer, refuse
-from tautolog.core.api._checked import checking_all, survey
+from tautolog.core.api._checked import checking_all, same_producer, survey
 from tautolog.core.api._verified import Confirmation, continues_transaction, copy_records, not_in_transaction, verified
 from tautolog.core.metadata.names import INTERNAL
 from tautolog.core.partition.joining import Following
@@ -184,8 +185,7 @@ class _Produce:
             elif refusal := self._refusal(topic, data, partition, unchecked=bool(checks) and checked is None):
                 appended = refusal
             else:
-                # No reason to refuse applies to this batch, so none applies to the next ones of its producer and partition.
-                following = _neighbours(waiting, index, self.request.version) if checks and waiting else ()
+                following = self._neighbours(waiting, data) if checks and waiting else ()
                 appended = self._write(partition, data, checked, following)
                 if not appended.error:
                     joined = [waiting.popleft()[0] for _ in appended.joined] if appended.joined else ()
@@ -194,6 +194,18 @@ class _Produce:
             answers.append(_answer(index, appended))
             self._remember_refusal(name, topic, data, appended.error)
         return answers
+
+    def _neighbours(self, waiting: Following, first: PartitionProduceData) -> Following:
+        """The next batches, as long as `_refusal` would let them pass, as it has let `first`."""
+        is_old = self.request.version < _ZSTD_SINCE
+        depends_on_producer = self.outside is not None or bool(self.broker.refused_batches.first)
+        for one in waiting:
+            data = one[0]
+            if data.index != first.index or (is_old and marked_zstd(data.records)):
+                return
+            if depends_on_producer and not same_producer(data.records, first.records):
+                return
+            yield one
 
     def _refusal(
         self, topic: TopicProduceData, data: PartitionProduceData, partition: Partition, *, unchecked: bool
@@ -385,14 +397,6 @@ class _Produce:
             else:  # the leader has changed between two slices, so other records may have these offsets now
                 refuse(answer, ErrorCode.NOT_LEADER_OR_FOLLOWER)
         return self._conclude(topics)
-
-
-def _neighbours(waiting: Following, index: int, version: int) -> Following:
-    """The next batches, as long as they are for this partition. A batch that this version must not have ends them, too."""
-    for one in waiting:
-        if one[0].index != index or (version < _ZSTD_SINCE and marked_zstd(one[0].records)):
-            return
-        yield one
 
 
 def _name_of(broker: Services, topic: TopicProduceData) -> tuple[str, ErrorCode]:

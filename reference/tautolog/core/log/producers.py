@@ -370,12 +370,9 @@ class ProducerStates:
 
 
 def follows(batch: Batch, earlier: Batch) -> bool:
-    """Whether `ProducerStates.check` accepts `batch` in any log that has just accepted and appended `earlier`."""
-    if batch.producer_id < 0:
-        return earlier.producer_id < 0
+    """Whether `ProducerStates.check` accepts `batch` in any log that has just accepted and appended `earlier` of the same producer."""
     return (
-        batch.producer_id == earlier.producer_id
-        and batch.producer_epoch == earlier.producer_epoch >= 0
+        batch.producer_epoch == earlier.producer_epoch >= 0
         and batch.base_sequence == earlier.base_sequence + earlier.record_count & MAX_SEQUENCE
         and not (batch.attributes ^ earlier.attributes) & TRANSACTIONAL
     )

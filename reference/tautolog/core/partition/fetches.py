@@ -17,7 +17,7 @@ from tautolog.core.log.log import Log
 from tautolog.core.metadata.publisher import Metadata
 from tautolog.core.partition import read_ahead
 from tautolog.core.partition.partition import Partition
-from tautolog.core.partition.reads import at_end, is_at_end, read_partition
+from tautolog.core.partition.reads import at_end, read_partition, with_news
 from tautolog.core.partition.replicas import Replicas
 from tautolog.core.partition.results import NO_DIVERGENCE, NO_LEADER, NO_SNAPSHOT, failed
 from tautolog.core.partition.sessions import Asked, FetchSessions, Found, Wanted
@@ -67,12 +67,13 @@ class Fetch:
         "may_use",
         "min_bytes",
         "peer",
+        "positions",
         "rack",
         "replica_id",
         "size",
+        "taken",
         "urgent",
         "version",
-        "wanted",
     )
 
     def __init__(
@@ -87,7 +88,9 @@ class Fetch:
         self.max_bytes = max_bytes
         self.replica_id = replica_id
         self.committed = committed
-        self.wanted: list[Wanted] = []
+        self.positions: dict[Partition, Wanted] = {}
+        self.taken: dict[Wanted, int] = {}
+        """The bytes that its partitions had when it began to wait."""
         self.erroneous: Found = []
         self.found: Found = []
         self.counts: list[tuple[bytes, int, int]] = []
@@ -101,6 +104,11 @@ class Fetch:
         """When it came, and when its `max_wait_ms` ends."""
         self.size = 0
         self.urgent = False
+
+    def room(self, partition: Partition) -> int:
+        """How many new bytes of a partition the answer can take."""
+        wanted = self.positions[partition]
+        return wanted.request.partition_max_bytes - self.taken.get(wanted, 0)
 
 
 class Fetches:
@@ -143,25 +151,23 @@ class Fetches:
         lacking, (came_ms, deadline_ms) = fetch.min_bytes - fetch.size, fetch.deadlines_ms
         if fetch.loading and not fetch.size:  # or a client that never waits would ask without a pause
             lacking, deadline_ms = max(lacking, 1), max(deadline_ms, came_ms + self._config.get_int(REMOTE_WAIT))
-        if fetch.urgent or lacking <= 0 or deadline_ms <= self._runtime.now.monotonic_ms or not fetch.wanted:
+        if fetch.urgent or lacking <= 0 or deadline_ms <= self._runtime.now.monotonic_ms or not fetch.positions:
             return False
         waiting = self.waiting.add(
             fetch, fetch.peer.connection, token, lacking=lacking, committed=fetch.committed, deadline_ms=deadline_ms
         )
-        for watched in fetch.loading:
-            waiting.wait_for(watched)
-        partitions = self._replicas.partitions
-        taken = {wanted: len(data.records) for wanted, data in fetch.found if data.records}
-        for wanted in fetch.wanted:
-            room = wanted.request.partition_max_bytes - (taken.get(wanted, 0) if taken else 0)
-            waiting.watch(partitions[wanted.topic or "", wanted.index], room)
-        fetch.found = []  # holds no records while it waits
+        waiting.watch(fetch.positions)
+        if fetch.loading:
+            waiting.watch(fetch.loading)
+        if fetch.found:
+            fetch.taken = {wanted: len(data.records) for wanted, data in fetch.found if data.records}
+            fetch.found = []  # holds no records while it waits
         return True
 
     def _finish(self, fetch: Fetch, _: int, token: Token) -> None:
         """Answer a fetch that waited. The client may have lost a permission in this time."""
         if fetch.may_use is not None:
-            fetch.wanted, fetch.erroneous = [], []
+            fetch.positions, fetch.erroneous = {}, []
             self._resolve(fetch)
         self._read(fetch)
         # An index has arrived, for example, and its batches come next.
@@ -171,7 +177,7 @@ class Fetches:
     def _resolve(self, fetch: Fetch) -> None:
         """Separate known partitions from unknown and forbidden ones, and find the topics of topic ids."""
         partitions = self._replicas.partitions
-        by_id = self._metadata.image.by_id
+        by_id, may_use, named_by_id = self._metadata.image.by_id, fetch.may_use, fetch.asked.by_id
         for wanted in fetch.asked.wanted.values():
             if wanted.topic is None:
                 topic = by_id.get(wanted.topic_id)
@@ -179,15 +185,18 @@ class Fetches:
                     fetch.erroneous.append((wanted, _unknown(wanted.index, ErrorCode.UNKNOWN_TOPIC_ID)))
                     continue
                 wanted.topic = topic.name
-            if fetch.may_use is not None and not fetch.may_use(wanted.topic):
+            if may_use is not None and not may_use(wanted.topic):
                 fetch.erroneous.append((wanted, _unknown(wanted.index, ErrorCode.TOPIC_AUTHORIZATION_FAILED)))
-            elif (wanted.topic, wanted.index) in partitions:
-                fetch.wanted.append(wanted)
-            else:
+            elif (partition := partitions.get((wanted.topic, wanted.index))) is None:
                 missing = self._replicas.missing(wanted.topic, wanted.index)
                 elsewhere = missing is ErrorCode.NOT_LEADER_OR_FOLLOWER
                 fetch.urgent = fetch.urgent or elsewhere
                 fetch.erroneous.append((wanted, (failed if elsewhere else _unknown)(wanted.index, missing)))
+            elif named_by_id and partition.topic_id != wanted.topic_id:  # a session has outlived its topic
+                fetch.urgent = True
+                fetch.erroneous.append((wanted, failed(wanted.index, ErrorCode.INCONSISTENT_TOPIC_ID)))
+            else:
+                fetch.positions[partition] = wanted
 
     def _read(self, fetch: Fetch) -> None:
         """Read each partition in order, within the limits. Only the first batch may be larger than the limits.
@@ -199,20 +208,14 @@ class Fetches:
         size = unused = 0
         at_least_one = True
         found = fetch.found = []
-        fetch.counts.clear()
-        fetch.follow_ups.clear()
-        fetch.loading.clear()
+        fetch.counts, fetch.follow_ups, fetch.loading = [], [], []
         plain = fetch.replica_id < 0 and not fetch.rack
         turns: RemoteTurns | None = None
-        for wanted in fetch.wanted:
+        for wanted in with_news(fetch.positions) if plain else fetch.positions.values():
             request = wanted.request
             partition = partitions.get((wanted.topic or "", wanted.index))
-            if partition is None:
+            if partition is None or partition not in fetch.positions:  # it was closed while the fetch waited
                 data = failed(wanted.index, self._replicas.missing(wanted.topic or "", wanted.index))
-            elif fetch.asked.by_id and partition.topic_id != wanted.topic_id:
-                data = failed(wanted.index, ErrorCode.INCONSISTENT_TOPIC_ID)
-            elif plain and is_at_end(partition, request):
-                continue
             else:
                 limit = min(request.partition_max_bytes, left)
                 reader = self._preferred(partition, request.fetch_offset, fetch.rack) if fetch.rack else NO_REPLICA
@@ -248,7 +251,7 @@ class Fetches:
 
     def _turns(self, fetch: Fetch) -> RemoteTurns:
         positions = []
-        for wanted in fetch.wanted:
+        for wanted in fetch.positions.values():
             partition = self._replicas.partitions.get((wanted.topic or "", wanted.index))
             if partition is not None and wanted.request.fetch_offset < partition.log.start_offset:
                 positions.append((partition, wanted.request.fetch_offset))
@@ -271,17 +274,14 @@ class Fetches:
 
     def _with_idle(self, fetch: Fetch) -> Found:
         """Return the results of `_read` and those of the other partitions, unless the session has already told their offsets."""
-        partitions, results = self._replicas.partitions, dict(fetch.found)
-        found: Found = []
-        for wanted in fetch.wanted:
-            if wanted in results:
-                found.append((wanted, results[wanted]))
-                continue
-            partition = partitions[wanted.topic or "", wanted.index]
-            log = partition.log
-            if wanted.high_watermark != log.high_watermark or wanted.log_start_offset != partition.log_start_offset:
-                found.append((wanted, at_end(partition, committed=fetch.committed)))
-        return found
+        results, committed = dict(fetch.found), fetch.committed
+        return [
+            (wanted, results[wanted] if wanted in results else at_end(partition, committed=committed))
+            for partition, wanted in fetch.positions.items()
+            if wanted.high_watermark != partition.log.high_watermark
+            or wanted in results
+            or wanted.log_start_offset != partition.log_start_offset
+        ]
 
     def _preferred(self, partition: Partition, offset: int, rack: str) -> int:
         """Return the replica in the consumer's rack, or `NO_REPLICA` if the consumer reads from this broker (KIP-392)."""
@@ -299,7 +299,7 @@ class Fetches:
         return max((node for node, end in ends.items() if end >= offset), key=ends.__getitem__, default=NO_REPLICA)
 
     def _answer(self, fetch: Fetch) -> FetchResponse:
-        found = fetch.found if len(fetch.found) == len(fetch.wanted) else self._with_idle(fetch)
+        found = fetch.found if len(fetch.found) == len(fetch.positions) else self._with_idle(fetch)
         response = fetch.asked.answer(found + fetch.erroneous, self._runtime.now.monotonic_ms)
         if fetch.follow_ups and 2 * fetch.size <= fetch.max_bytes:  # else the next answer may have other partitions
             for follow_up in fetch.follow_ups:

@@ -97,6 +97,7 @@ class Partition:
         "_storage_failing",
         "_unannounced",
         "_uncommitted",
+        "at_end",
         "cutting",
         "deletions",
         "doubts",
@@ -153,6 +154,8 @@ class Partition:
         self.replicas: list[int] = []
         self.isr: list[int] = []
         self.waiting: dict[WaitingConsumer, None] = {}
+        self.at_end: list[PartitionData | None] = [None, None]
+        """The last answer without records, for each isolation level (`reads.at_end`)."""
         self.report = report
         self._storage_failing = False
         self._unannounced = 0
@@ -194,7 +197,7 @@ class Partition:
             return
         if new_epoch:
             self.log.epochs.assign(self.leader_epoch, self.log.end_offset)
-            self.in_sync = None
+            self.in_sync, self.at_end = None, [None, None]  # the log may have other records at the same offsets now
         if self.in_sync is not None:
             self.in_sync.update(self.replicas, self.isr)
         elif len(self.replicas) > 1:
@@ -547,7 +550,7 @@ class Partition:
         batch.position = 0  # an earlier call may have tried to join it
         batches = [batch]
         if following:
-            data = join(data, batches, following)
+            data = join(data, batches, following, log.producers)
         if data.readonly:
             data = memoryview(bytearray(data))
         append_time = now.wall_ms if log.config.message_timestamp_type == "LogAppendTime" else -1

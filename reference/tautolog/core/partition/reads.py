@@ -10,6 +10,7 @@ from typing import Final
 from tautolog.core.log.integrity import DamagedData
 from tautolog.core.partition.partition import Partition
 from tautolog.core.partition.results import NO_DIVERGENCE, NO_LEADER, NO_SNAPSHOT, failed
+from tautolog.core.partition.sessions import Wanted
 from tautolog.core.partition.waiting import Watched
 from tautolog.core.remote.cache import NotLoaded, Unreadable
 from tautolog.core.remote.reading import Read, RemoteReads
@@ -19,28 +20,38 @@ from tautolog.protocol.errors import ErrorCode
 from tautolog.protocol.messages._base import Buffer
 from tautolog.protocol.messages.fetch import AbortedTransaction, EpochEndOffset, FetchPartition, PartitionData
 from tautolog.protocol.records.batch import HEADER_SIZE, parse
+from tautolog.protocol.shared_parts import SharedPartitionData
 
 MOST_LOADING: Final = 32
 """The partitions of one fetch that wait for the store. The others come later, because each arrival lets the fetch read all again."""
 
 
-def is_at_end(partition: Partition, wanted: FetchPartition) -> bool:
-    """Whether `read_partition` would surely give a consumer neither records nor an error. Most partitions of a fetch are like this."""
-    return (
-        wanted.fetch_offset == partition.log.high_watermark
-        and partition.leader == partition.node_id
-        and wanted.last_fetched_epoch < 0
-        and (wanted.current_leader_epoch == partition.leader_epoch or wanted.current_leader_epoch < 0)
-    )
+def with_news(positions: dict[Partition, Wanted]) -> list[Wanted]:
+    """Leave out the partitions in which `read_partition` would surely give a consumer neither records nor an error. Most are like this."""
+    return [
+        wanted
+        for partition, wanted in positions.items()
+        if (request := wanted.request).fetch_offset != partition.log.high_watermark
+        or partition.leader != partition.node_id
+        or request.last_fetched_epoch >= 0
+        or (request.current_leader_epoch != partition.leader_epoch and request.current_leader_epoch >= 0)
+    ]
 
 
 def at_end(partition: Partition, *, committed: bool) -> PartitionData:
-    """Return the result of `read_partition` if `is_at_end`."""
-    log = partition.log
-    offsets = log.high_watermark, partition.last_stable_offset, partition.log_start_offset
-    return PartitionData(
-        partition.index, 0, *offsets, NO_DIVERGENCE, NO_LEADER, NO_SNAPSHOT, [] if committed else None, -1, b""
-    )
+    """Return the result of `read_partition` for a partition without news. All consumers get the same one until an offset changes."""
+    log, data = partition.log, partition.at_end[committed]
+    # A last stable offset that has reached the high watermark cannot change before it.
+    if (
+        data is None
+        or not data.last_stable_offset == data.high_watermark == log.high_watermark
+        or data.log_start_offset != partition.log_start_offset
+    ):
+        offsets = log.high_watermark, partition.last_stable_offset, partition.log_start_offset
+        data = partition.at_end[committed] = SharedPartitionData(
+            partition.index, 0, *offsets, NO_DIVERGENCE, NO_LEADER, NO_SNAPSHOT, [] if committed else None, -1, b""
+        )
+    return data
 
 
 def read_partition(

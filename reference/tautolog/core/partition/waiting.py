@@ -2,7 +2,7 @@
 
 from __future__ import annotations
 
-from collections.abc import Callable
+from collections.abc import Callable, Collection
 from typing import Generic, Protocol, TypeVar
 
 from tautolog.core.partition.partition import Partition, WaitingConsumer
@@ -10,7 +10,15 @@ from tautolog.core.runtime.node import Token
 from tautolog.core.runtime.runtime import Runtime
 from tautolog.core.runtime.timers import Timer
 
-F = TypeVar("F")
+
+class Limited(Protocol):
+    """A request with a limit for each partition."""
+
+    def room(self, partition: Partition, /) -> int:
+        """How many new bytes of a partition count for its minimum."""
+
+
+F = TypeVar("F", bound=Limited)
 
 
 class Watched(Protocol):
@@ -20,12 +28,12 @@ class Watched(Protocol):
 
 
 class WaitingFetch(Generic[F]):
-    """A fetch that waits: how many bytes are missing, and how many of them each partition can add.
+    """A fetch that waits: how many bytes are missing, and how many each partition has added.
 
     `committed` means the isolation level `read_committed`.
     """
 
-    __slots__ = ("_fetches", "_lacking", "_room", "_watched", "committed", "connection", "fetch", "timer", "token")
+    __slots__ = ("_arrived", "_fetches", "_lacking", "_watched", "committed", "connection", "fetch", "timer", "token")
 
     def __init__(
         self, fetches: WaitingFetches[F], fetch: F, connection: int, token: Token, lacking: int, *, committed: bool
@@ -37,24 +45,20 @@ class WaitingFetch(Generic[F]):
         self.timer: Timer | None = None
         self._fetches = fetches
         self._lacking = lacking
-        self._room: dict[Partition, int] = {}
+        self._arrived: dict[Partition, int] = {}
         self._watched: list[Watched] = []
 
-    def watch(self, partition: Partition, room: int) -> None:
-        """Wait for new records in a partition. At most `room` bytes of it count."""
-        self._room[partition] = room
-        self._watched.append(partition)
-        partition.waiting[self] = None
-
-    def wait_for(self, watched: Watched) -> None:
-        """Let `watched` complete this fetch."""
-        self._watched.append(watched)
-        watched.waiting[self] = None
+    def watch(self, all_watched: Collection[Watched]) -> None:
+        """Let each of them complete this fetch."""
+        self._watched += all_watched
+        for watched in all_watched:
+            watched.waiting[self] = None
 
     def arrived(self, partition: Partition, size: int) -> None:
         """`size` more bytes of a partition can be read."""
-        counted = max(0, min(size, self._room[partition]))
-        self._room[partition] -= counted
+        before = self._arrived.get(partition, 0)
+        counted = max(0, min(size, self.fetch.room(partition) - before))
+        self._arrived[partition] = before + counted
         self._lacking -= counted
         if self._lacking <= 0:
             self.complete()

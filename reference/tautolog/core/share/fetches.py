@@ -16,6 +16,7 @@ import attrs
 from tautolog.core.configs.broker import BrokerConfig
 from tautolog.core.metadata import features
 from tautolog.core.metadata.publisher import Changes, Metadata
+from tautolog.core.partition.partition import Partition
 from tautolog.core.partition.reads import read_partition
 from tautolog.core.partition.waiting import WaitingFetches, Watched
 from tautolog.core.quotas import CONSUMED, Quotas
@@ -59,6 +60,10 @@ class ShareFetch:
     data: dict[TopicIdPartition, fetching.PartitionData] = attrs.field(factory=dict)
     loading: list[Watched] = attrs.field(factory=list)
     """The reads from the object store that this fetch needs."""
+
+    def room(self, _partition: Partition, /) -> int:
+        """How many new bytes of a partition the answer can take."""
+        return self.request.max_bytes
 
 
 class ShareFetches:
@@ -224,12 +229,11 @@ class ShareFetches:
             committed=fetch.committed,
             deadline_ms=fetch.deadline_ms,
         )
-        for watched in fetch.loading:
-            waiting.wait_for(watched)
+        waiting.watch(fetch.loading)
         for shared in found:
-            waiting.wait_for(shared)
+            waiting.watch([shared])
             if shared.in_flight is not None and shared.in_flight.next_offset() is not None:
-                waiting.watch(shared.partition, body.max_bytes)
+                waiting.watch([shared.partition])
 
     def _acquire(self, fetch: ShareFetch, found: list[SharePartition]) -> None:
         """Read and acquire records, within the limits of the request."""

@@ -21,7 +21,7 @@ import logging
 import math
 import random
 from bisect import bisect_left
-from collections.abc import Callable
+from collections.abc import Callable, Iterable
 from time import perf_counter
 from typing import Final
 
@@ -112,12 +112,23 @@ class Meter:
         began = perf_counter()
         self._receive(now, peer, request)
         local = perf_counter() - began
+        weight = sample.take(request.key, began) if request.key <= FETCH and self._slow_s == math.inf else 1
+        self._count(peer, request, size, weight, began, local)
+
+    def receive_shared(self, now: Instant, peer: Peer, run: Request, parts: Iterable[tuple[Peer, Request]]) -> None:
+        """Pass on a run of several connections. Each of its `parts` counts for its own client."""
+        began = perf_counter()
+        self._receive(now, peer, run)
+        local = perf_counter() - began
+        for sender, request in parts:
+            self._count(sender, request, request.size, 1, began, local)
+
+    def _count(self, peer: Peer, request: Request, size: int, weight: int, began: float, local: float) -> None:
         if peer.listener == CONTROLLERS:
             times, client = self._of_nodes[request.key], self._nodes
         else:
             times = self._of_clients[request.key]
             client = self.clients.get(request.client_id) or self._client(request.client_id or "")
-        weight = sample.take(request.key, began) if request.key <= FETCH and self._slow_s == math.inf else 1
         requests = weight * (len(request.run) or 1)
         client.requests += requests
         client.bytes_in += weight * size

@@ -108,6 +108,10 @@ class SaslConnection(SecureConnection):
         self._waiting = self._expiry = self._exchange = None
         super().connection_lost(exc)
 
+    def _share(self) -> bool:
+        is_valid = self._expires_ms is None or self._listener.now().monotonic_ms < self._expires_ms
+        return self._deadline_ms is None and is_valid and super()._share()
+
     def _request(self, now: Instant, frame: memoryview) -> int:
         key = int.from_bytes(frame[:2])
         if self._deadline_ms is not None:

@@ -81,12 +81,17 @@ class OpenRequest:
             self.connection.refuse("")
             return
         try:
-            self.answer_bytes = [] if message is None else self.encode(message)
+            chunks = [] if message is None else self.encode(message)
         except ProtocolError as error:
             self.connection.refuse(str(error))
             return
+        self.send(chunks)
+
+    def send(self, chunks: list[Buffer]) -> None:
+        """Send an answer that is encoded."""
+        self.answer_bytes = chunks
         if self.timing is not None:
-            self.timing.answer(sum(map(len, self.answer_bytes)))
+            self.timing.answer(sum(map(len, chunks)))
         self.connection.answered()
 
     def abandon(self) -> None:
@@ -137,7 +142,8 @@ class OpenRun(OpenRequest):
     def answer_first(self, count: int, message: ProduceResponse) -> None:
         """Send the answers to the first `count` requests, as far as they were not sent before. The others still wait."""
         first = OpenRequest(self.connection, PRODUCE, self.version, self._correlation_ids[self._answered])
-        data = encode_answers(self.version, self._correlation_ids, self._counts, message, range(self._answered, count))
+        wanted = range(self._answered, count)
+        data = b"".join(encode_answers(self.version, self._correlation_ids, self._counts, message, wanted))
         first.decided, first.answer_bytes, self._answered = True, [data], count
         if self.timing is not None:
             self.timing.client.bytes_out += self.timing.weight * len(data)
@@ -146,7 +152,7 @@ class OpenRun(OpenRequest):
     def encode(self, message: Any) -> list[Buffer]:
         """Encode the answers to all of them that have none yet."""
         wanted = range(self._answered, len(self._counts)) if self._answered else None
-        return [encode_answers(self.version, self._correlation_ids, self._counts, message, wanted)]
+        return [b"".join(encode_answers(self.version, self._correlation_ids, self._counts, message, wanted))]
 
 
 class Answers:

@@ -12,7 +12,8 @@ Back-pressure limits the memory for one peer:
 
 While a request waits, little more is read, so TCP slows the peer down.
 
-Produce requests that have arrived together go to the node as one run (`tautolog.protocol.runs`).
+Produce requests that have arrived together go to the node as one run (`tautolog.protocol.runs`). A single one may join those of other
+connections (`tautolog.net.server.shared_runs`).
 
 The node gets views of the receive buffer. They are writable, and valid until the call returns.
 """
@@ -33,6 +34,7 @@ from tautolog.net.monitor.meter import Sample
 from tautolog.net.server.answers import FETCHES, Answers, OpenRequest, OpenRun, Throttled, UnknownVersion
 from tautolog.net.server.listener import LINGER_MS, Listener
 from tautolog.net.server.receiving import ReceiveBuffer
+from tautolog.net.server.shared_runs import Sender
 from tautolog.protocol import runs
 from tautolog.protocol.codec import decode_request
 from tautolog.protocol.errors import ErrorCode, ProtocolError
@@ -78,6 +80,8 @@ class Connection(asyncio.BufferedProtocol):
         "_reading",
         "_run_limit",
         "_sample",
+        "_sender",
+        "_shared_runs",
         "_state",
         "_transport",
         "_turn_due",
@@ -102,6 +106,8 @@ class Connection(asyncio.BufferedProtocol):
         self._reading = True
         self._run_limit = runs.MOST_BATCHES
         self._sample = Sample()
+        self._shared_runs = listener.shared_runs
+        self._sender: Sender | None = None
         self._muted: asyncio.TimerHandle | None = None
         self._turn_due = False
         self._queues = listener.queues
@@ -147,12 +153,14 @@ class Connection(asyncio.BufferedProtocol):
         """Serve the requests in the buffer after `nbytes` have arrived."""
         if self._state is State.OPEN:
             self._buffer.end += nbytes
-            self._take_turn()
+            if not (self._shared_runs.collecting and self._share()):
+                self._take_turn()
         elif self._state is State.STOPPING and self._acks == 0 and nbytes > HEADER_SIZE:  # the end of TLS is shorter
             self._listener.cut_off.add(self.peer.connection)
 
     def eof_received(self) -> bool:
         """The peer has closed its side. Return whether the connection stays open for requests that it has sent before."""
+        self._serve_shared()
         self._ended = True
         return self._state is State.OPEN and self._buffer.begin < self._buffer.end and self._has_more_to_serve()
 
@@ -343,7 +351,16 @@ class Connection(asyncio.BufferedProtocol):
         if self._unsynced and not self._answers.open:
             self._unsynced = 0
             self._count_unsent(self._unsent)
-        self.continue_soon()
+        if self._turn_due:
+            return
+        is_idle = (
+            self._buffer.begin == self._buffer.end and not self._answers.open and self._reading and not self._ended
+        )
+        if is_idle and self._state is State.OPEN and not self._transport.is_closing():  # a turn would only send it
+            self.last_ms = self._listener.now().monotonic_ms
+            self._send()
+        else:
+            self.continue_soon()
 
     def decided(self, record_bytes: int) -> None:
         """The node has created an answer with so many bytes of records, which waits for a sync."""
@@ -397,6 +414,7 @@ class Connection(asyncio.BufferedProtocol):
     def _take_turn(self) -> None:
         """Serve requests, send answers, and decide whether to read more."""
         self._turn_due = True  # events during this turn need no other turn
+        self._serve_shared()
         served = self._serve()
         self._turn_due = False
         self._send()
@@ -440,6 +458,32 @@ class Connection(asyncio.BufferedProtocol):
         """A turn counts as activity, so a connection that already reads gets none. Its peer may have stalled."""
         if not self._reading:
             self.continue_soon()
+
+    def _share(self) -> bool:
+        """Give the received bytes to a shared run, if they are one request that need not wait."""
+        buffer, answers = self._buffer, self._answers
+        if self._sender is None or answers.open or self._turn_due or self._ended:
+            return False
+        if self._muted is not None or self.blocked_ms is not None:
+            return False
+        if not self._shared_runs.take(self._sender, buffer.data[buffer.begin : buffer.end], answers.open):
+            return False
+        buffer.begin = buffer.end
+        buffer.settle()
+        return True
+
+    def _serve_shared(self) -> None:
+        """Neither the next request nor the end of the connection may overtake a request that `_share` has given away."""
+        if self._sender is not None and self._sender.waits:
+            self._shared_runs.serve()
+
+    def serve_alone(self, frame: memoryview) -> None:
+        """The request that `_share` has given away cannot be a part of its run."""
+        self._sender = None
+        if self._state is not State.CLOSED:
+            self._answers.open.pop()
+            self._buffer.served = self._buffer.end  # the frame is not in the buffer, so no other one can join it
+            self._request(self._listener.now(), frame)
 
     def _serve(self) -> int:
         """Serve complete frames until one has to wait, and return their number."""
@@ -507,6 +551,8 @@ class Connection(asyncio.BufferedProtocol):
             if acks != self._acks:
                 self._acks = acks
                 self._listener.acks_seen.add(acks)
+            if self._shared_runs.meets_others(self, now):
+                self._sender = self._shared_runs.sender(self, message)
             if buffer.served < buffer.end and kind is OpenRequest:
                 size += self._gather(now, message)
         self._answers.open.append(message.token)

@@ -14,7 +14,7 @@ from __future__ import annotations
 import asyncio
 import traceback
 from collections import deque
-from collections.abc import Callable
+from collections.abc import Callable, Hashable
 from enum import StrEnum
 from typing import Any, Protocol
 
@@ -137,6 +137,8 @@ class Driver:
         """If there is a meter, the connections pass their requests to it, and it calls `receive`."""
         self.run_length: Callable[[Instant, Peer, Request], int] | None = getattr(node, "run_length", None)
         """`Broker.run_length`. A node without it gets each Produce request alone."""
+        self.sharers: Callable[[Peer, Request], Hashable] = getattr(node, "sharers", lambda _peer, _request: None)
+        """`Broker.sharers`."""
         self.unreplicated: Callable[[], Callable[[], int]] = getattr(node, "unreplicated", lambda: lambda: 0)
         """`Broker.unreplicated`."""
         self.limits: NodeLimits = getattr(node, "limits", SHIPPED)

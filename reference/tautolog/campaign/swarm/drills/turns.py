@@ -22,6 +22,7 @@ from tautolog.campaign.swarm.drills.parts.rates import QuotaDrill, drill_connect
 from tautolog.campaign.swarm.drills.parts.slots import SlotDrill
 from tautolog.campaign.swarm.drills.servers.hand_over import HandOverDrill
 from tautolog.campaign.swarm.drills.servers.pipelines import drill_pipelines
+from tautolog.campaign.swarm.drills.servers.shared_runs import drill_shared_runs
 from tautolog.core.runtime.limits import SHIPPED, NodeLimits
 from tautolog.sim.choices import Stream
 
@@ -74,6 +75,7 @@ FEATURE_DRILLS: Final[Mapping[str, FeatureDrill]] = {
     "delays": _of_worker("delays", "DelayDrill.drill"),
     "routes": _of_worker("routes", "RouteDrill.drill", every=3),
     "outbox": _of_worker("outbox", "OutboxDrill.drill"),
+    "shared runs": FeatureDrill(drill_shared_runs),
 }
 
 

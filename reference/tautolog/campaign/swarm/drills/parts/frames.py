@@ -169,7 +169,7 @@ def _answers(stream: Stream, header: _Header) -> None:
     first = stream.below(len(each))
     for wanted in (None, range(first, stream.between(first + 1, len(each)))):
         expected = b"".join(frames if wanted is None else frames[wanted.start : wanted.stop])
-        found = runs.encode_answers(version, numbers, counts, whole, wanted)
+        found = b"".join(runs.encode_answers(version, numbers, counts, whole, wanted))
         expect(
             f"the answer to the requests {wanted or 'of a run'} in version {version}", found, expected, Guarantee.RUNS
         )

@@ -1,0 +1,37 @@
+"""Parts of responses that many clients get, and that are encoded only once for each version.
+
+Nobody may change such a part, because the encoder would still write its first bytes.
+"""
+
+from __future__ import annotations
+
+from typing import Any, Final
+
+from tautolog.protocol.messages._base import Message
+from tautolog.protocol.messages.fetch import PartitionData
+
+
+class SharedPartitionData(PartitionData):
+    """The answer for a partition without records. It equals a `PartitionData` with the same fields."""
+
+    __slots__ = ("encoded",)
+
+    def __init__(self, *fields: Any) -> None:
+        super().__init__(*fields)
+        self.encoded: dict[int, bytes] = {}
+
+    def plain(self) -> PartitionData:
+        """Return a copy that may be changed."""
+        return PartitionData(*[getattr(self, name) for name in PartitionData.__slots__])
+
+    def __eq__(self, other: object) -> bool:
+        return self.plain() == other
+
+    __hash__ = None
+
+    def __repr__(self) -> str:
+        return repr(self.plain())
+
+
+SHARED: Final[dict[tuple[str, str], type[Message]]] = {("FetchResponse", "PartitionData"): SharedPartitionData}
+"""The classes of this module, by the message and the structure that each can stand for."""
