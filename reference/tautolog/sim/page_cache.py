@@ -40,7 +40,7 @@ class PageCache:
         """Return how many of the wanted bytes a read without waiting gets, or raise its `OSError`."""
         if not self.has_nowait:
             raise OSError(errno.EOPNOTSUPP, os.strerror(errno.EOPNOTSUPP))
-        if self.chance.below(100) >= self.cold_percent:
+        if self.chance.below(100) < 100 - self.cold_percent:
             return length
         kind = self.chance.below(4)
         if kind < 2:

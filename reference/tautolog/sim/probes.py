@@ -73,6 +73,7 @@ from tautolog.core.remote.port import ObjectStore
 from tautolog.core.remote.restarting import Restarts
 from tautolog.core.remote.tiering import Tiering
 from tautolog.core.repair.repairs import Repairs
+from tautolog.core.runtime.disk_reads import DiskReads
 from tautolog.core.runtime.runtime import Runtime
 from tautolog.core.runtime.slices import Slices
 from tautolog.core.services import Services
@@ -123,6 +124,7 @@ reached_of = Field(Runtime, lambda it: it.reached)
 open_calls_of = Field(Runtime, lambda it: it._calls)
 SLICES_START = Probe(Slices, Slices.start)
 SLICES_HAS_BUDGET = Probe(Slices, Slices._has_budget)
+pending_reads_of = Field(DiskReads, lambda it: it._pending)
 budget_of = Field(Slices, lambda it: it._left)
 was_ready_of = Field(Lifecycle, lambda it: it._ready)
 kept_data_of = Field(Lifecycle, lambda it: it._kept_data)

@@ -5,7 +5,8 @@ until `max_wait_ms` have passed. Then all partitions are read again. A fetch wit
 immediately. Its fetch session stays when its connection ends, until it is evicted.
 
 Records from the object store end the wait when they arrive, as in Kafka. A fetch that has no other records waits for them for at least
-`remote.fetch.max.wait.ms`. It never delays local records: the next fetch gets the remote ones.
+`remote.fetch.max.wait.ms`. It never delays local records: the next fetch gets the remote ones. The same holds for
+records that are not in the page cache, with `DISK_WAIT_MS`.
 """
 
 from __future__ import annotations
@@ -17,7 +18,7 @@ from tautolog.core.log.log import Log
 from tautolog.core.metadata.publisher import Metadata
 from tautolog.core.partition import read_ahead
 from tautolog.core.partition.partition import Partition
-from tautolog.core.partition.reads import at_end, read_partition, with_news
+from tautolog.core.partition.reads import at_end, from_disk, read_partition, with_news
 from tautolog.core.partition.replicas import Replicas
 from tautolog.core.partition.results import NO_DIVERGENCE, NO_LEADER, NO_SNAPSHOT, failed
 from tautolog.core.partition.sessions import Asked, FetchSessions, Found, Wanted
@@ -43,6 +44,8 @@ NO_REPLICA: Final = -1
 LARGEST_ANSWER: Final = 64 << 20
 """The records in one answer, whatever `fetch.max.bytes` allows. Only a single batch may be larger."""
 REMOTE_WAIT: Final = "remote.fetch.max.wait.ms"
+DISK_WAIT_MS: Final = 5000
+"""Kafka answers only after its disk, so a client may take an answer without records for the end of the log."""
 _FOLLOWERS_SINCE: Final = 11
 _NAMES_LEADER: Final = (ErrorCode.NOT_LEADER_OR_FOLLOWER, ErrorCode.FENCED_LEADER_EPOCH)
 
@@ -98,7 +101,7 @@ class Fetch:
         self.follow_ups: list[tuple[Log, int, int, int]] = []
         """The reads that the next fetch of this consumer will probably ask for."""
         self.loading: list[Watched] = []
-        """The reads from the object store that this fetch needs."""
+        """The reads from the object store and the disk that this fetch needs."""
         self.min_bytes = 0
         self.deadlines_ms = 0, 0
         """When it came, and when its `max_wait_ms` ends."""
@@ -151,6 +154,8 @@ class Fetches:
         lacking, (came_ms, deadline_ms) = fetch.min_bytes - fetch.size, fetch.deadlines_ms
         if fetch.loading and not fetch.size:  # or a client that never waits would ask without a pause
             lacking, deadline_ms = max(lacking, 1), max(deadline_ms, came_ms + self._config.get_int(REMOTE_WAIT))
+            if from_disk(fetch.loading):
+                lacking, deadline_ms = 1, max(deadline_ms, came_ms + DISK_WAIT_MS)
         if fetch.urgent or lacking <= 0 or deadline_ms <= self._runtime.now.monotonic_ms or not fetch.positions:
             return False
         waiting = self.waiting.add(

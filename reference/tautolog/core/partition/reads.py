@@ -1,6 +1,7 @@
 """Answers one partition of a consumer's fetch: checks the position, and reads the committed records after it.
 
-Records below the local log come from the object store. Until they have arrived, the answer has no records, and the caller may wait.
+Records below the local log come from the object store, and those that are not in the page cache from a thread. Until they have arrived,
+the answer has no records, and the caller may wait.
 """
 
 from __future__ import annotations
@@ -15,7 +16,8 @@ from tautolog.core.partition.waiting import Watched
 from tautolog.core.remote.cache import NotLoaded, Unreadable
 from tautolog.core.remote.reading import Read, RemoteReads
 from tautolog.core.remote.turns import RemoteTurns
-from tautolog.core.runtime.ports import StorageError
+from tautolog.core.runtime.disk_reads import PendingRead
+from tautolog.core.runtime.ports import NotCached, StorageError
 from tautolog.protocol.errors import ErrorCode
 from tautolog.protocol.messages._base import Buffer
 from tautolog.protocol.messages.fetch import AbortedTransaction, EpochEndOffset, FetchPartition, PartitionData
@@ -23,7 +25,7 @@ from tautolog.protocol.records.batch import HEADER_SIZE, parse
 from tautolog.protocol.shared_parts import SharedPartitionData
 
 MOST_LOADING: Final = 32
-"""The partitions of one fetch that wait for the store. The others come later, because each arrival lets the fetch read all again."""
+"""The partitions of one fetch that wait for the store, and as many for the disk. The others come later, because each arrival lets the fetch read all again."""
 
 
 def with_news(positions: dict[Partition, Wanted]) -> list[Wanted]:
@@ -70,7 +72,7 @@ def read_partition(
 
     With `at_least_one`, the first batch may be larger. `committed` means the isolation level read_committed. A
     `replica_id` of 0 or more is a follower. With `from_follower`, a consumer may read here although another
-    broker is the leader (KIP-392). If the records must come from `remote` first, `loading` gets what to wait for.
+    broker is the leader (KIP-392). If the records must come from `remote` or the disk first, `loading` gets what to wait for.
     """
     log = partition.log
     offset, start_offset = wanted.fetch_offset, partition.log_start_offset
@@ -99,16 +101,19 @@ def read_partition(
     old: Read | None = None
     end = stable if committed else high_watermark
     has_room = (at_least_one or max_bytes >= HEADER_SIZE) and (
-        len(loading) < MOST_LOADING or offset >= log.start_offset
+        offset >= log.start_offset or len(loading) - from_disk(loading) < MOST_LOADING
     )
     if offset < end and diverging is NO_DIVERGENCE and has_room:
         try:
             if offset < log.start_offset:
                 old = remote.read(partition, offset, max_bytes, end, at_least_one=at_least_one)
             if old is None:
-                records = log.read(max(offset, log.start_offset), max_bytes, end, at_least_one=at_least_one)
+                records = log.read_cached(max(offset, log.start_offset), max_bytes, end, at_least_one=at_least_one)
         except NotLoaded as missing:
             loading.append(missing.entry)
+        except NotCached as missing:
+            if from_disk(loading) < MOST_LOADING:
+                loading.append(log.disk_reads.begin(missing))
         except (DamagedData, Unreadable):  # both are reported once, and clients try again
             return failed(partition.index, ErrorCode.KAFKA_STORAGE_ERROR)
         except StorageError as failure:
@@ -136,6 +141,11 @@ def read_partition(
         -1,
         records,
     )
+
+
+def from_disk(loading: list[Watched]) -> int:
+    """Return how many of the reads that a fetch needs are those of the local disk."""
+    return sum(type(read) is PendingRead for read in loading)
 
 
 def _may_serve(partition: Partition, offset: int) -> bool:

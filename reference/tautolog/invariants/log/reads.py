@@ -145,6 +145,8 @@ class Fetches(Rule):
                         continue  # a deletion can end the wait for a transaction, and wakes nobody
                     if wanted.fetch_offset < replica.start:
                         continue  # it waits for the object store
+                    if _waits_for_disk(replica, wanted.fetch_offset):
+                        continue
                     offset = max(wanted.fetch_offset, ends[replica], replica.epoch_start)
                     if _readable(replica, offset, committed=asked.body.isolation_level == _READ_COMMITTED):
                         replica.fail(f"a fetch still waits, although it could read offset {offset}", Guarantee.PROGRESS)
@@ -167,9 +169,16 @@ def _stable_offsets(replica: Replica) -> tuple[int, int]:
 
 
 def _readable(replica: Replica, offset: int, *, committed: bool) -> bool:
-    """Whether a fetch must get records at once. Those in the object store may still be on their way."""
+    """Whether a fetch must get records at once. Those in the object store or on the disk may still be on their way."""
     end = _stable_offsets(replica)[0] if committed else replica.high_watermark
-    return offset >= replica.start and replica.index(offset) < replica.index(end)
+    return (
+        offset >= replica.start and replica.index(offset) < replica.index(end) and not _waits_for_disk(replica, offset)
+    )
+
+
+def _waits_for_disk(replica: Replica, offset: int) -> bool:
+    log = replica.partition.log
+    return any((log.folder, offset) in read.readers for read in probes.pending_reads_of(log.disk_reads).values())
 
 
 def _check_sizes(
