@@ -23,6 +23,7 @@ from tautolog.campaign.swarm.features import Feature, Focus, Mix
 from tautolog.core.coordinator.journal import RELOAD_AGAIN_MS
 from tautolog.sim.choices import Stream
 from tautolog.sim.faults import FAULTS, Fault
+from tautolog.sim.page_cache import PageCache
 from tautolog.sim.work import charge_work
 from tautolog.sim.world import World
 
@@ -110,11 +111,24 @@ _OF_FEATURES: Final = {
 }
 
 
+COLD_ONE_IN: Final = 4
+"""One of this many seeds has reads that are not in the page cache."""
+
+
 def prepare_world(world: World, brokers: Sequence[str]) -> None:
-    """Draw the bandwidth of the links and the speed of the brokers' processors. Call it before the brokers start."""
+    """Draw the bandwidth of the links, and the processors and page caches of the brokers. Call it before the brokers start."""
     stream = world.choices.stream("character/speeds")
     world.network.bandwidth = stream.pick([125_000_000, 12_500_000, 1_250_000, 250_000])
     charge_work(world, {name: stream.pick([1000, 1000, 4000, 15_000]) for name in brokers})
+    stream = world.choices.stream("character/page-caches")
+    if stream.below(COLD_ONE_IN) == COLD_ONE_IN - 1:
+        for name in brokers:
+            world.machine(name).disk.system.page_cache = PageCache(
+                world.choices.stream(f"disk/{name}/page-cache"),
+                cold_percent=stream.pick([10, 40, 80]),
+                read_ms=stream.pick([1, 3, 10]),
+                has_nowait=stream.pick([True, True, True, False]),
+            )
 
 
 def draw_faults(
