@@ -75,7 +75,7 @@ FEATURE_DRILLS: Final[Mapping[str, FeatureDrill]] = {
     "delays": _of_worker("delays", "DelayDrill.drill"),
     "routes": _of_worker("routes", "RouteDrill.drill", every=3),
     "outbox": _of_worker("outbox", "OutboxDrill.drill"),
-    "shared runs": FeatureDrill(drill_shared_runs),
+    "shared runs": FeatureDrill(drill_shared_runs, every=3),
 }
 
 
