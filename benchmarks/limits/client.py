@@ -5,7 +5,7 @@ from __future__ import annotations
 import socket
 import time
 from collections.abc import Callable, Iterable, Sequence
-from contextlib import suppress
+from concurrent.futures import ThreadPoolExecutor
 from typing import Any, Self
 
 from tautolog.client.connection import Connection
@@ -115,18 +115,25 @@ class Client:
             _check(result.error_code)
 
     def write_to_all(self, count: int, batch: bytes) -> None:
-        """Write a batch to each partition, and try again until its leader has acknowledged it."""
+        """Write a batch to each partition, and try again until its leader has acknowledged it.
+
+        As with Kafka's producers, a request to one leader does not wait for the answer of another one.
+        """
         left = set(range(count))
+
+        def acknowledged(broker: int, indexes: list[int]) -> list[int]:
+            try:
+                return [result.index for result in self._produce(broker, indexes, batch) if not result.error_code]
+            except ConnectionError:
+                return []
 
         def attempt() -> bool:
             led: dict[int, list[int]] = {}
             for partition in self.partitions():
                 if partition.partition_index in left and partition.leader_id > 0:
                     led.setdefault(partition.leader_id, []).append(partition.partition_index)
-            for broker, indexes in led.items():
-                with suppress(ConnectionError):
-                    results = self._produce(broker, indexes, batch)
-                    left.difference_update(result.index for result in results if not result.error_code)
+            with ThreadPoolExecutor(self._served.count) as pool:
+                left.difference_update(*pool.map(acknowledged, led, led.values()))
             return not left
 
         await_true(attempt, "each partition accepts a record")

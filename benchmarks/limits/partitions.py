@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+import os
 import time
 from collections.abc import Iterator
 from contextlib import contextmanager
@@ -93,4 +94,5 @@ def _await_rest(served: Served, seconds: float) -> None:
         after = [processor_s(served.pid_of(number)) for number in NUMBERS]
         return all(now - then < max(seconds, 0.5) / 10 for then, now in zip(before, after, strict=True))
 
+    os.sync()  # a broker that waits for a slow disk looks idle, too
     await_true(rests, "the brokers are idle")
