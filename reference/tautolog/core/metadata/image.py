@@ -332,7 +332,7 @@ class Image:
             partition.leader = record.leader
             partition.leader_epoch += 1
         partition.partition_epoch += 1
-        joined = any(node not in partition.isr for node in record.isr or ())
+        isr_before = partition.isr
         for name, value in (
             ("isr", record.isr),
             ("replicas", record.replicas),
@@ -344,7 +344,9 @@ class Image:
         ):
             if value is not None:
                 setattr(partition, name, value)
-        partition.doubts = partition.doubts.remaining(partition.replicas, partition.isr, joined=joined)
+        if partition.doubts != NO_DOUBTS:
+            joined = any(node not in isr_before for node in partition.isr)
+            partition.doubts = partition.doubts.remaining(partition.replicas, partition.isr, joined=joined)
         if record.leader_recovery_state >= 0:
             partition.recovering = record.leader_recovery_state == 1
 

@@ -7,6 +7,7 @@ An unknown type or version raises `RecordsError`: a newer Tautolog has written i
 
 from __future__ import annotations
 
+from functools import lru_cache
 from typing import Any, Final, NamedTuple, TypeAlias
 
 from tautolog.core.metadata.doubts import DOUBTS, Doubts
@@ -457,12 +458,33 @@ _LAYOUTS: Final[dict[type, tuple[int, int, Layout[Any]]]] = {
 }
 _BY_TYPE: Final = {(kind, version): layout for kind, version, layout in _LAYOUTS.values()}
 
+# When a topic is created or a broker is fenced, thousands of records differ only in their first two fields, which name the partition.
+# So the other fields are encoded and decoded once. Such records share their lists, and nobody changes those.
+_OF_PARTITIONS: Final = _LAYOUTS[PartitionRecord][2], _LAYOUTS[PartitionChangeRecord][2]
+_NAME_BYTES: Final = 4 + 16
+
+
+@lru_cache(maxsize=1024)
+def _encoded_state(make: Any, *fields: Any) -> bytes:
+    record = make(0, bytes(16), *[list(one) if type(one) is tuple else one for one in fields])
+    return _LAYOUTS[make][2].encode(record)[_NAME_BYTES:]
+
+
+@lru_cache(maxsize=1024)
+def _decoded_state(layout: Layout[Any], state: bytes) -> Any:
+    return layout.decode(bytes(_NAME_BYTES) + state)
+
 
 def encode(record: MetadataRecord) -> bytes:
     """Return the record as a value for the log."""
     kind, version, layout = _LAYOUTS[type(record)]
     out = bytearray((_FRAME_VERSION, kind, version))
-    layout.write(out, record)
+    if isinstance(record, (PartitionRecord, PartitionChangeRecord)):
+        INT32.write(out, record.partition_id)
+        UUID.write(out, record.topic_id)
+        out += _encoded_state(type(record), *[tuple(one) if type(one) is list else one for one in record[2:]])
+    else:
+        layout.write(out, record)
     return bytes(out)
 
 
@@ -478,5 +500,12 @@ def decode(value: Buffer | None) -> MetadataRecord:
     layout = _BY_TYPE.get((kind, version))
     if layout is None:
         raise RecordsError(f"metadata record type {kind} version {version} is not known here")
-    record: MetadataRecord = layout.read(value, position)[0]
+    record: MetadataRecord
+    if layout in _OF_PARTITIONS:
+        partition_id, position = INT32.read(value, position)
+        topic_id, position = UUID.read(value, position)
+        alike = _decoded_state(layout, bytes(value[position:]))
+        record = alike._make((partition_id, topic_id, *alike[2:]))
+    else:
+        record = layout.read(value, position)[0]
     return record

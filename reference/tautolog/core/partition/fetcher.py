@@ -235,7 +235,7 @@ class Fetcher:
 
     def _positions(self) -> list[FetchTopic]:
         """Return the position in each partition that has changed."""
-        topics: dict[bytes, FetchTopic] = {}
+        topics: dict[bytes, list[FetchPartition]] = {}
         limit = self._config.get_int("replica.fetch.max.bytes")
         for key in self._changed:
             topic_id, index = key
@@ -253,8 +253,8 @@ class Fetcher:
                 log.start_offset,
                 limit,
             )
-            topics.setdefault(topic_id, FetchTopic("", topic_id, [])).partitions.append(wanted)
-        return list(topics.values())
+            topics.setdefault(topic_id, []).append(wanted)
+        return [FetchTopic("", topic_id, partitions) for topic_id, partitions in topics.items()]
 
     def _fetched(self, outcome: Outcome) -> None:
         if isinstance(outcome, Failure):

@@ -78,8 +78,9 @@ class LogReports:
         log = partition.log
         if self._node_id in partition.isr:
             self._missing.discard(log.folder)
-            with suppress(StorageError):  # the next state tries again
-                log.lost_end.forget()
+            if log.lost_end.offset:
+                with suppress(StorageError):  # the next state tries again
+                    log.lost_end.forget()
         matters = len(partition.replicas) > 1 or self._lost_end(partition) or partition.doubts.lost
         if partition.leader >= 0 or not matters:
             self.removed(partition)

@@ -75,6 +75,17 @@ def test_records_survive_a_round_trip(record):
     assert decode(encode(record)) == record
 
 
+@pytest.mark.parametrize(
+    "record", [PartitionRecord(7, TOPIC_ID, [1, 2], [2], 2, 3, 4), PartitionChangeRecord(7, TOPIC_ID, 2, [2, 1])]
+)
+def test_partitions_in_the_same_state_share_its_lists_and_keep_their_names(record):
+    other = record._replace(partition_id=8, topic_id=bytes(range(16)))
+    records = [record, other, other._replace(isr=[1, 2]), other._replace(isr=[])]
+    read = [decode(memoryview(encode(one))) for one in records]
+    assert read == records
+    assert read[0].isr is read[1].isr
+
+
 @pytest.mark.parametrize("record", ALL, ids=lambda value: type(value).__name__)
 def test_truncated_record_is_refused(record):
     data = encode(record)
