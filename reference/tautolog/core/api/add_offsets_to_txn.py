@@ -1,10 +1,12 @@
 """AddOffsetsToTxn, versions 0-4: add the committed offsets of a consumer group to a transaction.
 
 The offsets are records in one partition of `__consumer_offsets`, so this partition takes part in the transaction.
+It waits for the markers of the last commit as AddPartitionsToTxn does.
 """
 
 from __future__ import annotations
 
+from functools import partial
 from typing import cast
 
 from tautolog.core.api.add_partitions_to_txn import FENCED_SINCE
@@ -20,17 +22,21 @@ def handle(broker: Services, peer: Peer, request: Request) -> None:
     """Add the partition of the group. The first group creates `__consumer_offsets`."""
     body = cast("AddOffsetsToTxnRequest", request.body)
 
-    def add(_: object) -> None:
+    def add() -> None:
         error = _add(broker, body)
         if error is ErrorCode.CONCURRENT_TRANSACTIONS:
             identity = body.producer_id, body.producer_epoch
-            broker.transactions.too_early(body.transactional_id, identity, peer.connection)
+            broker.transactions.too_early(body.transactional_id, identity, peer.connection, add, partial(reply, error))
+        else:
+            reply(error)
+
+    def reply(error: ErrorCode) -> None:
         if error is ErrorCode.PRODUCER_FENCED and request.version < FENCED_SINCE:
             error = ErrorCode.INVALID_PRODUCER_EPOCH
         answer = AddOffsetsToTxnResponse(0, error)
         broker.transactions.journal.reply([body.transactional_id], request.token, answer)
 
-    broker.topic_creation.create([OFFSETS_TOPIC], add)
+    broker.topic_creation.create([OFFSETS_TOPIC], lambda _: add())
 
 
 def _add(broker: Services, body: AddOffsetsToTxnRequest) -> ErrorCode:

@@ -2,11 +2,14 @@
 
 Clients use versions 0-3. Brokers use the later ones: for a client with transaction version 2, and with `verify_only` to ask whether the
 partitions take part in the transaction (see `transactions.verification`). If one partition does not exist, none is added.
+
+Right after its commit, a client waits up to 100 ms for the markers, where Kafka answers CONCURRENT_TRANSACTIONS at once.
 """
 
 from __future__ import annotations
 
 from collections.abc import Sequence
+from functools import partial
 from typing import Final
 
 from tautolog.core.coordinator.journal import FINAL
@@ -35,21 +38,24 @@ def handle(broker: Services, peer: Peer, request: Request) -> None:
     assert isinstance(body, AddPartitionsToTxnRequest)
     if request.version >= _BY_BROKERS:
         results = [AddPartitionsToTxnResult(asked.transactional_id, _add(broker, asked)) for asked in body.transactions]
-        answer = AddPartitionsToTxnResponse(results_by_transaction=results)
         names = [asked.transactional_id for asked in body.transactions]
+        _reply(broker, request, names, AddPartitionsToTxnResponse(results_by_transaction=results))
+        return
+    name, identity = (
+        body.v3_and_below_transactional_id,
+        (body.v3_and_below_producer_id, body.v3_and_below_producer_epoch),
+    )
+    asked = AddPartitionsToTxnTransaction(name, *identity, topics=body.v3_and_below_topics)
+    topics = _add(broker, asked, request.version)
+    reply = partial(_reply, broker, request, [name], AddPartitionsToTxnResponse(results_by_topic_v3_and_below=topics))
+    errors = (result.partition_error_code for topic in topics for result in topic.results_by_partition)
+    if ErrorCode.CONCURRENT_TRANSACTIONS in errors:
+        broker.transactions.too_early(name, identity, peer.connection, partial(handle, broker, peer, request), reply)
     else:
-        names = [body.v3_and_below_transactional_id]
-        asked = AddPartitionsToTxnTransaction(
-            names[0],
-            body.v3_and_below_producer_id,
-            body.v3_and_below_producer_epoch,
-            topics=body.v3_and_below_topics,
-        )
-        topics = _add(broker, asked, request.version)
-        errors = (result.partition_error_code for topic in topics for result in topic.results_by_partition)
-        if ErrorCode.CONCURRENT_TRANSACTIONS in errors:
-            broker.transactions.too_early(names[0], (asked.producer_id, asked.producer_epoch), peer.connection)
-        answer = AddPartitionsToTxnResponse(results_by_topic_v3_and_below=topics)
+        reply()
+
+
+def _reply(broker: Services, request: Request, names: list[str], answer: AddPartitionsToTxnResponse) -> None:
     topics = answer.results_by_topic_v3_and_below + [
         one for of in answer.results_by_transaction for one in of.topic_results
     ]

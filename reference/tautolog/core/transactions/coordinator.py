@@ -6,7 +6,8 @@ the client gets its answer, and `markers` writes the end into each partition. Th
 explains why this is correct.
 
 While markers are missing, each request of the producer gets CONCURRENT_TRANSACTIONS, whatever its id and epoch. The producer already
-has the identity of its next transaction then, and any other error would be fatal for it (KAFKA-18464, KAFKA-18660).
+has the identity of its next transaction then, and any other error would be fatal for it (KAFKA-18464, KAFKA-18660). Only the begin of that
+transaction may wait for the markers instead (`early_begins`).
 
 A transaction that is open for longer than its timeout is aborted.
 """
@@ -35,7 +36,7 @@ from tautolog.core.runtime.reloading import Part
 from tautolog.core.runtime.runtime import Runtime
 from tautolog.core.runtime.situations import Situation
 from tautolog.core.runtime.slices import Job, Work
-from tautolog.core.runtime.timers import Timer, TimerName
+from tautolog.core.runtime.timers import Action, Timer, TimerName
 from tautolog.core.transactions.early_begins import EarlyBegins
 from tautolog.core.transactions.markers import Markers
 from tautolog.core.transactions.records import read_key, read_transaction, transaction_key, transaction_value
@@ -79,7 +80,7 @@ class TransactionCoordinator:
         self._producer_ids = producer_ids
         self._markers = Markers(runtime, metadata, channel)
         self._timeouts: dict[str, Timer] = {}
-        self._early = EarlyBegins()
+        self._early = EarlyBegins(runtime)
         self._started = False
         self._expiry: Job | None = None
         self.journal = Journal(
@@ -244,11 +245,12 @@ class TransactionCoordinator:
             late = False
         return ErrorCode.PRODUCER_FENCED if late or epoch > self._highest_epoch else transaction
 
-    def too_early(self, name: str, identity: tuple[int, int], connection: int) -> None:
-        """A client's request to add to a transaction has got CONCURRENT_TRANSACTIONS (see `early_begins`)."""
-        transaction = self.transactions.get(name)
-        if transaction is not None and transaction.identity == identity:
-            self._early.refused(name, connection)
+    def too_early(self, name: str, identity: tuple[int, int], connection: int, again: Action, refuse: Action) -> None:
+        """`check` has returned CONCURRENT_TRANSACTIONS for a client. Handle its request `again`, or `refuse` it (see `early_begins`)."""
+        if self.transactions[name].identity == identity:
+            self._early.wait(name, connection, again, refuse)
+        else:
+            refuse()
 
     def add(self, transaction: Transaction, partitions: Sequence[TopicPartition], *, new_epochs: bool) -> ErrorCode:
         """Add partitions to a transaction, or begin one with them (`add_partition` in the model). Call `check` first."""
@@ -424,6 +426,8 @@ class TransactionCoordinator:
             return
         if self._write(transaction.completed(now_ms=self._runtime.now.wall_ms)):
             self._runtime.after(RETRY_MS, partial(self._complete, transaction))
+        else:
+            self._early.completed(transaction.transactional_id)
 
     # expiry
 

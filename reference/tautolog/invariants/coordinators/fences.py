@@ -261,6 +261,9 @@ class ProducerFences(Rule):
             if isinstance(body, AddPartitionsToTxnRequest | AddOffsetsToTxnRequest):
                 self._early.add(name)
             right = () if isinstance(body, AddOffsetsToTxnRequest) else _LATER  # this one may wait for a new topic
+            next_one = state.state in COMMITTED and not state.new_epochs and tuple(identity) == state.identity
+            if next_one and isinstance(body, AddPartitionsToTxnRequest):
+                right = (*_LATER, *_ACCEPTED)  # it may wait for the markers
         elif state is not None:
             producer_id, epoch = identity
             follows = producer_id == state.previous_producer_id and not state.epoch

@@ -25,7 +25,7 @@ from support.transactional import (
 )
 from tautolog.core.metadata.names import OFFSETS_TOPIC
 from tautolog.core.runtime.limits import SHIPPED
-from tautolog.core.transactions import verification
+from tautolog.core.transactions import early_begins, verification
 from tautolog.core.transactions.markers import Markers
 from tautolog.core.transactions.transaction import Transaction
 from tautolog.protocol.errors import ErrorCode
@@ -100,9 +100,16 @@ def reached(state):
 @contextmanager
 def late_markers(world):
     """No marker is written before the end of this block."""
-    held = []
+    held, settle = [], world.settle
+
+    def wake_and_settle():
+        world.broker.wake(world.now())
+        return settle()
+
     with pytest.MonkeyPatch.context() as patch:
         patch.setattr(verification, "PATIENCE_MS", 0)
+        patch.setattr(early_begins, "WAIT_MS", 0)
+        patch.setattr(world, "settle", wake_and_settle)
         patch.setattr(Markers, "write", lambda *arguments: held.append(arguments))
         yield
     Markers.write(*held[-1])

@@ -61,6 +61,32 @@ class Producer:
         assert self.coordinator == node_id
 
 
+class OldProducer(Producer):
+    """It has transaction version 1, so it announces its partitions to the coordinator."""
+
+    def __init__(self):
+        super().__init__()
+        self.identity = NAME, self.id, self.epoch
+        self.world.ask(1, FindCoordinatorRequest(coordinator_keys=["g"]), 4)
+        self.world.run(500)
+
+    def ask(self, body, connection=1):
+        answers, peer = [], Peer(-10 - connection, "/client")
+        self.world.processes[self.coordinator].request(body, 3, answers.append, peer=peer, client_id="")
+        assert self.world.run(1000, lambda: answers)
+        return answers[0]
+
+    def add(self, connection=1, *, offsets=False):
+        if offsets:
+            return self.ask(AddOffsetsToTxnRequest(*self.identity, "g"), connection).error_code
+        body = AddPartitionsToTxnRequest([], *self.identity, [AddPartitionsToTxnTopic("orders", [self.index])])
+        (topic,) = self.ask(body, connection).results_by_topic_v3_and_below
+        return topic.results_by_partition[0].partition_error_code
+
+    def end(self, *, commit=True):
+        return self.ask(EndTxnRequest(*self.identity, commit)).error_code
+
+
 @pytest.fixture
 def producer():
     return Producer()
@@ -77,29 +103,10 @@ def test_abort_right_after_a_commit_succeeds_when_it_is_repeated(producer):
 
 @pytest.mark.parametrize("offsets", [False, True], ids=["partitions", "offsets"])
 @pytest.mark.parametrize(("connection", "error"), [(1, 0), (2, ErrorCode.INVALID_TXN_STATE)], ids=["next", "late copy"])
-def test_old_producer_aborts_a_transaction_that_markers_have_kept_from_beginning(producer, offsets, connection, error):
+def test_old_producer_aborts_a_transaction_that_markers_have_kept_from_beginning(offsets, connection, error):
     """librdkafka does this. Only the order on one connection shows that it does not mean the committed transaction."""
-    world, identity = producer.world, (NAME, producer.id, producer.epoch)
-    process = world.processes[producer.coordinator]
-    world.ask(1, FindCoordinatorRequest(coordinator_keys=["g"]), 4)
-    world.run(500)
-
-    def ask(body, connection=1):
-        answers = []
-        process.request(body, 3, answers.append, peer=Peer(-10 - connection, "/client"), client_id="")
-        assert world.run(1000, lambda: answers)
-        return answers[0]
-
-    def add(connection=1, *, offsets=False):
-        if offsets:
-            return ask(AddOffsetsToTxnRequest(*identity, "g"), connection).error_code
-        body = AddPartitionsToTxnRequest([], *identity, [AddPartitionsToTxnTopic("orders", [producer.index])])
-        (topic,) = ask(body, connection).results_by_topic_v3_and_below
-        return topic.results_by_partition[0].partition_error_code
-
-    def end(*, commit):
-        return ask(EndTxnRequest(*identity, commit)).error_code
-
+    producer = OldProducer()
+    world, add, end = producer.world, producer.add, producer.end
     assert add() == 0
     with pytest.MonkeyPatch.context() as patch:
         patch.setattr(write_txn_markers, "_write", lambda *_: ErrorCode.NOT_LEADER_OR_FOLLOWER)
@@ -110,6 +117,18 @@ def test_old_producer_aborts_a_transaction_that_markers_have_kept_from_beginning
     assert add() == end(commit=True) == 0
     world.run(2000)
     assert end(commit=False) == ErrorCode.INVALID_TXN_STATE
+
+
+@pytest.mark.parametrize("offsets", [False, True], ids=["partitions", "offsets"])
+def test_next_transaction_of_an_old_producer_waits_in_the_coordinator_for_the_markers(offsets):
+    """An error would cost librdkafka 20 ms in each transaction. A late copy on another connection begins nothing."""
+    producer = OldProducer()
+    for _ in range(5):
+        assert producer.add(offsets=offsets) == producer.add() == producer.end() == 0
+    assert producer.add(2, offsets=offsets) == ErrorCode.CONCURRENT_TRANSACTIONS
+    producer.world.run(1000)
+    assert producer.stable_offset == 5
+    assert producer.end(commit=False) == ErrorCode.INVALID_TXN_STATE
 
 
 def test_first_batch_waits_in_the_broker_for_the_marker_of_the_transaction_before(producer):
