@@ -35,7 +35,10 @@ class TransactionHabits:
     """A slow transaction may be open for longer than its timeout."""
     abort_ppm: int = 200_000
     early_abort_ppm: int = 0
-    """The next transaction begins at once, and is aborted before its record has left."""
+    """The next transaction begins at once, and is aborted before its record has left.
+
+    With transaction version 1, such an abort would send no request. So that transaction continues as any other.
+    """
 
 
 class _Transaction:
@@ -136,7 +139,7 @@ class TransactionApplication(Application):
             self.open = 0
             self._transaction.ended(outcome, self.owner)
             if self.stream.happens(self.habits.early_abort_ppm):
-                self.client.after(0, self._abort_early)
+                self.client.after(0, self._abort_early if self.client.version > 1 else self._start)
             else:
                 self._later()
 
