@@ -120,7 +120,7 @@ def prepare_world(world: World, brokers: Sequence[str]) -> None:
     stream = world.choices.stream("character/speeds")
     world.network.bandwidth = stream.pick([125_000_000, 12_500_000, 1_250_000, 250_000])
     charge_work(world, {name: stream.pick([1000, 1000, 4000, 15_000]) for name in brokers})
-    stream = world.choices.stream("character/page-caches")
+    stream = world.choices.stream("character/cold-pages")
     if stream.below(COLD_ONE_IN) == COLD_ONE_IN - 1:
         for name in brokers:
             world.machine(name).disk.system.page_cache = PageCache(
