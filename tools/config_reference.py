@@ -19,7 +19,7 @@ Tautolog knows every config of Apache Kafka 4.4.0, with Kafka's name and Kafka's
 [Kafka's documentation](https://kafka.apache.org/documentation/#configuration) explains each of them. A config
 does one of three things in Tautolog:
 
-- It **works**: it has the same effect as in Kafka, and a test shows this effect. The first table of each section has these configs.
+- It **works**: it has the same effect as in Kafka, and a test shows this effect.
 - It has **no effect**, because it tunes something that Tautolog does not have. Its value is checked, stored and shown. The start names all
   such configs in one warning, and each broker logs a later change.
 - It is **refused**, because it asks for durability, security, membership or placement that Tautolog does not give. The start, or the request
@@ -55,8 +55,8 @@ are listed only while they are set. Tautolog also has configs of its own: for [m
 _GROUP = """
 ## Group configs
 
-Set them on a group: `--entity-type groups` of Kafka's tools. The configs `consumer.*` belong to the consumer group protocol of KIP-848.
-The configs `share.*` belong to share groups (KIP-932). The configs `streams.*` belong to streams groups (KIP-1071).
+Set them on a group: `--entity-type groups` of Kafka's tools. Most of them get their default from the broker config
+with the prefix `group.`. [Use a topic as a job queue](../how-to/use-a-topic-as-a-queue.md) explains those of share groups.
 """
 
 _CLIENT_METRICS = """
@@ -97,8 +97,7 @@ def render() -> str:
         _by_change(broker),
         _restrictions(broker),
         _GROUP,
-        _with_defaults(group),
-        _restrictions(group, "group:"),
+        _restrictions(group, "group:", with_working=True),
         _CLIENT_METRICS,
         _restrictions(definitions.client_metrics()),
     ]
@@ -126,14 +125,14 @@ def _by_change(configs: Mapping[str, Definition]) -> str:
     return table(("names", "they work, and change"), rows) + "\n\n" + "\n".join(classes)
 
 
-def _restrictions(configs: Mapping[str, Definition], prefix: str = "") -> str:
-    """One row for all configs that have the same restriction."""
+def _restrictions(configs: Mapping[str, Definition], prefix: str = "", *, with_working: bool = False) -> str:
+    """One row for all configs that have the same restriction, and on request one for those without any."""
     restricted: dict[str, list[str]] = {}
     for name, one in sorted(configs.items()):
         effect = "read, but no test shows its effect" if prefix + name in UNTESTED else _EFFECTS[one.effect]
         if one.rule:
             effect += f"{_CONDITIONS.get(one.rule, '')}: {support.RULES[one.rule].reason}"
-        if effect != _EFFECTS[Effect.WORKS] and not one.internal:
+        if (with_working or effect != _EFFECTS[Effect.WORKS]) and not one.internal:
             restricted.setdefault(effect, []).append(f"`{name}`")
     rows = [(", ".join(names), effect) for effect, names in sorted(restricted.items(), reverse=True)]
     return table(("names", "in Tautolog"), rows)

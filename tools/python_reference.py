@@ -15,7 +15,7 @@ from tools.markdown import definitions, prose, table
 
 PUBLIC = {
     "tautolog.worker": "Handlers in a consumer group. Guide: [write a worker](../how-to/write-a-worker.md).",
-    "tautolog.testing": "Tests with real brokers or in the simulator. Guide: [test my application](../how-to/test-my-application.md).",
+    "tautolog.testing": "Tests with real brokers or in the simulator. See also the [fixtures of pytest](testing.md#fixtures).",
     "tautolog_checkers": "Checks a [history](histories.md), as [`tautolog check`](checkers.md) does.",
     "tautolog.campaign": "Runs of the simulator, as [`tautolog simulate`](../how-to/simulate.md) makes them.",
     "tautolog_spec": "The [formal models](models.md) and the catalogue of bugs, as data.",
@@ -86,8 +86,6 @@ def render() -> str:
             parts += [f"### `{package}.{name}`", *_entry(f"{package}.{name}")]
         for path in HANDED_OUT.get(package, ()):
             parts += [f"### `{path}`", *_entry(path, created=False)]
-        if package == "tautolog.testing":
-            parts += ["### Fixtures of pytest", _fixtures()]
     return HEAD + "".join(f"\n{part}\n" for part in parts if part)
 
 
@@ -190,12 +188,3 @@ def _constant(module: str, name: str, value: Any) -> str:
     text = ast.literal_eval(ast.unparse(body[at + 1]))
     keys = f" The keys: {', '.join(f'`{key}`' for key in value)}." if isinstance(value, dict) else ""
     return prose(text) + keys
-
-
-def _fixtures() -> str:
-    rows = [
-        (f"`{one.name}`", prose(ast.get_docstring(one) or ""))
-        for one in _statements("tautolog.testing.plugin")
-        if isinstance(one, ast.FunctionDef) and one.name.startswith("kafka")
-    ]
-    return table(("fixture", "gives"), rows)

@@ -126,7 +126,11 @@ IN_BETWEEN: list[Difference] = [
 DIFFERENCES: list[Difference] = [
     *IN_BETWEEN,
     *(
-        Difference("permissions_of_nobody", path, f"In a refusal, an unused field is {ours}. Kafka sends {theirs}.")
+        Difference(
+            "permissions_of_nobody",
+            path,
+            f"In a response without authorization, an unused field is {ours}. Kafka sends {theirs}.",
+        )
         for path, ours, theirs in (
             ("/*/join_group */protocol_name", "empty", "null"),
             ("/*/describe_client_quotas */entries", "empty", "null"),
@@ -146,17 +150,17 @@ DIFFERENCES: list[Difference] = [
     Difference(
         "produce_damaged_batches",
         "/8/answer/responses/0/partition_responses/0/error_message",
-        "Tautolog explains the error INVALID_RECORD in a message. Kafka sends only the error code.",
+        "For a damaged batch, Tautolog explains INVALID_RECORD in a message. Kafka sends only the error code.",
     ),
     Difference(
         "topic_configs_altered",
         "/14/answer/*",
-        "An unknown operation gives INVALID_REQUEST and a message. Kafka returns UNKNOWN_SERVER_ERROR.",
+        "An unknown operation on a config gives INVALID_REQUEST and a message. Kafka returns UNKNOWN_SERVER_ERROR.",
     ),
     Difference(
         "produce_compressed",
         "/2/answer/*",
-        "An unknown codec gives UNSUPPORTED_COMPRESSION_TYPE and a message. Kafka returns UNKNOWN_SERVER_ERROR.",
+        "A batch with an unknown codec gives UNSUPPORTED_COMPRESSION_TYPE and a message. Kafka returns UNKNOWN_SERVER_ERROR.",
     ),
     Difference(
         "compressed_records_are_read",
@@ -195,7 +199,7 @@ DIFFERENCES: list[Difference] = [
     Difference(
         "share_first_offset",
         "/4/answer/results/0/partitions/0/start_offset",
-        "Tautolog stores the first start offset of a group before it delivers records. Kafka stores it with the first acknowledgement. If the "
+        "Tautolog stores the first start offset of a share group before it delivers records. Kafka stores it with the first acknowledgement. If the "
         "leader changes before this, a group that begins at the end can lose records.",
     ),
     Difference(

@@ -65,10 +65,9 @@ class Record(NamedTuple):
 
 
 class Outbox(Revocable):
-    """The records that one run of a handler sends. They are written only if the run succeeds.
+    """The records that one run of a handler sends. They are written only if the run succeeds."""
 
-    `owner` is the `Outgoing` of the worker. With the `transaction` of a store, the records are the entries of its journal.
-    """
+    # `owner` is the `Outgoing` of the worker. With the `transaction` of a store, the records are the entries of its journal.
 
     def __init__(self, owner: object = None, transaction: Revocable | None = None) -> None:
         self.records: list[Record | Any] = [] if transaction is None else transaction.journal.entries

@@ -75,8 +75,9 @@ class AsyncTestClient(_Results):
 class TestClient(_Results):
     """Runs the handlers of a worker without a broker. Use it in `with`, which runs the lifespan.
 
-    A message takes the real way: expiry, decoding, ids, transaction, middleware, timeout, retries and dead letter. Only the delays
-    between retries are left out. Each topic has one partition. A record that the worker sends to one of its own topics is processed, too.
+    A message takes the same steps as in a real worker: expiry, decoding, ids, transaction, middleware, timeout, retries and dead letter.
+    Only the delays between retries are left out. Each topic has one partition.
+    A record that the worker sends to one of its own topics is processed, too.
 
     Args:
         worker: The worker.
