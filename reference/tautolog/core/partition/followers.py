@@ -171,7 +171,7 @@ class Followers:
             for wanted in asked.partitions:
                 refused = self._position(session, asked.topic_id, wanted, touched)
                 if refused is not None:
-                    errors.append(FetchableTopicResponse("", asked.topic_id, [refused]))
+                    _add(errors, asked.topic_id, refused)
         for partition in touched:
             partition.announce()
             partition.look_at_deletions()
@@ -279,8 +279,9 @@ class Followers:
         """Add the partitions with a high watermark or a start offset that the follower does not know to the news."""
         session.compared_ms = self.now_ms
         for partition, wanted in session.positions.items():
-            deleted = wanted.log_start_offset < partition.log.start_offset and partition.remote.start_offset < 0
-            if deleted or partition.high_watermark != session.sent_watermarks.get(partition):
+            log = partition.log
+            deleted = wanted.log_start_offset < log.start_offset and partition.remote.start_offset < 0
+            if deleted or log.high_watermark != session.sent_watermarks.get(partition):
                 session.behind[partition] = None
 
     def answer(self, session: FollowerSession) -> None:
@@ -312,7 +313,7 @@ class Followers:
             ):
                 session.forget(partition)
                 session.expected[partition] = None
-                topics.append(FetchableTopicResponse("", partition.topic_id, [refused]))
+                _add(topics, partition.topic_id, refused)
                 continue
             try:
                 records = self._read(session, partition, wanted.fetch_offset, min(left, limit))
@@ -340,7 +341,7 @@ class Followers:
                 -1,
                 records,
             )
-            topics.append(FetchableTopicResponse("", partition.topic_id, [data]))
+            _add(topics, partition.topic_id, data)
         return topics
 
     # the throttle
@@ -386,6 +387,14 @@ class Followers:
         finally:
             self._held_timer = None
             self._look_later()
+
+
+def _add(topics: list[FetchableTopicResponse], topic_id: bytes, data: PartitionData) -> None:
+    """Add a partition to an answer. Neighbours of one topic share its entry."""
+    if topics and topics[-1].topic_id == topic_id:
+        topics[-1].partitions.append(data)
+    else:
+        topics.append(FetchableTopicResponse("", topic_id, [data]))
 
 
 def _is_in_sync(session: FollowerSession, partition: Partition) -> bool:
