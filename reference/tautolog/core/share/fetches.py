@@ -41,6 +41,7 @@ CHANGES = Part.SHARE
 
 READ_BYTES: Final = 1 << 20
 """The limit for one partition. The members of a group share its records, so a larger answer would make others wait."""
+LEAST_READ_BYTES: Final = 64 << 10
 STRICT: Final = 1
 _NAMES_LEADER: Final = (ErrorCode.NOT_LEADER_OR_FOLLOWER, ErrorCode.FENCED_LEADER_EPOCH)
 
@@ -244,7 +245,8 @@ class ShareFetches:
             state = shared.in_flight
             while state is not None and left > 0 and left_bytes > 0:
                 offset = state.next_offset()
-                data = _read(shared, fetch, left_bytes, self.leader.remote_reads)
+                max_bytes = min(left_bytes, _likely_bytes(shared, state, left))
+                data = _read(shared, fetch, max_bytes, self.leader.remote_reads)
                 if data.error_code:
                     fetch.data[partition] = fetching.PartitionData(shared.key.partition, data.error_code)
                 if not data.records:
@@ -325,6 +327,20 @@ class ShareFetches:
 def _is_remote(shared: SharePartition) -> bool:
     offset = None if shared.in_flight is None else shared.in_flight.next_offset()
     return offset is not None and offset < shared.partition.log.start_offset
+
+
+def _likely_bytes(shared: SharePartition, state: in_flight.InFlight, records: int) -> int:
+    """Twice the bytes up to the last record that a fetch may get, by the average of the log. A member often wants a twentieth of `READ_BYTES`.
+
+    If the records are larger, the member gets fewer of them. The result is a power of two, so that a fetch that has waited for the disk
+    asks for the same bytes again.
+    """
+    log, offset = shared.partition.log, state.next_offset()
+    if offset is None or not log.start_offset <= offset < log.end_offset:
+        return READ_BYTES
+    offsets = max(state.end_offset - offset, 0) + records
+    size = 2 * offsets * log.size_bytes // (log.end_offset - log.start_offset)
+    return max(1 << size.bit_length(), LEAST_READ_BYTES)
 
 
 def _read(shared: SharePartition, fetch: ShareFetch, max_bytes: int, remote: RemoteReads) -> PartitionData:

@@ -14,6 +14,7 @@ from tautolog.core.metadata.names import OFFSETS_TOPIC, SHARE_STATE_TOPIC
 from tautolog.core.runtime.node import Failure, FailureKind, Reply, Request
 from tautolog.core.runtime.ports import Instant
 from tautolog.core.runtime.runtime import Runtime
+from tautolog.core.share import fetches
 from tautolog.core.share.batches import Batch, RecordState, Stored, overlay
 from tautolog.core.share.in_flight import AcknowledgeType
 from tautolog.core.share.records import Key, decode_key, decode_state, encode_key, encode_state
@@ -114,6 +115,15 @@ def test_fetch_does_not_parse_the_batches_behind_its_records(shares, monkeypatch
     monkeypatch.setattr(batch, "parse", parse)
     assert len(member.fetch(max_records=5)) == 5
     assert parse.call_count < 20
+
+
+def test_fetch_does_not_read_a_megabyte_for_a_few_records(shares, monkeypatch):
+    for _ in range(60):
+        shares.produce(*[bytes(2000)] * 10)
+    member, read = ShareMember(shares, "m1"), Mock(wraps=fetches.read_partition)
+    monkeypatch.setattr(fetches, "read_partition", read)
+    assert len(member.fetch(max_records=43, batch_size=43)) == 43
+    assert 80_000 < max(call.args[2] for call in read.call_args_list) < 300_000
 
 
 def test_rejected_record_is_never_delivered_again(shares):
