@@ -1,17 +1,19 @@
 """Consumers read logs that are not in the page cache, while a producer writes to the same broker.
 
 A log that is larger than the memory would take minutes to write. Its old part is on the disk only, so this drops the pages of a smaller
-log instead. The table has the bytes that really came from the disk.
+log instead. The table has the bytes that really came from the disk. In its last row, the broker runs on the disk of `slow_disk`.
 """
 
 from __future__ import annotations
 
 import signal
+import sys
 import time
 from collections.abc import Iterator
 from functools import partial
 from pathlib import Path
 
+from benchmarks.limits import slow_disk
 from benchmarks.limits.client import QUIET, Client, batch_of
 from benchmarks.limits.machine import bytes_read, drop_pages
 from tautolog.local.process import Fork
@@ -22,6 +24,8 @@ PARTITIONS = 8
 RECORDS = 16
 """Records of 1 KB in a batch."""
 ALONE = 1000
+SLOW_BYTES = 5 << 20
+"""What each consumer reads from the slow disk."""
 
 
 def rows(folder: Path, scale: float) -> Iterator[list[str]]:
@@ -48,6 +52,20 @@ def rows(folder: Path, scale: float) -> Iterator[list[str]]:
             speed = PARTITIONS * batches * len(batch) / (time.monotonic() - began)
             from_disk = bytes_read(served.pid, from_disk=True) - before
             yield [title, f"{speed / 1e6:,.0f} MB/s", f"{from_disk / 1e9:.1f} GB", *_latencies(times)]
+    yield _on_slow_disk(folder, min(batches, SLOW_BYTES // len(batch)), len(batch))
+
+
+def _on_slow_disk(folder: Path, batches: int, batch_size: int) -> list[str]:
+    switch = folder / "slow"
+    program = sys.executable, "-P", slow_disk.__file__, str(switch)
+    with Served(folder, arguments=QUIET, program=program) as served, Client(served, "new") as producer:
+        producer.write_to_all(1, batch_of(1, 100))
+        switch.touch()
+        began = time.monotonic()
+        times = _beside_consumers(served, producer, PARTITIONS, batches, batch_size)
+        speed = PARTITIONS * batches * batch_size / (time.monotonic() - began)
+        switch.unlink()
+    return [f"{PARTITIONS}, each read takes {slow_disk.READ_S} s", f"{speed / 1e6:,.0f} MB/s", "", *_latencies(times)]
 
 
 def _beside_consumers(served: Served, producer: Client, count: int, batches: int, batch_size: int) -> list[float]:
