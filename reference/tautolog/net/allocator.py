@@ -4,6 +4,8 @@ By default glibc returns freed memory to the kernel as soon as a megabyte or two
 with records. The next answer then gets its memory back page by page, and these page faults cost more than all copies of its bytes.
 
 With other C libraries this module does nothing. Neither does it if the environment has settings for `malloc`.
+
+It also makes large buffers that nobody has filled, for a read into them.
 """
 
 from __future__ import annotations
@@ -12,6 +14,7 @@ import asyncio
 import os
 import time
 from collections.abc import Callable
+from functools import cache
 from typing import Final
 
 KEPT_BYTES: Final = 128 << 20
@@ -22,6 +25,8 @@ IDLE_S: Final = 2.0
 IDLE_SHARE: Final = 0.05
 """A broker that used less than this share of a processor for `IDLE_S` returns its unused memory."""
 
+_FILLED_BYTES: Final = 64 << 10
+"""To fill a smaller buffer costs less than the call that avoids it."""
 _M_TRIM_THRESHOLD: Final = -1
 _M_MMAP_THRESHOLD: Final = -3
 _SETTINGS: Final = ("MALLOC_TRIM_THRESHOLD_", "MALLOC_MMAP_THRESHOLD_")
@@ -40,6 +45,29 @@ def start() -> None:
         return
     if mallopt(_M_MMAP_THRESHOLD, MAPPED_FROM) and mallopt(_M_TRIM_THRESHOLD, KEPT_BYTES):
         _release_when_idle(lambda: trim(ctypes.c_size_t(0)), 0.0, was_busy=True)
+
+
+def unfilled(length: int) -> bytearray:
+    """Return a buffer with any bytes. The caller must show only those that it has written.
+
+    `bytearray(length)` writes zeros first, which makes a large read from the page cache 40 % slower.
+    """
+    if length < _FILLED_BYTES or (resize := _resize()) is None:
+        return bytearray(length)
+    data = bytearray()
+    resize(data, length)
+    return data
+
+
+@cache
+def _resize() -> Callable[[bytearray, int], int] | None:
+    try:
+        import ctypes  # noqa: PLC0415  # as in `start`
+
+        signature = ctypes.PYFUNCTYPE(ctypes.c_int, ctypes.py_object, ctypes.c_ssize_t)
+        return signature(("PyByteArray_Resize", ctypes.pythonapi))
+    except (ImportError, AttributeError):
+        return None
 
 
 def _release_when_idle(release: Callable[[], object], used_s: float, *, was_busy: bool) -> None:

@@ -16,6 +16,7 @@ from concurrent.futures import Executor, ThreadPoolExecutor
 from typing import Final, Protocol
 
 from tautolog.common.durable import full_sync
+from tautolog.net.allocator import unfilled
 from tautolog.protocol.messages._base import Buffer
 
 NO_NOWAIT: Final = frozenset({errno.EOPNOTSUPP, errno.ENOTSUP, errno.ENOSYS, errno.EINVAL, errno.EPERM})
@@ -113,7 +114,7 @@ class _Real:
 
     def pread_cached(self, descriptor: int, length: int, position: int) -> bytearray:
         if _NOWAIT:
-            data = bytearray(length)
+            data = unfilled(length)
             try:
                 count = os.preadv(descriptor, (data,), position, _NOWAIT)
             except NotImplementedError:  # the C library has the flag, but not the call
