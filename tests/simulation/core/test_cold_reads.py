@@ -6,9 +6,13 @@ import pytest
 
 from support.mistakes import ClusterForMistakes
 from support.share_members import acquired
+from tautolog.common.steps import finish
 from tautolog.core.metadata.names import OFFSETS_TOPIC
+from tautolog.core.remote import policy
+from tautolog.core.remote.segments import RemoteLog
 from tautolog.core.runtime.disk_reads import MOST_READS
 from tautolog.core.runtime.node import METADATA_FOLDER, Peer, Request
+from tautolog.core.share.in_flight import AcknowledgeType
 from tautolog.net.disk import cold_reads
 from tautolog.net.server.read_threads import MOST_THREADS, TIMEOUT_S
 from tautolog.protocol.errors import ErrorCode
@@ -269,6 +273,30 @@ def test_upload_reads_in_threads():
         assert not lab.waits
 
 
+def test_upload_finds_its_segment_in_threads_after_a_deletion_of_records():
+    settings = {"remote.storage.url": URL, "remote.log.manager.task.interval.ms": "200"}
+    with ColdCluster(settings=settings) as lab:
+        lab.produce(*pairs(*[bytes(5000)] * 4))
+        lab.roll()
+        lab.ask(requests.delete_records("orders", 2), 2)
+        lab.evict()
+        lab.ask(requests.alter_configs("orders", {"remote.storage.enable": "true"}), 1)
+        assert lab.until(lambda: lab.leader.node.replicas.get("orders", 0).remote.end_offset == 4, 10_000)
+        assert not lab.waits
+
+
+@pytest.mark.parametrize(("retention_ms", "kept_from"), [(1, 1), (-1, -1)])
+def test_retention_that_is_raised_during_a_read_counts(retention_ms, kept_from):
+    with ColdCluster() as lab:
+        lab.produce(*pairs(b"a"), timestamp=1)
+        log = lab.log()
+        log.config = log.config._replace(retention_ms=1)
+        steps = policy.retained_from(log, RemoteLog(), wall_ms=1000)
+        next(steps)
+        log.config = log.config._replace(retention_ms=retention_ms)
+        assert finish(steps) == kept_from
+
+
 def test_coordinator_loads_in_threads():
     with ColdCluster() as lab:
         (broker,) = lab.brokers
@@ -289,11 +317,13 @@ def test_coordinator_loads_in_threads():
         assert not [path for path in cache.waits if path.startswith(OFFSETS_TOPIC) and path.endswith(".log")]
 
 
-def test_share_group_finds_its_start_and_its_records_in_threads():
+def test_share_group_finds_its_start_its_records_and_its_dead_letters_in_threads():
     with ColdCluster() as lab:
         lab.produce(*pairs(b"too old"), timestamp=1)
         lab.produce(*pairs(b"a"))
-        lab.ask(requests.alter_configs("g", {"share.auto.offset.reset": "by_duration:PT1H"}, kind=32), 1)
+        lab.ask(requests.create_topic("dlq.g", configs={"errors.deadletterqueue.group.enable": "true"}), 7)
+        configs = {"share.auto.offset.reset": "by_duration:PT1H", "errors.deadletterqueue.topic.name": "dlq.g"}
+        lab.ask(requests.alter_configs("g", configs, kind=32), 1)
         lab.evict()
         broker = lab.leader.node
         broker.topic_creation.create([OFFSETS_TOPIC], lambda _errors: None)
@@ -304,4 +334,8 @@ def test_share_group_finds_its_start_and_its_records_in_threads():
         limits = {"max_bytes": 1000, "min_bytes": 1, "max_records": 9, "batch_size": 9, "max_wait_ms": 9000}
         answer = lab.ask(share_fetch.ShareFetchRequest("g", "m", 0, topics=[topic], **limits), 2)
         assert acquired(answer) == [(1, b"a", 1)]
+        lab.run(cold_reads.KEPT_MS + 1000)
+        topic.partitions[0].acknowledgement_batches = [share_fetch.AcknowledgementBatch(1, 1, [AcknowledgeType.REJECT])]
+        lab.post(share_fetch.ShareFetchRequest("g", "m", 1, topics=[topic], **limits), 2)
+        assert lab.until(lambda: broker.replicas.get("dlq.g", 0).log.end_offset, 2 * READ_MS)
         assert not [path for path in lab.waits if path.startswith("orders")]

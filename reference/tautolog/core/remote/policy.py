@@ -7,6 +7,7 @@ from __future__ import annotations
 
 from bisect import bisect_left, bisect_right
 from collections.abc import Sequence
+from functools import partial
 from itertools import islice, pairwise
 from operator import attrgetter
 from typing import Final
@@ -19,6 +20,7 @@ from tautolog.core.log.retention import count_expired, loading_candidates, newes
 from tautolog.core.log.segment import Segment
 from tautolog.core.remote.backpressure import Unsent
 from tautolog.core.remote.segments import RemoteLog
+from tautolog.core.runtime.disk_reads import awaiting_disk
 from tautolog.core.runtime.slices import Work
 
 _BASE_OFFSET: Final = attrgetter("base_offset")
@@ -124,10 +126,15 @@ def only_local_bytes(log: Log, remote: RemoteLog) -> int:
 
 def retained_from(log: Log, remote: RemoteLog, wall_ms: int) -> Steps[int]:
     """Return the first offset that `retention.ms` and `retention.bytes` keep, of the remote and the local records together."""
+    # The disk may take seconds, and an operator may raise the retention meanwhile.
+    return restarting(partial(_retained_from, log, remote, wall_ms), lambda: log.config)
+
+
+def _retained_from(log: Log, remote: RemoteLog, wall_ms: int) -> Steps[int]:
     config = log.config
     if not config.deletes:
         return remote.start_offset
-    count = _count_remote(log, remote, config, wall_ms)
+    count = yield from awaiting_disk(log.integrity.storage, partial(_count_remote, log, remote, config, wall_ms))
     if count < len(remote.segments):
         offset = remote.segments[count].base_offset
         yield ENTRY * (count + len(log.segments))

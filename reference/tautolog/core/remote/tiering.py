@@ -13,7 +13,7 @@ from collections.abc import Iterator
 from functools import partial
 from typing import Final
 
-from tautolog.common.steps import FILE, RECORD
+from tautolog.common.steps import FILE, RECORD, Steps
 from tautolog.core.channel import ControllerChannel
 from tautolog.core.configs.broker import BrokerConfig
 from tautolog.core.configs.definitions import Resource
@@ -32,6 +32,7 @@ from tautolog.core.remote.port import ObjectStore
 from tautolog.core.remote.removals import Removals
 from tautolog.core.remote.slots import Slots
 from tautolog.core.remote.uploads import WHOLE_SHARE, Copies
+from tautolog.core.runtime.disk_reads import awaiting_disk
 from tautolog.core.runtime.ports import StorageError
 from tautolog.core.runtime.problems import OwnProblem
 from tautolog.core.runtime.protections import Protection
@@ -319,7 +320,7 @@ class Tiering:
         self.backpressure.note(key, policy.unsent(log, partition.remote, self._runtime.now.wall_ms, stable_offset))
         # The leader's part comes first, because a full disk can refuse the other one, and only uploads make room.
         leading = self._leading.get(key)
-        waits = leading is not None and self._queue(leading)
+        waits = leading is not None and (yield from self._queueing(leading))
         if leading is not None:
             leading.publish_forgotten()
             yield from leading.moving_start()
@@ -333,10 +334,10 @@ class Tiering:
         else:
             self._polls.pop(key, None)
 
-    def _queue(self, leading: Leading) -> bool:
+    def _queueing(self, leading: Leading) -> Steps[bool]:
         """Let a leader's tasks wait for their turn. Return whether an upload waits for something else."""
         leading.begin_upkeep()
-        segment = leading.next_segment()
+        segment = yield from awaiting_disk(self._runtime.storage, leading.next_segment)
         if segment is None or not leading.is_stable(segment):
             return segment is not None or leading.pauses
         leading.begin_copy(segment)
