@@ -105,8 +105,9 @@ _RULES: Final = Rules(
             *("task_offsets", "task_end_offsets", "description", "ask_description_ms"),
         ),
         Transaction: ("open_in",),
-        # The order of requests on a connection. Without it, a coordinator only refuses an abort that would change nothing.
-        EarlyBegins: ("_committed_on", "_begun"),
+        # The order of requests on a connection. Without it, a coordinator only refuses an abort that would change nothing,
+        # and a begin that the client repeats.
+        EarlyBegins: ("_committed_on", "_begun", "_waiting"),
         GroupCoordinator: ("_steps",),  # the same objects again
     },
     excused={ClassicGroup: _rebalancing},
