@@ -16,7 +16,7 @@ from typing import Final, NamedTuple
 
 from tautolog.core.configs import definitions, support
 from tautolog.core.configs.broker import BrokerConfig
-from tautolog.core.configs.definitions import BadValue, Definition, Resource, base_name, trim
+from tautolog.core.configs.definitions import BadValue, Definition, Resource, Source, base_name, trim
 from tautolog.core.controller.creation import Refusal, check_topic_configs
 from tautolog.core.metadata import names
 from tautolog.core.metadata.image import Image
@@ -147,6 +147,23 @@ def no_longer_eligible(
         for index, partition in enumerate(topic.partitions)
         if partition.elr and partition.leader != NO_LEADER
     ]
+
+
+def ignored_min_insync(image: Image, config: BrokerConfig) -> str | None:
+    """Return a warning if this node was started with a larger `min.insync.replicas` than the cluster has stored.
+
+    The first start of a cluster stores the value, because all nodes must agree on it (KIP-966). So a later edit of the
+    config file has no effect, and its operator would count on replicas that a write does not wait for.
+    """
+    stored = set_on(image, Resource.BROKER, "").get(MIN_INSYNC)
+    started = dict(config.all_layers())[Source.STATIC_BROKER].get(MIN_INSYNC)
+    if stored is None or started is None:
+        return None
+    used, wanted = (BrokerConfig({MIN_INSYNC: text}).get_int(MIN_INSYNC) for text in (stored, started))
+    if wanted <= used:
+        return None
+    advice = f"to change it, run: tautolog cluster config {MIN_INSYNC}={wanted}"
+    return f"{MIN_INSYNC}={wanted} of this start has no effect, because the cluster has stored {used}; {advice}"
 
 
 def replaced(now: Mapping[str, str], given: Sequence[tuple[str, str | None]]) -> list[Change]:

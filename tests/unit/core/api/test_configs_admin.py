@@ -492,6 +492,19 @@ def test_alter_configs_cannot_remove_cluster_min_insync_replicas(world):
     assert replace(world, BROKER, "", {"log.retention.ms": "5", "min.insync.replicas": "1"}) == (0, None)
 
 
+def test_larger_min_insync_replicas_of_a_later_start_is_not_ignored_in_silence(world):
+    def warnings_of_start(least):
+        world.reports.clear()
+        world.restart(min_insync_replicas=least)
+        return [text for text in world.reports if "min.insync.replicas" in text]
+
+    assert warnings_of_start(1) == []
+    (warning,) = warnings_of_start(2)
+    assert warning.endswith("run: tautolog cluster config min.insync.replicas=2")
+    change(world, BROKER, "", ("min.insync.replicas", SET, "2"))
+    assert warnings_of_start(2) == warnings_of_start(1) == []
+
+
 # ListConfigResources
 
 
