@@ -430,6 +430,14 @@ def test_directory_of_another_program_is_refused_and_not_changed(tmp_path, files
     assert {path.name: path.read_text() for path in tmp_path.iterdir()} == files
 
 
+def test_directory_of_several_brokers_is_not_called_that_of_another_program(tmp_path):
+    (tmp_path / "2").mkdir()
+    (tmp_path / "2" / "meta.properties").write_text("written.by=tautolog\n")
+    with pytest.raises(Refused, match=r"holds the directories of several brokers.*--brokers"):
+        claim(tmp_path)
+    assert [path.name for path in tmp_path.iterdir()] == ["2"]
+
+
 def test_directory_of_an_interrupted_first_start_is_accepted(tmp_path):
     (tmp_path / ".lock").touch()
     (tmp_path / ".replacing").touch()

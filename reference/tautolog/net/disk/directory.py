@@ -153,6 +153,9 @@ def _identity(root: Path, node_id: int | None, cluster_id: str | None, system: S
     except OSError as error:
         raise Refused(f"the data directory {root} cannot be used: {error.strerror}") from None
     if names - (OWN - {MARKER}) and (written is None or written.get("written.by") != "tautolog"):
+        if _holds_brokers(root, names, system):
+            advice = "start it with --brokers and their number, or start one of them with --config and its node.toml"
+            raise Refused(f"{root} holds the directories of several brokers: {advice}")
         raise Refused(f"{root} is not empty and was not written by Tautolog; nothing was changed in it")
     if written is None:
         return None
@@ -228,6 +231,15 @@ def _last_run(root: Path, system: System) -> str:
         return read_file(system, f"{root}/{LAST_RUN}").decode("ascii", errors="replace")
     except OSError:
         return LOST
+
+
+def _holds_brokers(root: Path, names: set[str], system: System) -> bool:
+    """Whether this is the directory of `serve --brokers`, which has a numbered folder for each broker."""
+    for name in sorted(filter(str.isdecimal, names)):
+        with contextlib.suppress(OSError):
+            if (_marker(root / name, system) or {}).get("written.by") == "tautolog":
+                return True
+    return False
 
 
 def _marker(root: Path, system: System) -> dict[str, str] | None:
