@@ -125,6 +125,13 @@ def test_results_in_two_partitions_are_not_said_to_be_processed_in_the_wrong_ord
         check.look(1, results, SAME_KEY)
 
 
+def test_reordering_names_unsorted_results_as_a_cause():
+    check = Check("orders", None, (), TIMEOUT, SETTLE)
+    check.look(0, list("acb"), SAME_KEY)
+    with pytest.raises(Reordered, match="lists the results in the order of processing"):
+        check.look(1, list("acb"), SAME_KEY)
+
+
 def test_error_of_the_results_is_raised_when_waiting_does_not_help():
     check = Check("orders", None, (), TIMEOUT, SETTLE)
     check.failed_to_read(0, OSError("locked"))
