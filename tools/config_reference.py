@@ -45,18 +45,22 @@ has no value, the broker config in the last column applies.
 _BROKER = """
 ## Broker configs
 
-Set them [at the start or at run time](../how-to/run-a-broker.md#change-configs). `tautolog cluster config --all` shows each with its value.
-As in Kafka, the two [throttles](cluster-operations.md#moves) `leader.replication.throttled.rate` and `follower.replication.throttled.rate`
-are listed only while they are set. Tautolog also has configs of its own: for [moves](cluster-operations.md#what-moves-by-itself),
-[disks](full-and-stalled-disks.md#when-a-disk-does-not-work), [clocks](clocks-and-identity.md#clocks) and
-[elections](../decisions/0018-healing-never-destroys-a-good-copy.md#elections).
+Set them [at the start or at run time](../how-to/run-a-broker.md#change-configs). The table has each config that works as `NAME=DEFAULT`, or
+as `NAME` if it has no default. `tautolog serve` has defaults of its own for the addresses, the data directory, the id and the roles, and
+`--brokers` sets the replication factors. `tautolog cluster config --all` shows the values in use.
+
+As in Kafka, that command lists the two [throttles](cluster-operations.md#moves) `leader.replication.throttled.rate` and `follower.replication.throttled.rate`
+only while they are set. Tautolog also has configs of its own: for [moves](cluster-operations.md#what-moves-by-itself),
+[disks](full-and-stalled-disks.md#when-a-disk-does-not-work), [damaged logs](../how-to/repair-a-damaged-log.md#when-a-broker-checks),
+[clocks and empty disks](clocks-and-identity.md), [elections](../decisions/0018-healing-never-destroys-a-good-copy.md#elections),
+[tiered storage](../how-to/keep-old-data-in-an-object-store.md#configs) and [security](../how-to/secure-a-cluster.md).
 """
 
 _GROUP = """
 ## Group configs
 
-Set them on a group: `--entity-type groups` of Kafka's tools. Most of them get their default from the broker config
-with the prefix `group.`. [Use a topic as a job queue](../how-to/use-a-topic-as-a-queue.md) explains those of share groups.
+Set them on a group: `--entity-type groups` of Kafka's tools. For most of them, the broker config
+with the prefix `group.` changes the default. [Use a topic as a job queue](../how-to/use-a-topic-as-a-queue.md) explains those of share groups.
 """
 
 _CLIENT_METRICS = """
@@ -120,9 +124,9 @@ def _with_defaults(configs: Mapping[str, Definition]) -> str:
 def _by_change(configs: Mapping[str, Definition]) -> str:
     """The configs that work, with one row for each way to change them. Below them, the classes that some of them take."""
     working = _working(configs)
-    rows = [(", ".join(f"`{one.name}`" for one in working if one.mode == mode), how) for mode, how in _CHANGES.items()]
+    rows = [(", ".join(_named(one) for one in working if one.mode == mode), how) for mode, how in _CHANGES.items()]
     classes = [f"- `{one.name}` takes {_values(one)}." for one in working if "org.apache" in _values(one)]
-    return table(("names", "they work, and change"), rows) + "\n\n" + "\n".join(classes)
+    return table(("configs that work, with their defaults", "you can change them"), rows) + "\n\n" + "\n".join(classes)
 
 
 def _restrictions(configs: Mapping[str, Definition], prefix: str = "", *, with_working: bool = False) -> str:
@@ -133,9 +137,13 @@ def _restrictions(configs: Mapping[str, Definition], prefix: str = "", *, with_w
         if one.rule:
             effect += f"{_CONDITIONS.get(one.rule, '')}: {support.RULES[one.rule].reason}"
         if (with_working or effect != _EFFECTS[Effect.WORKS]) and not one.internal:
-            restricted.setdefault(effect, []).append(f"`{name}`")
+            restricted.setdefault(effect, []).append(_named(one) if effect == _EFFECTS[Effect.WORKS] else f"`{name}`")
     rows = [(", ".join(names), effect) for effect, names in sorted(restricted.items(), reverse=True)]
     return table(("names", "in Tautolog"), rows)
+
+
+def _named(definition: Definition) -> str:
+    return f"`{definition.name}`" if definition.default is None else f"`{definition.name}={definition.default}`"
 
 
 def _synonyms(definition: Definition) -> str:

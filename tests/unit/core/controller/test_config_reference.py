@@ -13,4 +13,10 @@ def test_every_config_is_in_a_row_of_its_section():
     sections = page.split("\n## ")[1:]
     for section, table in zip(sections, tables, strict=True):
         cells = " ".join(re.findall(r"^\| (`.+?`) \|", section, re.MULTILINE))
-        assert set(re.findall(r"`(.+?)`", cells)) == {d.name for d in table().values() if not d.internal}
+        assert set(re.findall(r"`([^`=]+)[^`]*`", cells)) == {d.name for d in table().values() if not d.internal}
+
+
+def test_broker_and_group_configs_have_their_defaults():
+    page = config_reference.render()
+    assert "`offsets.retention.minutes=10080`" in page
+    assert "`share.auto.offset.reset=latest`" in page
