@@ -5,14 +5,17 @@ Nobody may change such a part, because the encoder would still write its first b
 
 from __future__ import annotations
 
+from operator import attrgetter
 from typing import Any, Final
 
 from tautolog.protocol.messages._base import Message
 from tautolog.protocol.messages.fetch import PartitionData
 
+_fields: Final = attrgetter(*PartitionData.__slots__)
+
 
 class SharedPartitionData(PartitionData):
-    """The answer for a partition without records. It equals a `PartitionData` with the same fields."""
+    """The answer for a partition with so few records that they are no chunk of their own. It equals a `PartitionData` with the same fields."""
 
     __slots__ = ("encoded",)
 
@@ -20,9 +23,16 @@ class SharedPartitionData(PartitionData):
         super().__init__(*fields)
         self.encoded: dict[int, bytes] = {}
 
+    @classmethod
+    def of(cls, data: PartitionData) -> SharedPartitionData:
+        """Return a copy that does not keep the buffer of the records, which may be much larger."""
+        shared = cls(*_fields(data))
+        shared.records = bytes(data.records or b"")
+        return shared
+
     def plain(self) -> PartitionData:
         """Return a copy that may be changed."""
-        return PartitionData(*[getattr(self, name) for name in PartitionData.__slots__])
+        return PartitionData(*_fields(self))
 
     def __eq__(self, other: object) -> bool:
         return self.plain() == other

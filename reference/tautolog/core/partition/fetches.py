@@ -22,6 +22,7 @@ from tautolog.core.partition.reads import at_end, from_disk, read_partition, wit
 from tautolog.core.partition.replicas import Replicas
 from tautolog.core.partition.results import NO_DIVERGENCE, NO_LEADER, NO_SNAPSHOT, failed
 from tautolog.core.partition.sessions import Asked, FetchSessions, Found, Wanted
+from tautolog.core.partition.shared_reads import SharedReads, key_of
 from tautolog.core.partition.waiting import WaitingFetches, Watched
 from tautolog.core.quotas import CONSUMED, Quotas
 from tautolog.core.remote.turns import RemoteTurns
@@ -75,6 +76,7 @@ class Fetch:
         "replica_id",
         "size",
         "taken",
+        "turns",
         "urgent",
         "version",
     )
@@ -102,6 +104,7 @@ class Fetch:
         """The reads that the next fetch of this consumer will probably ask for."""
         self.loading: list[Watched] = []
         """The reads from the object store and the disk that this fetch needs."""
+        self.turns: RemoteTurns | None = None
         self.min_bytes = 0
         self.deadlines_ms = 0, 0
         """When it came, and when its `max_wait_ms` ends."""
@@ -126,6 +129,7 @@ class Fetches:
         self._replicas = replicas
         self._quotas = quotas
         self._read_ahead = read_ahead.ReadAhead(runtime)
+        self._shared_reads = SharedReads()
         self.waiting = WaitingFetches(runtime, self._finish)
         self.sessions = FetchSessions(
             runtime.chance, lambda: config.get_int("max.incremental.fetch.session.cache.slots")
@@ -211,11 +215,9 @@ class Fetches:
         partitions = self._replicas.partitions
         left = fetch.max_bytes
         size = unused = 0
-        at_least_one = True
         found = fetch.found = []
-        fetch.counts, fetch.follow_ups, fetch.loading = [], [], []
+        fetch.counts, fetch.follow_ups, fetch.loading, fetch.turns = [], [], [], None
         plain = fetch.replica_id < 0 and not fetch.rack
-        turns: RemoteTurns | None = None
         for wanted in with_news(fetch.positions) if plain else fetch.positions.values():
             request = wanted.request
             partition = partitions.get((wanted.topic or "", wanted.index))
@@ -223,36 +225,57 @@ class Fetches:
                 data = failed(wanted.index, self._replicas.missing(wanted.topic or "", wanted.index))
             else:
                 limit = min(request.partition_max_bytes, left)
-                reader = self._preferred(partition, request.fetch_offset, fetch.rack) if fetch.rack else NO_REPLICA
-                if request.fetch_offset < partition.log.start_offset and turns is None:
-                    turns = self._turns(fetch)
-                data = read_partition(
-                    partition,
-                    request,
-                    0 if reader >= 0 else limit,
-                    turns or self._replicas.remote_reads,
-                    fetch.loading,
-                    at_least_one=at_least_one and reader < 0,
-                    committed=fetch.committed,
-                    replica_id=fetch.replica_id,
-                    from_follower=fetch.version >= _FOLLOWERS_SINCE,
-                )
-                if reader >= 0 and not data.error_code:
-                    data.preferred_read_replica = reader
-                    fetch.urgent = True
+                read = self._read_shared if plain and partition.leads else self._read_one
+                data = read(fetch, partition, request, limit, at_least_one=not size)
                 if data.records:
-                    length = len(data.records)
-                    size += length
-                    left -= length
-                    at_least_one = False
-                    self._note_read(fetch, partition, request, data)
-                elif not at_least_one and partition.log.start_offset <= request.fetch_offset < data.last_stable_offset:
+                    size += len(data.records)
+                    left -= len(data.records)
+                elif size and partition.log.start_offset <= request.fetch_offset < data.last_stable_offset:
                     unused += max(limit, 0)  # it has read the start of a batch that does not fit
                     left = 0 if unused > LARGEST_ANSWER else left
             if data.error_code or data.diverging_epoch is not NO_DIVERGENCE:
                 fetch.urgent = True
             found.append((wanted, data))
         fetch.size = size
+
+    def _read_shared(
+        self, fetch: Fetch, partition: Partition, request: FetchPartition, limit: int, *, at_least_one: bool
+    ) -> PartitionData:
+        """`_read_one`, unless another consumer has just read the same records."""
+        key, log = key_of(partition, request, committed=fetch.committed), partition.log
+        data = self._shared_reads.find(key, limit, self._runtime.now.monotonic_ms)
+        if data is not None:
+            if self._runtime.traffic is not None:
+                offsets = _end(fetch, data) - request.fetch_offset
+                fetch.counts.append((partition.topic_id, len(data.records or b""), offsets))
+            return data
+        data = self._read_one(fetch, partition, request, limit, at_least_one=at_least_one)
+        has_all = data.records and request.fetch_offset >= log.start_offset and log.read_end == _end(fetch, data)
+        return self._shared_reads.add(key, data) if has_all else data
+
+    def _read_one(
+        self, fetch: Fetch, partition: Partition, request: FetchPartition, limit: int, *, at_least_one: bool
+    ) -> PartitionData:
+        reader = self._preferred(partition, request.fetch_offset, fetch.rack) if fetch.rack else NO_REPLICA
+        if request.fetch_offset < partition.log.start_offset and fetch.turns is None:
+            fetch.turns = self._turns(fetch)
+        data = read_partition(
+            partition,
+            request,
+            0 if reader >= 0 else limit,
+            fetch.turns or self._replicas.remote_reads,
+            fetch.loading,
+            at_least_one=at_least_one and reader < 0,
+            committed=fetch.committed,
+            replica_id=fetch.replica_id,
+            from_follower=fetch.version >= _FOLLOWERS_SINCE,
+        )
+        if reader >= 0 and not data.error_code:
+            data.preferred_read_replica = reader
+            fetch.urgent = True
+        if data.records:
+            self._note_read(fetch, partition, request, data)
+        return data
 
     def _turns(self, fetch: Fetch) -> RemoteTurns:
         positions = []
@@ -272,7 +295,7 @@ class Fetches:
         if is_old:
             fetch.urgent = True  # more records follow, and no append would announce them
         elif self._runtime.limits.least_read_ahead_bytes <= size <= limit <= read_ahead.LARGEST:
-            end = data.last_stable_offset if fetch.committed else data.high_watermark
+            end = _end(fetch, data)
             # A consumer near the end would get more with its own read.
             if end - log.read_end >= log.read_end - request.fetch_offset:
                 fetch.follow_ups.append((log, log.read_end, limit, end))
@@ -334,6 +357,11 @@ class Fetches:
                 if leader is not None and address is not None:
                     endpoints[state.leader] = NodeEndpoint(state.leader, *address, leader.rack)
         response.node_endpoints = list(endpoints.values())
+
+
+def _end(fetch: Fetch, data: PartitionData) -> int:
+    """The offset up to which this consumer may read."""
+    return data.last_stable_offset if fetch.committed else data.high_watermark
 
 
 def _unknown(index: int, error: ErrorCode) -> PartitionData:
