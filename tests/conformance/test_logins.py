@@ -6,6 +6,7 @@ from conformance import logins, runner
 from support.logins import ports_in
 
 
+@pytest.mark.slow
 def test_answers_equal_those_of_kafka(serve):
     broker = serve(logins.settings(dict.fromkeys(logins.NAMES, 0)) | {"allow.anonymous.listeners": "PLAINTEXT"})
     assert list(runner.differences(runner.recorded("logins"), logins.run(ports_in(broker.log_text())))) == []

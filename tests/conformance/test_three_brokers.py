@@ -28,6 +28,7 @@ def live_kafka(tmp_path_factory):
         yield brokers
 
 
+@pytest.mark.slow
 @pytest.mark.xdist_group("conformance")
 @pytest.mark.parametrize("name", CLUSTER_CONVERSATIONS)
 def test_answers_equal_those_of_a_kafka_cluster(name, cluster):

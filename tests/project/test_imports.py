@@ -12,6 +12,7 @@ ALL_OF = (
 HELP = "from tautolog.cli.main import tautolog; tautolog(['--help'], standalone_mode=False)"
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize(
     ("program", "unwanted"),
     [

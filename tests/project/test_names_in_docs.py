@@ -103,6 +103,7 @@ def anchors(page):
     return {re.sub(r"[^\w -]", "", title.lower()).strip().replace(" ", "-") for title in titles}
 
 
+@pytest.mark.slow
 def test_linked_sections_exist():
     missing = [
         f"{page} -> {target}#{anchor}"

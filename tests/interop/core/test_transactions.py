@@ -110,6 +110,7 @@ def test_aiokafka_commits_and_aborts(cluster):
     assert sorted(outputs(cluster, topic)) == [b"0", b"0", b"2", b"2"]
 
 
+@pytest.mark.slow
 def test_two_brokers_are_enough_for_transactions(tmp_path):
     with Kafka(2, config={"transaction.state.log.num.partitions": 1}, folder=tmp_path) as kafka:
         Producer({"bootstrap.servers": kafka.bootstrap, "transactional.id": "two"}).init_transactions(WAIT_S)

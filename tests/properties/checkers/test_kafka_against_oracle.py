@@ -134,6 +134,7 @@ OPERATION_CHECKS = [check for check in checker.CHECKS if check not in {final_rea
 """These histories have no events of a run or of share groups. `test_share_against_oracle.py` has those of share groups."""
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize("check", OPERATION_CHECKS, ids=lambda check: check.__name__.rsplit(".", 1)[1])
 def test_missing_check_is_found(check, known, monkeypatch):
     monkeypatch.setattr(checker, "CHECKS", tuple(other for other in checker.CHECKS if other is not check))
@@ -183,6 +184,7 @@ def test_checker_that_ignores_events_is_found(name, known):
     assert caught(known, IGNORED_PARTS[name])
 
 
+@pytest.mark.slow
 def test_correct_checker_agrees_with_the_oracle(known):
     assert not caught(known)
 

@@ -124,6 +124,7 @@ def polynomial_agrees(name, count, salt, monkeypatch):
     raise AssertionError
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize("name", POLYNOMIAL)
 def test_fast_algorithms_agree_with_the_exhaustive_search(name, monkeypatch):
     applicable = polynomial_agrees(name, POLYNOMIAL_EACH, size("", f"{FIRST_SEED}-"), monkeypatch)
@@ -156,6 +157,7 @@ def test_linearizable_history_gets_a_confirmed_order(name):
             assert greedy is None
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize("name", MODELS)
 def test_witnesses_are_minimal_violations(name):
     model = load_model(name)

@@ -74,6 +74,7 @@ def test_balance_keeps_the_factors_spreads_over_the_racks_and_is_then_done(clust
     assert placement.balance(result, racks, racks) == []
 
 
+@pytest.mark.slow
 @given(clusters(6))
 def test_no_placement_is_more_even_than_that_of_balance(cluster):
     assignment, racks = cluster

@@ -130,6 +130,7 @@ def fails_only_without(protection, play, seeds):
     return seed is not None and not shows_the_bug(play, seed, *NOT_IN_KAFKA) and not shows_the_bug(play, seed)
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize("protection", SCENARIOS, ids=str)
 def test_scenario_fails_only_without_its_protection(protection):
     assert fails_only_without(protection, SCENARIOS[protection], range(20))

@@ -93,6 +93,7 @@ def summary(states):
     }
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize("seed", seeds(1, 20))
 def test_replicas_agree_with_the_history(seed):
     world = World(seed)

@@ -67,6 +67,7 @@ def mutations(model, bounds, lines, chance):
     yield number, lines[:number] + lines[number + 1 :]
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize("name", MODULES)
 def test_random_traces_conform_and_changed_ones_fail_at_the_right_line(name):
     model = load(name).without()

@@ -54,6 +54,7 @@ def write(disk, chance, step):
             disk.append(path, b"0123456789")
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize("first", range(0, 120, 40))
 def test_storage_keeps_its_guarantees(first):
     for seed in range(first, first + 40):

@@ -64,6 +64,7 @@ def test_workers_catch_up_in_time_and_their_number_becomes_stable(arrival_rates,
     assert len(set(numbers[-60:])) == 1, "no flapping"
 
 
+@pytest.mark.slow
 @given(loads, st.integers(0, 10**6), st.integers(1, 4), st.integers(4, 12), st.integers(1, 12))
 def test_number_of_workers_respects_limits_and_partitions(arrival_rates, lag, least, most, workers):
     numbers = play(Policy(least, most), Group(arrival_rates, lag), 300, workers)

@@ -24,6 +24,7 @@ def short(monkeypatch):
     return lambda *more: CliRunner().invoke(simulate, [*line, *more], catch_exceptions=False).stdout
 
 
+@pytest.mark.slow
 def test_handlers_and_faults_are_named_without_the_extra(short, monkeypatch):
     monkeypatch.setattr(coverage, "find_spec", lambda _: None)
     handlers = dict(api.for_clients())

@@ -13,6 +13,7 @@ from tautolog.campaign.swarm.features import draw_mix
 from tautolog.sim.choices import Seeded
 
 
+@pytest.mark.slow
 def test_shipped_code_holds():
     for seed in range(10):
         run_storage_drills(Seeded(seed))

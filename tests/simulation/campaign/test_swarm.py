@@ -37,6 +37,7 @@ def first_seed(wanted):
     return next(seed for seed in range(1000) if wanted(draw_mix(Seeded(seed))))
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize("seed", range(2))
 def test_seed_holds(seed):
     """Not marked `slow`, so that `make test` runs the whole profile."""

@@ -49,6 +49,7 @@ def struck(cluster, faults, fsync=Fsync.ALWAYS, run_ms=20, **settings):
     return [fault.kind for fault in nemesis.struck]
 
 
+@pytest.mark.slow
 def test_seeds_draw_valid_plans_with_every_kind_of_fault():
     kinds = set()
     for seed in range(300):

@@ -72,6 +72,7 @@ def test_wrong_clock_is_reported_until_it_is_set_right(count):
         assert lab.until(lambda: lab.is_healthy() and lab.starts() == [5] * count, 5000)
 
 
+@pytest.mark.slow
 def test_leader_with_a_wrong_clock_deletes_nothing_while_the_others_are_down():
     with ClusterForMistakes(3, OFTEN) as lab:
         lab.write(5)
@@ -200,6 +201,7 @@ def have_tombstone(lab):
     return [any(record.value is None for record in log.records(0)) for log in logs]
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize(
     ("role", "without", "removed"),
     [

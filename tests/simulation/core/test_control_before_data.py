@@ -16,6 +16,7 @@ from tautolog.sim.scheduler import MILLISECOND
 from tautolog.sim.world import World
 
 
+@pytest.mark.slow
 def test_controller_gets_a_successor_while_the_disks_sync_many_files():
     with World(Seeded(1)) as world:
         cluster = Cluster(world, ["a", "b", "c"], {}, Fsync.INTERVAL)

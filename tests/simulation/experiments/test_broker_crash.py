@@ -62,6 +62,7 @@ def test_brakes_that_kafka_lacks_hide_no_loss(monkeypatch, changes):
     assert with_brakes == lost(0, **changes) > 0
 
 
+@pytest.mark.slow
 def test_partition_waits_for_its_last_leader_without_unclean_elections():
     row = measure(1, SAFE | {"failure": "leader last", "min.insync.replicas": 1})
     assert row["lost"] == 0

@@ -18,6 +18,7 @@ def test_timeouts_do_not_help_if_the_leader_is_unreachable():
     assert (row["taken_over_after_s"], row["unprocessed_s"], row["rebalances"]) == (None, None, 0)
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize(("unreachable", "processed"), [("coordinator", True), ("both", False)])
 def test_session_timeout_applies_if_the_coordinator_is_unreachable(unreachable, processed):
     row = run(unreachable)

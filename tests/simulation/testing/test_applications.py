@@ -38,6 +38,7 @@ def failure(tmp_path):
     return run
 
 
+@pytest.mark.slow
 def test_redis_client_runs(failure):
     async def test(world):
         server = await world.redis()

@@ -49,6 +49,7 @@ COUNTER = """
 """
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize(
     "program",
     ["main", "lambda: main()", "lambda: shop.billing.main()", "counter.main", "helper", "'shop.billing:main'", "'shop.billing'", "'shop/billing.py'"],
@@ -71,6 +72,7 @@ def test_each_run_of_each_host_has_its_own_modules(project, program):
     """)
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize("change", ["billing.price = 7", "mock.patch('billing.price', 7).start()"])
 def test_module_that_the_test_changes_is_shared(project, change):
     project.write(billing="price = 1\ndef main(): return price")
@@ -94,6 +96,7 @@ def test_lazy_object_of_the_test_is_not_evaluated(project):
     """)
 
 
+@pytest.mark.slow
 def test_failure_names_the_setting_that_shares_a_module(project):
     project.write(bank="_seen = []\ndef charge(): _seen.append(1)\ndef charges(): return _seen")
     test = """
@@ -218,6 +221,7 @@ def test_pool_that_hosts_share_works_after_a_kill_and_an_exit(project):
     assert not project.failure(test)
 
 
+@pytest.mark.slow
 def test_log_names_the_line_at_which_a_program_failed(project):
     project.write(billing="def main():\n    int('x')")
     found = project.failure(lambda world: world.host("billing").run("billing:main").result(), limit_seconds=1)
@@ -281,6 +285,7 @@ def test_connections_that_a_program_forgets_are_closed(project):
     assert not project.failure(test)
 
 
+@pytest.mark.slow
 def test_each_seed_has_its_own_files_and_databases(project):
     (project.root / "data").mkdir()
     (project.root / "data/orders").write_text("old", encoding="utf-8")

@@ -85,6 +85,7 @@ def test_objects_that_are_older_than_the_run_work(project):
     assert not project.failure(test)
 
 
+@pytest.mark.slow
 def test_nothing_is_patched_outside_a_test(project):
     def look():
         return (
@@ -141,6 +142,7 @@ def test_deadlock_is_found_with_the_lines_of_its_threads(project):
     assert "bank, forth: " in found
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize("step", ["clock", "event", "sleep"])
 def test_busy_loop_lets_time_pass(project, step):
     def test(world):

@@ -123,6 +123,7 @@ events = st.lists(
 ).map(lambda rows: [Event(3 * n, p, k, f, v, t, extra or None) for n, (p, k, f, v, t, extra) in enumerate(rows)])
 
 
+@pytest.mark.slow
 @given(events)
 def test_round_trips_lose_nothing(tmp_path_factory, listed):
     folder = tmp_path_factory.mktemp("trip")

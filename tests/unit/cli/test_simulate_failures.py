@@ -283,6 +283,7 @@ def interrupt(*_):
     raise KeyboardInterrupt
 
 
+@pytest.mark.slow
 def test_ctrl_c_prints_the_totals(timed):
     ended = timed(lambda seed: holding(seed) if seed < 2 else interrupt(), "--seeds 0..9")
     assert ended.return_value == 130

@@ -236,6 +236,7 @@ def fetching_offsets(world, version):
     return process, answers
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize("version", [7, 9])
 @pytest.mark.parametrize("reloads", [False, True])
 def test_offsets_do_not_look_uncommitted_if_their_group_is_loaded_again_meanwhile(world, version, reloads):

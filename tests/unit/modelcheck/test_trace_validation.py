@@ -29,6 +29,7 @@ def do(action, node=None, **more):
     return {"action": action, "values": {} if node is None else {"node": node}, **more}
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize("seed", range(5))
 def test_random_traces_conform(seed):
     model = load("replication")
@@ -129,6 +130,7 @@ def test_the_first_impossible_event_is_explained(events, line, words):
     assert words in found.reason
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize("seed", range(3))
 def test_a_changed_state_is_rejected_at_its_line(seed):
     model = load("replication")
@@ -223,6 +225,7 @@ def test_wrong_lines_that_are_not_events_are_explained(lines, words):
         parse_trace(token(*lines))
 
 
+@pytest.mark.slow
 def test_a_former_leader_does_not_count_a_record_that_came_from_a_later_leader():
     """Replica 2 could still win with the votes of 3 and 4, and it lacks the record."""
     model, bounds = load("quorum-voters"), {"Replica": 5, "Epoch": 3, "Offset": 1}

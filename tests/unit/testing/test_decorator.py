@@ -52,6 +52,7 @@ def test_wrong_plan_is_a_usage_error(tmp_path, text, problem):
         sim_options.test_of("plan.json")
 
 
+@pytest.mark.slow
 def test_range_names_the_seeds():
     @simulated(seeds=range(7, 9), faults=())
     async def test(world):

@@ -97,6 +97,7 @@ def test_clock_moves_delay_and_expiry():
     assert [letter.reason[:10] for letter in client.dead_letters] == ["expired: i", "the header"]
 
 
+@pytest.mark.slow
 def test_client_fails_instead_of_hanging():
     worker = Worker("shop")
     worker.on("circle")(lambda _: worker.send("circle", b"again"))

@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+import pytest
 from hypothesis import given
 from hypothesis import strategies as st
 
@@ -23,6 +24,7 @@ def situations(draw):
     return readers, places, {name: draw(old) for name in draw(st.lists(st.sampled_from("abcdefgh"), unique=True))}
 
 
+@pytest.mark.slow
 @given(situations())
 def test_each_partition_has_a_member_and_the_load_is_even(situation):
     readers, places, before = situation
@@ -37,6 +39,7 @@ def test_each_partition_has_a_member_and_the_load_is_even(situation):
         assert max(loads) - min(loads) <= 1
 
 
+@pytest.mark.slow
 @given(situations())
 def test_assignment_is_stable(situation):
     readers, places, before = situation

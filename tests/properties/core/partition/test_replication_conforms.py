@@ -56,6 +56,7 @@ def test_brokers_conform_to_their_models_in_random_runs(monkeypatch):
     assert {place: reason for place, reason in wrong.items() if reason} == {}
 
 
+@pytest.mark.slow
 def test_partition_without_a_protection_is_rejected_at_the_wrong_step(monkeypatch):
     protection = Protection.KIP_966_HIGH_WATERMARK_MIN_ISR
     runs = (traced(monkeypatch, seed, protection)["replication-elr"] for seed in range(30))

@@ -31,6 +31,7 @@ def traced(monkeypatch, seed, *without):
     return validated(map(json.dumps, trace.document()))
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize("seed", [1])
 def test_quorum_conforms_to_its_model(monkeypatch, seed):
     found = traced(monkeypatch, seed)
@@ -51,6 +52,7 @@ WRONG_STEPS = {
 }
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize("protection", WRONG_STEPS, ids=str)
 def test_quorum_without_a_protection_is_rejected_at_the_wrong_step(monkeypatch, protection):
     action, condition = WRONG_STEPS[protection]

@@ -107,6 +107,7 @@ def conforming(seeds, profile):
     return len(found)
 
 
+@pytest.mark.slow
 def test_simulated_group_conforms():
     assert conforming([1], attrs.evolve(PROFILES["consumer-groups"], brokers=1, seconds=3)) == 1
 

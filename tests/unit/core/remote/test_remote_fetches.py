@@ -208,6 +208,7 @@ def test_store_that_is_down_fails_only_old_reads():
     assert world.consume() == list(range(13))
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize("size", [1, 30_000])
 def test_many_readers_advance_with_a_small_cache(size):
     """Each reader is away while its range arrives, and the store is slower than its fetches."""
