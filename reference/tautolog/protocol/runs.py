@@ -35,10 +35,6 @@ MOST_BATCHES: Final = 128
 """The batches of one run. A request may name its partitions again as often, so the core refuses none of them for that."""
 MOST_BYTES: Final = 1 << 20
 """No request joins a run that would have more bytes."""
-SMALL_BYTES: Final = 64 << 10
-"""A run or a request up to this size is checked quickly, unless it is compressed."""
-BATCH_BYTES: Final = SMALL_BYTES // MOST_BATCHES
-"""Each batch counts this much more than its size, so a small run cannot have too many."""
 
 _START_OFFSET_SINCE: Final = 5
 _REMEMBERED: Final = 2048

@@ -37,7 +37,7 @@ class SharedPartitionData(PartitionData):
     def __eq__(self, other: object) -> bool:
         return self.plain() == other
 
-    __hash__ = None
+    __hash__ = None  # type: ignore[assignment]  # as in `Message`
 
     def __repr__(self) -> str:
         return repr(self.plain())

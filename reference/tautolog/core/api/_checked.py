@@ -6,12 +6,12 @@ from typing import Final
 
 from tautolog.common.steps import ENTRY, RECORD, Steps
 from tautolog.core.partition.validation import Checked, InvalidBatch, check_quickly, reading
+from tautolog.core.runtime.limits import BYTES_A_BATCH, SMALL_PRODUCE_BYTES
 from tautolog.core.services import Services
 from tautolog.protocol.errors import ErrorCode
 from tautolog.protocol.messages._base import Buffer
 from tautolog.protocol.messages.produce import ProduceRequest
 from tautolog.protocol.records.batch import COMPRESSION_MASK, TRANSACTIONAL
-from tautolog.protocol.runs import BATCH_BYTES, SMALL_BYTES
 from tautolog.protocol.topic_partition import TopicPartition
 
 MOST_REPEATS: Final = 128
@@ -35,10 +35,10 @@ def survey(body: ProduceRequest) -> tuple[bool, bool]:
         for data in topic.partition_data:
             records = data.records or b""
             length = len(records)
-            size += length + BATCH_BYTES
+            size += length + BYTES_A_BATCH
             if length > _ATTRIBUTES_AT:
                 attributes |= records[_ATTRIBUTES_AT]
-    return size <= SMALL_BYTES and not attributes & COMPRESSION_MASK, attributes & TRANSACTIONAL != 0
+    return size <= SMALL_PRODUCE_BYTES and not attributes & COMPRESSION_MASK, attributes & TRANSACTIONAL != 0
 
 
 def is_transactional(records: Buffer | None) -> bool:

@@ -482,7 +482,8 @@ def encode(record: MetadataRecord) -> bytes:
     if isinstance(record, (PartitionRecord, PartitionChangeRecord)):
         INT32.write(out, record.partition_id)
         UUID.write(out, record.topic_id)
-        out += _encoded_state(type(record), *[tuple(one) if type(one) is list else one for one in record[2:]])
+        key: list[Any] = [type(record), *[tuple(one) if type(one) is list else one for one in record[2:]]]
+        out += _encoded_state(*key)
     else:
         layout.write(out, record)
     return bytes(out)

@@ -8,6 +8,11 @@ from __future__ import annotations
 
 from typing import Final, NamedTuple
 
+SMALL_PRODUCE_BYTES: Final = 64 << 10
+"""The broker appends a Produce request or a run of up to this size at once, unless it is compressed. The server sizes shared runs by it."""
+BYTES_A_BATCH: Final = SMALL_PRODUCE_BYTES // 128
+"""Each batch counts this much more than its size, so a small request has at most 128."""
+
 
 class NodeLimits(NamedTuple):
     """The limits of one node. Costs are in the units of `tautolog.common.steps`."""

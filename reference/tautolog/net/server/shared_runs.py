@@ -17,6 +17,7 @@ from collections import deque
 from collections.abc import Hashable, Iterator
 from typing import Any, Protocol, cast
 
+from tautolog.core.runtime.limits import BYTES_A_BATCH, SMALL_PRODUCE_BYTES
 from tautolog.core.runtime.node import Peer, Request
 from tautolog.core.runtime.ports import Instant
 from tautolog.net.server.answers import Asker, OpenRequest
@@ -149,9 +150,9 @@ class SharedRuns:
         if found is None:
             return False
         correlation_id, batch = found
-        key, size = (sender.kind, batch.index), len(frame) + runs.BATCH_BYTES
+        key, size = (sender.kind, batch.index), len(frame) + BYTES_A_BATCH
         run = self._open.get(key)
-        if run is None or run.size + size > runs.SMALL_BYTES:
+        if run is None or run.size + size > SMALL_PRODUCE_BYTES:
             run = self._open[key] = _Collected()
             self._runs.append(run)
         request = OpenRequest(sender.connection, PRODUCE, sender.kind[0], correlation_id)
