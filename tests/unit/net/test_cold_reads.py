@@ -1,5 +1,6 @@
 """Reads without waiting, and the results of threads: they are right or absent, and their memory and descriptors are bounded."""
 
+import asyncio
 import errno
 import os
 import subprocess
@@ -8,9 +9,11 @@ from functools import partial
 
 import pytest
 
+from tautolog.core.runtime.node import DiskRead
 from tautolog.core.runtime.ports import Extent, NotCached, StorageError
 from tautolog.net.disk import cold_reads
 from tautolog.net.disk.storage import RECENT_BYTES, FileStorage
+from tautolog.net.server.read_threads import ReadThreads
 
 CONTENT = bytes(range(256)) * 4
 pytestmark = pytest.mark.skipif(not hasattr(os, "RWF_NOWAIT"), reason="the system cannot read without waiting")
@@ -195,6 +198,28 @@ def test_real_kernel_gives_the_bytes_of_a_file_whose_pages_were_dropped(tmp_path
         in_thread(storage, 0, len(content), "a")
     assert attempt(storage, 0, len(content), "a") == content
     storage.close()
+
+
+def test_read_does_not_look_at_all_others_that_wait_for_the_same_file(storage):
+    looks = []
+
+    class Looked(Extent):
+        @property
+        def path(self):
+            looks.append(self)
+            return self[0]
+
+    async def read_all():
+        ended = asyncio.Queue()
+        threads = ReadThreads(storage, lambda extent, _timed_out: ended.put_nowait(extent.position), pytest.fail)
+        for position in range(200):
+            threads.send(DiskRead(Looked("t/a", position, 1), again=False))
+        positions = [await ended.get() for _ in range(200)]
+        threads.close()
+        return positions
+
+    assert sorted(asyncio.run(read_all())) == list(range(200))
+    assert len(looks) < 200 * 30
 
 
 STUCK = """

@@ -10,7 +10,6 @@ import asyncio
 from collections import Counter, OrderedDict
 from collections.abc import Callable
 from concurrent.futures import Executor, Future
-from contextlib import suppress
 from functools import partial
 from typing import Any, Final, Protocol, TypeVar
 
@@ -72,6 +71,7 @@ class ReadThreads:
         self._loop = asyncio.get_running_loop()
         self._deadlines_s: dict[Extent, float] = {}  # of the reads without an outcome, the earliest first
         self._queue: OrderedDict[Extent, None] = OrderedDict()
+        self._queued: Counter[str] = Counter()  # for each file that has reads in the queue
         self._threads: dict[ColdRead, asyncio.Future[None]] = {}  # also those whose time is over
         self._of_file: Counter[str] = Counter()
         self._timer: asyncio.TimerHandle | None = None
@@ -81,6 +81,7 @@ class ReadThreads:
         extent = effect.extent
         self._deadlines_s[extent] = self._loop.time() + TIMEOUT_S
         self._queue[extent] = None
+        self._queued[extent.path] += 1
         if effect.again:  # behind a long queue, the results of its earlier reads would be gone
             self._queue.move_to_end(extent, last=False)
         self._begin_next()
@@ -90,28 +91,34 @@ class ReadThreads:
         """Give up all reads, without outcomes."""
         self._deadlines_s.clear()
         self._queue.clear()
+        self._queued.clear()
         if self._timer is not None:
             self._timer.cancel()
         for future in self._threads.values():
             future.cancel()
 
     def _begin_next(self) -> None:
-        while len(self._threads) < MOST_THREADS:
-            extent = next((one for one in self._queue if self._of_file[one.path] < MOST_OF_A_FILE), None)
-            if extent is None:
-                return
+        # Thousands of consumers may wait for one file, so the files are asked before the queue is searched.
+        while len(self._threads) < MOST_THREADS and any(self._of_file[path] < MOST_OF_A_FILE for path in self._queued):
+            extent = next(one for one in self._queue if self._of_file[one.path] < MOST_OF_A_FILE)
             try:
                 read = self._storage.begin_read(extent)
             except StorageError:  # the next attempt of the reader meets this error itself, if it still needs the file
-                del self._queue[extent]
+                self._dequeue(extent)
                 self._loop.call_soon(self._end, extent)
                 continue
             if read is None:
                 return
-            del self._queue[extent]
+            self._dequeue(extent)
             self._of_file[extent.path] += 1
             future = self._threads[read] = self._loop.run_in_executor(_Unjoined(), read.run)
             future.add_done_callback(partial(self._thread_ended, read))
+
+    def _dequeue(self, extent: Extent) -> None:
+        del self._queue[extent]
+        self._queued[extent.path] -= 1
+        if not self._queued[extent.path]:
+            del self._queued[extent.path]
 
     def _thread_ended(self, read: ColdRead, future: asyncio.Future[None]) -> None:
         if future.cancelled():
@@ -126,8 +133,8 @@ class ReadThreads:
 
     def _end(self, extent: Extent, *, timed_out: bool = False) -> None:
         """A thread whose time is over may end a later read of the same bytes, which then needs no thread."""
-        with suppress(KeyError):
-            del self._queue[extent]
+        if extent in self._queue:
+            self._dequeue(extent)
         if self._deadlines_s.pop(extent, None) is not None:
             self._ended(extent, timed_out)
 
