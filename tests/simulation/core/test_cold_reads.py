@@ -204,6 +204,21 @@ def test_search_by_time_leaves_the_line_of_long_requests_while_it_waits():
         assert not lab.waits
 
 
+@pytest.mark.parametrize("timestamp", [5, -3])
+def test_search_by_time_finds_a_record_that_is_committed_while_it_waits(timestamp):
+    with ColdCluster() as lab:
+        lab.produce(*pairs(b"a"), timestamp=10)
+        lab.roll()
+        lab.evict(restart=False)
+        answers = lab.post(requests.list_offsets("orders", timestamp), 7)
+        lab.run(5)
+        lab.produce(*pairs(b"b"), timestamp=20)
+        lab.ask(requests.delete_records("orders", 1), 2, connection=1003)
+        assert not answers
+        assert lab.until(lambda: answers, 10_000)
+        assert answers[0].topics[0].partitions[0].offset == 1
+
+
 def test_follower_catches_up_while_other_partitions_commit():
     with ColdCluster(3) as lab:
         leader, follower = lab.leader, next(one for one in lab.brokers if one is not lab.leader)

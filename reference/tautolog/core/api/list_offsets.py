@@ -157,16 +157,13 @@ def _look_up(
     if isinstance(partition, ErrorCode):
         return ListOffsetsPartitionResponse(index, partition)
     log, epoch = partition.log, partition.leader_epoch
-    end = partition.last_stable_offset if body.isolation_level == _READ_COMMITTED else partition.high_watermark
-    if tool:
-        end = log.end_offset
     unknown = ErrorCode.NONE
     if not tool and not partition.knows_committed:
         unknown = ErrorCode.OFFSET_NOT_AVAILABLE if version >= _NOT_AVAILABLE_SINCE else ErrorCode.LEADER_NOT_AVAILABLE
     if timestamp == LATEST and unknown:
         return ListOffsetsPartitionResponse(index, unknown)
     if timestamp == LATEST:
-        return ListOffsetsPartitionResponse(index, 0, -1, end, partition.leader_epoch)
+        return ListOffsetsPartitionResponse(index, 0, -1, _end(partition, body), partition.leader_epoch)
     if timestamp in {EARLIEST, EARLIEST_LOCAL, LATEST_TIERED, EARLIEST_PENDING_UPLOAD}:
         offset = _border(partition, timestamp)
         return ListOffsetsPartitionResponse(index, 0, -1, offset, partition.epoch_at(offset) if offset >= 0 else -1)
@@ -177,7 +174,7 @@ def _look_up(
         moved = partition.log is not log or partition.leader_epoch != epoch or not (tool or partition.leads)
         if moved or broker.replicas.get(topic, index) is not partition:  # it has changed during the search
             return ListOffsetsPartitionResponse(index, ErrorCode.NOT_LEADER_OR_FOLLOWER)
-        if found is None or found.offset >= end:
+        if found is None or found.offset >= _end(partition, body):  # the search has also seen later records
             return ListOffsetsPartitionResponse(index, unknown)
         return ListOffsetsPartitionResponse(index, 0, found.timestamp, found.offset, found.leader_epoch)
 
@@ -192,6 +189,13 @@ def _look_up(
         yield len(partition.remote.segments) // 8
         return _Remote(partition, segments, time, local, answer)
     return answer(local)
+
+
+def _end(partition: Partition, body: ListOffsetsRequest) -> int:
+    """Return the offset up to which this client may read now."""
+    if body.replica_id == _ANY_REPLICA:
+        return partition.log.end_offset
+    return partition.last_stable_offset if body.isolation_level == _READ_COMMITTED else partition.high_watermark
 
 
 def _border(partition: Partition, timestamp: int) -> int:
