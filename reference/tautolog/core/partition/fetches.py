@@ -22,12 +22,13 @@ from tautolog.core.partition.reads import at_end, from_disk, read_partition, wit
 from tautolog.core.partition.replicas import Replicas
 from tautolog.core.partition.results import NO_DIVERGENCE, NO_LEADER, NO_SNAPSHOT, failed
 from tautolog.core.partition.sessions import Asked, FetchSessions, Found, Wanted
-from tautolog.core.partition.shared_reads import SharedReads, key_of
+from tautolog.core.partition.shared_reads import SharedReads
 from tautolog.core.partition.waiting import WaitingFetches, Watched
 from tautolog.core.quotas import CONSUMED, Quotas
 from tautolog.core.remote.turns import RemoteTurns
 from tautolog.core.runtime.node import Peer, Request, Token
 from tautolog.core.runtime.runtime import Runtime
+from tautolog.protocol.encoder import SEPARATE
 from tautolog.protocol.errors import ErrorCode
 from tautolog.protocol.messages.fetch import (
     FetchPartition,
@@ -242,16 +243,18 @@ class Fetches:
         self, fetch: Fetch, partition: Partition, request: FetchPartition, limit: int, *, at_least_one: bool
     ) -> PartitionData:
         """`_read_one`, unless another consumer has just read the same records."""
-        key, log = key_of(partition, request, committed=fetch.committed), partition.log
-        data = self._shared_reads.find(key, limit, self._runtime.now.monotonic_ms)
+        log, now_ms = partition.log, self._runtime.now.monotonic_ms
+        data = self._shared_reads.find(partition, request, limit, now_ms, committed=fetch.committed)
         if data is not None:
             if self._runtime.traffic is not None:
                 offsets = _end(fetch, data) - request.fetch_offset
                 fetch.counts.append((partition.topic_id, len(data.records or b""), offsets))
             return data
         data = self._read_one(fetch, partition, request, limit, at_least_one=at_least_one)
-        has_all = data.records and request.fetch_offset >= log.start_offset and log.read_end == _end(fetch, data)
-        return self._shared_reads.add(key, data) if has_all else data
+        is_small = data.records and len(data.records) < SEPARATE
+        if is_small and request.fetch_offset >= log.start_offset and log.read_end == _end(fetch, data):
+            return self._shared_reads.add(partition, request, data, now_ms, committed=fetch.committed)
+        return data
 
     def _read_one(
         self, fetch: Fetch, partition: Partition, request: FetchPartition, limit: int, *, at_least_one: bool

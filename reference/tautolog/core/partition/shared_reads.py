@@ -10,7 +10,6 @@ from collections.abc import Hashable
 from typing import Final
 
 from tautolog.core.partition.partition import Partition
-from tautolog.protocol.encoder import SEPARATE
 from tautolog.protocol.messages.fetch import FetchPartition, PartitionData
 from tautolog.protocol.shared_parts import SharedPartitionData
 
@@ -19,7 +18,7 @@ KEPT_MS: Final = 100
 """After this time the records come from the log again, which may have found or repaired damage."""
 
 
-def key_of(partition: Partition, wanted: FetchPartition, *, committed: bool) -> Hashable:
+def _key(partition: Partition, wanted: FetchPartition, *, committed: bool) -> Hashable:
     """What decides the answer for a consumer, except for its limit."""
     log = partition.log
     return (
@@ -43,19 +42,23 @@ class SharedReads:
         self._answers: dict[Hashable, PartitionData] = {}
         self._until_ms = 0
 
-    def find(self, key: Hashable, max_bytes: int, now_ms: int) -> PartitionData | None:
+    def find(
+        self, partition: Partition, wanted: FetchPartition, max_bytes: int, now_ms: int, *, committed: bool
+    ) -> PartitionData | None:
         """Return the answer with all records up to the end, if it is known and has at most `max_bytes`."""
+        if now_ms >= self._until_ms:
+            return None
+        data = self._answers.get(_key(partition, wanted, committed=committed))
+        return data if data is not None and len(data.records or b"") <= max_bytes else None
+
+    def add(
+        self, partition: Partition, wanted: FetchPartition, data: PartitionData, now_ms: int, *, committed: bool
+    ) -> PartitionData:
+        """Keep a leader's small answer that has all local records up to the end. Return the answer to send."""
         if now_ms >= self._until_ms:
             self._answers.clear()
             self._until_ms = now_ms + KEPT_MS
-        data = self._answers.get(key)
-        return data if data is not None and len(data.records or b"") <= max_bytes else None
-
-    def add(self, key: Hashable, data: PartitionData) -> PartitionData:
-        """Keep a leader's answer that has all local records up to the end, if it is small. Return the answer to send."""
-        if len(data.records or b"") >= SEPARATE:
-            return data
-        if len(self._answers) >= MOST_ANSWERS:
+        elif len(self._answers) >= MOST_ANSWERS:
             del self._answers[next(iter(self._answers))]
-        shared = self._answers[key] = SharedPartitionData.of(data)
+        shared = self._answers[_key(partition, wanted, committed=committed)] = SharedPartitionData.of(data)
         return shared
