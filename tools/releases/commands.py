@@ -76,7 +76,7 @@ def names() -> Iterator[str]:
     root = checkout()
     configs = (root / "docs" / "reference" / "configs.md").read_text(encoding="utf-8")  # generated from the code
     cells = " ".join(re.findall(r"^\| (`.+?`) \|", configs, re.MULTILINE))
-    yield from (f"name config {name}" for name in re.findall(r"`([a-z][\w.]+)`", cells))
+    yield from (f"name config {name}" for name in re.findall(r"`([a-z][\w.]+)[`=]", cells))  # NAME or NAME=DEFAULT
     for file in (root / "reference").rglob("*.py"):
         found = re.findall(r'"(TAUTOLOG_[A-Z_]+)"', file.read_text(encoding="utf-8"))
         yield from (f"name environment {name}" for name in found)
