@@ -55,9 +55,11 @@ def test_second_copy_of_a_batch_is_rejected(monkeypatch):
     faults = {"faults": ("cut-answers",), "certain": ("cut-answers",) * 4, "most_faults": 4, "victims": "producer-"}
     profile = attrs.evolve(PROFILES["network"], seconds=10, **faults)
     monkeypatch.setattr(ProducerStates, "check", lambda *_: ErrorCode.NONE)
-    found = validated(
-        run_seed(1, profile, traced=True, checks=Checks.DAMAGE).traces["idempotence"].decode().splitlines()
-    )
+    # A trace follows one producer on one partition, and in some seeds none of its repeated batches had reached the broker before.
+    runs = (run_seed(seed, profile, traced=True, checks=Checks.DAMAGE) for seed in range(7, 17))
+    results = (validated(run.traces["idempotence"].decode().splitlines()) for run in runs)
+    found = next((result for result in results if result.verdict != "holds"), None)
+    assert found is not None
     assert found.verdict == "violated"
     assert found.reason.startswith("append_next(")
     assert "previous < batch" in found.reason
