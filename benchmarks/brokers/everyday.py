@@ -11,8 +11,9 @@ from collections.abc import Iterable, Sequence
 from concurrent.futures import ThreadPoolExecutor
 from contextlib import ExitStack, closing
 
-from confluent_kafka import Consumer, Message, Producer, TopicPartition
+from confluent_kafka import Consumer, KafkaException, Message, Producer, TopicPartition
 
+from benchmarks.brokers.coordinators import STARTING
 from benchmarks.brokers.librdkafka import CHUNK, values
 from benchmarks.brokers.loads import on_schedule
 from benchmarks.brokers.servers import Brokers
@@ -93,8 +94,22 @@ def _connect(producers: Sequence[Producer], groups: Sequence[Consumer], topic: T
         for index in range(PARTITIONS):
             producer.produce(topic.name, bytes(SIZE), partition=index)
     for group in groups:
-        group.committed([TopicPartition(topic.name, 0)], TIMEOUT_S)
+        _await_coordinator(group, topic)
         _receive(group, PRODUCERS * PARTITIONS)
+
+
+def _await_coordinator(group: Consumer, topic: Topic) -> None:
+    """The first group of a cluster creates the topic of the offsets, and librdkafka passes the errors of that time on."""
+    deadline = time.monotonic() + TIMEOUT_S
+    while True:
+        try:
+            group.committed([TopicPartition(topic.name, 0)], TIMEOUT_S)
+        except KafkaException as error:
+            if error.args[0].code() not in STARTING or time.monotonic() > deadline:
+                raise
+            time.sleep(0.1)
+        else:
+            return
 
 
 def _receive(consumer: Consumer, count: int) -> list[tuple[Message, float]]:

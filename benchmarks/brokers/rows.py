@@ -94,7 +94,7 @@ def rows(scale: float = 1.0) -> list[Row]:
         Row(
             "fsync-always",
             ONE,
-            "batches of 16 KB, synced before the answer",
+            "batches of 16 KB, synced before the response",
             _batches(1000, 16_384, "all"),
             fsync="always",
         ),
@@ -118,7 +118,7 @@ def rows(scale: float = 1.0) -> list[Row]:
         ),
         Row("queues-write", QUEUES, "write records of 1 KB, 16 at once", queue_loads.write, ("MB/s",), 0.5),
         Row("queues-read", QUEUES, "read records of 1 KB", queue_loads.read, ("MB/s",), 0.5, 0.4),
-        Row("start", ONE, "start until the first answer", loads.start, ("s",), 0, 2.5, warm_share=0),
+        Row("start", ONE, "start until the first response", loads.start, ("s",), 0, 2.5, warm_share=0),
         Row("three-single", THREE, single, _single("all"), requests, overhead_s=1.5, warm_share=20),
         Row("three-delay", THREE, delay, loads.delay(1000, 1000), DELAYS, overhead_s=1, warm_share=3),
         Row("three-everyday", THREE, many, everyday(500), EVERYDAY, overhead_s=2.5, warm_share=5),

@@ -54,7 +54,7 @@ def _measure(folder: Path, size: int, patience: float) -> dict[str, str]:
         before = sum(spent().values())
         time.sleep(IDLE_S * patience)
         share = (sum(spent().values()) - before) / len(NUMBERS) / (IDLE_S * patience)
-        figures["processor time of an idle broker"] = f"{100 * share:.1f} % of a core"
+        figures["CPU time of an idle broker"] = f"{100 * share:.1f} % of a core"
         times = client.latencies_ms(lambda count: count < LATENCIES * patience, client.partitions()[0].leader_id)
         figures["one record at a time: median, 99th percentile"] = (
             f"{times[len(times) // 2]:.1f} ms, {times[len(times) * 99 // 100]:.1f} ms"
