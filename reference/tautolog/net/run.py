@@ -77,7 +77,10 @@ SLOW_CHECKSUM = (
     "the C library of google-crc32c is missing, so checksums limit this broker to a few MB/s; install it again with pip"
 )
 LATE_S = 5.0
-WAITING = "waiting for the cluster: more than half of the controllers must run, and this node must reach them"
+WAITING = (
+    "waiting for the cluster: more than half of the controllers must run, and this node must reach them; "
+    "with thousands of partitions, the start also needs time to open their logs"
+)
 """The warning of a node of a cluster that is not ready after `LATE_S`."""
 SEARCH_CONNECTIONS = 256
 STOP_ON_BUG = "TAUTOLOG_STOP_ON_BUG"

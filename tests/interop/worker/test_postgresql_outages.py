@@ -145,7 +145,7 @@ def test_store_works_behind_pgbouncer_in_transaction_mode(postgresql, run, stack
     schema.url = f"postgresql://postgres@127.0.0.1:{port}/pooled"
     command = [*unprivileged(folder), program, str(folder / "pgbouncer.ini")]
     bouncer = process.Program("PgBouncer", command, folder / "pgbouncer.log")
-    stack.callback(bouncer.end, signal.SIGQUIT)
+    stack.callback(bouncer.end, signal.SIGKILL)  # older releases ignore SIGQUIT
     bouncer.await_answer(lambda: psycopg.pq.PGconn.ping(schema.url.encode()) == psycopg.pq.Ping.OK)
     shop = Shop(schema, run, stack)
 
