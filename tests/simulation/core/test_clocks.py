@@ -4,6 +4,8 @@ import pytest
 
 from support.mistakes import DAY_MS, ClusterForMistakes, files, kinds
 from support.sim_lab import commit
+from tautolog.core.runtime.clock import Clock
+from tautolog.core.runtime.ports import Instant
 from tautolog.core.runtime.protections import Protection
 from tautolog.sim.clients.transactions import TransactionalProducer
 
@@ -54,6 +56,16 @@ def test_jump_of_three_seconds_deletes_no_record(role, without, deleted):
         lab.fault("clock-jump", getattr(lab, role).name, for_ms=3000, amount=MONTH_MS)
         lab.run(5000)
         assert max(lab.starts()) == deleted
+
+
+def test_wait_for_a_comparison_counts_from_the_start_of_the_node_and_not_of_the_machine():
+    start = Instant(DAY_MS, MONTH_MS)
+    clock = Clock(lambda: start)
+    clock.start(start, max_difference_ms=1000, settle_ms=20_000)
+    clock.expect([2])
+    assert not clock.may_expire
+    clock.read(Instant(DAY_MS + 20_000, MONTH_MS + 20_000))
+    assert clock.may_expire
 
 
 @pytest.mark.parametrize("count", [2, 3])

@@ -4,10 +4,12 @@ import pytest
 
 from support.cluster_world import ClusterWorld
 from tautolog.core.controller.by_logs import ByLogs
+from tautolog.core.controller.disks import handed_over
+from tautolog.core.controller.elections import Rules
 from tautolog.core.controller.partitions import UNCLEAN
 from tautolog.core.log import aside
 from tautolog.core.log.segment import LOG, file_name
-from tautolog.core.metadata import data_version
+from tautolog.core.metadata import data_version, disks
 from tautolog.core.metadata.doubts import NO_DOUBTS
 from tautolog.core.partition.commit_notes import FILE, PAUSE_MS
 from tautolog.core.runtime.protections import Protection
@@ -134,8 +136,9 @@ def with_short_leader(**options):
 
 
 @pytest.mark.parametrize("end", [World.stop, World.kill])
-def test_short_leader_loses_its_leadership(end):
-    world = with_short_leader(end=end)
+@pytest.mark.parametrize("least", [1, 2])  # with 1, the short leader commits its whole log
+def test_short_leader_loses_its_leadership(end, least):
+    world = with_short_leader(end=end, min_insync_replicas=least)
     world.restart(1)
     world.in_sync(1, 3)
     assert world.state.leader == 1
@@ -315,6 +318,32 @@ def test_complete_replica_leads_if_the_last_leader_has_a_new_disk(least):
     world.restart(1)
     world.in_sync(1, 2, 3)
     assert [(world.values(node), world.problems(node)) for node in (1, 2, 3)] == [(numbers(10), [])] * 3
+
+
+def test_stale_replica_waits_although_another_stale_one_is_away():
+    world = World(min_insync_replicas=1)
+    world.write(2)
+    world.kill(3, 2)
+    world.write(8)
+    world.kill(1)
+    world.restart(3)
+    assert not world.run(3 * SESSION_MS, lambda: world.state.leader >= 0)
+    world.restart(1)
+    world.in_sync(1, 3)
+    assert world.values(3) == numbers(10)
+
+
+def test_broker_with_a_bad_disk_hands_over_only_to_in_sync_replicas():
+    world = World((1, 3, 2))
+    world.kill(3)
+    world.write(2)
+    world.cut.add((1, 3))
+    world.restart(3)
+    image = world.processes[OTHER].broker.image.copy()
+    assert (image.brokers[3].active, world.state.isr) == (True, [1, 2])
+    image.apply(disks.marked(image.brokers[1], offline=True))
+    rules = Rules(lambda node_id: image.brokers[node_id].active, min_isr=1)
+    assert [(change.leader, change.isr) for change in handed_over(image, lambda _: rules)] == [(2, [2])]
 
 
 def test_stale_replica_waits_for_one_that_should_be_complete():
