@@ -243,6 +243,24 @@ async def test_deleted_topic_is_reported_and_created_again(world, topic):
 
 @pytest.mark.slow
 @simulated(seeds=1, faults=())
+async def test_failed_write_to_the_wait_topic_is_repeated(world):
+    write, failures = intake.Intake._write, [TimeoutError()]
+
+    async def fail_once(self, taken):
+        if failures:
+            raise failures.pop()
+        await write(self, taken)
+
+    pytest.MonkeyPatch().setattr(intake.Intake, "_write", fail_once)
+    shop = await Shop.create(world, "at-least-once")
+    shop.start()
+    await shop.send([15])
+    await asyncio.sleep(20)
+    assert (failures, shop.numbers) == ([], [0])
+
+
+@pytest.mark.slow
+@simulated(seeds=1, faults=())
 async def test_foreign_record_in_a_wait_topic_becomes_a_dead_letter(world):
     shop = await started(world)
     async with AIOKafkaProducer(bootstrap_servers=shop.cluster.bootstrap) as producer:

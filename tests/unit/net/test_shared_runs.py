@@ -4,6 +4,7 @@ import pytest
 
 from support.piped_broker import PipedBroker
 from support.stepper import WALL_MS
+from tautolog.core.runtime.node import Peer
 from tautolog.core.runtime.ports import StorageFull
 from tautolog.net.monitor.meter import Meter
 from tautolog.protocol.codec import decode_response, encode_request
@@ -72,6 +73,14 @@ def test_a_single_producer_is_answered_before_its_turn_ends():
 
 def test_next_request_of_a_connection_does_not_overtake_the_one_that_waits_for_its_run():
     shop = Shop()
+    shop.broker.feed_together([*shop.arrivals(idempotent), (shop.connections[5], frame(b"next", "client-5"))])
+    assert shop.values().index(b"5") < shop.values().index(b"next")
+
+
+def test_connection_with_a_long_request_does_not_hold_back_the_run_of_others():
+    shop = Shop()
+    first_of_the_run = Peer(4, "")  # the broker has one connection of its own, and serves two requests alone
+    assert not shop.broker.node.replicas.turns.now_or_later(first_of_the_run, lambda: iter([10**9] * 50), None)
     shop.broker.feed_together([*shop.arrivals(idempotent), (shop.connections[5], frame(b"next", "client-5"))])
     assert shop.values().index(b"5") < shop.values().index(b"next")
 
