@@ -204,12 +204,15 @@ def check_records(operator, recent, compacted):
 
 
 def check_usage(site, operator):
-    """Brokers 1 and 2 run since their new disks. Their last quarter is compared with their second, because the first warms up."""
+    """Brokers 1 and 2 run since their new disks. Their last quarter is compared with their second, because the first warms up.
+
+    A leak raises the least memory of a quarter. Above that is what the C library keeps for some seconds after a burst.
+    """
     for node in (1, 2):
         samples = site.usage[node, site.running[node].pid]
         quarter = len(samples) // 4
         early, late = samples[quarter : 2 * quarter], samples[-quarter:]
-        memory = [median(sample.resident_mb for sample in part) for part in (early, late)]
+        memory = [min(sample.resident_mb for sample in part) for part in (early, late)]
         files = [median(sample.open_files for sample in part) for part in (early, late)]
         operator.say(f"broker {node}: {memory[0]:.1f} then {memory[1]:.1f} MB, {files[0]:g} then {files[1]:g} files")
         assert memory[1] < 1.05 * memory[0]

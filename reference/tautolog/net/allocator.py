@@ -24,6 +24,8 @@ MAPPED_FROM: Final = 32 << 20
 IDLE_S: Final = 2.0
 IDLE_SHARE: Final = 0.05
 """A broker that used less than this share of a processor for `IDLE_S` returns its unused memory."""
+KEPT_ROUNDS: Final = 15
+"""Each broker returns it after so many times `IDLE_S`. Otherwise one with a steady load would keep the peak of its last burst for ever."""
 
 _FILLED_BYTES: Final = 64 << 10
 """To fill a smaller buffer costs less than the call that avoids it."""
@@ -44,7 +46,7 @@ def start() -> None:
     except (ImportError, OSError, AttributeError):
         return
     if mallopt(_M_MMAP_THRESHOLD, MAPPED_FROM) and mallopt(_M_TRIM_THRESHOLD, KEPT_BYTES):
-        _release_when_idle(lambda: trim(ctypes.c_size_t(0)), 0.0, was_busy=True)
+        _release_in_time(lambda: trim(ctypes.c_size_t(0)), 0.0, 0, was_busy=True)
 
 
 def unfilled(length: int) -> bytearray:
@@ -70,10 +72,11 @@ def _resize() -> Callable[[bytearray, int], int] | None:
         return None
 
 
-def _release_when_idle(release: Callable[[], object], used_s: float, *, was_busy: bool) -> None:
-    """Release once after each busy time, because the search for unused pages takes milliseconds in a large process."""
+def _release_in_time(release: Callable[[], object], used_s: float, rounds: int, *, was_busy: bool) -> None:
+    """Do not release in each round, because the search for unused pages takes milliseconds in a large process."""
     now_s = time.process_time()
     busy = now_s - used_s > IDLE_SHARE * IDLE_S
-    if was_busy and not busy:
+    if (was_busy and not busy) or rounds >= KEPT_ROUNDS:
         release()
-    asyncio.get_running_loop().call_later(IDLE_S, lambda: _release_when_idle(release, now_s, was_busy=busy))
+        rounds = 0
+    asyncio.get_running_loop().call_later(IDLE_S, lambda: _release_in_time(release, now_s, rounds + 1, was_busy=busy))

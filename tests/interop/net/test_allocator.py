@@ -1,6 +1,8 @@
-"""A busy broker uses the memory of its answers again, and an idle one returns it."""
+"""A busy broker uses the memory of its answers again, and returns it when it is idle, or after a while."""
 
 import platform
+import subprocess
+import sys
 from pathlib import Path
 
 import pytest
@@ -32,3 +34,32 @@ def test_large_answers_need_no_new_pages_and_an_idle_broker_returns_them(tmp_pat
             assert all(part.records for part in client.ask(FETCH, 11, request).responses[0].partitions)
         assert page_faults(broker.pid) - before < 4 * PAGES
         assert wait_for(lambda: broker.resident_mb() < idle_mb + 10)
+
+
+BURST = """
+import asyncio, os, sys
+from tautolog.local.process import resident_mb
+from tautolog.net import allocator
+
+async def main():
+    allocator.IDLE_S, allocator.IDLE_SHARE = 0.01, float(sys.argv[1])
+    allocator.start()
+    before = resident_mb(os.getpid())
+    buffers = [b"x" * (1 << 20) for _ in range(40)]
+    del buffers
+    assert resident_mb(os.getpid()) > before + 30, "the memory is not kept"
+    for _ in range(10 * allocator.KEPT_ROUNDS):
+        await asyncio.sleep(allocator.IDLE_S)
+        if resident_mb(os.getpid()) < before + 10:
+            return
+    raise AssertionError("the memory is not returned")
+
+asyncio.run(main())
+"""
+
+
+@pytest.mark.skipif(platform.libc_ver()[0] != "glibc", reason="it needs glibc")
+@pytest.mark.parametrize("idle_share", ["-1", "inf"], ids=["always busy", "always idle"])
+def test_the_memory_of_a_burst_is_returned_under_a_steady_load(idle_share):
+    done = subprocess.run([sys.executable, "-c", BURST, idle_share], capture_output=True, text=True, check=False)
+    assert done.returncode == 0, done.stderr
