@@ -420,9 +420,7 @@ class SimLoop(SocketLoop):
 
         def take(_: None) -> None:
             if not self._closed:
-                cache.in_thread = True
-                read.run()
-                cache.in_thread = False
+                cache.run_in_thread(read.run)
                 self.scheduler.after(ended_ns - taken_ns, lambda _: self.call_now(end))
 
         def end(_: None) -> None:

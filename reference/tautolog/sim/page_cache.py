@@ -47,6 +47,12 @@ class PageCache:
             raise OSError(errno.EAGAIN, os.strerror(errno.EAGAIN))
         return 0 if kind == 2 else length // 2  # Linux 5.9 and 5.10 may return 0 before the end of the file
 
+    def run_in_thread(self, read: Callable[[], None]) -> None:
+        """Call `read`. Its waits for the disk are not those of the event loop."""
+        self.in_thread = True
+        read()
+        self.in_thread = False
+
     def times_ns(self, path: str) -> tuple[int, int]:
         """Return when a thread takes its bytes from the file, and when the loop learns of it. The file may change before and after."""
         if (fixed_ms := self.fixed_ms(path)) is not None:

@@ -14,11 +14,23 @@ from tautolog.core import api
 from tautolog.core.broker import Broker
 from tautolog.core.metadata.image import Image
 from tautolog.core.quorum.records import Voter, VoterEndpoint
-from tautolog.core.runtime.node import CONTROLLERS, Call, Effect, Peer, Ready, Reply, Report, Request, StoreCall
-from tautolog.core.runtime.ports import Instant, StorageError
+from tautolog.core.runtime.node import (
+    CONTROLLERS,
+    Call,
+    DiskRead,
+    Effect,
+    Peer,
+    Ready,
+    Reply,
+    Report,
+    Request,
+    StoreCall,
+)
+from tautolog.core.runtime.ports import Extent, Instant, StorageError
 from tautolog.core.runtime.protections import Protection
 from tautolog.core.runtime.store_calls import StoreOutcome
 from tautolog.core.runtime.timers import Action
+from tautolog.net.disk.cold_reads import KEPT_MS, ColdRead
 from tautolog.protocol.messages._base import Message
 from tautolog.sim.choices import Stream
 from tautolog.sim.clients.scripts import key_of
@@ -215,10 +227,38 @@ class SteppedProcess(Stepper):
                 effect,
                 lambda outcome: self.run(lambda: self.step(self.node.store_answered, number, outcome), life),
             )
+        elif type(effect) is DiskRead:
+            self.later(0, partial(self._begin_read, effect.extent))
         elif type(effect) is Ready:
             self.ready = self.kept_data = True
         elif type(effect) is Report:
             cluster.reports.append(f"{cluster.now_ms} node {self.node_id}: {effect.text}")
+
+    # reads that miss the page cache, without the queue and the time limit of a server
+
+    def forget_reads(self) -> None:
+        """Drop the results that the storage keeps, as time does in a server."""
+        self.disk.age_reads(KEPT_MS)
+
+    def _begin_read(self, extent: Extent) -> None:
+        cache = self.disk.system.page_cache
+        assert cache is not None, "without it, no read needs a thread"
+        try:
+            read = self.disk.begin_read(extent)
+        except StorageError:  # the next attempt of the reader meets this error itself
+            self.step(self.node.disk_answered, extent, False)  # noqa: FBT003  # a step has no keywords
+            return
+        if read is None:
+            self.forget_reads()
+            self.later(1, partial(self._begin_read, extent))
+            return
+        taken_ns, ended_ns = cache.times_ns(extent.path)
+        self.later(taken_ns // MILLISECOND, partial(cache.run_in_thread, read.run))
+        self.later(ended_ns // MILLISECOND + 1, partial(self._end_read, read))
+
+    def _end_read(self, read: ColdRead) -> None:
+        self.disk.end_read(read)
+        self.step(self.node.disk_answered, read.extent, False)  # noqa: FBT003  # a step has no keywords
 
 
 class SteppedCluster:

@@ -20,6 +20,11 @@ from tautolog.campaign.swarm.drills.parts.frames import drill_frames
 from tautolog.campaign.swarm.drills.parts.queues import drill_queues
 from tautolog.campaign.swarm.drills.parts.rates import QuotaDrill, drill_connection_limits, drill_rates
 from tautolog.campaign.swarm.drills.parts.slots import SlotDrill
+from tautolog.campaign.swarm.drills.parts.cold_reads import ColdReadDrill
+from tautolog.campaign.swarm.drills.parts.work import WorkDrill
+from tautolog.campaign.swarm.drills.requests.dead_letters import DeadLetterDrill
+from tautolog.campaign.swarm.drills.requests.reads import ReadDrill
+from tautolog.campaign.swarm.drills.requests.transactions import TransactionDrill
 from tautolog.campaign.swarm.drills.servers.hand_over import HandOverDrill
 from tautolog.campaign.swarm.drills.servers.pipelines import drill_pipelines
 from tautolog.campaign.swarm.drills.servers.shared_runs import drill_shared_runs
@@ -75,6 +80,11 @@ FEATURE_DRILLS: Final[Mapping[str, FeatureDrill]] = {
     "delays": _of_worker("delays", "DelayDrill.drill"),
     "routes": _of_worker("routes", "RouteDrill.drill", every=3),
     "outbox": _of_worker("outbox", "OutboxDrill.drill"),
+    "cold reads": FeatureDrill(lambda stream: ColdReadDrill(stream).run(), 2),
+    "long work": FeatureDrill(lambda stream: WorkDrill(stream).drill(), 2),
+    "reads": FeatureDrill(lambda stream: ReadDrill(stream).drill()),
+    "dead letters": FeatureDrill(lambda stream: DeadLetterDrill(stream).drill()),
+    "transactions": FeatureDrill(lambda stream: TransactionDrill(stream).drill()),
     "shared runs": FeatureDrill(drill_shared_runs, every=3),
 }
 

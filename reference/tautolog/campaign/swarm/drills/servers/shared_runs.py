@@ -13,12 +13,14 @@ from typing import Any, Final, NamedTuple
 from tautolog.campaign.swarm.drills.expecting import expect, fail
 from tautolog.campaign.swarm.drills.servers.served import ServedCluster
 from tautolog.core.metadata.acls import Operation, PatternType, Permission, ResourceType
+from tautolog.core.runtime.limits import NodeLimits
 from tautolog.net.server.node import Fsync
 from tautolog.protocol.codec import decode_response, encode_request
 from tautolog.protocol.errors import ErrorCode
 from tautolog.protocol.messages import alter_client_quotas as quotas
 from tautolog.protocol.messages.api_keys import PRODUCE
 from tautolog.protocol.messages.create_acls import AclCreation, CreateAclsRequest
+from tautolog.protocol.messages.produce import ProduceRequest
 from tautolog.protocol.records.batch import parse
 from tautolog.protocol.records.codecs import Codec, packed
 from tautolog.protocol.records.record import Record, batch_records, build
@@ -32,7 +34,8 @@ from tautolog.sim.scheduler import EPOCH_WALL_MS
 _KINDS: Final = ("plain", "ACLs", "quota", "replicas")
 _TOPIC: Final = "orders"
 _PRODUCERS: Final = 8
-_ROUNDS: Final = 6
+_ROUNDS: Final = 5
+_LONG_RECORDS: Final = 150
 _SINGLED_OUT: Final = "producer-5"
 """The host without a permission, and the client id with a quota."""
 
@@ -63,6 +66,18 @@ class _Producer:
             expect(f"the next answer of {self.name}", number, len(self.answers), Guarantee.RUNS)
             self.answers.append(answer)
 
+    def send_long(self) -> None:
+        """Send a request that needs many steps for its check. It has no answer, so its connection seems to be idle."""
+        value = f"{self.name} {len(self.sent)} before".encode()
+        batch = build([Record(0, EPOCH_WALL_MS, None, value)] * _LONG_RECORDS)
+        self._write(
+            requests.produce(_TOPIC, packed(batch, parse(batch), Codec.gzip)[0], topic_id=self._topic_id, acks=0)
+        )
+
+    def _write(self, body: ProduceRequest) -> None:
+        assert self.writer is not None
+        self.writer.write(b"".join(encode_request(PRODUCE, self._version, len(self.sent), self.name, body)))
+
     def send(self) -> None:
         stream, index = self._stream, int(self._stream.happens(200_000))
         earlier, error = self._accepted[index], ErrorCode.NONE
@@ -84,9 +99,7 @@ class _Producer:
         else:
             batch = bytearray(packed(batch, parse(batch), Codec.gzip)[0]) if oddity == "compressed" else batch
             earlier.append((value, batch))
-        body = requests.produce(_TOPIC, batch, index, topic_id=self._topic_id, acks=-1, timeout_ms=5000)
-        assert self.writer is not None
-        self.writer.write(b"".join(encode_request(PRODUCE, self._version, len(self.sent), self.name, body)))
+        self._write(requests.produce(_TOPIC, batch, index, topic_id=self._topic_id, acks=-1, timeout_ms=5000))
         self.sent.append(_Sent(index, value, error))
 
 
@@ -97,7 +110,10 @@ def drill_shared_runs(stream: Stream) -> None:
     if kind == "ACLs":
         settings["authorizer.class.name"] = "org.apache.kafka.metadata.authorizer.StandardAuthorizer"
         settings["allow.everyone.if.no.acl.found"] = "true"
-    cluster = ServedCluster(stream.below(1 << 30), 1 + (kind == "replicas"), settings, fsync)
+    cluster = ServedCluster(
+        stream.below(1 << 30), 1 + (kind == "replicas"), settings, fsync, checked=kind == "replicas"
+    )
+    cluster.world.limits = NodeLimits(short_request_cost=20, slice_cost=60)
     with cluster.running():
         world, leader = cluster.world, cluster.brokers[0]
         cluster.ask(requests.place_topic(_TOPIC, [[1, 2] if kind == "replicas" else [1]] * 2, {}, timeout_ms=5000), 7)
@@ -114,11 +130,18 @@ def drill_shared_runs(stream: Stream) -> None:
         for number in range(_ROUNDS):
             if kind == "quota" and number == _ROUNDS - 1:
                 _limit_one_client(cluster)
-            leader.pause()
-            for senders in (producers, stream.some(producers, 150_000)):
+            if number % 2:  # the broker is still busy with these when the others arrive
+                for producer in producers[::2]:
+                    producer.send_long()
+                    world.run_for(2)
+            for senders in (producers, producers if number % 2 else stream.some(producers, 150_000)):
+                leader.pause()
                 for producer in senders:
                     producer.send()
                 world.run_for(5)
+                if number % 2:
+                    leader.resume()
+                    world.run_for(0)
             leader.resume()
             cluster.expect_within(
                 5000, lambda: all(len(one.answers) == len(one.sent) for one in producers), "a request has no answer"
@@ -160,4 +183,11 @@ def _compare(cluster: ServedCluster, producers: list[_Producer], *, limited: str
         for batch, data in partitions[_TOPIC, index].log.batches(0)
         for record in batch_records(data, batch)
     }
-    expect("the records of a shared run", stored, confirmed, Guarantee.RUNS)
+    answered = {place: value for place, value in stored.items() if not value.endswith(b"before")}
+    expect("the records of a shared run", answered, confirmed, Guarantee.RUNS)
+    last: dict[tuple[int, bytes], int] = {}
+    for (index, _), value in stored.items():
+        name, number = value.split()[:2]
+        if int(number) < last.get((index, name), 0):
+            fail(f"a request of {name.decode()} has overtaken an earlier one", Guarantee.RUNS)
+        last[index, name] = int(number)

@@ -1,0 +1,94 @@
+"""The drill of a busy transactional producer: it begins each transaction right behind the last, and uses up its epochs.
+
+* With the first protocol, a begin behind a commit on the same connection waits for the markers. If it is refused, the producer may abort.
+* With the second one, an end whose answer is lost can be repeated, also when it has given the producer a new id.
+* A replaced producer is fenced, and a consumer gets exactly the committed transactions.
+"""
+
+from __future__ import annotations
+
+from typing import Any
+
+from tautolog.campaign.swarm.drills.expecting import expect, fail
+from tautolog.campaign.swarm.drills.requests.known import KnownCluster, KnownLog, Transaction
+from tautolog.core.runtime.limits import NodeLimits
+from tautolog.protocol.errors import ErrorCode
+from tautolog.protocol.messages.add_partitions_to_txn import AddPartitionsToTxnRequest, AddPartitionsToTxnTopic
+from tautolog.protocol.messages.end_txn import EndTxnRequest
+from tautolog.protocol.messages.fetch import FetchPartition
+from tautolog.sim.choices import Stream
+from tautolog.sim.guarantees import Guarantee
+
+
+class TransactionDrill(KnownCluster):
+    """One drill."""
+
+    def __init__(self, stream: Stream) -> None:
+        self._has_new_epochs = stream.below(2)
+        super().__init__(stream, {})
+        self.limits = NodeLimits(highest_producer_epoch=2, producer_id_block=stream.pick([1, 1000]))
+        self.processes[1].slowest_sync_ms = 2
+
+    def drill(self) -> None:
+        """Raises `CheckFailed`, or the error that stops a broker."""
+        self.start()
+        (log,) = self.known("orders")
+        if self._has_new_epochs:
+            self._with_new_epochs(log)
+        else:
+            self._in_one_epoch(log)
+        part, _ = self.read(log.topic, log.index, 0, isolation_level=1)
+        log.judge(FetchPartition(partition_max_bytes=1 << 20), part, committed=True, is_first=True)
+
+    def _with_new_epochs(self, log: KnownLog) -> None:
+        stream, transaction = self.stream, self.begin("shop")
+        for _ in range(8):
+            self.append([log], transaction)
+            commit = stream.below(2) == 0
+            body = EndTxnRequest("shop", transaction.producer_id, transaction.epoch, commit)
+            if stream.below(4) == 0:
+                following = self.begin("shop")
+                self.await_markers(transaction, commit=False)
+                body.committed = True
+                if not self.coordinated(body, 5).error_code:
+                    fail("a producer that was replaced commits its transaction", Guarantee.FENCED_PRODUCER)
+            else:
+                following = self.finish(transaction, commit=commit)
+                again = self.coordinated(body, 5)
+                found = again.error_code, again.producer_id, again.producer_epoch
+                right = 0, following.producer_id, following.epoch
+                expect("the answer to a repeated end", found, right, Guarantee.NO_FATAL_ERRORS)
+            transaction = following
+
+    def _in_one_epoch(self, log: KnownLog) -> None:
+        stream, transaction, process = self.stream, self.begin("shop"), self.processes[1]
+        identity = "shop", transaction.producer_id, transaction.epoch
+        begin = AddPartitionsToTxnRequest([], *identity, [AddPartitionsToTxnTopic(log.topic, [log.index])])
+        expect("the error of a begin", _error(self.ask(1, begin, 3)), 0, Guarantee.NO_FATAL_ERRORS)
+        for _ in range(6):
+            self.append([log], transaction, 9)
+            how = stream.pick(["prompt", "prompt", "slow markers", "other connection"])
+            ends, begins = list[Any](), list[Any]()
+            process.slowest_sync_ms = 600 if how == "slow markers" else 2
+            self.send(1, EndTxnRequest(*identity, committed=True), 3, ends.append)
+            self.send(1, begin, 3, begins.append, **{"peer": self.new_client()} if how == "other connection" else {})
+            self.wait(lambda: ["a commit or a begin has no answer"] * (not ends or not begins))  # noqa: B023  # it ends here
+            process.slowest_sync_ms = 2
+            self.await_markers(transaction, commit=True)
+            transaction = Transaction(*identity, sequences=dict(transaction.sequences))
+            refusal = ErrorCode.CONCURRENT_TRANSACTIONS
+            allowed = {"prompt": {0}, "slow markers": {0, refusal}, "other connection": {refusal}}[how]
+            if ends[0].error_code or (error := _error(begins[0])) not in allowed:
+                fail(f"a commit and a begin ({how}) get {ends[0]} and {begins[0]}", Guarantee.NO_FATAL_ERRORS)
+            if error:
+                self.run(1300)
+                aborted = self.coordinated(EndTxnRequest(*identity, committed=False), 3).error_code
+                right = 0 if how == "slow markers" else ErrorCode.INVALID_TXN_STATE
+                expect(
+                    f"the error of an abort after a refused begin ({how})", aborted, right, Guarantee.NO_FATAL_ERRORS
+                )
+                expect("the error of a begin", _error(self.ask(1, begin, 3)), 0, Guarantee.NO_FATAL_ERRORS)
+
+
+def _error(answer: Any) -> int:
+    return int(answer.results_by_topic_v3_and_below[0].results_by_partition[0].partition_error_code)
