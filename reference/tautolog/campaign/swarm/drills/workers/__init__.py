@@ -1,1 +1,1 @@
-"""Drills of the shipped worker. They need the extra `worker`, so only `turns` imports them, and only if it is installed."""
+"""Drills of the shipped worker. They need aiokafka, and most need greenlet, so only `turns` imports them, and only if these are installed."""

@@ -1,55 +1,59 @@
 """The drill of the outbox. Each run of a handler sends records with its own number, so those of a run that has not committed are seen.
 
 * The target has the records of one run of each message, which has not failed. A copy has the id of the first one.
-* The first copies of a key are in the order of their commits, in one partition.
-* A record that Kafka refuses holds back only its key, and is sent when the topic takes it.
+* The first copies of a key are in the order of their commits, in the partition that Kafka's Java client chooses.
+* A record that Kafka refuses holds back only its key, and is sent when the topic takes it. So are those of a missing or denied topic.
 * Without faults, each record is sent once, and soon.
 """
 
 from __future__ import annotations
 
 import asyncio
-import tempfile
-from importlib import import_module
-from importlib.util import find_spec
+from collections.abc import Callable
 from typing import Final
 
-from tautolog.campaign.swarm.drills.expecting import expect, fail
-from tautolog.campaign.swarm.drills.workers.hosts import GROUP, PARTITIONS, SOURCE, WorkerDrill
-from tautolog.sim import requests
+from aiokafka.partitioner import DefaultPartitioner
+
+from tautolog.campaign.swarm.drills.workers.hosts import HAS_REDIS, SOURCE, WorkerDrill
+from tautolog.campaign.swarm.drills.workers.kafka import GROUP, PARTITIONS, Kafka
+from tautolog.campaign.swarm.drills.workers.model.kafka import ModelKafka
 from tautolog.sim.choices import Stream
 from tautolog.sim.guarantees import Guarantee
-from tautolog.sim.programs.program import Program
 from tautolog.worker import Message, Worker
 
 _TARGET: Final = "invoices"
-_KEYS: Final = (b"a", b"b", b"c", b"d")
+_KEYS: Final = (b"a", b"b", b"c", b"d", None)
 _MOST_BYTES: Final = 2000
 _PARTS: Final = 2
 """The records of one run."""
+_VARIANTS: Final = (
+    ("sqlite", ()),
+    ("redis", ("kill", "kill", "pause", "stop", "kafka")),
+    ("sqlite", ("stop", "kafka")),
+    ("model", ("kafka",)),
+    ("model", ("kill", "kill", "pause", "stop", "kafka", "store")),
+    ("model", ()),
+    ("model", ("kafka", "store")),
+)
+"""The first three also run beside a broker."""
 
 
 class OutboxDrill(WorkerDrill):
-    """One drill. With SQLite it has one worker, which is never killed, because the locks of its file would stay in this process."""
+    """One drill. With SQLite it has one worker, because a second one would wait for the lock in real time."""
 
-    def __init__(self, stream: Stream) -> None:
-        has_redis, self.has_faults = stream.pick([(False, False), (True, True), (False, True), (True, False)])
-        super().__init__(stream)
-        self._has_redis = has_redis and all(map(find_spec, ("redis", "fakeredis", "lupa")))
+    guarantee = Guarantee.OUTBOX
+
+    def __init__(self, stream: Stream, kafka: Callable[[int], Kafka]) -> None:
+        store, self._faults = stream.pick(_VARIANTS if kafka is ModelKafka else _VARIANTS[:3])
+        super().__init__(stream, kafka)
+        if store == "redis" and not HAS_REDIS:
+            store, self._faults = _VARIANTS[2]
+        self.store, self.has_faults = store, bool(self._faults)
+        self.settings["guarantee"] = "inbox"
         self._runs: list[int | None] = []
         """The message of each run that has returned."""
         self._failing: set[int] = set()
         self._large: set[int] = set()
-
-    def run(self) -> None:
-        """See `WorkerDrill.run`."""
-        with tempfile.TemporaryDirectory() as folder:
-            self.settings |= {"guarantee": "inbox", "store": f"sqlite:///{folder}/store.db"}
-            if self._has_redis:
-                redis = import_module("tautolog.sim.programs.redis")  # before the clocks are pinned
-                self.settings["store"] = f"redis://redis:{redis.PORT}/0"
-                self.world.add(Program(self.world.machine("redis"), "redis", redis.RedisServer(keeps_data=True).serve))
-            super().run()
 
     def worker(self) -> Worker:
         """See `WorkerDrill.worker`."""
@@ -73,10 +77,8 @@ class OutboxDrill(WorkerDrill):
     def script(self) -> None:
         """See `WorkerDrill.script`."""
         stream = self.stream
-        self.create(_TARGET, {"max.message.bytes": str(_MOST_BYTES)})
-        if self._has_redis:
-            self.world.processes["redis"].start()
-        for _ in range(1 + self._has_redis * self.has_faults * stream.below(2)):
+        self.kafka.create(_TARGET, {"max.message.bytes": str(_MOST_BYTES)})
+        for _ in range(1 + (self.store != "sqlite") * stream.below(2)):
             self.start()
         self._large = {stream.below(12)} if stream.below(3) else set()
         for _ in range(3):
@@ -85,25 +87,38 @@ class OutboxDrill(WorkerDrill):
                 key = stream.below(len(_KEYS))
                 self.send(key % PARTITIONS, _KEYS[key], [])
             if self.has_faults and stream.below(3):
-                self.strike([_TARGET], gently=not self._has_redis)
+                self.strike([_TARGET], self._faults)
             self.pass_time(stream.below(200))
-        held = [
-            one for one in self.sent for large in self._large if one >= large and self._key(one) == self._key(large)
-        ]
-        self.wait(lambda: self._missing([one for one in self.sent if one not in held]), 1500, Guarantee.OUTBOX)
-        while not self.cluster.is_ready():
-            self.pass_time(100)
-        self.cluster.ask(requests.alter_configs(_TARGET, {"max.message.bytes": None}), 1)
-        self.wait(lambda: self._missing(list(self.sent)), 6000, Guarantee.OUTBOX)
+        held = {one for large in self._large for one in self.sent if one == large or self._follows(one, large)}
+        self.wait(lambda: self._missing([one for one in self.sent if one not in held]), 1500)
+        self.kafka.reset_config(_TARGET, "max.message.bytes")
+        self.wait(lambda: self._missing(list(self.sent)), 6000)
+        if self.store == "model" and not self.has_faults:
+            self._refuse_topic()
         self.pass_time(700)
+
+    def _refuse_topic(self) -> None:
+        topics = self.model.cluster.topics
+        target, is_missing = topics[_TARGET], self.stream.below(2)
+        target.denies_writes = True
+        if is_missing:
+            del topics[_TARGET]
+        self.send(0, _KEYS[0], [])
+        self.pass_time(1000 + 3500 * is_missing)
+        topics[_TARGET], target.denies_writes = target, False
+        self.wait(lambda: self._missing(list(self.sent)), 6000)
+
+    def _follows(self, number: int, other: int) -> bool:
+        return number > other and self._key(number) is not None and self._key(number) == self._key(other)
 
     def _key(self, number: int) -> bytes | None:
         return self.sent[number][1].key
 
     def _missing(self, numbers: list[int]) -> list[str]:
-        parts = ((record.value or b"").split() for record in self.records(_TARGET))
-        whole = {self._runs[int(run)] for run, part in parts if int(part) == _PARTS - 1}
-        return [f"the records of message {number} are not sent" for number in numbers if number not in whole]
+        parts = ((record.value or b"").split() for record in self.kafka.records(_TARGET))
+        found = {(self._runs[int(run)], int(part)) for run, part in parts}
+        missing = (number for number in numbers for part in range(_PARTS) if (number, part) not in found)
+        return [f"the records of message {number} are not sent" for number in missing]
 
     def look(self) -> None:
         """See `WorkerDrill.look`."""
@@ -111,27 +126,24 @@ class OutboxDrill(WorkerDrill):
         runs: dict[int, int] = {}
         for partition in range(PARTITIONS):
             first_copies: dict[bytes | None, list[tuple[int, int]]] = {}
-            for record in self.records(_TARGET, partition):
+            for record in self.kafka.records(_TARGET, partition):
                 (run, part), headers = map(int, (record.value or b"").split()), dict(record.headers)
                 if (number := self._runs[run]) is None or runs.setdefault(number, run) != run:
-                    fail(f"a record of run {run} is sent, which has not committed", Guarantee.OUTBOX)
-                expect(
-                    "the key and the header of a record",
-                    (record.key, headers["é"]),
-                    (self._key(number), b"\xff"),
-                    Guarantee.OUTBOX,
+                    self.broken(f"a record of run {run} is sent, which has not committed")
+                    return
+                self.expect(
+                    "the key and the header of a record", (record.key, headers["é"]), (self._key(number), b"\xff")
                 )
                 if (run, part) not in ids:
                     first_copies.setdefault(record.key, []).append((number, part))
                 elif not self.has_faults:
-                    fail(f"a record of message {number} is sent twice, without a fault", Guarantee.OUTBOX)
-                expect(
-                    "the id of a copy",
-                    headers["tautolog.id"],
-                    ids.setdefault((run, part), headers["tautolog.id"]),
-                    Guarantee.OUTBOX,
+                    self.broken(f"a record of message {number} is sent twice, without a fault")
+                self.expect(
+                    "the id of a copy", headers["tautolog.id"], ids.setdefault((run, part), headers["tautolog.id"])
                 )
+            first_copies.pop(None, None)
             for key, found in first_copies.items():
+                self.expect(f"the partition of {key!r}", partition, DefaultPartitioner()(key, range(PARTITIONS), ()))
                 expected = [(one, part) for one in self.sent if self._key(one) == key for part in range(_PARTS)]
-                expect(f"the order of the records of the key {key!r}", found, expected[: len(found)], Guarantee.OUTBOX)
-        expect("the number of different ids", len(set(ids.values())), len(ids), Guarantee.OUTBOX)
+                self.expect(f"the order of the records of the key {key!r}", found, expected[: len(found)])
+        self.expect("the number of different ids", len(set(ids.values())), len(ids))

@@ -1,16 +1,19 @@
 """The drills of the routes. A regular expression decides where each record belongs.
 
 After each transaction, the targets have exactly the records whose offsets are committed: each once, unchanged and in the order of its key.
+A record that a target refuses becomes a dead letter, and reaches no target. The worker creates a missing target.
 """
 
 from __future__ import annotations
 
 import re
+from collections.abc import Callable
 from typing import Any, Final
 
-from tautolog.campaign.swarm.drills.expecting import expect, fail
-from tautolog.campaign.swarm.drills.workers.delays import DEAD, DELIVER_AT
-from tautolog.campaign.swarm.drills.workers.hosts import GROUP, PARTITIONS, SOURCE, WorkerDrill
+from tautolog.campaign.swarm.drills.expecting import expect
+from tautolog.campaign.swarm.drills.workers.delays import DELIVER_AT
+from tautolog.campaign.swarm.drills.workers.hosts import DEAD, SOURCE, Headers, WorkerDrill
+from tautolog.campaign.swarm.drills.workers.kafka import GROUP, PARTITIONS, Kafka
 from tautolog.sim.choices import Stream
 from tautolog.sim.guarantees import Guarantee
 from tautolog.worker import Message, Worker
@@ -19,7 +22,8 @@ from tautolog.worker.routes.file import parse
 from tautolog.worker.routes.rules import Router
 
 _TARGETS: Final = ("left", "right", "both")
-_Headers = list[tuple[str, bytes | None]]
+_MOST_BYTES: Final = 1000
+"""The limit of the last target."""
 
 
 def _text(stream: Stream, words: str) -> str:
@@ -41,7 +45,7 @@ def _route(stream: Stream) -> dict[str, Any]:
     return route | {stream.pick(["otherwise", "otherwise", "everything"]): True}
 
 
-def _record(stream: Stream) -> tuple[bytes | None, _Headers]:
+def _record(stream: Stream) -> tuple[bytes | None, Headers]:
     values = [None if stream.below(6) == 0 else _text(stream, words).encode() for words in ("ab", "a", "ab", "a")]
     return values[0], stream.some(list(zip("xyx", values[1:], strict=True)), 600_000)
 
@@ -53,7 +57,7 @@ def _fits(pattern: str, value: bytes | None) -> bool:
     return value is not None and re.fullmatch(expression, f".{value.decode()}" if value else "") is not None
 
 
-def _targets(routes: list[dict[str, Any]], key: bytes | None, headers: _Headers) -> list[str] | None:
+def _targets(routes: list[dict[str, Any]], key: bytes | None, headers: Headers) -> list[str] | None:
     """The sorted targets, or None if no route takes the record."""
     taking, last = [], dict(headers)
     for route in (one for one in routes if "otherwise" not in one):
@@ -82,9 +86,11 @@ def drill_route_rules(stream: Stream) -> None:
 class RouteDrill(WorkerDrill):
     """One drill."""
 
-    def __init__(self, stream: Stream) -> None:
+    guarantee = Guarantee.ROUTES
+
+    def __init__(self, stream: Stream, kafka: Callable[[int], Kafka]) -> None:
         self.has_faults = stream.pick([True, False, True])
-        super().__init__(stream)
+        super().__init__(stream, kafka)
         self._routes = [_route(stream) for _ in range(3)]
         self._routes.append({"from": SOURCE, "to": list(_TARGETS[1:]), "key_pattern": "#.a.#"})
         self._due_ms: dict[int, int] = {}
@@ -92,34 +98,34 @@ class RouteDrill(WorkerDrill):
 
     def worker(self) -> Worker:
         """See `WorkerDrill.worker`."""
-        return worker_for(parse({"group": GROUP, "route": self._routes}), store="memory:", **self.settings)
+        return worker_for(parse({"group": GROUP, "route": self._routes}), **self.settings)
 
     def script(self) -> None:
         """See `WorkerDrill.script`."""
         stream = self.stream
-        for target in _TARGETS:
-            self.create(target)
+        self.kafka.create(_TARGETS[-1], {"max.message.bytes": str(_MOST_BYTES)})
         for _ in range(1 + self.has_faults * stream.below(2)):
             self.start()
         for _ in range(3):
             for _ in range(stream.between(4, 8)):
                 (key, headers), number = _record(stream), len(self.sent)
                 targets = _targets(self._routes, key, headers)
-                self._wanted[number] = [DEAD] if targets is None else targets
+                padding = _MOST_BYTES * (stream.below(20) == 0)
+                self._wanted[number] = [DEAD] if targets is None or (padding and _TARGETS[-1] in targets) else targets
                 if stream.below(5) == 0:
                     self._due_ms[number] = self.wall_ms + stream.below(1500)
                     headers.append((DELIVER_AT, b"%d" % self._due_ms[number]))
-                self.send(len(key or b"") % PARTITIONS, key, headers)
+                self.send(len(key or b"") % PARTITIONS, key, headers, padding)
             if self.has_faults and stream.below(3):
                 self.strike([*_TARGETS, DEAD])
             self.pass_time(stream.below(400))
-        self.wait(self._missing, 3000, Guarantee.ROUTES)
+        self.wait(self._missing, 4000)
         self.pass_time(700)
 
     def _copies(self) -> dict[int, list[str]]:
         found: dict[int, list[str]] = {number: [] for number in self._wanted}
         for topic in sorted([*_TARGETS, DEAD]):
-            for record in self.records(topic):
+            for record in self.kafka.records(topic):
                 found[int(record.value or b"")].append(topic)
         return found
 
@@ -135,22 +141,20 @@ class RouteDrill(WorkerDrill):
         finished = self.finished()
         for number, topics in self._copies().items():
             if topics or (number in finished and number not in self._due_ms):
-                expect(f"the list of the topics with record {number}", topics, self._wanted[number], Guarantee.ROUTES)
+                self.expect(f"the list of the topics with record {number}", topics, self._wanted[number])
             if topics and number in self.sent and number not in finished:
-                fail(f"record {number} is copied, but its offset is not committed with it", Guarantee.ROUTES)
+                self.broken(f"record {number} is copied, but its offset is not committed with it")
         for topic in _TARGETS:
             last: dict[bytes | None, int] = {}
-            for copy in self.records(topic):
+            for copy in self.kafka.records(topic):
                 number = int(copy.value or b"")
                 record = self.sent[number][1]
-                expect(f"the copy of record {number}", copy[2:], record[2:], Guarantee.ROUTES)
+                self.expect(f"the copy of record {number}", copy[2:], record[2:])
                 if number in self._due_ms:
                     if copy.timestamp < self._due_ms[number]:
-                        fail(f"record {number} is copied before its time, or keeps its old timestamp", Guarantee.DELAYS)
+                        self.broken(f"record {number} is copied before its time, or keeps its old timestamp")
                     continue
-                expect(
-                    f"the timestamp of the copy of record {number}", copy.timestamp, record.timestamp, Guarantee.ROUTES
-                )
+                self.expect(f"the timestamp of the copy of record {number}", copy.timestamp, record.timestamp)
                 if copy.key is not None and last.get(copy.key, -1) > number:
-                    fail(f"record {number} is copied after record {last[copy.key]} of its key", Guarantee.ROUTES)
+                    self.broken(f"record {number} is copied after record {last[copy.key]} of its key")
                 last[copy.key] = number
