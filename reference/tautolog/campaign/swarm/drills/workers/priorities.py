@@ -38,7 +38,7 @@ def _filled(topics: list[Any], tasks: int) -> Any:
 def _shares(priorities: list[int]) -> None:
     topics = [SimpleNamespace(topic=str(one), priority=one, processes=None) for one in priorities]
     for lower_ones_end in (True, False):
-        queue, starts = _filled(topics, _SHARE), []
+        queue, starts = _filled(topics, _SHARE), list[int]()
         for _ in range(_JOBS):
             job = queue.popleft()
             priority = job.partition.subscription.priority

@@ -144,7 +144,11 @@ class ModelCluster:
 
     def after(self, delay_ms: int, action: Callable[[], object]) -> None:
         """Do something later, outside of all processes."""
-        self.world.scheduler.after(delay_ms * MILLISECOND, lambda _: action())
+
+        def act(_: None) -> None:
+            action()
+
+        self.world.scheduler.after(delay_ms * MILLISECOND, act)
 
     def changed(self, name: str) -> None:
         """Wake the clients that wait for this topic."""
