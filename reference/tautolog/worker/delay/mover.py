@@ -97,13 +97,15 @@ class Mover:
 
     async def run(self) -> None:
         """Move messages until this is cancelled. Raises `WorkerError` if a permission is missing."""
-        failures = 0
+        failures, task = 0, asyncio.current_task()
+        assert task is not None
         while True:
             producer, finished = None, self._finished
             try:
                 async with asyncio.timeout(TRANSACTION_SECONDS):
                     producer = await self._start_producer()
-                await self._move_with(producer)
+                # In a task of its own, because its `TaskGroup` may leave a wrong count in `cancelling`.
+                await asyncio.create_task(self._move_with(producer))
             except* DENIED as group:
                 why = describe(first_of(group))
                 raise WorkerError(f"the messages in {self._names.wait} cannot be moved: {why}") from None
@@ -116,6 +118,10 @@ class Mover:
             finally:
                 if producer is not None:
                     await kafka.close(producer.stop)
+            if (
+                task.cancelling()
+            ):  # a `TaskGroup` that has an error raises only that, and a rebalance would wait for ever
+                raise asyncio.CancelledError
             await asyncio.sleep(RETRY_SECONDS)
 
     async def watch(self) -> None:

@@ -64,6 +64,7 @@ class CrashMarks:
         interrupted: The end of the event loop has cancelled a job. A handler can cause this, so it counts as a crash.
         careful: Even the first run of a message needs `Crashes.watch`.
         watched_until: The time until which runs are marked, from the first run on.
+        prolonged: A long run has moved that time.
         marked: The marks of the runs that have not ended.
         urgent: The notes that runs wait for.
         saving: The lock for their write.
@@ -75,6 +76,7 @@ class CrashMarks:
     interrupted: bool = False
     careful: bool = True
     watched_until: float | None = None
+    prolonged: bool = False
     marked: dict[int, Note] = attrs.Factory(dict)
     urgent: dict[int, Note] = attrs.Factory(dict)
     saving: asyncio.Lock = attrs.Factory(asyncio.Lock)

@@ -74,6 +74,8 @@ class Crashes:
             await self._end(partition, offsets, ended, staying_alone)
         finally:
             self.running -= 1
+            if watched:
+                _watch_after_long_run(partition, now)
             if staying_alone:
                 staying_alone.cancel()
             elif alone:
@@ -131,3 +133,14 @@ class Crashes:
         for offset in offsets:
             if partition.marks.marked.pop(offset, None):
                 partition.unsaved.notes[offset] = Note()
+
+
+def _watch_after_long_run(partition: Assigned, begun: float) -> None:
+    """Watch the runs that have waited for a long one, too.
+
+    One of them may end the process before the end of the long run is saved. Each owner would then repeat both, and mark only the
+    first. Once is enough, because the next owner does not repeat a run whose end is saved.
+    """
+    marks, now = partition.marks, asyncio.get_running_loop().time()
+    if now - begun >= WATCH_SECONDS / 2 and not marks.prolonged:
+        marks.watched_until, marks.careful, marks.prolonged = now + WATCH_SECONDS, True, True

@@ -1,0 +1,42 @@
+"""Faults of the worker that its drills have found, each in the situation that shows it."""
+
+import asyncio
+from unittest.mock import AsyncMock, MagicMock
+
+from aiokafka.errors import KafkaError
+
+from tautolog.campaign.swarm.drills.workers.crashes import CrashDrill
+from tautolog.sim.choices import Seeded
+from tautolog.worker.delay.mover import Mover
+from tautolog.worker.delay.topics import names_of
+
+
+def test_message_that_ends_the_process_is_found_behind_a_long_run_of_its_key():
+    class BehindLongRun(CrashDrill):
+        def __init__(self, stream, kafka):
+            super().__init__(stream, kafka)
+            self._has_slow, self._retries, self._deadly = True, 1, {1: 100}
+
+        def send(self, partition, key, headers):
+            return super().send(0, b"one key", headers)
+
+    for seed in range(4):
+        BehindLongRun.drill(Seeded(seed).stream("drill"))
+
+
+def test_mover_ends_if_it_is_cancelled_while_a_transaction_fails():
+    async def main():
+        starts = AsyncMock(side_effect=[AsyncMock(), RuntimeError("the mover has begun again")])
+
+        class Failing(Mover):
+            async def _move_with(self, producer):
+                async with asyncio.TaskGroup() as tasks:
+                    tasks.create_task(asyncio.Event().wait())
+                    asyncio.get_running_loop().call_soon(running.cancel)
+                    raise KafkaError("the commit has failed")
+
+        running = asyncio.create_task(Failing(names_of("shop", "orders"), MagicMock(), starts, None, None, None).run())
+        await asyncio.wait([running])
+        assert running.cancelled(), running.exception()
+
+    asyncio.run(main())
