@@ -21,9 +21,9 @@ from importlib.util import find_spec
 from typing import Any, ClassVar, Final
 
 from tautolog.campaign.swarm.drills.expecting import DrillFailed
+from tautolog.campaign.swarm.drills.workers import model_store
 from tautolog.campaign.swarm.drills.workers.kafka import GROUP, PARTITIONS, Kafka
-from tautolog.campaign.swarm.drills.workers.model import store
-from tautolog.campaign.swarm.drills.workers.model.kafka import ModelKafka
+from tautolog.campaign.swarm.drills.workers.model_kafka import ModelKafka
 from tautolog.campaign.swarm.drills.workers.served import ServedKafka
 from tautolog.protocol.records.record import Record
 from tautolog.sim.choices import Stream
@@ -122,7 +122,7 @@ class WorkerDrill(ABC):
             redis = import_module("tautolog.sim.programs.redis")  # before the clocks are pinned
             self.world.add(Program(self.world.machine("redis"), "redis", redis.RedisServer(keeps_data=True).serve))
             return f"redis://redis:{redis.PORT}/0"
-        return store.URL if self.store == "model" else "memory:"
+        return model_store.URL if self.store == "model" else "memory:"
 
     def _close_files(self) -> None:
         """Release the locks of SQLite, as the kernel does for a process that has ended."""

@@ -1,4 +1,4 @@
-"""What a drill of workers needs of a Kafka. `served.py` has it for a simulated broker, and `model/` for a model."""
+"""What a drill of workers needs of a Kafka. `served.py` has it for a simulated broker, and `model_kafka.py` for a model."""
 
 from __future__ import annotations
 

@@ -16,7 +16,7 @@ from aiokafka.partitioner import DefaultPartitioner
 
 from tautolog.campaign.swarm.drills.workers.hosts import HAS_REDIS, SOURCE, WorkerDrill
 from tautolog.campaign.swarm.drills.workers.kafka import GROUP, PARTITIONS, Kafka
-from tautolog.campaign.swarm.drills.workers.model.kafka import ModelKafka
+from tautolog.campaign.swarm.drills.workers.model_kafka import ModelKafka
 from tautolog.sim.choices import Stream
 from tautolog.sim.guarantees import Guarantee
 from tautolog.worker import Message, Worker

@@ -20,7 +20,7 @@ from aiokafka.structs import OffsetAndMetadata
 
 from tautolog.campaign.swarm.drills.workers.hosts import DEAD, SOURCE, Headers, WorkerDrill
 from tautolog.campaign.swarm.drills.workers.kafka import PARTITIONS, Kafka
-from tautolog.campaign.swarm.drills.workers.model.logs import Batch, ModelLog
+from tautolog.campaign.swarm.drills.workers.model_logs import Batch, ModelLog
 from tautolog.protocol.records.batch import LOG_APPEND_TIME
 from tautolog.protocol.records.codecs import Codec
 from tautolog.protocol.records.record import Record

@@ -15,7 +15,7 @@ from typing import Any, Final
 
 from tautolog.campaign.swarm.drills.workers.hosts import DEAD, SOURCE, WorkerDrill
 from tautolog.campaign.swarm.drills.workers.kafka import GROUP, Kafka
-from tautolog.campaign.swarm.drills.workers.model.cluster import SIZE
+from tautolog.campaign.swarm.drills.workers.model_cluster import SIZE
 from tautolog.protocol.errors import ErrorCode
 from tautolog.sim.choices import Stream
 from tautolog.worker import Message, Reject, Worker

@@ -8,7 +8,7 @@ from typing import Any
 
 from aiokafka import TopicPartition
 
-from tautolog.campaign.swarm.drills.workers.model.cluster import BROKERS, TRIP_SECONDS, ModelCluster
+from tautolog.campaign.swarm.drills.workers.model_cluster import BROKERS, TRIP_SECONDS, ModelCluster
 from tautolog.client.protocol import EARLIEST, Api
 from tautolog.protocol.errors import ErrorCode
 from tautolog.protocol.messages import api_keys

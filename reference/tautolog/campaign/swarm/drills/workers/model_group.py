@@ -12,7 +12,7 @@ from aiokafka import TopicPartition
 from aiokafka.errors import CommitFailedError, KafkaConnectionError
 from aiokafka.structs import OffsetAndMetadata
 
-from tautolog.campaign.swarm.drills.workers.model.cluster import TRIP_SECONDS, ModelCluster
+from tautolog.campaign.swarm.drills.workers.model_cluster import TRIP_SECONDS, ModelCluster
 
 SESSION_MS = 600
 

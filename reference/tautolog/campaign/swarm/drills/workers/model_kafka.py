@@ -1,4 +1,8 @@
-"""Puts the model in the place of the worker's clients, and gives a drill the view and the faults of `Kafka`."""
+"""Puts a model of Kafka, of aiokafka's clients and of a shared store in the place of those of the shipped `Worker.run`.
+
+A drill on it costs a fraction of one beside a simulated broker, and can make each write fail. It says nothing about the broker, the
+wire or aiokafka, so some drills run in both ways.
+"""
 
 from __future__ import annotations
 
@@ -8,12 +12,12 @@ from functools import partial
 
 from aiokafka import TopicPartition
 
+from tautolog.campaign.swarm.drills.workers import model_store
 from tautolog.campaign.swarm.drills.workers.kafka import PARTITIONS, Kafka
-from tautolog.campaign.swarm.drills.workers.model import store
-from tautolog.campaign.swarm.drills.workers.model.cluster import BROKERS, DEFAULTS, ModelCluster
-from tautolog.campaign.swarm.drills.workers.model.connection import HOST, ModelConnection
-from tautolog.campaign.swarm.drills.workers.model.group import ModelConsumer, ModelGroup
-from tautolog.campaign.swarm.drills.workers.model.producer import ModelProducer
+from tautolog.campaign.swarm.drills.workers.model_cluster import BROKERS, DEFAULTS, ModelCluster
+from tautolog.campaign.swarm.drills.workers.model_connection import HOST, ModelConnection
+from tautolog.campaign.swarm.drills.workers.model_group import ModelConsumer, ModelGroup
+from tautolog.campaign.swarm.drills.workers.model_producer import ModelProducer
 from tautolog.protocol.errors import ErrorCode
 from tautolog.protocol.records.record import Record
 from tautolog.sim.choices import Seeded, Stream
@@ -24,14 +28,14 @@ from tautolog.worker.store import Store, open_store
 
 
 class ModelKafka(Kafka):
-    """A worker with the store `store.URL` uses `database`. `Kafka` describes the methods."""
+    """A worker with the store `model_store.URL` uses `database`. `Kafka` describes the methods."""
 
     def __init__(self, seed: int) -> None:
         self.world = World(Seeded(seed))
         self.bootstrap = f"{HOST}:{BROKERS[0]}"
         self.cluster = ModelCluster(self.world, self.world.choices.stream("model"))
         self.group = ModelGroup(self.cluster)
-        self.database = store.Database()
+        self.database = model_store.Database()
         self.stores: list[Store] = []
         """Those that the workers have opened."""
         self.world.on_end = self.group.expire
@@ -53,7 +57,9 @@ class ModelKafka(Kafka):
                 yield
 
     def _open_store(self, url: str, group: str) -> Store:
-        self.stores.append(store.ModelStore(self.database, group) if url == store.URL else open_store(url, group))
+        self.stores.append(
+            model_store.ModelStore(self.database, group) if url == model_store.URL else open_store(url, group)
+        )
         return self.stores[-1]
 
     def create(self, topic: str, configs: Mapping[str, str] | None = None) -> None:

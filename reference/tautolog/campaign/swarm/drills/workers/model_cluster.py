@@ -10,7 +10,7 @@ from aiokafka import TopicPartition
 from aiokafka.structs import OffsetAndMetadata
 from attrs import Factory, define
 
-from tautolog.campaign.swarm.drills.workers.model.logs import ModelLog
+from tautolog.campaign.swarm.drills.workers.model_logs import ModelLog
 from tautolog.protocol.errors import ErrorCode
 from tautolog.protocol.records.record import Record
 from tautolog.sim.choices import Stream
