@@ -9,7 +9,6 @@ from typing import Any
 from aiokafka import TopicPartition
 
 from tautolog.campaign.swarm.drills.workers.model_cluster import BROKERS, TRIP_SECONDS, ModelCluster
-from tautolog.client.protocol import EARLIEST, Api
 from tautolog.protocol.errors import ErrorCode
 from tautolog.protocol.messages import api_keys
 from tautolog.protocol.messages.fetch import PartitionData
@@ -20,6 +19,8 @@ from tautolog.worker.connections.refusals import NoAnswerError
 
 HOST = "kafka"
 """The port of each broker is its id."""
+_EARLIEST = -2
+"""The timestamp that asks ListOffsets for the first offset."""
 
 
 class ModelConnection:
@@ -32,7 +33,7 @@ class ModelConnection:
     def close(self) -> None:
         """Do nothing, because there is no socket."""
 
-    async def ask(self, api: Api, request: Any, _seconds: float) -> tuple[int, Any]:
+    async def ask(self, api: Any, request: Any, _seconds: float) -> tuple[int, Any]:
         """Return the version and the answer."""
         await asyncio.sleep(TRIP_SECONDS)
         if self._cluster.is_down:
@@ -117,7 +118,7 @@ class ModelConnection:
             if error := self._error(name, one.partition_index, one.current_leader_epoch):
                 return Answer(partition_index=one.partition_index, error_code=error, offset=-1)
             log = self._cluster.log(name, one.partition_index)
-            offset = log.start if one.timestamp == EARLIEST else log.end_for(committed=request.isolation_level)
+            offset = log.start if one.timestamp == _EARLIEST else log.end_for(committed=request.isolation_level)
             return Answer(partition_index=one.partition_index, error_code=0, offset=offset)
 
         return Answer(
