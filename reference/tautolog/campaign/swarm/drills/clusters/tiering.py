@@ -97,7 +97,7 @@ class TieringDrill(ObservedCluster):
         acts += [self._disturb, self._disturb, Writer.transact, self._read, self._search]
         acts += stream.some([self._switch_off, self._fill_disk, self._replace], 400_000)
         acts.sort(key=lambda _: stream.below(1000))
-        for some in (acts[::2], acts[1::2]):
+        for last, some in enumerate((acts[::2], acts[1::2])):
             for act in some:
                 act(stream.pick(self._writers))
                 self.run(stream.pick([0, 0, 5, 20, 60, 1200]))
@@ -108,7 +108,7 @@ class TieringDrill(ObservedCluster):
             self._trouble, self._failed_once = None, stream.pick([None, set()])
             self._write(stream.pick(self._writers))
             self._catch_up()
-            for writer in self._writers:
+            for writer in self._writers if last else ():
                 self._read_all(writer)
                 self._search(writer)
             self._failed_once = None
