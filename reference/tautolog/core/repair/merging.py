@@ -164,7 +164,7 @@ class Merge:
                     break
                 if batch.is_control:
                     ended = waiting.pop(batch.producer_id, [])
-                    if ended and batch.base_offset not in offsets and not self._has(batch.base_offset):
+                    if ended and batch.base_offset not in offsets and self._has_removed_marker(batch.base_offset):
                         unmarked.update(ended)
                     continue
                 if batch.base_offset in offsets:
@@ -175,6 +175,13 @@ class Merge:
                     deleted |= {key: at for at, key in tombstones if key in keys and not self._has(at)}
                 yield batch.record_count * SPAN
         return deleted, unmarked
+
+    def _has_removed_marker(self, offset: int) -> bool:
+        """A marker that cannot be read may be there, and so may its committed records. The repair of its own range brings it back."""
+        if any(damage.start.offset <= offset < damage.end.offset for damage in self._log.integrity.damages):
+            return False
+        batch = self._log.batch_at(offset)
+        return batch is None or batch.base_offset != offset
 
     def _has(self, offset: int) -> bool:
         """Whether this log has an intact record at an offset."""

@@ -81,8 +81,9 @@ def _recognised(log: Log, damage: Damage, place: BatchPlace, copies: list[Copy])
         if len(stored) < max(batch.size, HEADER_SIZE):
             continue
         header = Batch(0, *HEADER.unpack_from(stored))
-        # Two batches can be equal except for their offsets.
-        placed = batch.base_offset in {offset, header.base_offset}
+        # Two batches can be equal except for their offsets. After a gap, a stored offset that fits into the range may be right.
+        may_be_right = offset <= header.base_offset < damage.end.offset and log.integrity.may_have_gaps(offset)
+        placed = batch.base_offset == header.base_offset or (batch.base_offset == offset and not may_be_right)
         if placed and (header.crc == batch.crc or check(stored, 0, batch)):
             position, offset = position + batch.size, batch.next_offset
             found.append(copy)

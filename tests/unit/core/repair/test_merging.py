@@ -135,6 +135,46 @@ def transaction(world, producer_id, pairs, end):
     world.run(20)
 
 
+def test_committed_records_stay_if_their_marker_is_damaged_too():
+    world = DamagedCluster(**COMPACTED)
+
+    def act(action):
+        world.act(world.leader("t", 0), lambda broker: action(broker.replicas.get("t", 0), broker.now))
+        world.run(20)
+
+    act(lambda partition, now: partition.append_internal([(b"a", b"old"), (b"b", b"stays")], now, (1, 0)))
+    world.roll(world.first)
+    marker = EndMarker(ControlType.COMMIT, 0)
+    act(lambda partition, now: partition.end_transaction(1, 0, marker, now, new_epoch=False, without=frozenset()))
+    world.write((b"a", b"new"))
+    log = world.log(world.first)
+    log.config = log.config._replace(segment_bytes=100)  # so that the cleaner does not join the segments
+    clean(world, world.first)
+    places = {offset: world.place(world.first, offset) for offset in (0, 2)}
+    for path, position, size in places.values():
+        world.put(world.first, path, position, bytes(size))
+    world.act(world.first, lambda _: [log.integrity.suspect(offset) for offset in places])
+    assert world.run(100, lambda: world.problems(world.first))
+    assert repaired(world, world.first)
+    assert table(world, world.first) == {b"a": b"new", b"b": b"stays"}
+
+
+def test_batch_is_not_replaced_by_an_equal_one_in_the_gap_before_it():
+    world = DamagedCluster(**COMPACTED)
+
+    def append_twice(broker):
+        for _ in range(2):
+            broker.replicas.get("t", 0).append_internal([(b"a", b"same")], broker.now)
+
+    world.act(world.leader("t", 0), append_twice)
+    clean(world, world.first)
+    world.flip(world.first, 1, 65)
+    world.act(world.first, lambda _: world.log(world.first).integrity.suspect(1))
+    assert world.run(100, lambda: world.problems(world.first))
+    assert repaired(world, world.first)
+    assert 1 in [record.offset for record in world.log(world.first).records(0)]
+
+
 @pytest.mark.parametrize("seed", seeds(1, 20))
 def test_random_histories_keep_their_values(seed):
     rng = random.Random(seed)
