@@ -80,6 +80,8 @@ class TieringDrill(ObservedCluster):
         self._trouble: tuple[Callable[[StoreRequest], bool], str, int] | None = None
         self._only_sick = self._has_late_writes = self._is_short = False
         self._is_troubled = False
+        self._silent_until_ms = 0
+        """A read without an answer keeps its room in the cache until its timeout, and a tiny cache has no other room."""
         self._failed_once: set[tuple[type, str]] | None = None
         """While it is a set, the first request of each kind for each object fails. So each retry is needed."""
         self._published: set[str] = set()
@@ -134,6 +136,8 @@ class TieringDrill(ObservedCluster):
         if self._failed_once is not None and (subject := (type(request), _path(request))) not in self._failed_once:
             self._failed_once.add(subject)
             how, self._is_troubled = stream.pick(["refuses", "fails afterwards"]), True
+        if how == "is silent" and isinstance(request, Get):
+            self._silent_until_ms = self.now_ms + call.timeout_ms
         is_late = how == "is late" and isinstance(request, Put | Delete | Swap)
         self._has_late_writes |= is_late
 
@@ -181,6 +185,7 @@ class TieringDrill(ObservedCluster):
             offset = found[-1].offset + 1 if found else offset
 
     def _read_all(self, writer: Writer) -> None:
+        self.run(max(self._silent_until_ms - self.now_ms, 0))
         offsets, leader = writer.read_all(), self.leading(writer.topic)
         assert leader is not None
         if lost := [one for one in writer.acknowledged if one >= leader.log_start_offset and one not in offsets]:
