@@ -133,7 +133,9 @@ class TieringDrill(ObservedCluster):
         if self._trouble is not None and (not self._only_sick or "/sick/" in _path(request)):
             strikes, kind, per_million = self._trouble
             how = kind if strikes(request) and stream.happens(per_million) else how
-        if self._failed_once is not None and (subject := (type(request), _path(request))) not in self._failed_once:
+        # A failed deletion is split. If each half failed again, the pauses would add up to minutes.
+        subject = type(request), _path(request).rpartition("/")[0] if isinstance(request, Delete) else _path(request)
+        if self._failed_once is not None and subject not in self._failed_once:
             self._failed_once.add(subject)
             how, self._is_troubled = stream.pick(["refuses", "fails afterwards"]), True
         if how == "is silent" and isinstance(request, Get):
