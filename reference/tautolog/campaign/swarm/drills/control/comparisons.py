@@ -1,0 +1,167 @@
+"""The drill of the comparison of nodes: one node asks played others for their clocks, their foundings and their processes.
+
+* Nothing expires after a start before a comparison, after a jump that nobody confirms, or while most other clocks differ.
+* Each of these doubts ends in time, and one wrong clock among others holds nothing back. A clock that is behind uses the time of the others.
+* Only a timely answer from the same cluster counts. A conflict about the metadata holds expiry back while it is heard.
+* Of two processes with one id, only the later one refuses itself.
+"""
+
+from __future__ import annotations
+
+from collections.abc import Sequence
+from types import SimpleNamespace
+from typing import Any, Final
+
+from tautolog.campaign.swarm.drills.expecting import expect
+from tautolog.campaign.swarm.drills.parts.connected import Connected
+from tautolog.core import peers
+from tautolog.core.identity import NodeIdentity
+from tautolog.core.runtime import clock, control
+from tautolog.core.runtime.node import FOUNDING_MARK, Answer, Call, Failure, FailureKind, Outcome, Request
+from tautolog.protocol.messages import api_keys
+from tautolog.protocol.messages.compare_nodes import CompareNodesRequest, CompareNodesResponse
+from tautolog.sim.choices import Stream
+from tautolog.sim.guarantees import Guarantee
+from tautolog.sim.stepped.cluster import callee_of, host_of
+
+_ROUND_MS: Final = 2000
+_SETTLE_MS: Final = 14_000
+_FAR_MS: Final = 3_600_000
+
+
+class _Node(Connected):
+    """Node 1. `others` has, for each node that answers, how its answer differs from that of a healthy node."""
+
+    def __init__(
+        self, stream: Stream, ids: Sequence[int], others: dict[int, dict[str, Any]], wrong_ms: int = 0
+    ) -> None:
+        settings = {clock.SETTLE: _SETTLE_MS, clock.MAX_DIFFERENCE: 60_000, "broker.heartbeat.interval.ms": _ROUND_MS}
+        super().__init__(stream, settings)
+        self.others, self.callee, self.right_ms, self.founding_id = others, self._play, self.offset_ms, "own"
+        self.offset_ms += wrong_ms
+        self.stand_still(stream.pick([1, 10 * _SETTLE_MS]))
+        committed = SimpleNamespace(elsewhere={}, position=(1, 1), declined=False)
+        self.quorum: Any = SimpleNamespace(
+            runtime=self, node_id=1, cluster_id="id", conflict="", leader=None, committed=committed
+        )
+        self.quorum.others, self.quorum.address = lambda: ids, lambda node_id: (host_of(node_id), 1)
+        self.quorum.voters = SimpleNamespace(endpoint=lambda _: None)
+        played: Any = SimpleNamespace(quorum=self.quorum, runtime=self, epoch=-1, incarnation_id=bytes(16))
+        self.identity = NodeIdentity(played)
+        self.peers = peers.Peers(self.quorum, self.metadata, self.config, self.identity, played, (host_of(1), 1))
+        self.peers.start()
+
+    def _play(self, call: Call) -> Outcome:
+        if (node_id := callee_of(call)) not in self.others:
+            return Failure(FailureKind.REFUSED)
+        fields = {"cluster_id": "id", "founding_id": "own", "clock_is_steady": True, "wall_ms": 0} | self.others[
+            node_id
+        ]
+        answer = CompareNodesResponse(node_id, process_id=bytes([node_id]) * 16, **fields)  # type: ignore[arg-type]  # each has its type
+        answer.wall_ms += self.now_ms + self.right_ms
+        return Answer(0, answer)
+
+    def holds(self, duration_ms: int, when: str, *, problem: str = "") -> None:
+        """Nothing may expire in this time."""
+        self.stand_still(0)
+        found = self.run(duration_ms, lambda: self.clock.may_expire or self.clock.expiry_ms > 0)
+        expect(f"whether records expire {when}", found, expected=False, guarantee=Guarantee.NO_EARLY_EXPIRY)
+        if problem:
+            expect(f"the problems {when}", {one.kind for one in self.problems.now()}, {problem}, Guarantee.DESCRIPTIONS)
+
+    def resumes(self, within_ms: int, when: str) -> None:
+        """Expiry begins in this time, and goes on."""
+        began = self.run(within_ms, lambda: self.clock.may_expire)
+        stopped = self.run(2 * _ROUND_MS, lambda: not self.clock.may_expire)
+        expect(f"whether expiry begins and stops {when}", (began, stopped), (True, False), Guarantee.PROGRESS)
+
+    def refusals(self, founding_id: str = "own") -> list[bool]:
+        """Whether it refuses a vote and a request for records, and whether it sends no vote and no heartbeat."""
+        asked = [
+            Request(key, 0, f"node{FOUNDING_MARK}{founding_id}", CompareNodesRequest(), None)
+            for key in (api_keys.VOTE, api_keys.PRODUCE)
+        ]
+        return [not self.identity.admits(one) for one in asked] + [
+            bool(self.forbids(one)) for one in (control.VOTES, control.HEARTBEATS)
+        ]
+
+
+def drill_comparisons(stream: Stream) -> None:
+    """Raises `CheckFailed`."""
+    _starts(stream)
+    _jumps(stream)
+    _identities(stream)
+
+
+def _starts(stream: Stream) -> None:
+    _Node(stream, [], {}).resumes(0, "on a node without others")
+    others: list[dict[int, dict[str, Any]]] = [{}, {2: {}}, {2: {"cluster_id": "other"}}, {2: {"founding_id": "other"}}]
+    node = _Node(stream, [2], stream.pick(others))
+    node.answer_ms = peers.TIMEOUT_MS + 1 if node.others == {2: {}} else 1
+    node.holds(_SETTLE_MS - 1, "before the first comparison")
+    node.resumes(_ROUND_MS, "without any comparison")
+    node = _Node(stream, [2, 3], {})
+    node.holds(stream.below(3000), "before the first comparison")
+    node.others = {2: {}}
+    node.resumes(2 * peers.SOON_MS, "after the first comparison")
+    node.others[3] = {"wall_ms": stream.pick([_FAR_MS, -_FAR_MS])}
+    node.resumes(0, "beside one wrong clock")
+    for wrong_ms in (_FAR_MS, -_FAR_MS):
+        node = _Node(stream, [2, 3], {2: {}, 3: {}} if stream.below(2) else {2: {}}, wrong_ms)
+        node.holds(_SETTLE_MS + 2 * _ROUND_MS, "with a wrong clock", problem="clock-differs")
+        expect(
+            "the error of the time in use",
+            node.now.wall_ms - node.now_ms - node.right_ms,
+            max(wrong_ms, 0),
+            Guarantee.NO_EARLY_EXPIRY,
+        )
+        node.others = {}
+        node.holds(_SETTLE_MS + 2 * _ROUND_MS, "with a wrong clock, when the others are silent")
+        node.others, node.offset_ms = {2: {}}, node.right_ms
+        node.resumes(2 * _ROUND_MS, "after the clock is set right")
+    node = _Node(stream, [2, 3, 4], {2: {}, 3: {"wall_ms": -_FAR_MS}, 4: {"wall_ms": -_FAR_MS}})
+    node.run(10)
+    node.holds(_ROUND_MS, "when most clocks differ")
+    node.others = {2: {}}
+    node.resumes(_SETTLE_MS + 3 * _ROUND_MS, "after the nodes with wrong clocks have stopped")
+
+
+def _jumps(stream: Stream) -> None:
+    for ids in ([], [2]):
+        node = _Node(stream, ids, {2: {}})
+        node.resumes(10, "with a right clock")
+        for duration_ms in (_SETTLE_MS // 2, _SETTLE_MS - 1):
+            node.offset_ms += _FAR_MS
+            node.others = {2: {"wall_ms": node.offset_ms - node.right_ms, "clock_is_steady": False}}
+            node.holds(duration_ms, "after a jump that no steady clock confirms", problem="clock-unconfirmed")
+        node.resumes(3 * _ROUND_MS, "after a jump has lasted")
+
+
+def _identities(stream: Stream) -> None:
+    def same(when: str, found: list[bool], *expected: int) -> None:
+        expect(f"the refusals of a node {when}", found, list(map(bool, expected)), Guarantee.METADATA_SURVIVES)
+
+    node = _Node(stream, [2], {2: {"committed_epoch": 3, "committed_offset": 7}})
+    node.resumes(10, "with a right clock")
+    expect(
+        "the commits of the others", [*node.quorum.committed.elsewhere.values()], [(3, 7)], Guarantee.METADATA_SURVIVES
+    )
+    same("for its own founding and for a new node", node.refusals() + node.refusals(""), *[0] * 8)
+    same("for another founding", node.refusals("other"), 1, 1, 0, 0)
+    node.peers.answer(CompareNodesRequest(2, "own", bytes(16), host_of(2), 1, metadata_conflict="it lacks metadata"))
+    node.holds(2 * _ROUND_MS, "while a node has newer metadata", problem="metadata-conflict")
+    node.resumes(3 * _ROUND_MS, "after a conflict has ended")
+    node.quorum.conflict, node.others = "it lacks metadata", {}
+    same("whose controller lacks metadata", node.refusals(), 0, 1, 0, 1)
+    node.run(_ROUND_MS + 10)
+    node.holds(_ROUND_MS, "on a node whose controller lacks metadata", problem="metadata-conflict")
+    expect("the commits of silent nodes", node.quorum.committed.elsewhere, {}, Guarantee.PROGRESS)
+    for fields, is_second in (
+        ({"running_ms": _FAR_MS}, 1),
+        ({"running_ms": 0, "is_registered": True}, 1),
+        ({"running_ms": 0}, 0),
+        ({"running_ms": _FAR_MS, "is_second": True}, 0),
+    ):
+        node = _Node(stream, [2], {1: fields, 2: {}})
+        node.run(10)
+        same(f"beside a process with its id and {fields}", node.refusals(), *[is_second] * 4)

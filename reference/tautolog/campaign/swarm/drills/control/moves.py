@@ -1,0 +1,134 @@
+"""The drill of the limits of the spreading: something happens before or during the moves to a broker that has returned.
+
+* After an operator has reassigned a partition, nothing else of its topic moves. A broker that gives a replica away gets none.
+* No move begins for an interval after a reassignment, and a move of an operator is never cancelled.
+* If the feature is off, the broker is cordoned or its disk fails, running moves are cancelled, and none begins.
+* Otherwise the other displaced partitions still move, also after a failed write or the deletion of a topic.
+"""
+
+from __future__ import annotations
+
+from typing import Final
+
+from tautolog.campaign.swarm.drills.control.played import FEATURES, PlayedCluster
+from tautolog.campaign.swarm.drills.expecting import expect
+from tautolog.core.configs.definitions import Resource
+from tautolog.core.controller.spreading import NEXT_MS
+from tautolog.core.metadata import cordons, displaced
+from tautolog.core.metadata.records import ConfigRecord
+from tautolog.core.runtime.node import Answer
+from tautolog.protocol.messages import describe_log_dirs as dirs
+from tautolog.sim import requests
+from tautolog.sim.choices import Stream
+from tautolog.sim.guarantees import Guarantee
+
+_INTERVAL_MS: Final = 300_000
+_EVENTS: Final = ("reassign", "drain", "older release", "cordon", "bad disk", "deletion", "failed write", "take over")
+
+
+class MoveDrill:
+    """One drill. Broker 1 is away while `a` and `b` are placed, and while `grown` gets more partitions."""
+
+    def __init__(self, stream: Stream) -> None:
+        self._event, self._during = stream.pick([(event, during) for during in (False, True) for event in _EVENTS])
+        settings = {
+            "broker.session.timeout.ms": 1 << 30,
+            "auto.leader.rebalance.enable": "false",
+            displaced.MAX_MOVES: 1,
+        }
+        self._cluster = PlayedCluster(stream, settings)
+        answer = Answer(4, dirs.DescribeLogDirsResponse(0, 0, [dirs.DescribeLogDirsResult(0, "/data", [], -1, -1)]))
+        self._cluster.callee = lambda call: answer if isinstance(call.body, dirs.DescribeLogDirsRequest) else None
+
+    def run(self) -> None:
+        """Raises `CheckFailed`."""
+        cluster, controller = self._cluster, self._cluster.controller
+        for node_id in (1, 2, 3, 4):
+            cluster.register(node_id)
+            cluster.beat(node_id)
+        cluster.place("own", [[2, 1]])
+        cluster.place("grown", [[2, 3]])
+        cluster.beat(1, fenced=True)
+        cluster.place("fixed", [[2, 3], [3, 4], [4, 2]] * 4)
+        for name in "ab":
+            controller.create_topics(requests.create_topic(name, 2, replication_factor=2).topics)
+        controller.create_partitions(requests.create_partitions("grown", 2).topics)
+        cluster.beat(1)
+        self._catch_up()
+        cluster.run(2 * _INTERVAL_MS + NEXT_MS if self._during else _INTERVAL_MS * 3 // 2, self._arriving)
+        movable = self._happen({("a", 0), ("a", 1), ("b", 0), ("b", 1), ("grown", 1)})
+        for _ in range(8):
+            cluster.run(3 * _INTERVAL_MS, self._arriving)
+            self._catch_up()
+        on_broker = {
+            key
+            for key in self._keys()
+            if key[0] != "own" and 1 in cluster.image.topics[key[0]].partitions[key[1]].replicas
+        }
+        self._same("the partitions that have moved", on_broker, movable)
+        self._same("the moves that the controller still follows", displaced.moves(cluster.image), [])
+
+    def _same(self, what: str, found: object, expected: object) -> None:
+        when = "during" if self._during else "before"
+        expect(f"after the event {self._event!r} {when} the moves, {what}", found, expected, Guarantee.PLACEMENT)
+
+    def _keys(self) -> list[tuple[str, int]]:
+        return [
+            (one.name, index) for one in self._cluster.image.topics.values() for index in range(len(one.partitions))
+        ]
+
+    def _arriving(self) -> list[tuple[str, int]]:
+        topics = self._cluster.image.topics.values()
+        return [(one.name, index) for one in topics for index, state in enumerate(one.partitions) if state.adding]
+
+    def _catch_up(self) -> None:
+        for topic in self._cluster.image.topics.values():
+            for index, state in enumerate(topic.partitions):
+                if len(state.isr) < len(state.replicas):
+                    self._cluster.propose(topic, index, state.replicas)
+
+    def _happen(self, movable: set[tuple[str, int]]) -> set[tuple[str, int]]:
+        """Return the partitions that broker 1 has in the end. It has so few that it needs all that it can get."""
+        cluster, event, running = self._cluster, self._event, self._arriving()
+        self._same("the first move", running, [("a", 0)] * self._during)
+        if event in {"reassign", "drain", "take over"}:
+            return self._reassign(movable, running)
+        if event == "failed write":
+            cluster.refuses = True
+            cluster.run(_INTERVAL_MS + 5 * NEXT_MS)
+            cluster.refuses = False
+            return movable
+        if event == "deletion":
+            cluster.controller.delete_topics([cluster.named("a", 0)[0]])
+            return movable - {("a", 0), ("a", 1)}
+        if event == "older release":
+            cluster.register(5, features=FEATURES[:-1])
+        elif event == "cordon":
+            cluster.controller.write([ConfigRecord(Resource.BROKER, "1", cordons.CONFIG, cordons.ALL)])
+        else:
+            cluster.beat(1, offline=True)
+        cluster.run(2 * NEXT_MS)
+        self._same("the moves that go on", cluster.run(2 * _INTERVAL_MS, self._arriving), expected=False)
+        if event == "older release":  # meanwhile an operator may have decided, so the notes are void
+            cluster.brokers.unregister(5)
+        return set()
+
+    def _reassign(self, movable: set[tuple[str, int]], running: list[tuple[str, int]]) -> set[tuple[str, int]]:
+        cluster, event = self._cluster, self._event
+        key = {"reassign": ("b", 0), "drain": ("own", 0), "take over": ("a", 0)}[event]
+        state = cluster.image.topics[key[0]].partitions[key[1]]
+        old = [node for node in state.replicas if node not in state.adding]
+        target = {"reassign": old[::-1], "drain": [2, 3], "take over": [old[0], 1]}[event]
+        cluster.partitions.reassign({cluster.named(*key): target}, resize=False)
+        if event == "take over":
+            cluster.beat(1, offline=True)
+            cluster.run(3 * NEXT_MS)
+            self._same("the moves of the operator that go on", self._arriving(), [key])
+            cluster.beat(1)
+        self._catch_up()
+        self._same(
+            "whether a move begins at once", cluster.run(_INTERVAL_MS - 4 * NEXT_MS, self._arriving), expected=False
+        )
+        if event == "drain":
+            return set(running)
+        return {one for one in movable if one[0] != key[0]} | ({key} if event == "take over" else set())
