@@ -1,0 +1,171 @@
+"""The drill of the reports: what a broker tells a played controller about its logs, and what it notes about its commits.
+
+* Each log without a leader reaches each controller in each broker epoch, also after errors. It names a lost folder and a lost synced end.
+* The only replica tells how far it is synced: after a sync, in each interval, and before a stop.
+* The notes of a leader cover its commits after a short pause. After a power cut that may have taken some, none is used.
+"""
+
+from __future__ import annotations
+
+from functools import partial
+from typing import Any, Final
+
+from tautolog.campaign.swarm.drills.expecting import expect
+from tautolog.campaign.swarm.drills.parts.connected import Connected
+from tautolog.core.configs import effective
+from tautolog.core.log.log import Log
+from tautolog.core.metadata import data_version
+from tautolog.core.metadata.doubts import NO_DOUBTS, Doubts, Loss, LostReplica
+from tautolog.core.metadata.image import PartitionImage
+from tautolog.core.metadata.records import RegisterBrokerRecord, SupportedFeature
+from tautolog.core.partition import commit_notes, synced_ends
+from tautolog.core.partition.folders import folder_of
+from tautolog.core.partition.partition import Partition
+from tautolog.core.partition.reports import LogReports
+from tautolog.core.runtime.node import Answer, Failure, FailureKind
+from tautolog.core.runtime.runtime import Then
+from tautolog.protocol.errors import ErrorCode
+from tautolog.protocol.messages.report_logs import ReportedLog, ReportLogsRequest, ReportLogsResponse
+from tautolog.sim.choices import Stream
+from tautolog.sim.guarantees import Guarantee
+
+_INTERVAL_MS: Final = 5000
+_same = partial(expect, guarantee=Guarantee.NO_SILENT_LOSS)
+
+
+class ReportDrill:
+    """One drill. It runs on broker 1, and is its channel to the controller."""
+
+    def __init__(self, stream: Stream) -> None:
+        self._stream, self._runtime = stream, Connected(stream, {synced_ends.INTERVAL: _INTERVAL_MS})
+        self._channel: Any = self
+        self._controller_epoch = self._broker_epoch = self._errors = 0
+        self._known: dict[int, ReportedLog] = {}
+        self._register()
+
+    def run(self) -> None:
+        """Raises `CheckFailed`."""
+        self._report_logs()
+        self._report_synced_ends()
+        self._note_commits()
+
+    def send(self, _key: int, _versions: tuple[int, int], body: ReportLogsRequest, then: Then) -> None:
+        """See `ControllerChannel.send`."""
+        self._errors -= 1
+        refusals = Failure(FailureKind.TIMED_OUT), Answer(0, ReportLogsResponse(ErrorCode.KAFKA_STORAGE_ERROR))
+        if self._errors >= 0 or body.broker_epoch != self._broker_epoch:
+            self._runtime.after(2, partial(then, self._stream.pick(refusals)))
+        else:
+            self._known |= {log.partition_index: log for log in body.logs}
+            self._runtime.after(2, partial(then, Answer(0, ReportLogsResponse(0, self._controller_epoch))))
+
+    def _register(self) -> None:
+        self._broker_epoch += 1
+        features = [SupportedFeature(data_version.FEATURE, 1, data_version.CURRENT)]
+        self._runtime.metadata.image.apply(RegisterBrokerRecord(1, bytes(16), self._broker_epoch, [], features, None))
+
+    def _open(self, index: int, replicas: list[int], written: int) -> Partition:
+        runtime = self._runtime
+        config = effective.log_config(runtime.config, {})
+        log = Log(runtime.storage, folder_of("events", bytes(16), index), config, runtime.report, runtime.when_durable)
+        log.open(runtime.now)
+        partition = Partition("events", bytes(16), index, log, node_id=1, report=runtime.report)
+        partition.replicas = replicas
+        self._elect(partition, 1)
+        for _ in range(written):
+            self._write(partition)
+        return partition
+
+    def _write(self, partition: Partition) -> None:
+        partition.append_internal([(None, b"value")], self._runtime.now)
+
+    def _elect(self, partition: Partition, leader: int, doubts: Doubts = NO_DOUBTS) -> None:
+        epoch, replicas = partition.leader_epoch + 1, partition.replicas
+        state = PartitionImage(replicas, replicas * (leader > 0), leader, epoch, epoch, doubts=doubts)
+        partition.update(state, self._runtime.now, frozenset())
+
+    def _report_logs(self) -> None:
+        runtime = self._runtime
+        partitions = [self._open(at, *one) for at, one in enumerate([([1, 2], 2), ([1, 2], 0), ([1], 2), ([1], 2)])]
+        partitions[1].was_in_sync = False
+        reports = LogReports(runtime, self._channel, runtime.metadata, [partitions[1].log.folder], 1)
+        for change in ("leader", "controller", "broker", "leader", "controller"):
+            self._known, self._errors = {}, self._stream.below(3)
+            if change == "controller":
+                self._controller_epoch += 1
+            elif change == "broker":
+                self._register()
+            for partition, synced_end in zip(partitions, (0, 0, 2, 3), strict=True):
+                if change == "leader":
+                    self._elect(partition, -1, Doubts(synced_by=1, synced_end=synced_end))
+                    reports.placed(partition)
+            _same("whether reports are pending", reports.pending, change == "leader")
+            runtime.run(1500)
+            found = {
+                at: (
+                    log.leader_epoch,
+                    log.high_watermark,
+                    log.end_offset,
+                    len(log.epochs),
+                    log.was_in_sync,
+                    log.lost_end,
+                )
+                for at, log in self._known.items()
+            }
+            epoch = partitions[0].leader_epoch
+            expected = {0: (epoch, 0, 2, 1, True, 0), 1: (epoch, 0, 0, 0, False, 1), 3: (epoch, 2, 2, 1, True, 3)}
+            _same(f"what the controller knows after a change of the {change}", found, expected)
+        self._elect(partitions[1], -1, Doubts(lost=[LostReplica(1, bytes(16))]))
+        self._elect(partitions[0], 1, Doubts(losses=[Loss(2, bytes(16), 5, 2)]))
+        for partition in partitions:
+            reports.placed(partition)
+        _same("the problems", [one.kind for one in runtime.problems.now()], ["replica-lost", "records-lost"])
+        for leader in (1, -1):
+            self._elect(partitions[1], leader)
+            reports.placed(partitions[1])
+        runtime.run(100)
+        _same("the loss of a replica that has been in sync since", self._known[1].lost_end, 0)
+        for partition in partitions:
+            reports.removed(partition)
+
+    def _report_synced_ends(self) -> None:
+        runtime, self._known = self._runtime, {}
+        alone, shared = self._open(4, [1], 1), self._open(5, [1, 2], 1)
+        partitions = {("events", one.index): one for one in (alone, shared)}
+        ends = synced_ends.SyncedEnds(runtime, self._channel, runtime.metadata, runtime.config, partitions, 1)
+        stops: list[int] = []
+        runtime.sync_ms = 300
+        ends.leads(alone)
+        runtime.run(250)
+        _same("the ends that are reported before their sync", self._known, {})
+        for end_offset, duration_ms in enumerate([500, _INTERVAL_MS, _INTERVAL_MS, 500], 1):
+            if end_offset == 4:
+                ends.before_stop(lambda: stops.append(self._known[4].end_offset))
+            runtime.run(duration_ms)
+            _same("the synced ends", {at: log.end_offset for at, log in self._known.items()}, {4: end_offset})
+            self._write(alone)
+        runtime.run(synced_ends.STOP_MS)
+        _same("the synced end at each call that allows the stop", stops, [4])
+
+    def _note_commits(self) -> None:
+        runtime, notes = self._runtime, commit_notes.CommitNotes(self._runtime)
+        partitions = [self._open(index, [1, 2], 0) for index in (6, 7)]
+        folders = [one.log.folder for one in partitions]
+        for partition in partitions:
+            notes.note(partition)
+        for _ in range(4):
+            partition = self._stream.pick(partitions)
+            for pause_ms in (self._stream.pick([1, 500]), commit_notes.PAUSE_MS + 10):
+                self._write(partition)
+                partition.acknowledged(2, 1, partition.log_end_offset, runtime.now_ms)
+                runtime.run(pause_ms)
+            later = commit_notes.CommitNotes(runtime)
+            later.load(folders, complete=True)
+            _same(
+                "the notes after a restart",
+                list(map(later.of, folders)),
+                [(0, one.high_watermark) for one in partitions],
+            )
+        for complete in (False, True):
+            later.load(folders, complete=complete)
+            _same("the epoch of a note that may be out of date", later.of(folders[0])[0], -1)

@@ -1,0 +1,109 @@
+"""The drill of the shortening: a played leader lacks records of a follower with a real log.
+
+* The follower cuts records only if nothing says that they may be committed. Otherwise it disputes the leader, and keeps its log.
+* It gives them up only after other commits, a comparison of its log, or an unclean election. Then exactly these records are set aside,
+  as an error unless they are the uncommitted tail of a former leader.
+* If the disk fails or the leader changes meanwhile, nothing is cut. In each case the follower fetches again, once.
+"""
+
+from __future__ import annotations
+
+from types import SimpleNamespace
+from typing import Any, Final
+
+from tautolog.campaign.swarm.drills.expecting import expect
+from tautolog.campaign.swarm.drills.parts.connected import Connected
+from tautolog.core.configs import effective
+from tautolog.core.log import aside
+from tautolog.core.log.log import Log
+from tautolog.core.metadata.doubts import NO_DOUBTS, DoubtfulElection, Doubts
+from tautolog.core.metadata.records import RegisterBrokerRecord
+from tautolog.core.partition.cuts import AGAIN_MS
+from tautolog.core.partition.folders import folder_of
+from tautolog.core.partition.partition import Partition
+from tautolog.core.partition.shortening import Shortening
+from tautolog.protocol.records.record import build
+from tautolog.sim.choices import Stream
+from tautolog.sim.disk import SimDisk
+from tautolog.sim.guarantees import Guarantee
+
+_END: Final = 5
+_EPOCH, _LEADER_EPOCH, _BROKER_EPOCH = 3, 9, 70
+
+
+def drill_shortening(stream: Stream) -> None:
+    """Raises `CheckFailed`."""
+    runtime = Connected(stream, {})
+    runtime.metadata.image.apply(RegisterBrokerRecord(1, bytes(16), _BROKER_EPOCH, [], [], None))
+    config = effective.log_config(runtime.config, {})
+    for index in range(12):
+        log = Log(runtime.storage, folder_of("events", bytes(16), index), config, runtime.report, runtime.when_durable)
+        log.open(runtime.now)
+        partition = Partition("events", bytes(16), index, log, node_id=1, report=runtime.report)
+        for offset in range(_END):
+            partition.append_fetched(
+                build([(None, b"value")], timestamp=1, base_offset=offset, leader_epoch=_EPOCH), runtime.now
+            )
+        for _ in range(4):
+            if log.end_offset == _END:
+                _diverge(runtime, stream, partition)
+
+
+def _diverge(runtime: Connected, stream: Stream, partition: Partition) -> None:
+    log, offset, disk = partition.log, stream.between(1, _END - 1), runtime.storage
+    assert isinstance(disk, SimDisk)
+    partition.leader, partition.leader_epoch, log.high_watermark = 2, _LEADER_EPOCH, offset + stream.pick([-1, 0, 0, 1])
+    partition.led = stream.pick([(-1, 0), (_EPOCH, offset), (_EPOCH, offset), (_EPOCH, offset + 1), (_EPOCH - 1, 0)])
+    log.integrity.watch.syncs_always = stream.below(2) == 0
+    leader_committed, kind = (
+        offset + stream.pick([-1, 0, 0, 1]),
+        stream.pick(["clean", "shorter", "shorter", "between", "unclean"]),
+    )
+    election = DoubtfulElection(
+        _LEADER_EPOCH - stream.pick([0, 0, 1]),
+        _EPOCH + (kind == "between"),
+        offset,
+        leaders_between=kind == "between",
+        trusted=[stream.between(1, 2)],
+        seemed_complete=stream.below(3) > 0,
+        after_crash=stream.below(2) == 0,
+    )
+    doubts = NO_DOUBTS if kind == "clean" else Doubts(elections=[election], heard=[_BROKER_EPOCH - stream.below(2)])
+    partition.doubts = doubts._replace(unclean=election) if kind == "unclean" else doubts
+    disputes, fetches = list[Partition](), list[bool]()
+    reports: Any = SimpleNamespace(possible=stream.below(10) > 0, send=disputes.append)
+
+    committed = log.high_watermark > offset
+    compared = doubts.heard == [_BROKER_EPOCH] and election.leader_epoch == _LEADER_EPOCH
+    yields = kind == "unclean" or leader_committed > offset or compared or not reports.possible
+    action = "cut" if kind == "clean" and not committed else "set aside" if yields else "dispute"
+    successor_has_all = election.seemed_complete and (log.integrity.watch.syncs_always or not election.after_crash)
+    own_tail = partition.led == (_EPOCH, offset) and kind != "unclean" and successor_has_all
+    is_error = committed or ((kind != "between" or 1 in election.trusted) and not own_tail)
+    trouble = stream.pick(["", "", "", "append", "epoch"]) if action == "set aside" else ""
+    what = f"a follower with the high watermark {log.high_watermark}, from offset {offset} on, when its leader has committed {leader_committed} after the election {kind!r} {trouble}"
+
+    if trouble == "append":
+        disk.fail("append", f"*{aside.COPYING}")
+    Shortening(runtime, runtime.metadata, reports).diverges(
+        partition, offset, leader_committed, lambda: fetches.append(partition.cutting)
+    )
+    partition.leader_epoch += trouble == "epoch"
+    runtime.run(AGAIN_MS + 100)
+    disk.heal()
+    entries = [one for one in aside.entries(disk) if one.partition == partition.index]
+    kept = [
+        (one.first_offset, one.acknowledged, [batch.base_offset for batch, _ in aside.batches(disk, one)])
+        for one in entries
+    ]
+    expected = [(offset, is_error, list(range(offset, _END)))] * (action == "set aside" and not trouble)
+    end_offset = _END if trouble or action == "dispute" else offset
+    found = log.end_offset, kept, len(disputes)
+    expect(
+        f"the end, the set-aside records and the disputes of {what}",
+        found,
+        (end_offset, expected, action == "dispute"),
+        Guarantee.LAST_COPY,
+    )
+    expect(f"whether the log is being cut at each next fetch of {what}", fetches, [False], Guarantee.PROGRESS)
+    expect(f"the high watermark of {what}", log.high_watermark, min(log.high_watermark, end_offset), Guarantee.READS)
