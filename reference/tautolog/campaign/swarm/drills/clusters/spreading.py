@@ -54,6 +54,7 @@ class SpreadingDrill(ObservedCluster):
             "process.roles": "controller",
             "broker.session.timeout.ms": 1 << 30,
             "controller.quorum.fetch.timeout.ms": 100_000,
+            "broker.heartbeat.interval.ms": _INTERVAL_MS,  # the comparison of clocks has this interval, too
             "auto.leader.rebalance.enable": "false",
             displaced.MAX_MOVES: self._most_moves,
         }
