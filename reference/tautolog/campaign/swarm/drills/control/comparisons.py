@@ -48,7 +48,7 @@ class _Node(Connected):
         self.quorum.voters = SimpleNamespace(endpoint=lambda _: None)
         played: Any = SimpleNamespace(quorum=self.quorum, runtime=self, epoch=-1, incarnation_id=bytes(16))
         self.identity = NodeIdentity(played)
-        self.peers = peers.Peers(self.quorum, self.metadata, self.config, self.identity, played, (host_of(1), 1))
+        self.peers = peers.Peers(played.quorum, self.metadata, self.config, self.identity, played, (host_of(1), 1))
         self.peers.start()
 
     def _play(self, call: Call) -> Outcome:

@@ -104,7 +104,7 @@ def _recover(runtime: Connected) -> None:
         ([1], [2, 3], (directory_id(2), directory_id(3))),
     )
     _same("the brokers that are not fenced", [one.node_id for one in image.brokers.values() if not one.fenced], [])
-    expected = [(-1, [], [1], [1]), (-1, [], [], [1]), (-1, [], [], [2]), (-1, [], [1], [1])]
+    expected: object = [(-1, [], [1], [1]), (-1, [], [], [1]), (-1, [], [], [2]), (-1, [], [1], [1])]
     _same(
         "the replicas that may lead",
         [(one.leader, one.isr, one.elr, one.last_known_elr) for one in partitions],

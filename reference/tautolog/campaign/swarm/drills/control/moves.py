@@ -4,6 +4,7 @@
 * No move begins for an interval after a reassignment, and a move of an operator is never cancelled.
 * If the feature is off, the broker is cordoned or its disk fails, running moves are cancelled, and none begins.
 * Otherwise the other displaced partitions still move, also after a failed write or the deletion of a topic.
+* A broker becomes the preferred leader only if that makes the leaders more even.
 """
 
 from __future__ import annotations
@@ -23,6 +24,11 @@ from tautolog.sim.choices import Stream
 from tautolog.sim.guarantees import Guarantee
 
 _INTERVAL_MS: Final = 300_000
+_SETTINGS: Final = {
+    "broker.session.timeout.ms": 1 << 30,
+    "auto.leader.rebalance.enable": "false",
+    displaced.MAX_MOVES: 1,
+}
 _EVENTS: Final = ("reassign", "drain", "older release", "cordon", "bad disk", "deletion", "failed write", "take over")
 
 
@@ -31,12 +37,8 @@ class MoveDrill:
 
     def __init__(self, stream: Stream) -> None:
         self._event, self._during = stream.pick([(event, during) for during in (False, True) for event in _EVENTS])
-        settings = {
-            "broker.session.timeout.ms": 1 << 30,
-            "auto.leader.rebalance.enable": "false",
-            displaced.MAX_MOVES: 1,
-        }
-        self._cluster = PlayedCluster(stream, settings)
+        self._stream = stream
+        self._cluster = PlayedCluster(stream, _SETTINGS)
         answer = Answer(4, dirs.DescribeLogDirsResponse(0, 0, [dirs.DescribeLogDirsResult(0, "/data", [], -1, -1)]))
         self._cluster.callee = lambda call: answer if isinstance(call.body, dirs.DescribeLogDirsRequest) else None
 
@@ -67,6 +69,23 @@ class MoveDrill:
         }
         self._same("the partitions that have moved", on_broker, movable)
         self._same("the moves that the controller still follows", displaced.moves(cluster.image), [])
+        self._share_leaders()
+
+    def _share_leaders(self) -> None:
+        """Two brokers have each partition, so only their order can change. Of an odd number, the last one stays."""
+        cluster = PlayedCluster(self._stream, _SETTINGS)
+        cluster.callee, count = self._cluster.callee, self._stream.between(1, 5)
+        for node_id in (1, 2):
+            cluster.register(node_id)
+        cluster.beat(2)
+        cluster.controller.create_topics(requests.create_topic("a", count, replication_factor=2).topics)
+        cluster.beat(1)
+        topic = cluster.image.topics["a"]
+        for index in range(count):
+            cluster.propose(topic, index, (1, 2))
+        cluster.run(2 * _INTERVAL_MS + 5 * NEXT_MS)
+        found = sum(state.replicas[0] == 1 for state in topic.partitions), displaced.notes(cluster.image)
+        expect(f"a broker's share of {count} leaders, and the notes,", found, (count // 2, []), Guarantee.PLACEMENT)
 
     def _same(self, what: str, found: object, expected: object) -> None:
         when = "during" if self._during else "before"

@@ -4,7 +4,7 @@ from __future__ import annotations
 
 from collections.abc import Callable, Collection, Mapping, Sequence
 from types import SimpleNamespace
-from typing import Any, Final
+from typing import Any, Final, cast
 
 from tautolog.campaign.swarm.drills.expecting import expect
 from tautolog.campaign.swarm.drills.parts.connected import Connected
@@ -53,7 +53,7 @@ class PlayedCluster(Connected):
             high_watermark=0,
             append=self._append,
         )
-        self.controller = Controller(self, self._quorum, self.metadata, self.config)
+        self.controller = Controller(self, cast("Any", self._quorum), self.metadata, self.config)
         self.brokers = Brokers(self.controller)
         self.partitions = Partitions(self.controller, self.brokers)
         others = BrokerChannel(self, self.metadata, lambda *_: None, CONTROLLER_ID)

@@ -22,7 +22,7 @@ from tautolog.core.partition import commit_notes, synced_ends
 from tautolog.core.partition.folders import folder_of
 from tautolog.core.partition.partition import Partition
 from tautolog.core.partition.reports import LogReports
-from tautolog.core.runtime.node import Answer, Failure, FailureKind
+from tautolog.core.runtime.node import Answer, Failure, FailureKind, Outcome
 from tautolog.core.runtime.runtime import Then
 from tautolog.protocol.errors import ErrorCode
 from tautolog.protocol.messages.report_logs import ReportedLog, ReportLogsRequest, ReportLogsResponse
@@ -52,7 +52,10 @@ class ReportDrill:
     def send(self, _key: int, _versions: tuple[int, int], body: ReportLogsRequest, then: Then) -> None:
         """See `ControllerChannel.send`."""
         self._errors -= 1
-        refusals = Failure(FailureKind.TIMED_OUT), Answer(0, ReportLogsResponse(ErrorCode.KAFKA_STORAGE_ERROR))
+        refusals: list[Outcome] = [
+            Failure(FailureKind.TIMED_OUT),
+            Answer(0, ReportLogsResponse(ErrorCode.KAFKA_STORAGE_ERROR)),
+        ]
         if self._errors >= 0 or body.broker_epoch != self._broker_epoch:
             self._runtime.after(2, partial(then, self._stream.pick(refusals)))
         else:
