@@ -1,18 +1,21 @@
 """The drill of the votes: three controllers, of which some lose their disks or return with older copies.
 
 * A new disk gets the vote of the old one by itself, unless an operator has removed the node. A voter with a wrong address is refused.
+* A second process with the id of a running voter does not take its vote.
 * Voters with older copies never make another one give up committed metadata, and the cluster says so.
 * After a recovery from a lost majority, the metadata is kept, new disks get their votes, and a disk that was given up stops.
 """
 
 from __future__ import annotations
 
+from copy import copy
 from typing import Final
 
 from tautolog.campaign.swarm.drills.expecting import expect, fail
 from tautolog.campaign.swarm.drills.nodes import DrillCluster
 from tautolog.core.configs.definitions import Resource
 from tautolog.core.controller.recovery import ClusterRecovery
+from tautolog.core.quorum.records import Voter
 from tautolog.core.runtime.ports import DiskGivenUpError
 from tautolog.core.runtime.runtime import Runtime
 from tautolog.protocol.messages._base import Message
@@ -21,6 +24,7 @@ from tautolog.protocol.messages.remove_raft_voter import RemoveRaftVoterRequest
 from tautolog.sim import requests
 from tautolog.sim.choices import Stream
 from tautolog.sim.guarantees import Guarantee
+from tautolog.sim.stepped.cluster import directory_id
 
 _TIMEOUT_MS: Final = 600
 _SUBJECT: Final = Resource.CLIENT_METRICS, "drill"
@@ -76,12 +80,31 @@ class VoteDrill:
         self._expect_voters(1, 2, 3)
         node_id = next(one.node_id for one in nodes.up.values() if one is not nodes.controller())
         voter, others = nodes.voter(node_id), [one for one in nodes.ids if one != node_id]
+        self._intrude(voter)
         self._ask(RemoveRaftVoterRequest(None, node_id, voter.voter_directory_id))
         for wrong in (voter.endpoints[0]._replace(port=1), nodes.voter(others[0]).endpoints[0]):
             self._ask(AddRaftVoterRequest(None, 1000, node_id, voter.voter_directory_id, [Listener(*wrong)]))
         self._expect_voters(*others)
         self._ask(AddRaftVoterRequest(None, 1000, node_id, voter.voter_directory_id, [Listener(*voter.endpoints[0])]))
         self._expect_voters(1, 2, 3)
+
+    def _intrude(self, voter: Voter) -> None:
+        """A second process with the id of a running voter has copied the log to another disk, and asks for the vote."""
+        nodes, disk = self._nodes, directory_id(voter.voter_id, 99)
+        nodes.run(_TIMEOUT_MS + 50)
+        if (leader := nodes.controller()) is not None:
+            quorum = leader.node.quorum
+            quorum.leader.disks[voter.voter_id, disk] = copy(quorum.leader.progress_of(voter))
+            listeners = [Listener(*voter.endpoints[0])]
+            body = AddRaftVoterRequest(None, 1000, voter.voter_id, disk, listeners, ack_when_committed=False)
+            leader.request(body, peer=nodes.new_peer())
+            expect(
+                "the voters after the request of a second process",
+                quorum.voters.ids,
+                nodes.ids,
+                Guarantee.LEGAL_ELECTIONS,
+            )
+            del quorum.leader.disks[voter.voter_id, disk]
 
     def _restore(self) -> None:
         nodes = self._nodes
