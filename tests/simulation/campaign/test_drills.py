@@ -67,7 +67,7 @@ def test_variants_take_turns_and_a_drill_without_its_extra_is_left_out(monkeypat
 
     monkeypatch.setitem(FEATURE_DRILLS, "new", FeatureDrill(print, times=2, every=2))
     assert set(variants()) == set(range(7))
-    monkeypatch.setitem(FEATURE_DRILLS, "new", FeatureDrill(print, needs="not_installed"))
+    monkeypatch.setitem(FEATURE_DRILLS, "new", FeatureDrill(print, needs=("tautolog", "not_installed")))
     assert variants() == []
 
 

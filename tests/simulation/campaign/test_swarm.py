@@ -14,7 +14,7 @@ import pytest
 from support.sizes import seeds, size
 from tautolog.campaign.plans import run_plan
 from tautolog.campaign.profiles import PROFILES
-from tautolog.campaign.run import run_seed
+from tautolog.campaign.run import Run, run_seed
 from tautolog.campaign.swarm.features import draw_mix
 from tautolog.cli.evidence import campaigns
 from tautolog.drawing.page import render_page
@@ -66,8 +66,9 @@ def test_command_of_a_result_repeats_it_in_a_process_with_another_hash_seed(tmp_
 @pytest.mark.slow
 def test_checks_do_not_take_a_switch_for_its_bug():
     """A single broker has no follower, so it does not need this protection."""
-    for seed in [seed for seed in seeds(20, 100) if draw_mix(Seeded(seed)).brokers == 1][: size(1, None)]:
-        result = run_seed(seed, SWARM, without=["KIP_279_EPOCH_LOOKUP"])
+    runs = (Run(Seeded(seed), SWARM, None, seed=seed, without=["KIP_279_EPOCH_LOOKUP"]) for seed in seeds(20, 100))
+    for run in [run for run in runs if run.mix.brokers == 1][: size(1, None)]:
+        result = run.execute()
         assert not result.outcome, f"{result.verdict.reason}; {result.replay}"
 
 

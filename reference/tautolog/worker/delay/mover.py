@@ -118,9 +118,8 @@ class Mover:
             finally:
                 if producer is not None:
                     await kafka.close(producer.stop)
-            if (
-                task.cancelling()
-            ):  # a `TaskGroup` that has an error raises only that, and a rebalance would wait for ever
+            # A `TaskGroup` that has an error raises only that, and a rebalance would wait for ever.
+            if task.cancelling():
                 raise asyncio.CancelledError
             await asyncio.sleep(RETRY_SECONDS)
 

@@ -3,6 +3,7 @@
 from functools import partial
 from random import Random
 
+import attrs
 import pytest
 
 from conformance.conversations.producing import batch
@@ -43,7 +44,8 @@ def test_forbidden_resources_stay_hidden_and_unchanged():
         group, transaction = broker.groups.groups["x.secret"], broker.transactions.transactions["x.secret"]
         return repr(
             (
-                topic,
+                topic.configs,
+                [attrs.evolve(one, doubts=None) for one in topic.partitions],  # the broker notes its synced end there
                 log.start_offset,
                 log.end_offset,
                 group.offsets,
@@ -60,6 +62,8 @@ def test_forbidden_resources_stay_hidden_and_unchanged():
             "uuid": [*talk.ids.values(), bytes(16)],
             "records": [batch(b"x")],
         }
+        if field.name == "committed_metadata":  # the client would read its own text later, which may be the secret name
+            return "open"
         if field.type.startswith("int"):
             return random.choice([-1, 0, 0, 1, 2])
         return random.choice(values[field.type]) if field.type in values and random.random() < 0.95 else NotImplemented

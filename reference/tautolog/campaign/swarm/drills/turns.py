@@ -8,19 +8,31 @@ from importlib.util import find_spec
 from operator import attrgetter
 from typing import Final, NamedTuple
 
+from tautolog.campaign.swarm.drills.clusters.buckets import BucketDrill
 from tautolog.campaign.swarm.drills.clusters.healing import HealingDrill
 from tautolog.campaign.swarm.drills.clusters.observed import ObservedCluster
 from tautolog.campaign.swarm.drills.clusters.repair import RepairDrill
 from tautolog.campaign.swarm.drills.clusters.spreading import SpreadingDrill
 from tautolog.campaign.swarm.drills.clusters.throttles import ThrottleDrill
 from tautolog.campaign.swarm.drills.clusters.tiering import TieringDrill
+from tautolog.campaign.swarm.drills.control.comparisons import drill_comparisons
+from tautolog.campaign.swarm.drills.control.disasters import drill_disasters
+from tautolog.campaign.swarm.drills.control.discovery import drill_discovery
+from tautolog.campaign.swarm.drills.control.elections import ElectionDrill
+from tautolog.campaign.swarm.drills.control.moves import MoveDrill
+from tautolog.campaign.swarm.drills.control.sessions import drill_sessions
+from tautolog.campaign.swarm.drills.control.votes import VoteDrill
+from tautolog.campaign.swarm.drills.last_copy.removals import RemovalDrill
+from tautolog.campaign.swarm.drills.last_copy.reports import ReportDrill
+from tautolog.campaign.swarm.drills.last_copy.shortening import drill_shortening
 from tautolog.campaign.swarm.drills.parts.backlogs import BacklogDrill, drill_outages
 from tautolog.campaign.swarm.drills.parts.cache import CacheDrill
+from tautolog.campaign.swarm.drills.parts.cold_reads import ColdReadDrill
 from tautolog.campaign.swarm.drills.parts.frames import drill_frames
 from tautolog.campaign.swarm.drills.parts.queues import drill_queues
 from tautolog.campaign.swarm.drills.parts.rates import QuotaDrill, drill_connection_limits, drill_rates
+from tautolog.campaign.swarm.drills.parts.removals import RemovalDrill as ObjectRemovalDrill
 from tautolog.campaign.swarm.drills.parts.slots import SlotDrill
-from tautolog.campaign.swarm.drills.parts.cold_reads import ColdReadDrill
 from tautolog.campaign.swarm.drills.parts.work import WorkDrill
 from tautolog.campaign.swarm.drills.requests.dead_letters import DeadLetterDrill
 from tautolog.campaign.swarm.drills.requests.reads import ReadDrill
@@ -28,6 +40,8 @@ from tautolog.campaign.swarm.drills.requests.transactions import TransactionDril
 from tautolog.campaign.swarm.drills.servers.hand_over import HandOverDrill
 from tautolog.campaign.swarm.drills.servers.pipelines import drill_pipelines
 from tautolog.campaign.swarm.drills.servers.shared_runs import drill_shared_runs
+from tautolog.campaign.swarm.drills.storage.damaged import DamagedLogDrill
+from tautolog.campaign.swarm.drills.storage.replicas import ReplicaDrill
 from tautolog.core.runtime.limits import SHIPPED, NodeLimits
 from tautolog.sim.choices import Stream
 
@@ -38,8 +52,8 @@ class FeatureDrill(NamedTuple):
     run: Callable[[Stream], None]
     times: int = 1
     every: int = 1
-    needs: str = "tautolog"
-    """Without this module, it is left out."""
+    needs: tuple[str, ...] = ()
+    """Without one of these modules, it is left out."""
 
 
 def _of_cluster(make: Callable[[Stream], ObservedCluster]) -> Callable[[Stream], None]:
@@ -51,11 +65,18 @@ def _of_cluster(make: Callable[[Stream], ObservedCluster]) -> Callable[[Stream],
     return run
 
 
-def _of_worker(module: str, function: str, times: int = 1, every: int = 2) -> FeatureDrill:
+_WORKER: Final = ("aiokafka",)
+_HOSTS: Final = (*_WORKER, "greenlet")
+"""A drill that runs a worker pins its clocks, and that module has the simulated threads."""
+
+
+def _of_worker(
+    module: str, function: str, times: int = 1, every: int = 1, needs: tuple[str, ...] = _HOSTS
+) -> FeatureDrill:
     def run(stream: Stream) -> None:
         attrgetter(function)(import_module(f"{__package__}.workers.{module}"))(stream)
 
-    return FeatureDrill(run, times, every, needs="aiokafka")
+    return FeatureDrill(run, times, every, needs)
 
 
 FEATURE_DRILLS: Final[Mapping[str, FeatureDrill]] = {
@@ -72,20 +93,43 @@ FEATURE_DRILLS: Final[Mapping[str, FeatureDrill]] = {
     "throttles": FeatureDrill(_of_cluster(ThrottleDrill), every=2),
     "hand-over": FeatureDrill(lambda stream: HandOverDrill(stream).run()),
     "spreading": FeatureDrill(_of_cluster(SpreadingDrill)),
-    "repair": FeatureDrill(_of_cluster(RepairDrill)),
+    "repair": FeatureDrill(_of_cluster(RepairDrill), every=2),
     "healing": FeatureDrill(_of_cluster(HealingDrill), every=2),
-    "tiering": FeatureDrill(_of_cluster(TieringDrill)),
-    "schedule": _of_worker("schedule", "drill_schedule", 2, 1),
-    "rules of routes": _of_worker("routes", "drill_route_rules", 2, 1),
+    "tiering": FeatureDrill(_of_cluster(TieringDrill), every=2),
+    "schedule": _of_worker("schedule", "drill_schedule", 2, needs=_WORKER),
+    "rules of routes": _of_worker("routes", "drill_route_rules", 2, needs=_WORKER),
     "delays": _of_worker("delays", "DelayDrill.drill"),
-    "routes": _of_worker("routes", "RouteDrill.drill", every=3),
+    "routes": _of_worker("routes", "RouteDrill.drill"),
     "outbox": _of_worker("outbox", "OutboxDrill.drill"),
+    "handlers": _of_worker("handlers", "HandlerDrill.drill", 3),
+    "priorities": _of_worker("priorities", "drill_priorities", needs=_WORKER),
+    "crashes": _of_worker("crashes", "CrashDrill.drill"),
+    "refusals": _of_worker("refusals", "RefusalDrill.drill", 3),
+    "publishing": _of_worker("publishing", "PublishingDrill.drill", 2),
+    "positions": _of_worker("positions", "PositionDrill.drill", 4),
+    "delays beside a broker": _of_worker("delays", "DelayDrill.drill_beside_broker", every=8),
+    "routes beside a broker": _of_worker("routes", "RouteDrill.drill_beside_broker", every=12),
+    "outbox beside a broker": _of_worker("outbox", "OutboxDrill.drill_beside_broker", every=12),
+    "shared runs": FeatureDrill(drill_shared_runs, every=3),
+    "bucket": FeatureDrill(_of_cluster(BucketDrill), 3),
+    "damaged log": FeatureDrill(lambda stream: DamagedLogDrill(stream).run(), 5),
+    "replicas": FeatureDrill(lambda stream: ReplicaDrill(stream).drill(), 7),
+    "removals of objects": FeatureDrill(lambda stream: ObjectRemovalDrill(stream).drill()),
+    "elections": FeatureDrill(lambda stream: ElectionDrill(stream).run(), 2),
+    "sessions": FeatureDrill(drill_sessions),
+    "comparisons": FeatureDrill(drill_comparisons),
+    "shortening": FeatureDrill(drill_shortening),
+    "moves": FeatureDrill(lambda stream: MoveDrill(stream).run(), 3),
+    "removals": FeatureDrill(lambda stream: RemovalDrill(stream).run()),
+    "votes": FeatureDrill(lambda stream: VoteDrill(stream).run()),
+    "reports": FeatureDrill(lambda stream: ReportDrill(stream).run()),
+    "discovery": FeatureDrill(drill_discovery, every=4),
+    "disasters": FeatureDrill(drill_disasters, every=4),
     "cold reads": FeatureDrill(lambda stream: ColdReadDrill(stream).run(), 2),
     "long work": FeatureDrill(lambda stream: WorkDrill(stream).drill(), 2),
     "reads": FeatureDrill(lambda stream: ReadDrill(stream).drill()),
     "dead letters": FeatureDrill(lambda stream: DeadLetterDrill(stream).drill()),
     "transactions": FeatureDrill(lambda stream: TransactionDrill(stream).drill()),
-    "shared runs": FeatureDrill(drill_shared_runs, every=3),
 }
 
 
@@ -107,6 +151,6 @@ def turns(name: str, stream: Stream, seed: int) -> Iterator[Stream]:
     """Yield the decisions of each run that a drill has in this seed."""
     drill = FEATURE_DRILLS[name]
     rounds, place = divmod(seed + list(FEATURE_DRILLS).index(name), drill.every)
-    if not place and find_spec(drill.needs) is not None:
+    if not place and all(map(find_spec, drill.needs)):
         for number in range(drill.times):
             yield _InTurn(stream, rounds * drill.times + number)

@@ -107,7 +107,7 @@ class WorkDrill(Alone):
         stream, turns = self._stream, Turns(self)
         sent: dict[int, list[int]] = {connection: [] for connection in range(4)}
         ended: dict[int, list[int]] = {connection: [] for connection in sent}
-        failing = []
+        failing: list[int] = []
         for number in range(16):
             connection, pieces = stream.below(4), stream.pick([1, 1, 6])
             fails = connection == 1 and pieces > 1 and stream.below(2) == 0

@@ -158,7 +158,7 @@ class KnownCluster(ObservedCluster):
             [stream.pick([0, 0, 7, 300]) for _ in range(stream.between(1, 3))],
         )
         for log in logs:
-            entries, producer = [], {}
+            entries, producer = [], dict[str, Any]()
             for age_ms in ages_ms:
                 self._count += 1
                 key = b"%d" % stream.below(self.keys) if self.keys else None
@@ -184,7 +184,7 @@ class KnownCluster(ObservedCluster):
             if answer is not None and answer.error_code not in _NOT_YET:
                 return answer
             self.run(15)
-        fail(f"a {type(body).__name__} still gets {answer}", Guarantee.PROGRESS)
+        return fail(f"a {type(body).__name__} still gets {answer}", Guarantee.PROGRESS)
 
     def begin(self, name: str) -> Transaction:
         """Start a producer."""

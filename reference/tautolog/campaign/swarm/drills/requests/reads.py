@@ -153,7 +153,7 @@ class ReadDrill(KnownCluster):
         by_name = {
             (topic.topic, part.partition_index): part for topic in answers[0].responses for part in topic.partitions
         }
-        parts, sizes = {log: by_name[log.topic, log.index] for log, _ in fetch.positions}, []
+        parts, sizes = {log: by_name[log.topic, log.index] for log, _ in fetch.positions}, list[int]()
         for log, offset in fetch.positions:
             part = parts[log]
             if fetch.epochs_ahead:
@@ -245,7 +245,7 @@ class ReadDrill(KnownCluster):
         times += [] if log.start or markers else [_LARGEST_TIME]
         for time in times:
             body = requests.list_offsets(log.topic, time, log.index, isolation_level=committed)
-            searches.append((time, answers := []))
+            searches.append((time, answers := list[Any]()))
             self.send(self._leader(), body, 7, answers.append)
         self.wait(lambda: ["a search by time has no answer" for _, answers in searches if not answers], _PROMPT_MS)
         for time, answers in searches:

@@ -77,7 +77,7 @@ class TransactionDrill(KnownCluster):
             self.await_markers(transaction, commit=True)
             transaction = Transaction(*identity, sequences=dict(transaction.sequences))
             refusal = ErrorCode.CONCURRENT_TRANSACTIONS
-            allowed = {"prompt": {0}, "slow markers": {0, refusal}, "other connection": {refusal}}[how]
+            allowed = {"prompt": [ErrorCode.NONE], "slow markers": [ErrorCode.NONE, refusal]}.get(how, [refusal])
             if ends[0].error_code or (error := _error(begins[0])) not in allowed:
                 fail(f"a commit and a begin ({how}) get {ends[0]} and {begins[0]}", Guarantee.NO_FATAL_ERRORS)
             if error:
