@@ -2,7 +2,7 @@
 
 from __future__ import annotations
 
-from collections.abc import Iterator
+from collections.abc import Callable, Iterable, Iterator
 
 from benchmarks.growth_scenarios.cluster import CHECK_MS, Cluster
 from tautolog.protocol.messages.describe_producers import DescribeProducersRequest, TopicRequest
@@ -104,10 +104,10 @@ def compacted_keys(cluster: Cluster, size: int) -> Iterator[str]:
         keys = (range(first, min(first + IN_A_BATCH, size)) for first in range(0, size, IN_A_BATCH))
         cluster.write(TOPIC, (build([(b"key-%d" % key, value) for key in some], timestamp=now_ms) for some in keys))
 
-    def compact(most: int) -> None:
+    def compact(most: int, replicas: Callable[[Iterable[bool]], bool] = all) -> None:
         cluster.skip(days=8)  # the next batch begins a segment
         cluster.write(TOPIC, [build([(b"last", b"value")], timestamp=cluster.instant().wall_ms)])
-        cluster.wait(lambda: all(_records(log) <= most for log in logs_of(cluster)), CHECK_MS)
+        cluster.wait(lambda: replicas(_records(log) <= most for log in logs_of(cluster)), CHECK_MS)
 
     configs = {"cleanup.policy": "compact", "min.cleanable.dirty.ratio": "0", "delete.retention.ms": "0"}
     cluster.start().create_topics([TOPIC], 1, configs)
@@ -125,7 +125,8 @@ def compacted_keys(cluster: Cluster, size: int) -> Iterator[str]:
     yield "expire"
     write(None)
     compact(size + 2)
-    compact(2)  # the first run gives the tombstones their time, and the second one removes them
+    compact(2, any)  # the first run gives the tombstones their time, and the second one removes them on the leader
+    compact(2)  # a follower keeps them as long as its leader does
     yield "delete"
     cluster.delete_topics([TOPIC])
 

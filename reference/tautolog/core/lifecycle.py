@@ -126,7 +126,7 @@ class Lifecycle:
             return -1
         try:
             return int(json.loads(bytes(storage.read(PATH, 0, size)))["epoch"])
-        except (ValueError, KeyError, TypeError):
+        except (ValueError, KeyError, TypeError, StorageError):
             return -1
 
     def _registered(self, outcome: Outcome) -> None:

@@ -10,6 +10,7 @@ from hypothesis import strategies as st
 
 from support.sizes import size
 from tautolog.worker.store import DeadLetter, LeaseLost, Partition, Progress
+from tautolog.worker.store.base import IdsTaken
 
 PARTITIONS = [Partition("t1", 0), Partition("t1", 1), Partition("t2", 0)]
 OWNERS, NAMES = ("a", "b"), ("x", "y")
@@ -80,6 +81,9 @@ async def compare(store, steps):
                             pass
                 except LeaseLost:
                     assert not allowed
+                except IdsTaken:
+                    assert store.claims_ids
+                    assert oracle.ids & set(progress.ids)
                 else:
                     assert allowed
                     oracle.add(progress)

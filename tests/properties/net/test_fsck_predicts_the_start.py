@@ -102,6 +102,7 @@ DAMAGE = st.tuples(
 @settings(max_examples=settings().max_examples // 4)
 @given(st.lists(DAMAGE, min_size=1, max_size=4))
 @example([("*.log", 0, "flip", 0)])  # a base offset that does not fit into an index
+@example([("*.log", 1, "flip", 1057)])  # a leader epoch, which no checksum covers
 def test_prediction_equals_the_real_start(killed, damages):
     with tempfile.TemporaryDirectory() as folder, pytest.MonkeyPatch.context() as patch:
         patch.setattr(os, "fsync", lambda _: None)

@@ -31,10 +31,12 @@ def load(project, example):
 @pytest.mark.parametrize("example", TESTS)
 def test_correct_service_passes_and_a_seed_repeats_its_run(project, example):
     test = load(project, example)
-    first = project.explore(test, seeds=seeds(3, 100), faults=DEFAULT, fault_seconds=10)
+    # After a power cut of its broker, kafka-python can need more than five minutes to consume again.
+    settings = {"faults": DEFAULT, "fault_seconds": 10, "limit_seconds": 900}
+    first = project.explore(test, seeds=seeds(3, 100), **settings)
     assert not first.failure
     last = max(map(int, first.digests))
-    again = project.explore(test, seeds=range(last, last + 1), faults=DEFAULT, fault_seconds=10)
+    again = project.explore(test, seeds=range(last, last + 1), **settings)
     assert again.digests[str(last)] == first.digests[str(last)]
 
 

@@ -7,7 +7,6 @@ import pytest
 from benchmarks.growth_scenarios import SCENARIOS, run
 
 from support.calls import CallCounter
-from support.sizes import size
 from tautolog.core.runtime.limits import SHIPPED, NodeLimits
 
 SCALE = 20
@@ -20,7 +19,7 @@ LONGER_STEPS = {("topics", "create"): 33_000}
 
 
 @pytest.mark.slow
-@pytest.mark.parametrize("name", size([name for name in SCENARIOS if name != "compacted-keys"], [*SCENARIOS]))
+@pytest.mark.parametrize("name", SCENARIOS)
 def test_work_grows_linearly_and_no_step_is_long(name, monkeypatch):
     monkeypatch.setattr(NodeLimits, "slice_cost", SHIPPED.slice_cost // SCALE)
     scenario = SCENARIOS[name]

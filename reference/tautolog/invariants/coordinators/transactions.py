@@ -276,7 +276,7 @@ class Transactions(Rule):
                 if not state or (state.producer_id, state.epoch) != (part.producer_id, part.producer_epoch):
                     text = f"transaction {part.transactional_id} accepts partitions from epoch {part.producer_epoch}"
                     node.fail(f"{text}, but its epoch is {state and state.epoch}", Guarantee.FENCED_PRODUCER)
-                if state.state is not State.ONGOING or not wanted <= set(state.partitions):
+                if wanted and (state.state is not State.ONGOING or not wanted <= set(state.partitions)):
                     text = f"the partitions {sorted(wanted)} are confirmed, but not in the open transaction {part.transactional_id}"
                     node.fail(text, Guarantee.ATOMIC_TRANSACTIONS)
 

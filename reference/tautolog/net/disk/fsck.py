@@ -10,6 +10,7 @@ from __future__ import annotations
 
 from collections.abc import Iterator
 from enum import StrEnum
+from itertools import chain, pairwise
 from pathlib import Path
 from typing import NamedTuple
 
@@ -21,6 +22,7 @@ from tautolog.core.configs.broker import BrokerConfig
 from tautolog.core.log import aside
 from tautolog.core.log.checkpoint import FILE, Checkpoint
 from tautolog.core.log.config import LogConfig
+from tautolog.core.log.epochs import NO_EPOCH
 from tautolog.core.log.log import Log
 from tautolog.core.log.segment import LOG, file_name, offsets_of
 from tautolog.core.metadata.image import Image
@@ -155,7 +157,7 @@ class Inspection:
             text = f"{folder}: records from offset {log.end_offset} on are lost; without another replica, the partition waits"
             self._add(Kind.LOST, folder, text)
         complete_from = log.end_offset if config.compacts else self._checkpoint(folder).cleaned_to
-        return log, self._verify(folder, log.start_offset, log.end_offset, complete_from)
+        return log, self._verify(folder, log.start_offset, log.end_offset, complete_from, log)
 
     def _checkpoint(self, folder: str) -> Checkpoint:
         path = f"{folder}/{FILE}"
@@ -182,14 +184,15 @@ class Inspection:
                 text = f"{folder}: offsets {first} to {following - 1} were committed, and are missing after the start"
                 self._add(Kind.LOST, folder, text)
 
-    def _verify(self, folder: str, start: int, end: int, complete_from: int) -> int:
+    def _verify(self, folder: str, start: int, end: int, complete_from: int, log: Log | None = None) -> int:
         """Read a recovered log, and count its intact records. Below `complete_from`, compaction may have removed offsets."""
         storage, records = self._runtime.storage, 0
         segments = _segments(storage, folder)
         for index, (expected, path) in enumerate(segments):
             limit = segments[index + 1][0] if index + 1 < len(segments) else end
             position, offset = 0, expected
-            for at, batch in _intact(storage, path, 0):
+            found = _intact(storage, path, 0)
+            for at, batch in found if log is None else _with_right_epochs(log, found):
                 if offset <= batch.base_offset and batch.next_offset <= limit:  # no checksum covers the base offset
                     self._gap(path, range(position, at), range(offset, batch.base_offset), max(start, complete_from))
                     position, offset = at + batch.size, batch.next_offset
@@ -214,6 +217,18 @@ def _segments(storage: Storage, folder: str) -> list[tuple[int, str]]:
 
 def _records(storage: Storage, path: str, position: int) -> int:
     return sum(batch.record_count for _, batch in _intact(storage, path, position))
+
+
+def _with_right_epochs(log: Log, found: Iterator[tuple[int, Batch]]) -> Iterator[tuple[int, Batch]]:
+    """No checksum covers the leader epoch. As for a broker, it is right if the log's list of epochs or a neighbour has it too."""
+    before = None
+    for one, following in pairwise(chain(found, [None])):
+        assert one is not None
+        batch = one[1]
+        listed = log.epochs.epoch_at(batch.last_offset) if batch.last_offset >= log.start_offset else NO_EPOCH
+        if listed == NO_EPOCH or batch.leader_epoch in {listed, before, following and following[1].leader_epoch}:
+            before = batch.leader_epoch
+            yield one
 
 
 def _intact(storage: Storage, path: str, position: int) -> Iterator[tuple[int, Batch]]:

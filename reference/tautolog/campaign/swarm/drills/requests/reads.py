@@ -259,12 +259,14 @@ class ReadDrill(KnownCluster):
     # the others that read
 
     def _move(self) -> None:
-        """No new record wakes the follower meanwhile."""
+        """No new record wakes the follower meanwhile, also not after a read that has failed."""
         self.cool(100)
         self.processes[1].forget_reads()
+        self.processes[1].disk.fail("read", "right-*.log", times=2)
         for log in self._logs:
             self.admin(requests.reassign(log.topic, log.index, [1, 2]))
-        self.wait(self.unsettled, 5000)
+        self.wait(self.unsettled, 9000)
+        self.processes[1].disk.heal()
         for log in self._logs:
             self.elect(log.topic, log.index, 2)
         self.wait(self.unsettled)
