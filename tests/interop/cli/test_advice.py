@@ -3,6 +3,7 @@
 import json
 import re
 from contextlib import closing
+from types import SimpleNamespace
 
 import pytest
 from confluent_kafka import Producer
@@ -10,10 +11,10 @@ from kafka import KafkaAdminClient
 
 from support.command import command
 from support.served import TIMEOUT_S, wait_for
-from tautolog.client.admin import moves, reassignments
+from tautolog.client.admin import brokers, moves, reassignments
 from tautolog.client.admin.placement import Move
 from tautolog.client.cluster import Cluster
-from tautolog.client.link import CHANGE_MS, connect
+from tautolog.client.link import CHANGE_MS, Link, connect
 from tautolog.client.reading import partitions
 from tautolog.local.served import Served
 
@@ -189,3 +190,18 @@ def test_move_without_progress_says_why_and_can_be_cancelled(operator, monkeypat
     assert "cannot end while broker 3 is down" in operator.problems()["moving"]["text"]
     operator.follow("moving")
     wait_for(lambda: "moving" not in operator.problems())
+
+
+def test_dead_broker_is_removed_although_the_metadata_lists_it_for_a_moment(operator, monkeypatch):
+    operator.kill(3)
+    fetches, metadata, late = brokers._fetches, Link.metadata, []
+
+    def then_late(*arguments):
+        found = fetches(*arguments)
+        late.extend([SimpleNamespace(brokers=[SimpleNamespace(node_id=3)])] * 2)
+        return found
+
+    monkeypatch.setattr(brokers, "_fetches", then_late)
+    monkeypatch.setattr(Link, "metadata", lambda *given, **named: late.pop() if late else metadata(*given, **named))
+    operator.run("cluster remove 3")
+    assert "broker-down" not in operator.problems()

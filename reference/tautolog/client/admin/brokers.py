@@ -19,6 +19,8 @@ from tautolog.protocol.messages import api_keys
 from tautolog.protocol.messages.unregister_broker import UnregisterBrokerRequest
 
 UNREGISTER_BROKER: Final = Api(api_keys.UNREGISTER_BROKER, 0, 0)
+FENCED_SECONDS: Final = 10
+"""By default, the session of a broker ends after nine seconds."""
 
 
 class Removal(NamedTuple):
@@ -39,7 +41,7 @@ def remove(link: Link, node_id: int, *, dry_run: bool) -> Removal:
     if view.brokers.get(node_id) is not None:
         raise Failed(f"broker {node_id} still runs: {_steps(found, node_id)}")
     # This host may only fail to reach it. The controller knows better.
-    if _fetches(link, found, node_id) or node_id in [broker.node_id for broker in link.metadata([]).brokers]:
+    if _fetches(link, found, node_id) or _stays_listed(link, node_id):
         raise Failed(f"node {node_id} still runs, according to the controller: {_steps(found, node_id)}")
     is_voter = node_id in found.voters
     if is_voter:
@@ -76,6 +78,16 @@ def _fetches(link: Link, first: QuorumStanding, node_id: int) -> bool:
             return False
         time.sleep(voters.PAUSE_SECONDS)
         found = voters.read(link)
+
+
+def _stays_listed(link: Link, node_id: int) -> bool:
+    """The metadata lists a dead broker until it is fenced, and the broker that answers may learn of that late."""
+    deadline = time.monotonic() + FENCED_SECONDS
+    while node_id in [broker.node_id for broker in link.metadata([]).brokers]:
+        if time.monotonic() > deadline:
+            return True
+        time.sleep(voters.PAUSE_SECONDS)
+    return False
 
 
 def next_steps(link: Link, node_id: int) -> str:
