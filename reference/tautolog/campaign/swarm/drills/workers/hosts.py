@@ -5,6 +5,7 @@ The faults are aimed: a worker ends, or Kafka fails, at the moment at which a to
 
 from __future__ import annotations
 
+import asyncio
 import gc
 import logging
 import signal
@@ -235,7 +236,13 @@ class WorkerDrill(ABC):
         def ready(_line: str) -> None:
             self._joined += 1
 
-        await self._guarded(lambda: self.worker().run(ready))
+        async def main() -> None:
+            worker = self.worker()
+            # A worker leaves SIGTERM alone if the real process handles it, as `tautolog simulate` does, or in another thread.
+            asyncio.get_running_loop().add_signal_handler(signal.SIGTERM, worker.stop)
+            await worker.run(ready)
+
+        await self._guarded(main)
 
     async def _guarded(self, main: Callable[[], Awaitable[None]]) -> None:
         try:
