@@ -75,7 +75,7 @@ class ColdReadDrill:
         if self._cache.waits and self._cache.has_nowait:
             fail(f"the event loop waits for {next(iter(self._cache.waits))}", Guarantee.LIMITS)
         await asyncio.sleep(KEPT_MS / 1000 + 2)
-        expect("whether an idle storage keeps results", self._disk.age_reads(0), False, Guarantee.LIMITS)  # noqa: FBT003
+        expect("whether an idle storage keeps results", self._disk.age_reads(0), False, Guarantee.LIMITS)  # noqa: FBT003  # the expected value
         threads.close()
 
     # the situations

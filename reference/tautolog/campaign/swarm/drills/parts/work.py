@@ -101,7 +101,7 @@ class WorkDrill(Alone):
                 fail("a short job waits for the end of a long one", Guarantee.PROGRESS)
         if (most := max(self._spent.values())) > self.limits.slice_cost + _PIECE:
             fail(f"one step does work with a cost of {most}", Guarantee.LIMITS)
-        expect("whether work is left", self.slices.busy, False, Guarantee.PROGRESS)  # noqa: FBT003
+        expect("whether work is left", self.slices.busy, False, Guarantee.PROGRESS)  # noqa: FBT003  # the expected value
 
     def _requests(self) -> None:
         stream, turns = self._stream, Turns(self)

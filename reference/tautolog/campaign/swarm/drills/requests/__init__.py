@@ -1,1 +1,1 @@
-"""Drills in which clients use brokers without faults. So the drill knows each log, and can judge each answer alone."""
+"""Drills in which clients use brokers without faults. So the drill knows each log, and can check each answer alone."""

@@ -90,7 +90,7 @@ class KnownLog:
         """The records from the start on, those of all transactions included."""
         return [one for batch in self.batches for one in batch.records if one.offset >= self.start]
 
-    def judge(self, wanted: FetchPartition, part: PartitionData, *, committed: bool, is_first: bool) -> None:
+    def check_part(self, wanted: FetchPartition, part: PartitionData, *, committed: bool, is_first: bool) -> None:
         """Check a part of an answer. Only the first part with records may exceed its limit, with one batch."""
         what = f"the answer for {self} at offset {wanted.fetch_offset}"
         inside = self.start <= wanted.fetch_offset <= self.end()

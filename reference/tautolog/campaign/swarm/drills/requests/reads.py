@@ -146,7 +146,7 @@ class ReadDrill(KnownCluster):
         self.send(self._leader(), self._request(fetch, **fields), 12, answers.append, peer=self.new_client())
         return answers
 
-    def _judge(self, fetch: _Fetch, answers: list[Any]) -> dict[KnownLog, Any]:
+    def _check_answer(self, fetch: _Fetch, answers: list[Any]) -> dict[KnownLog, Any]:
         """Wait for the answer, and return its parts."""
         if not self.run(_PROMPT_MS, lambda: answers):
             fail(f"a fetch has no answer after {_PROMPT_MS} ms, although it need not wait", Guarantee.PROGRESS)
@@ -161,7 +161,7 @@ class ReadDrill(KnownCluster):
                 continue
             limit = min(fetch.limit, max(fetch.total - sum(sizes), 0))
             wanted = FetchPartition(fetch_offset=offset, partition_max_bytes=limit)
-            log.judge(wanted, part, committed=fetch.committed, is_first=not any(sizes))
+            log.check_part(wanted, part, committed=fetch.committed, is_first=not any(sizes))
             sizes.append(len(part.records or b""))
         has_records = any(offset < log.end(committed=fetch.committed) for log, offset in fetch.positions)
         if has_records and not any(sizes) and not any(part.error_code for part in parts.values()):
@@ -185,16 +185,16 @@ class ReadDrill(KnownCluster):
         first = stream.below(2)
         sent = [(fetch, self._send(fetch)) for fetch in fetches[first:]]
         for fetch, answers in sent:
-            self._judge(fetch, answers)
+            self._check_answer(fetch, answers)
         self._change()  # the answers of a moment ago must not come again
-        self._judge(usual, self._send(usual))
+        self._check_answer(usual, self._send(usual))
 
     def _catch_up(self, log: KnownLog) -> None:
         """Read from the start with one limit, as the broker expects when it reads ahead."""
         fetch, offset = _Fetch([], committed=self.stream.below(2) == 0, limit=self.stream.pick([200, 450])), log.start
         while offset < log.end(committed=fetch.committed):
             fetch = fetch._replace(positions=[(log, offset)])
-            offset = max(one.next_offset for one in batches(self._judge(fetch, self._send(fetch))[log].records))
+            offset = max(one.next_offset for one in batches(self._check_answer(fetch, self._send(fetch))[log].records))
             if self.stream.below(6) == 0:
                 fetch = fetch._replace(committed=not fetch.committed, limit=self.stream.pick([200, 450]))
 
@@ -205,17 +205,17 @@ class ReadDrill(KnownCluster):
         modest, greedy = (self._send(eager, max_wait_ms=1500, min_bytes=least) for least in (1, _ALL))
         self.run(5)
         self.append([log])
-        self._judge(eager, modest)
+        self._check_answer(eager, modest)
         if greedy:
             fail("a fetch is answered before it has its min_bytes, and before its time", Guarantee.LIMITS)
         self.run(1500)
-        self._judge(eager, greedy)
+        self._check_answer(eager, greedy)
         careful = _Fetch([(log, stable := log.end(committed=True))], committed=True)
         for number, transaction in enumerate(self._transactions):
             if any(batch.first == stable and batch.transaction is transaction for batch in log.batches):
                 answers = self._send(careful, max_wait_ms=5000, min_bytes=1)
                 self._transactions[number] = self.finish(transaction, commit=True)
-                self._judge(careful, answers)
+                self._check_answer(careful, answers)
 
     def _follow(self) -> None:
         """A consumer with a session names its positions only when they change, and must still learn each border."""
@@ -305,12 +305,12 @@ class ReadDrill(KnownCluster):
         answers, searched = self._send(alone), list[Any]()
         search = requests.list_offsets(stuck.topic, 1, stuck.index)
         self.send(1, search, 7, searched.append, peer=self.new_client())
-        self._judge(mixed, self._send(mixed))
+        self._check_answer(mixed, self._send(mixed))
         self._search(others[0])
         self.append(others)
         cache.fixed_ms = lambda _path: None
         self.run(3 * _PROMPT_MS)
-        self._judge(alone, answers)
+        self._check_answer(alone, answers)
         self.wait(lambda: ["a search does not go on after its read"] * (not searched), _PROMPT_MS)
 
     def _clean(self) -> None:

@@ -38,7 +38,7 @@ class TransactionDrill(KnownCluster):
         else:
             self._in_one_epoch(log)
         part, _ = self.read(log.topic, log.index, 0, isolation_level=1)
-        log.judge(FetchPartition(partition_max_bytes=1 << 20), part, committed=True, is_first=True)
+        log.check_part(FetchPartition(partition_max_bytes=1 << 20), part, committed=True, is_first=True)
 
     def _with_new_epochs(self, log: KnownLog) -> None:
         stream, transaction = self.stream, self.begin("shop")
