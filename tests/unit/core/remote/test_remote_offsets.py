@@ -10,7 +10,8 @@ from tautolog.core.api import list_offsets
 from tautolog.core.runtime.store_calls import Get
 from tautolog.protocol.errors import ErrorCode
 from tautolog.protocol.messages import offset_for_leader_epoch as epochs
-from tautolog.protocol.records.record import Record
+from tautolog.protocol.records.batch import assign, parse, stamp
+from tautolog.protocol.records.record import Record, build
 
 
 def with_times(times, **settings):
@@ -44,6 +45,17 @@ def test_newest_record_may_be_deleted_in_its_segment():
     assert world.list_offset(list_offsets.MAX_TIMESTAMP).offset == 1
     world.delete_records(2)
     assert world.list_offset(list_offsets.MAX_TIMESTAMP).offset == 7
+
+
+def test_search_finds_a_batch_whose_header_has_no_max_timestamp():
+    """Earlier releases have stored such a header of a client unchecked."""
+    world, data = TieredCluster().create_tiered(), build([Record(0, WALL_MS + 60_000, None, b"")])
+    stamp(data, parse(data), -1, log_append_time=False)
+    assign(data, parse(data), 0, 0)
+    world.partition.append_fetched(data, world.broker.now)
+    world.write(7)
+    world.only_remote(4)
+    assert world.list_offset(WALL_MS).offset == world.list_offset(list_offsets.MAX_TIMESTAMP).offset == 0
 
 
 def test_borders_of_both_parts():
