@@ -7,7 +7,7 @@ only after that. If some is left, the next attempt follows after a pause, becaus
 from __future__ import annotations
 
 from collections import deque
-from collections.abc import Iterator, Mapping
+from collections.abc import Callable, Iterator, Mapping
 from contextlib import suppress
 from functools import partial
 from typing import Final
@@ -41,6 +41,8 @@ AT_ONCE: Final = 4
 """The attempts that run at the same time, so that one silent replica does not hold up all repairs."""
 DISCARD: Final = "log.damage.discard"
 """The ranges that the operator gives up, as TOPIC-PARTITION:FIRST-LAST. An entry that stays set cannot match later damage elsewhere."""
+_STORE_CHECK: Final = 50, 100
+"""How often and how many milliseconds an attempt waits for the check of the remote copies. Its result may expire before the next one."""
 
 
 class _Case:
@@ -78,6 +80,8 @@ class Repairs:
         self._due: deque[_Case] = deque()
         self._running = 0
         self.found = self.repaired = 0
+        self.stored_below: Callable[[TopicPartition, Partition, int], int] = lambda *_: -1
+        """`Evidence.permitted`. The owner of tiered storage sets it."""
         watch.suspected = self.look_at
         runtime.problems.watch(self._problems)
 
@@ -197,19 +201,30 @@ class Repairs:
                 obstacles.append(f"broker {node_id} {obstacle}")
             if not integrity.unrepaired:
                 return
-        self._leave_to_the_store(case)
+        yield from self._leaving_to_the_store(case)
         case.obstacle = f"there is no good copy: {', '.join(obstacles) or 'the partition has no other replica'}"
         while integrity.unrepaired and set(self._config.get_list(DISCARD)).issuperset(_names(case)):
             yield from self._discarding(case)
 
-    def _leave_to_the_store(self, case: _Case) -> None:
-        """Delete the local records up to damage that is in remote segments. The other replicas may have deleted theirs long ago."""
+    def _leaving_to_the_store(self, case: _Case) -> Repairing[None]:
+        """Delete the local records up to damage that is in remote segments. The other replicas may have deleted theirs long ago.
+
+        The intact records before the damage go, too. They may be the last copy, so the metadata alone is not enough.
+        """
         partition, log = case.partition, case.log
-        remote_end = partition.remote.end_offset
-        ends = [damage.end.offset for damage in log.integrity.unrepaired if damage.start.offset < remote_end]
-        if ends and not partition.cutting and partition.continues_remote():
-            log.delete_before(min(ends[-1], remote_end))
-            case.version = log.version
+        for _ in range(_STORE_CHECK[0]):
+            remote_end = partition.remote.end_offset
+            ends = [
+                min(one.end.offset, remote_end) for one in log.integrity.unrepaired if one.start.offset < remote_end
+            ]
+            if not ends or ends[-1] <= log.start_offset or partition.cutting or not partition.continues_remote():
+                return
+            stored = self.stored_below((partition.topic, partition.index), partition, ends[-1])
+            if stored >= ends[0]:
+                log.delete_before(max(end for end in ends if end <= stored))
+                case.version = log.version
+                return
+            yield partial(self._runtime.after, _STORE_CHECK[1])
 
     def _discarding(self, case: _Case) -> Repairing[None]:
         segment, replacement = case.log.integrity.unrepaired[0].segment, self._replacement(case)

@@ -283,6 +283,22 @@ def test_local_damage_without_a_copy_is_left_to_the_store():
     assert not world.broker.problems.now()
 
 
+def test_local_damage_is_not_left_to_a_store_that_lacks_earlier_records():
+    world = TieredCluster(log_scrub_bytes_per_second=0).create_tiered({"local.retention.bytes": "-2"})
+    world.write(10)
+    world.uploaded(9)
+    log, key = world.partition.log, min(key for key in world.store.data if key.endswith(".data"))
+    content = world.store.data.pop(key)
+    world.processes[1].disk.rot(log.segments[1].log_path, 400, 1)
+    assert world.fetch(4).error_code == ErrorCode.KAFKA_STORAGE_ERROR
+    world.run(15_000)
+    assert log.start_offset == 0
+    assert {one.kind for one in world.broker.problems.now()} == {"damaged-segment", "remote-data-missing"}
+    world.store.data[key] = content
+    assert world.run(30_000, lambda: not log.integrity.unrepaired)
+    assert world.consume() == list(range(10))
+
+
 def test_damage_does_not_keep_an_unclean_leader_from_giving_up_its_log():
     world, leader, follower = new_world(UNCLEAN | {"internal.segment.bytes": "4000"})
     diverge(world, leader, follower, 40)
