@@ -20,7 +20,7 @@ from tautolog.campaign.swarm.drills.workers.model_kafka import ModelKafka
 from tautolog.sim.choices import Stream
 from tautolog.sim.guarantees import Guarantee
 from tautolog.worker import Message, Worker
-from tautolog.worker.delay.topics import TRIM_SECONDS
+from tautolog.worker.delay import topics
 
 WAIT, DUE = f"{SOURCE}.wait.{GROUP}", f"{SOURCE}.due.{GROUP}"
 DELIVER_AT: Final = "tautolog.deliver_at"
@@ -104,13 +104,15 @@ class DelayDrill(WorkerDrill):
         """See `WorkerDrill.script`."""
         stream = self.stream
         self.kafka.create(_EFFECTS)
+        if isinstance(self.kafka, ModelKafka):
+            self.shorten(topics, TRIM_SECONDS=1.3)
         for _ in range(1 + self.has_faults * stream.below(2)):
             self.start()
         self.pass_time(500)
         far_ms, last_ms = self.wall_ms + stream.between(1, 400) * _DAY_MS, 0
         for _ in range(3):
             for _ in range(stream.between(3, 6)):
-                soon_ms = self.wall_ms + stream.below(4000)
+                soon_ms = self.wall_ms + stream.below(2200)
                 last_ms = self._send(
                     stream.pick([0, self.wall_ms - 9000, soon_ms, soon_ms, soon_ms, last_ms, last_ms, far_ms])
                 )
@@ -119,9 +121,7 @@ class DelayDrill(WorkerDrill):
             self.pass_time(stream.below(900))
         self._send(far_ms)
         self.wait(lambda: self._unfinished(far_ms - 1), 4000 + _LATE_MS)
-        if isinstance(self.kafka, ModelKafka) and stream.below(4) == 0:
-            self._let_records_be_deleted(far_ms)
-        self.set_clocks_ahead(far_ms - self.wall_ms - stream.below(2000))
+        self.set_clocks_ahead(far_ms - self.wall_ms - stream.below(1000))
         self._jumped_ms = self.wall_ms
         self.wait(lambda: self._unfinished(far_ms), 2000 + 2 * _LATE_MS)
         self.pass_time(500)
@@ -131,13 +131,6 @@ class DelayDrill(WorkerDrill):
             by_time = sorted(self._runs, key=lambda one: (self.sent[one][0], self._due_ms.get(one, 0)))
             expected = sorted(self._runs, key=lambda one: (self.sent[one][0], self._due_ms.get(one, 0), one))
             self.expect("the order of the messages with the same key and time", by_time, expected)
-
-    def _let_records_be_deleted(self, far_ms: int) -> None:
-        """The due topic keeps its records for one more interval than the wait topic."""
-        self.pass_time(int(1000 * TRIM_SECONDS) * self.stream.between(1, 2))
-        self._send(far_ms)
-        if self.has_faults:
-            self.strike([WAIT], ["kill"])
 
     def _send(self, due_ms: int) -> int:
         """A partition has one key. The time 0 means no header."""

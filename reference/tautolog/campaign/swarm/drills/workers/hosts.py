@@ -19,6 +19,7 @@ from contextlib import ExitStack, contextmanager, suppress
 from functools import partial
 from importlib import import_module
 from importlib.util import find_spec
+from types import ModuleType
 from typing import Any, ClassVar, Final
 
 from tautolog.campaign.swarm.drills.expecting import DrillFailed
@@ -33,6 +34,7 @@ from tautolog.sim.programs.pinning import pinned
 from tautolog.sim.programs.program import Program
 from tautolog.sim.scheduler import EPOCH_WALL_MS
 from tautolog.worker import Worker
+from tautolog.worker.errors import first_of
 from tautolog.worker.store.sqlite import SqliteStore
 
 SOURCE: Final = "orders"
@@ -68,8 +70,9 @@ class WorkerDrill(ABC):
             "stop_seconds": 1,
             "kafka": {"session_timeout_ms": _SESSION_MS, "heartbeat_interval_ms": 500},
         }
+        self._resources = ExitStack()
         self._joined = 0
-        self._errors: list[Exception] = []
+        self._errors: list[BaseException] = []
 
     def worker(self) -> Worker:
         """Create the worker for one start of a host. A subclass adds its handlers."""
@@ -106,7 +109,7 @@ class WorkerDrill(ABC):
 
     def run(self) -> None:
         """Run the script in a world of its own."""
-        with ExitStack() as resources:
+        with self._resources as resources:
             self.settings["store"] = self._provide_store(resources)
             with self.kafka.running(), pinned(self.world):
                 if self.store == "redis":
@@ -114,6 +117,12 @@ class WorkerDrill(ABC):
                 self.kafka.create(SOURCE)
                 self.script()
                 self._look()
+
+    def shorten(self, module: ModuleType, **limits: float) -> None:
+        """In `script`: give constants of the worker small values, so that a few messages or seconds reach them."""
+        for name, value in limits.items():
+            self._resources.callback(setattr, module, name, getattr(module, name))
+            setattr(module, name, value)
 
     def _provide_store(self, resources: ExitStack) -> str:
         if self.store == "sqlite":
@@ -149,6 +158,12 @@ class WorkerDrill(ABC):
         """Report a result that differs from the one that the drill has computed."""
         if found != expected:
             self.broken(f"{what} is {repr(found)[:_LONGEST_VALUE]}, and not {repr(expected)[:_LONGEST_VALUE]}")
+
+    def expect_closed_clients(self) -> None:
+        """In a program that has ended its work: report the producers and connections that it has left open."""
+        clients = self.kafka.cluster.clients if isinstance(self.kafka, ModelKafka) else {}
+        left = [type(one).__name__ for one, loop in clients.items() if loop is asyncio.get_running_loop()]
+        self.expect("the list of the clients that are not closed", left, [])
 
     def _look(self) -> None:
         if not self._errors and self.kafka.follow():
@@ -226,11 +241,13 @@ class WorkerDrill(ABC):
         self.wait(lambda: ["a worker has not stopped"] * host.is_alive, 10_000)
 
     def run_program(self, main: Callable[[], Awaitable[None]], within_ms: int) -> None:
-        """Run a program that is no worker to its end."""
+        """Run a program that is no worker to its end, or to the first broken guarantee."""
         self.hosts.append(host := Program(self.world.machine("program"), "program", partial(self._guarded, main)))
         self.world.add(host)
         host.start()
-        self.wait(lambda: ["a call has not returned"] * host.is_alive, within_ms)
+        if not self.world.run_for(within_ms, lambda: bool(self._errors) or not host.is_alive):
+            self.broken(f"a call has not returned after {within_ms} ms")
+        self._look()
 
     async def _work(self) -> None:
         def ready(_line: str) -> None:
@@ -241,6 +258,7 @@ class WorkerDrill(ABC):
             # A worker leaves SIGTERM alone if the real process handles it, as `tautolog simulate` does, or in another thread.
             asyncio.get_running_loop().add_signal_handler(signal.SIGTERM, worker.stop)
             await worker.run(ready)
+            self.expect_closed_clients()
 
         await self._guarded(main)
 
@@ -248,7 +266,7 @@ class WorkerDrill(ABC):
         try:
             await main()
         except Exception as error:  # noqa: BLE001  # its host would start it again, and hide the error
-            self._errors.append(error)
+            self._errors.append(first_of(error))
 
     def strike(self, topics: Sequence[str], faults: Sequence[str] = ("kill", "kill", "pause", "stop", "kafka")) -> None:
         """Let one of the `faults` happen right after the next write to one of these topics. The model fails before it."""

@@ -4,7 +4,7 @@ from __future__ import annotations
 
 import asyncio
 from collections.abc import Callable, Collection, Mapping, Sequence
-from typing import Final
+from typing import Any, Final
 
 from aiokafka import TopicPartition
 from aiokafka.structs import OffsetAndMetadata
@@ -51,6 +51,11 @@ class ModelCluster:
         errors: For each topic, the errors of its next writes. Half of these writes are stored nevertheless.
         failing_commits: So many of the next transactions get an error instead of the answer to their commit.
         is_down: No broker answers.
+        unreachable: The broker that the worker's own connections do not reach, or None.
+        loses: Gets each request on the worker's own connections, and returns whether it gets no answer.
+        creates_topics: A broker creates a missing topic for a client that allows it.
+        forbidden_configs: A policy refuses new topics with one of these configs.
+        clients: The open producers and connections, each with the event loop of its process.
 
     """
 
@@ -63,6 +68,11 @@ class ModelCluster:
         self.errors: dict[str, list[ErrorCode]] = {}
         self.failing_commits = 0
         self.is_down = False
+        self.unreachable: int | None = None
+        self.loses: Callable[[Any], bool] = lambda _: False
+        self.creates_topics = False
+        self.forbidden_configs: Collection[str] = ()
+        self.clients: dict[object, asyncio.AbstractEventLoop] = {}
         self._transactions: dict[str, Transaction] = {}
         self._producers = 0
         self._waiting: dict[asyncio.Future[None], Collection[str]] = {}

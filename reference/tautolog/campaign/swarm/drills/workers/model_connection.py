@@ -31,12 +31,14 @@ class ModelConnection:
         self._node = address.port
 
     def close(self) -> None:
-        """Do nothing, because there is no socket."""
+        """Count as closed until the next request."""
+        self._cluster.clients.pop(self, None)
 
     async def ask(self, api: Any, request: Any, _seconds: float) -> tuple[int, Any]:
         """Return the version and the answer."""
+        self._cluster.clients[self] = asyncio.get_running_loop()
         await asyncio.sleep(TRIP_SECONDS)
-        if self._cluster.is_down:
+        if self._cluster.is_down or self._node == self._cluster.unreachable or self._cluster.loses(request):
             raise NoAnswerError(f"the broker {self._node} cannot be reached")
         if api.key == api_keys.FETCH:
             return api.highest, await self._fetch(request)
@@ -80,7 +82,7 @@ class ModelConnection:
         return found
 
     def metadata(self, request: Any) -> Answer:
-        """Describe topics. No broker creates one for this."""
+        """Describe topics. One that is created for this request is not in its answer yet."""
         topics = []
         for name in (one.name for one in request.topics):
             if topic := self._cluster.topics.get(name):
@@ -91,6 +93,8 @@ class ModelConnection:
                 topics.append(Answer(name=name, error_code=0, topic_id=topic.uuid, partitions=parts))
             else:
                 topics.append(Answer(name=name, error_code=ErrorCode.UNKNOWN_TOPIC_OR_PARTITION))
+                if self._cluster.creates_topics and request.allow_auto_topic_creation:
+                    self._cluster.create(name, 1)
         brokers = [Answer(node_id=node, host=HOST, port=node) for node in BROKERS]
         return Answer(cluster_id="model", controller_id=BROKERS[0], brokers=brokers, topics=topics)
 
@@ -141,11 +145,18 @@ class ModelConnection:
 
     def create_topics(self, request: Any) -> Answer:
         """Create the topics that are missing."""
+        cluster, codes = self._cluster, []
         for one in request.topics:
-            if one.name not in self._cluster.topics:
-                configs = {config.name: config.value for config in one.configs}
-                self._cluster.create(one.name, one.num_partitions, configs)
-        return Answer(throttle_time_ms=0, topics=[])
+            configs = {config.name: config.value for config in one.configs}
+            if one.name in cluster.topics:
+                codes.append(ErrorCode.TOPIC_ALREADY_EXISTS)
+            elif any(name.replace(".", "_") == one.name.replace(".", "_") for name in cluster.topics):
+                codes.append(ErrorCode.INVALID_TOPIC_EXCEPTION)
+            elif configs.keys() & cluster.forbidden_configs:
+                codes.append(ErrorCode.POLICY_VIOLATION)
+            else:
+                cluster.create(one.name, one.num_partitions, configs)
+        return Answer(throttle_time_ms=0, topics=[Answer(error_code=code, error_message=code.name) for code in codes])
 
     def describe_configs(self, request: Any) -> Answer:
         """Give the configs of topics."""

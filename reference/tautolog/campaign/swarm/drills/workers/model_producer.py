@@ -74,6 +74,7 @@ class ModelProducer:
 
     async def start(self) -> None:
         """Connect, and fence the earlier producers with this id."""
+        self._cluster.clients[self] = asyncio.get_running_loop()
         await asyncio.sleep(TRIP_SECONDS)
         if self._cluster.is_down:
             raise KafkaConnectionError("unable to bootstrap")
@@ -83,6 +84,7 @@ class ModelProducer:
     async def stop(self) -> None:
         """Write the waiting batches, and take no more. An open transaction stays open."""
         self._is_closed = True
+        self._cluster.clients.pop(self, None)
         await self._flush()
 
     async def partitions_for(self, topic: str) -> set[int]:

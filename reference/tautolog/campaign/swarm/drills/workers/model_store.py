@@ -15,8 +15,6 @@ from tautolog.worker.store.memory import MemoryStore
 from tautolog.worker.store.outbox import Journal, OutboxQueue, Row, StoredOutbox
 
 URL = "model:"
-_PAGE_ROWS = 7
-"""A store may return fewer rows than a page has room for."""
 
 
 class Database:
@@ -27,6 +25,10 @@ class Database:
         self.effects: list[int] = []
         self.rows: dict[str, list[Row]] = {}
         self.places = 0
+        self.page_rows = 7
+        """A store may return fewer rows than a page has room for."""
+        self.refusals: list[int] = []
+        """The place of a row for each time that a relay has noted its refusal."""
         self.reports: dict[str, WorkerStatus] = {}
         self.is_down = False
         self.unanswered_commits = 0
@@ -133,7 +135,7 @@ class _Outbox(StoredOutbox):
     async def read(self, topic: str, keys: Collection[bytes] = (), places: Collection[int] = ()) -> list[Row]:
         await self._database.reach()
         rows = self._database.rows.get(topic, [])
-        return [row for row in rows if row.key not in keys and row.place not in places][:_PAGE_ROWS]
+        return [row for row in rows if row.key not in keys and row.place not in places][: self._database.page_rows]
 
     async def remove(self, topic: str, rows: Sequence[Row]) -> None:
         await self._database.reach()
@@ -141,6 +143,7 @@ class _Outbox(StoredOutbox):
 
     async def refuse(self, topic: str, row: Row, reason: str) -> None:  # noqa: ARG002  # only an operator reads the reason
         await self._database.reach()
+        self._database.refusals.append(row.place)
 
     async def backlog(self) -> list[OutboxQueue]:
         return []

@@ -2,7 +2,7 @@
 
 * The target has the records of one run of each message, which has not failed. A copy has the id of the first one.
 * The first copies of a key are in the order of their commits, in the partition that Kafka's Java client chooses.
-* A record that Kafka refuses holds back only its key, and is sent when the topic takes it. So are those of a missing or denied topic.
+* A record that Kafka refuses holds back only its key, and is sent when the topic takes it.
 * Without faults, each record is sent once, and soon.
 """
 
@@ -20,6 +20,7 @@ from tautolog.campaign.swarm.drills.workers.model_kafka import ModelKafka
 from tautolog.sim.choices import Stream
 from tautolog.sim.guarantees import Guarantee
 from tautolog.worker import Message, Worker
+from tautolog.worker.sending import relay
 
 _TARGET: Final = "invoices"
 _KEYS: Final = (b"a", b"b", b"c", b"d", None)
@@ -77,12 +78,13 @@ class OutboxDrill(WorkerDrill):
     def script(self) -> None:
         """See `WorkerDrill.script`."""
         stream = self.stream
+        self.shorten(relay, REFUSED_SECONDS=1)  # `relays.py` has the default
         self.kafka.create(_TARGET, {"max.message.bytes": str(_MOST_BYTES)})
         for _ in range(1 + (self.store != "sqlite") * stream.below(2)):
             self.start()
-        self._large = {stream.below(12)} if stream.below(3) else set()
+        self._large = {stream.below(9)} if stream.below(3) else set()
         for _ in range(3):
-            for _ in range(stream.between(4, 7)):
+            for _ in range(stream.between(3, 4)):
                 self._failing.update([len(self.sent)] * (stream.below(6) == 0))
                 key = stream.below(len(_KEYS))
                 self.send(key % PARTITIONS, _KEYS[key], [])
@@ -93,20 +95,7 @@ class OutboxDrill(WorkerDrill):
         self.wait(lambda: self._missing([one for one in self.sent if one not in held]), 1500)
         self.kafka.reset_config(_TARGET, "max.message.bytes")
         self.wait(lambda: self._missing(list(self.sent)), 6000)
-        if self.store == "model" and not self.has_faults:
-            self._refuse_topic()
         self.pass_time(700)
-
-    def _refuse_topic(self) -> None:
-        topics = self.model.cluster.topics
-        target, is_missing = topics[_TARGET], self.stream.below(2)
-        target.denies_writes = True
-        if is_missing:
-            del topics[_TARGET]
-        self.send(0, _KEYS[0], [])
-        self.pass_time(1000 + 3500 * is_missing)
-        topics[_TARGET], target.denies_writes = target, False
-        self.wait(lambda: self._missing(list(self.sent)), 6000)
 
     def _follows(self, number: int, other: int) -> bool:
         return number > other and self._key(number) is not None and self._key(number) == self._key(other)

@@ -19,6 +19,7 @@ from tautolog.campaign.swarm.drills.workers.model_cluster import SIZE
 from tautolog.protocol.errors import ErrorCode
 from tautolog.sim.choices import Stream
 from tautolog.worker import SendError, Worker
+from tautolog.worker.sending import sending
 
 _MOST_BYTES: Final = 20_000
 _TIMEOUT_MS: Final = 4000
@@ -42,6 +43,7 @@ class PublishingDrill(WorkerDrill):
     def script(self) -> None:
         """See `WorkerDrill.script`."""
         self.model.cluster.topics[SOURCE].configs[SIZE] = str(_MOST_BYTES)
+        self.shorten(sending, BURST_RECORDS=10)
         is_closed = self.stream.below(2)
         self.run_program(self._close_after_sending if is_closed else self._end_after_sending, 30_000)
         written = self._written()
@@ -58,6 +60,7 @@ class PublishingDrill(WorkerDrill):
         worker = self.worker()
         async with worker.outgoing.closing():
             await self._send_all(worker)
+        self.expect_closed_clients()
 
     async def _end_after_sending(self) -> None:
         """End as `asyncio.run` does."""
@@ -77,7 +80,7 @@ class PublishingDrill(WorkerDrill):
                 cluster.elect(SOURCE, 0, -1)
             elif turn == stream.below(2) and self._problem == "outage" and not cluster.is_down:
                 cluster.go_down(stream.between(100, 1500))
-            count = 510 if turn == 1 and self._problem == "many" else stream.between(1, 8)
+            count = 25 if turn == 1 and self._problem == "many" else stream.between(1, 8)
             checks += [self._send(worker) for _ in range(count)]
             await asyncio.sleep(stream.pick([0, 0.001, 0.05]))
         await asyncio.gather(*checks)
@@ -113,7 +116,7 @@ class PublishingDrill(WorkerDrill):
             if self.world.now_ms - called_ms > (_TIMEOUT_MS + 100 if self._problem else 100):
                 self.broken(f"the call for record {number} takes {self.world.now_ms - called_ms} ms")
 
-        return asyncio.ensure_future(check()) if self._problem != "many" or is_odd else asyncio.ensure_future(sent)
+        return asyncio.ensure_future(check())
 
     def _written(self, partition: int | None = None) -> list[int]:
         return [int(record.value or b"") for record in self.kafka.records(SOURCE, partition)]

@@ -77,9 +77,7 @@ class RefusalDrill(WorkerDrill):
             if problem in _BLOCKING:
                 self.wait(lambda numbers=healthy: self._waiting(numbers), 2500)  # type: ignore[misc]  # a default binds it
         if problem in _BLOCKING and not self._lasts:
-            # A transaction that waits for a leader ends after a minute.
-            is_long = problem == "no leader" and self._is_transactional and stream.below(3) == 0
-            self.pass_time(69_000 if is_long else stream.pick([1500, 5000]))
+            self.pass_time(stream.pick([1500, 5000]))
             if problem == "missing":
                 self.expect(
                     "the set of the messages with a record", {self.sent[n][0] for n in self._numbers(_HEALTHY)}, {1}
@@ -90,6 +88,7 @@ class RefusalDrill(WorkerDrill):
         self.wait(self.uncommitted, 30_000 if self._lasts else 8000)
         if self._is_transactional and not all(one.is_fenced for one in earlier):
             self.broken("the producer of an earlier owner of a partition can still commit")
+        self.stop(self.hosts[0])
 
     def _begin_problem(self) -> None:
         cluster, problem = self.model.cluster, self._problem

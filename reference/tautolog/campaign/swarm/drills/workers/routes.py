@@ -8,15 +8,20 @@ from __future__ import annotations
 
 import re
 from collections.abc import Callable
+from contextlib import suppress
 from typing import Any, Final
 
 from tautolog.campaign.swarm.drills.expecting import expect
-from tautolog.campaign.swarm.drills.workers.delays import DELIVER_AT
+from tautolog.campaign.swarm.drills.workers.delays import DELIVER_AT, DUE, WAIT
 from tautolog.campaign.swarm.drills.workers.hosts import DEAD, SOURCE, Headers, WorkerDrill
 from tautolog.campaign.swarm.drills.workers.kafka import GROUP, PARTITIONS, Kafka
 from tautolog.sim.choices import Stream
 from tautolog.sim.guarantees import Guarantee
 from tautolog.worker import Message, Worker
+from tautolog.worker.delay.delays import with_original_offsets
+from tautolog.worker.errors import UsageError
+from tautolog.worker.handling.steps import through
+from tautolog.worker.message import NULL, Origin, Outbox
 from tautolog.worker.routes.copying import worker_for
 from tautolog.worker.routes.file import parse
 from tautolog.worker.routes.rules import Router
@@ -72,15 +77,65 @@ def _targets(routes: list[dict[str, Any]], key: bytes | None, headers: Headers) 
 
 def drill_route_rules(stream: Stream) -> None:
     """Only the rules, for many more records."""
-    for _ in range(6):
+    _refuse_files(stream)
+    records = [_record(stream) for _ in range(22)]
+    records += [(b"a" * 300 + end, []) for end in (b".a", b".b")]  # too long for the router to remember
+    for _ in range(5):
         routes = [_route(stream) for _ in range(stream.between(1, 3))]
-        router = Router(parse({"group": GROUP, "route": routes}).routes)
-        for _ in range(30):
-            key, headers = _record(stream)
-            pairs: Any = tuple(headers)
-            found = router.targets(Message(SOURCE, 0, 0, key, b"", pairs, 0))
-            what = f"the list of the targets for the key {key!r} and the headers {headers}, by the routes {routes},"
-            expect(what, None if found is None else sorted(found), _targets(routes, key, headers), Guarantee.ROUTES)
+        router = Router(parse({"group": GROUP, "route": list(map(_with_dotted_names, routes))}).routes)
+        for key, headers in records:
+            pairs: Any = tuple((f"event.kind.{name}", value) for name, value in headers)
+            targets = router.targets(Message(SOURCE, 0, 0, key, b"", pairs, 0))
+            if (found := None if targets is None else sorted(targets)) != (wanted := _targets(routes, key, headers)):
+                what = f"the list of the targets for the key {key!r} and the headers {headers}, by the routes {routes},"
+                expect(what, found, wanted, Guarantee.ROUTES)
+    _copy_without_kafka(stream)
+
+
+def _with_dotted_names(route: dict[str, Any]) -> dict[str, Any]:
+    """TOML makes tables of the parts of a name."""
+    return {name: {"event": {"kind": one}} if isinstance(one, dict) else one for name, one in route.items()}
+
+
+def _refuse_files(stream: Stream) -> None:
+    """A file is valid unless its last route could copy a record for ever, or into a topic of the brokers or of the delays."""
+    chain = [(SOURCE, "left"), (SOURCE, "both"), ("left", "right")]
+    wrong = [
+        ("right", SOURCE),
+        ("both", "both"),
+        (DEAD, "left"),
+        ("left", WAIT),
+        (DUE, "left"),
+        ("left", "__consumer_offsets"),
+    ]
+    for last in [("both", "right"), *stream.some(wrong, 400_000)]:
+        routes = [{"from": source, "to": ["audit", target], "key": "a"} for source, target in [*chain, last]]
+        is_valid = False
+        with suppress(UsageError):
+            is_valid = bool(parse({"group": GROUP, "route": routes}))
+        expect(f"whether the route {last} may follow {chain}", is_valid, last not in wrong, Guarantee.ROUTES)
+
+
+def _copy_without_kafka(stream: Stream) -> None:
+    """Each source has its own routes. A copy keeps what is null or empty, and names the one message that a refusal concerns."""
+    routes = [{"from": source, "to": f"{source}-copy", "everything": True} for source in (SOURCE, "refunds")]
+    subscription, outbox = worker_for(parse({"group": GROUP, "route": routes})).subscriptions[SOURCE], Outbox()
+    messages, wanted = [], []
+    for offset in range(3):
+        key, value, timestamp = stream.pick([None, b""]), stream.pick([None, b""]), stream.pick([-1, 0, 5])
+        messages.append(message := Message(SOURCE, 0, offset, key, value, (("\udcff", b""),), timestamp))
+        message.transaction, message.origin = outbox, stream.pick([None, None, Origin("id", 9)])
+        kept_ms = None if message.origin or timestamp < 0 else timestamp
+        wanted.append((f"{SOURCE}-copy", [offset], key, value is None, kept_ms, [("\\xff", b"")]))
+    handler: Any = subscription.handler
+    list(
+        through([*subscription.outer, with_original_offsets], messages, lambda: handler(messages)).__await__()
+    )  # it never waits
+    found = [
+        (topic, [*batch], one["key"], one["value"] is NULL, one["timestamp_ms"], one["headers"])
+        for topic, one, batch, _ in outbox.records
+    ]
+    expect("the list of the copies", found, wanted, Guarantee.ROUTES)
 
 
 class RouteDrill(WorkerDrill):

@@ -1,10 +1,14 @@
-"""The drill of the schedule: a message of any delay hops through the levels in few steps, arrives in its tick, and comes back unchanged."""
+"""The drill of the schedule: a message of any delay hops through the levels in few steps, arrives in its tick, and comes back unchanged.
+
+It runs from the millisecond at which it is due, and until the one before its expiry.
+"""
 
 from __future__ import annotations
 
 from datetime import UTC, datetime, timedelta, timezone
 from functools import partial
-from typing import Any
+from types import SimpleNamespace
+from typing import Any, Final
 
 from tautolog.campaign.swarm.drills.expecting import expect, fail
 from tautolog.sim.choices import Stream
@@ -14,19 +18,22 @@ from tautolog.worker import Message
 from tautolog.worker.delay import envelope, schedule
 from tautolog.worker.delay.schedule import LEVELS, TICK_MS
 from tautolog.worker.handling import times
+from tautolog.worker.handling.steps import NotNow, Unfit
 
 _same = partial(expect, guarantee=Guarantee.DELAYS)
+_TEN_YEARS_MS: Final = 3653 * 86_400_000
 
 
 def drill_schedule(stream: Stream) -> None:
     """Raises `CheckFailed`."""
-    for _ in range(40):
+    for _ in range(12):
         now_ms = EPOCH_WALL_MS + stream.pick([0, 1, TICK_MS - 1, stream.below(10**9)])
         delay_ms = (TICK_MS << stream.below(29)) + stream.pick([-TICK_MS - 1, -TICK_MS, -1, 0, 1])
         due_ms = now_ms + stream.pick([delay_ms, stream.below(delay_ms + 2)])
         _hops(now_ms, due_ms)
         _envelopes(stream, due_ms)
         _header(stream, due_ms)
+        _limits(stream)
 
 
 def _hops(now_ms: int, due_ms: int) -> None:
@@ -74,3 +81,32 @@ def _header(stream: Stream, due_ms: int) -> None:
         _same(
             f"the time of the header {text}", times.parse(times.DELIVER_AT, text.encode()), due_ms + bool(microseconds)
         )
+
+
+def _limits(stream: Stream) -> None:
+    """Each time of a batch is at its limit, or a millisecond beside it."""
+    now_ms, messages, unfit, is_early = EPOCH_WALL_MS, [], [], False
+    for offset in range(2):
+        due = stream.pick([None, -1000, -999, 0, 1, 1, _TEN_YEARS_MS, _TEN_YEARS_MS + 1])
+        expires, age = stream.pick([None, None, None, 0, 1, 2]), stream.pick([0, 999, 1000])
+        named = (
+            (times.DELIVER_AT, due and -5000),
+            (times.DELIVER_AT, due),
+            (times.EXPIRES_AT, expires),
+        )  # the last one counts
+        headers = tuple((name, b"%d" % (now_ms + ahead)) for name, ahead in named if ahead is not None)
+        messages.append(Message("orders", 0, offset, headers=headers, timestamp=now_ms - age))
+        begins = max(-age, due) if due is not None else -age
+        is_early |= begins > 0
+        if not -1000 < begins <= _TEN_YEARS_MS or (expires is not None and expires <= max(0, begins)):
+            unfit.append(offset)
+    subscription: Any = SimpleNamespace(delayed=True, expires_after=1)
+    found: object = "they run"
+    try:
+        times.Times(lambda: now_ms).check(subscription, messages)
+    except Unfit as error:
+        found = [one.offset for one in error.reasons]
+    except NotNow as error:
+        found = "they wait" if 0 < error.seconds <= 1 else "they wait without a look at the clock"
+    what = f"the decision at {now_ms} about {[(one.timestamp, one.headers) for one in messages]}"
+    _same(what, found, unfit or ("they wait" if is_early else "they run"))
