@@ -8,6 +8,7 @@ from support.sim_lab import Lab, commit
 from tautolog.core.disk_state import DiskProblemKind
 from tautolog.core.metadata.disks import is_offline
 from tautolog.core.quorum import reader
+from tautolog.core.quorum.voter_changes import remove_voter
 from tautolog.net.monitor.health import why_not_ready
 from tautolog.net.server.node import Fsync
 from tautolog.protocol.messages.metadata import MetadataRequest, MetadataRequestTopic
@@ -230,6 +231,20 @@ def test_broker_without_a_reserve_follows_a_new_controller_and_its_snapshots(mon
         first.start()
         assert lab.until(lambda: first.is_serving and lab.is_whole(), 20_000)
         assert bad.runs == 1
+
+
+@pytest.mark.parametrize("fault", ["disk-full", "disk-stall"])
+def test_broker_without_a_vote_finds_the_next_controller(fault):
+    with Brokers(4, NO_RESERVE | {"disk.stall.timeout.ms": "500"}) as lab:
+        bad, first = lab.follower, lab.controller
+        lab.run(NOTE_MS)
+        remove_voter(first.node.quorum, None, bad.node.node_id, bad.node.quorum.directory_id)
+        lab.run(NOTE_MS)
+        assert not bad.node.quorum.is_voter
+        lab.fault(fault, bad.name, for_ms=60_000)
+        assert lab.until(lambda: lab.is_out(bad), 4000)
+        first.kill()
+        assert lab.until(lambda: bad.node.image.brokers[lab.brokers.index(first) + 1].fenced, 20_000)
 
 
 @pytest.mark.parametrize("count", [1, 3])

@@ -64,6 +64,7 @@ class QuorumReader:
         self._wanted = self._busy = False
         self._asked = 0
         self._last_epoch = -1  # of the last batch that this reader has applied
+        self._taken = 0, NOBODY  # the last epoch and leader that it has taken from the member
         self.epoch, self.leader_id = 0, NOBODY
         """The newest epoch and its leader. The member may know older ones, because it cannot save these."""
 
@@ -71,6 +72,7 @@ class QuorumReader:
         """Read until `stop`."""
         self._wanted = True
         if not self._busy:
+            self._taken = 0, NOBODY
             self._fetch()
 
     def stop(self) -> None:
@@ -86,8 +88,11 @@ class QuorumReader:
         if not self._wanted:
             self.leader_id = NOBODY
             return
-        if member.epoch > self.epoch or (member.epoch == self.epoch and self.leader_id == NOBODY):
-            self.epoch, self.leader_id = member.epoch, member.election.leader_id
+        # A member without a vote names a dead leader until it can save the next epoch, so its leader is tried only once.
+        known = member.epoch, member.election.leader_id
+        is_news = member.epoch == self.epoch and self.leader_id == NOBODY and known != self._taken
+        if member.epoch > self.epoch or is_news:
+            self.epoch, self.leader_id = self._taken = known
         others, offset = member.others(), self._applied()
         if not others or self.leader_id == member.node_id:
             self.leader_id = NOBODY
