@@ -8,22 +8,30 @@ from importlib.util import find_spec
 from operator import attrgetter
 from typing import Final, NamedTuple
 
+from tautolog.campaign.swarm.drills.bad_disks.lifecycle import LifecycleDrill
+from tautolog.campaign.swarm.drills.bad_disks.probe import ProbeDrill
+from tautolog.campaign.swarm.drills.bad_disks.reader import ReaderDrill
+from tautolog.campaign.swarm.drills.bad_disks.reserve import drill_reserve
 from tautolog.campaign.swarm.drills.clusters.buckets import BucketDrill
 from tautolog.campaign.swarm.drills.clusters.healing import HealingDrill
 from tautolog.campaign.swarm.drills.clusters.observed import ObservedCluster
 from tautolog.campaign.swarm.drills.clusters.repair import RepairDrill
-from tautolog.campaign.swarm.drills.clusters.spreading import SpreadingDrill
 from tautolog.campaign.swarm.drills.clusters.throttles import ThrottleDrill
 from tautolog.campaign.swarm.drills.clusters.tiering import TieringDrill
 from tautolog.campaign.swarm.drills.control.comparisons import drill_comparisons
 from tautolog.campaign.swarm.drills.control.disasters import drill_disasters
 from tautolog.campaign.swarm.drills.control.discovery import drill_discovery
+from tautolog.campaign.swarm.drills.control.doubts import drill_doubts
 from tautolog.campaign.swarm.drills.control.elections import ElectionDrill
 from tautolog.campaign.swarm.drills.control.moves import MoveDrill
 from tautolog.campaign.swarm.drills.control.sessions import drill_sessions
+from tautolog.campaign.swarm.drills.control.spreading import SpreadingDrill
+from tautolog.campaign.swarm.drills.control.voter_changes import drill_voter_changes
 from tautolog.campaign.swarm.drills.control.votes import VoteDrill
+from tautolog.campaign.swarm.drills.last_copy.folders import FolderDrill
 from tautolog.campaign.swarm.drills.last_copy.removals import RemovalDrill
 from tautolog.campaign.swarm.drills.last_copy.reports import ReportDrill
+from tautolog.campaign.swarm.drills.last_copy.set_aside import SetAsideDrill
 from tautolog.campaign.swarm.drills.last_copy.shortening import drill_shortening
 from tautolog.campaign.swarm.drills.parts.backlogs import BacklogDrill, drill_outages
 from tautolog.campaign.swarm.drills.parts.cache import CacheDrill
@@ -91,10 +99,10 @@ FEATURE_DRILLS: Final[Mapping[str, FeatureDrill]] = {
     "outages": FeatureDrill(drill_outages, 4),
     "pipelines": FeatureDrill(drill_pipelines, 2),
     "throttles": FeatureDrill(_of_cluster(ThrottleDrill), every=2),
-    "hand-over": FeatureDrill(lambda stream: HandOverDrill(stream).run()),
-    "spreading": FeatureDrill(_of_cluster(SpreadingDrill)),
+    "hand-over": FeatureDrill(lambda stream: HandOverDrill(stream).run(), every=3),
+    "spreading": FeatureDrill(lambda stream: SpreadingDrill(stream).drill(), 6),
     "repair": FeatureDrill(_of_cluster(RepairDrill), every=2),
-    "healing": FeatureDrill(_of_cluster(HealingDrill), every=2),
+    "healing": FeatureDrill(_of_cluster(HealingDrill), every=4),
     "tiering": FeatureDrill(_of_cluster(TieringDrill), every=2),
     "schedule": _of_worker("schedule", "drill_schedule", 2, needs=_WORKER),
     "rules of routes": _of_worker("routes", "drill_route_rules", 2, needs=_WORKER),
@@ -116,12 +124,12 @@ FEATURE_DRILLS: Final[Mapping[str, FeatureDrill]] = {
     "replicas": FeatureDrill(lambda stream: ReplicaDrill(stream).drill(), 7),
     "removals of objects": FeatureDrill(lambda stream: ObjectRemovalDrill(stream).drill()),
     "elections": FeatureDrill(lambda stream: ElectionDrill(stream).run(), 2),
-    "sessions": FeatureDrill(drill_sessions),
-    "comparisons": FeatureDrill(drill_comparisons),
+    "sessions": FeatureDrill(drill_sessions, every=2),
+    "comparisons": FeatureDrill(drill_comparisons, every=2),
     "shortening": FeatureDrill(drill_shortening),
-    "moves": FeatureDrill(lambda stream: MoveDrill(stream).run(), 3),
+    "moves": FeatureDrill(lambda stream: MoveDrill(stream).run(), 2),
     "removals": FeatureDrill(lambda stream: RemovalDrill(stream).run()),
-    "votes": FeatureDrill(lambda stream: VoteDrill(stream).run()),
+    "votes": FeatureDrill(lambda stream: VoteDrill(stream).run(), every=3),
     "reports": FeatureDrill(lambda stream: ReportDrill(stream).run()),
     "discovery": FeatureDrill(drill_discovery, every=4),
     "disasters": FeatureDrill(drill_disasters, every=4),
@@ -138,6 +146,14 @@ FEATURE_DRILLS: Final[Mapping[str, FeatureDrill]] = {
     "topics of workers": _of_worker("creation", "CreationDrill.drill", every=2),
     "fetched batches": _of_worker("backlogs", "drill_backlog", 2, needs=_WORKER),
     "ids of records": _of_worker("record_ids", "drill_record_ids", needs=_WORKER),
+    "metadata reader": FeatureDrill(lambda stream: ReaderDrill(stream).drill()),
+    "disk probe": FeatureDrill(lambda stream: ProbeDrill(stream).run()),
+    "reserve": FeatureDrill(drill_reserve),
+    "lifecycle": FeatureDrill(lambda stream: LifecycleDrill(stream).drill()),
+    "voter changes": FeatureDrill(drill_voter_changes, every=4),
+    "doubts": FeatureDrill(drill_doubts, every=4),
+    "set-aside records": FeatureDrill(lambda stream: SetAsideDrill(stream).drill(), every=4),
+    "folders": FeatureDrill(lambda stream: FolderDrill(stream).run()),
 }
 
 

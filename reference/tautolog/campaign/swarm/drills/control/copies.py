@@ -68,6 +68,8 @@ class Copies:
     crashed: set[int] = attrs.field(factory=set)
     lost: dict[int, tuple[int, int]] = attrs.field(factory=dict)
     """For each replica that has lost its log: the disk that had it, and its end if that is known."""
+    _led_in: int = 0
+    """The last epoch with a leader."""
     _first_ms: dict[int | None, int] = attrs.field(factory=dict)
     """Since when each wait may have been running."""
     _waiting: tuple[int | None, int] = None, 0
@@ -125,12 +127,20 @@ class Copies:
     def changed(self, now_ms: int, live: Mapping[int, int], *, asked: bool) -> None:
         """Follow a write of the controller. `asked` says that an operator wants an unclean election."""
         before, state = self.before, self.state
+        if before.leader >= 0:
+            self._led_in = before.leader_epoch
         if before.leader < 0 <= state.leader:
             self._check_election(now_ms, live, asked=asked)
             self.has_lost_records |= not self.logs[state.leader].has(self.committed)
             if self.has_lost_records:
                 self.committed = ()
         if set(state.isr) - set(before.isr):
+            expect(
+                "the dispute after a replica has joined",
+                state.doubts.disputed,
+                expected=False,
+                guarantee=Guarantee.PROGRESS,
+            )
             self.crashed = set()
             self.lost = {node: one for node, one in self.lost.items() if node not in state.isr}
         if state.leader_epoch != before.leader_epoch:
@@ -193,6 +203,8 @@ class Copies:
         expect("the note of an election that is not provably clean", found, expected, Guarantee.LAST_COPY)
         if len(heard) < len(state.replicas) and state.leader_epoch <= before.leader_epoch + SKIPPED_EPOCHS:
             fail("an election without a replica uses an epoch that this replica may have", Guarantee.UNIQUE_IDS)
+        if end[0] < self._led_in and not doubts.elections[-1].leaders_between:
+            fail(f"an election forgets the leader of epoch {self._led_in}; {self._described()}", Guarantee.LAST_COPY)
         unclean = (asked or self.waits.unclean) and not eligible
         expect(
             "whether the election gives up other records",

@@ -14,6 +14,7 @@ from tautolog.campaign.swarm.drills.expecting import expect
 from tautolog.core.quorum.discovery import ASK_AGAIN_MS, Discovery, Found
 from tautolog.core.runtime.node import Answer, Call, Failure, FailureKind, Outcome, Reply, Request
 from tautolog.core.runtime.ports import Instant
+from tautolog.protocol.errors import ErrorCode
 from tautolog.protocol.messages import fetch
 from tautolog.protocol.messages.describe_cluster import DescribeClusterBroker, DescribeClusterResponse
 from tautolog.sim.choices import Stream
@@ -47,6 +48,18 @@ def drill_discovery(stream: Stream) -> None:
         ("it is not in the list", 0, {0: new(0), 1: new(1), 2: new(2), 3: new(3)}, None),
         ("one had an election", 1, {1: new(1), 2: ("old", 0), 3: ("old", 4)}, joined),
         ("one had an election, and one is silent", 1, {1: new(1), 3: ("old", 1)}, joined),
+        ("one does not say its epoch", 1, {1: new(1), 2: new(2), 3: ("old", -1)}, None),
+        ("one refuses the request", 1, {1: new(1), 2: new(2), 3: ("", -1)}, None),
+        ("one refuses, and one had an election", 1, {1: new(1), 2: ("", -1), 3: ("old", 1)}, joined),
+        ("one has no epoch, and one had an election", 1, {1: new(1), 2: ("old", -1), 3: ("old", 1)}, joined),
+        ("one is only a broker", 1, {1: new(1), 2: new(2), 3: new(3, controller=False)}, None),
+        ("a list is longer", 1, {1: new(1), 2: new(2), 3: new(3, servers=[*_VOTERS.values(), (host_of(4), 1)])}, None),
+        (
+            "only it has a cluster id",
+            1,
+            {1: new(1, cluster_id="set", servers=[*_VOTERS.values()] * 2), 2: new(2), 3: new(3)},
+            Found("set", _VOTERS),
+        ),
         ("they have two clusters", 1, {1: new(1), 2: ("old", 1), 3: ("other", 1)}, None),
         ("its id tells two clusters apart", 1, {1: new(1, cluster_id="old"), 2: ("old", 1), 3: ("other", 5)}, joined),
         ("it is only a broker", 4, {4: new(4, controller=False), 2: ("old", 0)}, Found("old", _VOTERS)),
@@ -58,8 +71,10 @@ def drill_discovery(stream: Stream) -> None:
         node.start(_NOW)
         _answer_all(node, {})
         node.wake(Instant(ASK_AGAIN_MS, 0))
+        expect("the requests of a round", len(node.outbox), len(_VOTERS), Guarantee.PROGRESS)
         _answer_all(node, servers)
         expect(f"the cluster that a node finds if {what}", node.found, expected, Guarantee.ONE_CONTROLLER)
+        expect(f"whether a node asks again if {what}", node.next_wake() is not None, not expected, Guarantee.PROGRESS)
 
 
 def _answer_all(node: Discovery, servers: Mapping[int, Discovery | tuple[str, int]]) -> None:
@@ -77,6 +92,13 @@ def _outcome(call: Call, server: Discovery | tuple[str, int] | None) -> Outcome:
         return Answer(1, reply.message) if type(reply) is Reply and reply.message else Failure(FailureKind.RESET)
     if isinstance(call.body, fetch.FetchRequest):
         data = fetch.PartitionData(current_leader=fetch.LeaderIdAndEpoch(-1, server[1]))
-        return Answer(17, fetch.FetchResponse(responses=[fetch.FetchableTopicResponse(partitions=[data])]))
+        return Answer(
+            17, fetch.FetchResponse(responses=[fetch.FetchableTopicResponse(partitions=[data])] * (server[1] >= 0))
+        )
     voters = [DescribeClusterBroker(node_id, *address) for node_id, address in _VOTERS.items()]
-    return Answer(1, DescribeClusterResponse(cluster_id=server[0], brokers=voters))
+    return Answer(
+        1,
+        DescribeClusterResponse(
+            0, ErrorCode.MISMATCHED_ENDPOINT_TYPE * (not server[0]), cluster_id=server[0], brokers=voters
+        ),
+    )

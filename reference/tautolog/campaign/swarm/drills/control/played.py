@@ -44,7 +44,7 @@ class PlayedCluster(Connected):
         self.refuses = False
         self.committed: Callable[[], None] = lambda: None
         self.racks: dict[int, str] = {}
-        self._quorum: Any = SimpleNamespace(
+        self.quorum: Any = SimpleNamespace(
             node_id=node_id,
             cluster_id=CLUSTER_ID,
             leader=SimpleNamespace(progress={}),
@@ -53,7 +53,7 @@ class PlayedCluster(Connected):
             high_watermark=0,
             append=self._append,
         )
-        self.controller = Controller(self, cast("Any", self._quorum), self.metadata, self.config)
+        self.controller = Controller(self, cast("Any", self.quorum), self.metadata, self.config)
         self.brokers = Brokers(self.controller)
         self.partitions = Partitions(self.controller, self.brokers)
         others = BrokerChannel(self, self.metadata, lambda *_: None, CONTROLLER_ID)
@@ -74,8 +74,8 @@ class PlayedCluster(Connected):
     def _append(self, values: list[bytes]) -> None:
         if self.refuses:
             raise StorageError("the drill refuses this write")
-        self._quorum.high_watermark += len(values)
-        self.metadata.commit(values, self._quorum.high_watermark)
+        self.quorum.high_watermark += len(values)
+        self.metadata.commit(values, self.quorum.high_watermark)
         self.committed()
 
     def fail_over(self) -> None:

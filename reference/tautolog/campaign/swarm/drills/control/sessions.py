@@ -96,6 +96,15 @@ def _register_twice(cluster: PlayedCluster) -> None:
     what = "whether another disk, another address, a restart and the successor of a fenced broker are refused"
     expect(what, found, [True, True, False, False], Guarantee.FENCED_BROKER)
     cluster.beat(2)
+    cluster.beat(3)
+    found = [cluster.beat(2, stops=True).should_shut_down, refused(2, port=port + 1)]
+    expect(
+        "whether a broker may stop before the others know it, and its clone is refused,",
+        found,
+        [False, True],
+        Guarantee.FENCED_BROKER,
+    )
+    cluster.beat(3)
     stopped = any(cluster.beat(2, stops=True).should_shut_down for _ in range(3))
     found = [stopped, refused(2, port=port + 1)]
     expect(

@@ -1,61 +1,51 @@
-"""The drill of the removals: a broker deletes records that are set aside, or the folder of a former replica, only with a proof.
+"""The drill of the removals: a broker deletes the folder of a former replica only with a proof.
 
-* Records that are set aside go when the log has the same batches, committed and durable. If retention has removed those, they go only
-  after clean elections. An operator can read all of them.
 * The folder of a replica that was moved away goes if the leader has all its records, or if an in-sync replica had more that were never
   committed. Otherwise it is set aside from the first offset that the leader lacks, also after a restart and after errors of the leader.
+* That is an error, unless the metadata or the notes of a former leader show that these records were not committed.
+* Many folders without a leader hold up no other one.
 """
 
 from __future__ import annotations
 
 from collections.abc import Sequence
-from typing import Final
+from types import SimpleNamespace
+from typing import Any, Final
 
 from tautolog.campaign.swarm.drills.expecting import expect
 from tautolog.campaign.swarm.drills.parts.connected import Connected
 from tautolog.core.configs import effective
-from tautolog.core.log import aside
 from tautolog.core.log.epochs import EpochCache
 from tautolog.core.log.integrity import Watch
 from tautolog.core.log.log import Log
-from tautolog.core.log.segment import LOG, file_name
 from tautolog.core.metadata import data_version, records
 from tautolog.core.metadata.doubts import NO_DOUBTS, DoubtfulElection, Doubts
-from tautolog.core.partition.aside_records import LOOK_MS, AsideRecords
-from tautolog.core.partition.commit_notes import CommitNotes
+from tautolog.core.partition.aside_records import AsideRecords
 from tautolog.core.partition.folders import Folders, folder_of
-from tautolog.core.partition.leftovers import Leftovers
+from tautolog.core.partition.leftovers import AT_ONCE, Leftovers
 from tautolog.core.partition.partition import Partition
 from tautolog.core.runtime.node import CONTROLLERS, Answer, Call, Failure, FailureKind, Outcome
 from tautolog.protocol.errors import ErrorCode
 from tautolog.protocol.messages import offset_for_leader_epoch as asking
 from tautolog.protocol.records.record import build
-from tautolog.protocol.topic_partition import TopicPartition
 from tautolog.sim.choices import Stream
+from tautolog.sim.disk import SimDisk
 from tautolog.sim.guarantees import Guarantee
 
 _TOPIC_ID: Final = bytes(range(16))
 _EPOCH: Final = 9
-_DOUBTS: Final = Doubts(elections=[DoubtfulElection(_EPOCH, 0, 1)])
-_ENTRIES: Final = (
-    "same",
-    "first differs",
-    "last differs",
-    "uncommitted",
-    "expired",
-    "expired in doubt",
-    "expired alone",
-)
+_DOUBTS: Final = Doubts(elections=[DoubtfulElection(_EPOCH, 0, 1, seemed_complete=True)])
 
 
-def _batch(offset: int, epoch: int, value: bytes = b"value") -> bytearray:
-    return build([(None, value)], timestamp=1, base_offset=offset, leader_epoch=epoch)
+def _batch(offset: int, epoch: int) -> bytearray:
+    return build([(None, b"value")], timestamp=1, base_offset=offset, leader_epoch=epoch)
 
 
 class RemovalDrill:
     """One drill. It runs on broker 1, and broker 2 leads."""
 
     def __init__(self, stream: Stream) -> None:
+        self._has_many = stream.below(8) == 3
         self._stream, self._runtime = stream, Connected(stream, {})
         runtime, image = self._runtime, self._runtime.metadata.image
         features = [records.SupportedFeature(data_version.FEATURE, 1, data_version.CURRENT)]
@@ -64,20 +54,22 @@ class RemovalDrill:
         )
         image.apply(records.TopicRecord("events", _TOPIC_ID))
         self._config, folders = effective.log_config(runtime.config, {}), Folders(runtime)
-        self._partitions: dict[TopicPartition, Partition] = {}
-        self._aside = AsideRecords(runtime, runtime.metadata, folders, self._partitions)
+        self._note = -1, 0
+        notes: Any = SimpleNamespace(of=lambda _: self._note, forget=lambda _: None)
+        self._aside = AsideRecords(runtime, runtime.metadata, folders, {})
         self._leftovers = Leftovers(
-            runtime, runtime.metadata, folders, self._aside, Watch(), lambda _: self._config, CommitNotes(runtime), 1
+            runtime, runtime.metadata, folders, self._aside, Watch(), lambda _: self._config, notes, 1
         )
         self._leader, self._errors, runtime.callee = EpochCache(), 0, self._answer
         self._leader_end = 0
 
     def run(self) -> None:
         """Raises `CheckFailed`."""
-        for kind in _ENTRIES:
-            self._compare(kind)
-        for _ in range(8):
+        for _ in range(14):
             self._move_away()
+        self._compacted()
+        if self._has_many:
+            self._many()
 
     def _open(self, epochs: Sequence[int], replicas: list[int], doubts: Doubts) -> Partition:
         runtime, image = self._runtime, self._runtime.metadata.image
@@ -93,81 +85,28 @@ class RemovalDrill:
         partition.append_fetched(b"".join(_batch(*one) for one in enumerate(epochs)), runtime.now)
         return partition
 
-    def _compare(self, kind: str) -> None:
-        runtime, storage = self._runtime, self._runtime.storage
-        partition = self._open(
-            [1, 1, 1, 2],
-            [1] if kind == "expired alone" else [2, 1],
-            _DOUBTS if kind == "expired in doubt" else NO_DOUBTS,
-        )
-        log, other = partition.log, {"first differs": 1, "last differs": 2}.get(kind)
-        self._partitions["events", partition.index], log.high_watermark = partition, 2 if kind == "uncommitted" else 4
-        if kind.startswith("expired"):
-            log.delete_before(3)
-        folder = aside.new_folder(storage, log.folder, 1)
-        data = b"".join(_batch(offset, 1, b"other" if offset == other else b"value") for offset in (1, 2))
-        aside.describe(storage, folder, 1, 3, aside.Reason("a start has cut them", differs=False))
-        storage.append(file_name(folder, 1, LOG), data)
-        self._aside.start([folder])
-        runtime.run(1)
-        expect(
-            "what an operator reads",
-            self._aside.read(self._aside.entries[folder], 0, 0),
-            (data, 1, 0, False),
-            Guarantee.LAST_COPY,
-        )
-        runtime.sync_ms = LOOK_MS // 2
-        runtime.run(LOOK_MS + 10)
-        expect(
-            "whether records stay until their copy is durable",
-            folder in self._aside.entries,
-            expected=True,
-            guarantee=Guarantee.LAST_COPY,
-        )  # a value
-        runtime.run(3 * LOOK_MS)
-        stays, entry = kind not in {"same", "expired"}, self._aside.entries.get(folder)
-        found = entry is not None, bool(storage.list(folder))
-        expect(
-            f"whether records that are set aside stay, in the case {kind!r},",
-            found,
-            (stays, stays),
-            Guarantee.LAST_COPY,
-        )
-        if entry is not None:
-            is_error = kind in {"expired in doubt", "expired alone"}
-            expect(
-                f"whether they are an error, in the case {kind!r},",
-                entry.acknowledged,
-                is_error,
-                Guarantee.NO_SILENT_LOSS,
-            )
-            expect("the stored description", aside.read_entry(storage, folder), entry, Guarantee.RESTORED)
-            if kind == "uncommitted":
-                log.high_watermark = 4
-            else:
-                self._aside.discard(folder)
-            runtime.run(3 * LOOK_MS)
-            expect("the files of records that are committed or discarded", storage.list(folder), [], Guarantee.PROGRESS)
-
     def _move_away(self) -> None:
         stream, runtime = self._stream, self._runtime
         own = sorted(stream.pick([1, 3, 5]) for _ in range(5))
         theirs = own[: stream.pick([1, 2, 3, 4, 5, 5])]
         theirs += sorted(theirs[-1] + stream.pick([1, 3]) for _ in range(stream.below(4)))
-        self._leader, self._leader_end, self._errors = EpochCache(), len(theirs), stream.below(3)
-        for offset, epoch in enumerate([*theirs, _EPOCH]):
-            self._leader.assign(epoch, offset)
-        in_doubt, in_sync, restarts = stream.below(4) == 0, stream.below(3) > 0, stream.below(4) == 0
+        self._lead(theirs)
+        alone = stream.below(3) == 0
+        in_doubt, in_sync, restarts = stream.below(3) == 0, stream.below(3) > 0, stream.below(4) == 0
         log, shared = (
-            self._open(own, [2, 3], _DOUBTS if in_doubt else NO_DOUBTS).log,
+            self._open(own, [2] if alone else [2, 3], _DOUBTS if in_doubt else NO_DOUBTS).log,
             max(end for end in range(6) if own[:end] == theirs[:end]),
         )
         log.high_watermark = 0 if restarts else min(shared + stream.below(2), 5)
+        self._note = stream.pick([(-1, 0), (own[-1], shared), (own[-1], shared + 1)])
         log.abandon()
+        if restarts and isinstance(runtime.storage, SimDisk):
+            runtime.storage.fail("read", f"{log.folder}/*")
         self._leftovers.add(log.folder, None if restarts else log, in_sync=in_sync)
         runtime.run(3000)
-        maybe_committed = in_doubt or log.high_watermark > shared
-        stays = shared < 5 and (maybe_committed or restarts or not in_sync)
+        in_sync, committed = in_sync and not restarts, log.high_watermark > shared
+        stays = shared < 5 and (in_doubt or committed or not in_sync)
+        maybe_committed = committed or ((in_doubt or alone) and self._note != (own[-1], shared))
         entry = self._aside.entries.get(log.folder)
         found = bool(runtime.storage.list(log.folder)), entry and (entry.first_offset, entry.acknowledged)
         what = f"whether a former replica with the epochs {own} stays, and what it sets aside, when the leader has {theirs},"
@@ -178,6 +117,39 @@ class RemovalDrill:
             self._aside.entries.get(log.folder),
             None,
             Guarantee.NO_OPERATOR,
+        )
+
+    def _lead(self, epochs: list[int]) -> None:
+        self._leader, self._leader_end, self._errors = EpochCache(), len(epochs), self._stream.below(3)
+        for offset, epoch in enumerate([*epochs, _EPOCH]):
+            self._leader.assign(epoch, offset)
+
+    def _compacted(self) -> None:
+        """The leader has copied a compacted log, so it does not know the last epoch."""
+        log = self._open([1, 3], [2, 3], NO_DOUBTS).log
+        log.config = effective.log_config(self._runtime.config, {"cleanup.policy": "compact"})
+        self._lead([1, 1])
+        self._leftovers.add(log.folder, log)
+        self._runtime.run(1000)
+        expect(
+            "the files of a compacted log that its leader has",
+            self._runtime.storage.list(log.folder),
+            [],
+            Guarantee.NO_OPERATOR,
+        )
+
+    def _many(self) -> None:
+        image, log = self._runtime.metadata.image, self._open([1], [2, 3], NO_DOUBTS).log
+        for index in range(image.partition_count, image.partition_count + AT_ONCE):
+            image.apply(records.PartitionRecord(index, _TOPIC_ID, [3], [], -1, _EPOCH, 0))
+            self._leftovers.add(folder_of("events", _TOPIC_ID, index), log)
+        self._leftovers.add(log.folder, log)
+        self._runtime.run(500)
+        expect(
+            "the files of a folder behind many without a leader",
+            self._runtime.storage.list(log.folder),
+            [],
+            Guarantee.PROGRESS,
         )
 
     def _answer(self, call: Call) -> Outcome:

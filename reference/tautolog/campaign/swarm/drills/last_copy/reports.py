@@ -3,10 +3,12 @@
 * Each log without a leader reaches each controller in each broker epoch, also after errors. It names a lost folder and a lost synced end.
 * The only replica tells how far it is synced: after a sync, in each interval, and before a stop.
 * The notes of a leader cover its commits after a short pause. After a power cut that may have taken some, none is used.
+* No report is lost among many, or by a change while it is under way. A note is current or missing, also after a failed or torn write.
 """
 
 from __future__ import annotations
 
+from copy import copy
 from functools import partial
 from typing import Any, Final
 
@@ -21,12 +23,13 @@ from tautolog.core.metadata.records import RegisterBrokerRecord, SupportedFeatur
 from tautolog.core.partition import commit_notes, synced_ends
 from tautolog.core.partition.folders import folder_of
 from tautolog.core.partition.partition import Partition
-from tautolog.core.partition.reports import LogReports
+from tautolog.core.partition.reports import AT_ONCE, LogReports
 from tautolog.core.runtime.node import Answer, Failure, FailureKind, Outcome
 from tautolog.core.runtime.runtime import Then
 from tautolog.protocol.errors import ErrorCode
 from tautolog.protocol.messages.report_logs import ReportedLog, ReportLogsRequest, ReportLogsResponse
 from tautolog.sim.choices import Stream
+from tautolog.sim.disk import SimDisk
 from tautolog.sim.guarantees import Guarantee
 
 _INTERVAL_MS: Final = 5000
@@ -37,6 +40,7 @@ class ReportDrill:
     """One drill. It runs on broker 1, and is its channel to the controller."""
 
     def __init__(self, stream: Stream) -> None:
+        self._count = stream.pick([3, AT_ONCE + 1, 3, 3])
         self._stream, self._runtime = stream, Connected(stream, {synced_ends.INTERVAL: _INTERVAL_MS})
         self._channel: Any = self
         self._controller_epoch = self._broker_epoch = self._errors = 0
@@ -48,6 +52,8 @@ class ReportDrill:
         self._report_logs()
         self._report_synced_ends()
         self._note_commits()
+        self._report_changes()
+        self._report_many()
 
     def send(self, _key: int, _versions: tuple[int, int], body: ReportLogsRequest, then: Then) -> None:
         """See `ControllerChannel.send`."""
@@ -149,6 +155,13 @@ class ReportDrill:
             self._write(alone)
         runtime.run(synced_ends.STOP_MS)
         _same("the synced end at each call that allows the stop", stops, [4])
+        for runtime.sync_ms, self._errors in ((2 * synced_ends.STOP_MS, 0), (1, 1)):
+            stops.clear()
+            ends.before_stop(partial(stops.append, 0))
+            runtime.run(synced_ends.STOP_MS)
+            expect("the calls that allow a stop without the disk or the controller", len(stops), 1, Guarantee.PROGRESS)
+        partitions.clear()
+        runtime.run(_INTERVAL_MS)
 
     def _note_commits(self) -> None:
         runtime, notes = self._runtime, commit_notes.CommitNotes(self._runtime)
@@ -169,6 +182,105 @@ class ReportDrill:
                 list(map(later.of, folders)),
                 [(0, one.high_watermark) for one in partitions],
             )
+        self._spoil_notes(notes, partitions)
         for complete in (False, True):
             later.load(folders, complete=complete)
             _same("the epoch of a note that may be out of date", later.of(folders[0])[0], -1)
+
+    def _spoil_notes(self, notes: commit_notes.CommitNotes, partitions: list[Partition]) -> None:
+        def loaded() -> list[tuple[int, int]]:
+            later = commit_notes.CommitNotes(runtime)
+            later.load([one.log.folder for one in partitions], complete=True)
+            return [later.of(one.log.folder) for one in partitions]
+
+        runtime, disk, (first, second) = self._runtime, self._runtime.storage, partitions
+        assert isinstance(disk, SimDisk)
+        for trouble in ("", "rot", "failed write", "", "failed write", "", "torn write"):
+            if trouble == "failed write":
+                disk.fail("append", commit_notes.FILE)
+            self._write(first)  # an earlier leader may have committed it
+            self._elect(first, 1)
+            notes.note(first)
+            runtime.run(commit_notes.PAUSE_MS + 10)
+            if trouble == "torn write":
+                disk.append(commit_notes.FILE, b"1234")
+            elif trouble == "rot":
+                disk.rot(commit_notes.FILE, 0)
+            current = [(first.leader_epoch, first.log_end_offset), (0, second.high_watermark)]
+            _same("the notes in the memory", [first.led, second.led], current)
+            _same(
+                f"the notes after the trouble {trouble!r}",
+                loaded(),
+                [(-1, 0)] * 2 if trouble in {"rot", "failed write"} else current,
+            )
+
+    def _report_changes(self) -> None:
+        def reported(one: Partition, doubts: Doubts = NO_DOUBTS, duration_ms: int = 300) -> int | None:
+            self._known = {}
+            self._elect(one, -1, doubts)
+            reports.placed(one)
+            runtime.run(duration_ms)
+            return next((log.lost_end for log in self._known.values() if log.leader_epoch == one.leader_epoch), None)
+
+        runtime, alone, shared = self._runtime, self._open(8, [1], 2), self._open(9, [1, 2], 2)
+        reports, self._errors = LogReports(runtime, self._channel, runtime.metadata, [], 1), 0
+        _same(
+            "the loss of an only replica that has its log again",
+            reported(alone, Doubts(lost=[LostReplica(1, bytes(16), 2)])),
+            0,
+        )
+        alone.log.lost_end.note(3)
+        _same("the loss that a start has noted", reported(alone), 3)
+        self._elect(alone, 1)
+        reports.placed(alone)
+        alone.log.lost_end.set_aside_to = 3
+        _same(
+            "the loss of an only replica whose end is set aside",
+            reported(alone, Doubts(synced_by=1, synced_end=3)),
+            None,
+        )
+        _same("the reports of two epochs in a row", [reported(shared, duration_ms=1), reported(shared)], [0, 0])
+        shared.cutting = True
+        _same("the report of a log that is being cut", reported(shared), None)
+        shared.cutting = False
+        runtime.run(300)
+        _same("the reports after a cut", list(self._known), [shared.index])
+        runtime.metadata.image.apply(RegisterBrokerRecord(2, bytes(16), 1, [], [], None))
+        _same(
+            "the report and the wait for it beside an older release", (reported(shared), reports.pending), (None, False)
+        )
+        del runtime.metadata.image.brokers[2]
+        runtime.run(300)
+        _same("the reports after an upgrade", list(self._known), [shared.index])
+        for disputes in (False, True):
+            self._known, self._controller_epoch = {}, self._controller_epoch + 1
+            reports.send(shared)  # after an election, this report would depose the leader
+            self._elect(shared, 2)
+            reports.placed(shared)
+            if disputes:
+                reports.send(shared)
+            _same("whether a broker waits for the report of a partition with a leader", reports.pending, expected=False)
+            runtime.run(600)
+            _same("the reports of a follower", list(self._known), [shared.index] * disputes)
+
+    def _report_many(self) -> None:
+        runtime, first, self._known = self._runtime, self._open(0xFFFF, [1], 0), {}
+        partitions = {("events", index): copy(first) for index in range(self._count)}
+        for (_, index), one in partitions.items():
+            one.index = index
+        ends = synced_ends.SyncedEnds(runtime, self._channel, runtime.metadata, runtime.config, partitions, 1)
+        ends.leads(first)
+        self._write(first)
+        ends.leads(first)
+        runtime.run(synced_ends.SOON_MS + 50)
+        _same("the number of synced ends", len(self._known), self._count)
+        reports, self._known = LogReports(runtime, self._channel, runtime.metadata, [], 1), {}
+        for one in partitions.values():
+            one.replicas, one.leader = [1, 2], -1
+            reports.placed(one)
+        runtime.run(50)
+        _same(
+            "the number of reports, and whether some are pending,",
+            (len(self._known), reports.pending),
+            (self._count, False),
+        )

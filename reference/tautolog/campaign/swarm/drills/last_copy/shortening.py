@@ -4,6 +4,8 @@
 * It gives them up only after other commits, a comparison of its log, or an unclean election. Then exactly these records are set aside,
   as an error unless they are the uncommitted tail of a former leader.
 * If the disk fails or the leader changes meanwhile, nothing is cut. In each case the follower fetches again, once.
+* After each step, each record is in the log or durable in an entry. The broker hears of each entry.
+* Before its log begins again, it sets aside all that any doubtful leader has lacked. It disputes a leader with an epoch that it has seen end.
 """
 
 from __future__ import annotations
@@ -22,6 +24,7 @@ from tautolog.core.partition.cuts import AGAIN_MS
 from tautolog.core.partition.folders import folder_of
 from tautolog.core.partition.partition import Partition
 from tautolog.core.partition.shortening import Shortening
+from tautolog.core.runtime.ports import Storage
 from tautolog.protocol.records.record import build
 from tautolog.sim.choices import Stream
 from tautolog.sim.disk import SimDisk
@@ -29,6 +32,15 @@ from tautolog.sim.guarantees import Guarantee
 
 _END: Final = 5
 _EPOCH, _LEADER_EPOCH, _BROKER_EPOCH = 3, 9, 70
+_SHARED_TO: Final = {
+    (-1, 0): 0,
+    (_EPOCH - 1, 4): 1,
+    (_EPOCH, 2): 2,
+    (_EPOCH, 4): 4,
+    (_EPOCH, _END): _END,
+    (_EPOCH + 1, 3): _END,
+}
+"""For the end of a leader's log: the offset from which it has surely lacked the records of the follower."""
 
 
 def drill_shortening(stream: Stream) -> None:
@@ -37,16 +49,75 @@ def drill_shortening(stream: Stream) -> None:
     runtime.metadata.image.apply(RegisterBrokerRecord(1, bytes(16), _BROKER_EPOCH, [], [], None))
     config = effective.log_config(runtime.config, {})
     for index in range(12):
+        runtime.storage = SimDisk()
         log = Log(runtime.storage, folder_of("events", bytes(16), index), config, runtime.report, runtime.when_durable)
         log.open(runtime.now)
-        partition = Partition("events", bytes(16), index, log, node_id=1, report=runtime.report)
+        partition, rolls_at = (
+            Partition("events", bytes(16), index, log, node_id=1, report=runtime.report),
+            stream.between(1, 2 * _END),
+        )
         for offset in range(_END):
+            if offset == rolls_at:
+                log.roll(runtime.now)
+            epoch = _EPOCH if offset else _EPOCH - 1
             partition.append_fetched(
-                build([(None, b"value")], timestamp=1, base_offset=offset, leader_epoch=_EPOCH), runtime.now
+                build([(None, b"value")], timestamp=1, base_offset=offset, leader_epoch=epoch), runtime.now
             )
         for _ in range(4):
             if log.end_offset == _END:
-                _diverge(runtime, stream, partition)
+                (_diverge if index > 2 else _begin_again)(runtime, stream, partition)
+
+
+def _kept(disk: Storage) -> list[tuple[int, bool, list[int]]]:
+    return [
+        (one.first_offset, one.acknowledged, [batch.base_offset for batch, _ in aside.batches(disk, one)])
+        for one in aside.entries(disk)
+    ]
+
+
+def _begin_again(runtime: Connected, stream: Stream, partition: Partition) -> None:
+    log, disputes, fetches = partition.log, list[Partition](), list[bool]()
+    reports: Any = SimpleNamespace(send=disputes.append)
+    shortening, again = Shortening(runtime, runtime.metadata, reports), lambda: fetches.append(partition.cutting)
+    for partition.leader_epoch in (_EPOCH - 1, _EPOCH):
+        found = shortening.disputes_epoch(partition, again), len(disputes)
+        expect(
+            f"the dispute of the epoch {partition.leader_epoch}",
+            found,
+            (partition.leader_epoch < _EPOCH, 1),
+            Guarantee.UNIQUE_IDS,
+        )
+    runtime.run(AGAIN_MS)
+    ends = [stream.pick(list(_SHARED_TO)) for _ in range(2)]
+    partition.doubts = Doubts(elections=[DoubtfulElection(_LEADER_EPOCH, *end, seemed_complete=True) for end in ends])
+    first, partition.led = min(map(_SHARED_TO.__getitem__, ends)), stream.pick([(-1, 0), (_EPOCH, 0)])
+    keeps = shortening.keeps_first(partition, again)
+    runtime.run(100)
+    expected = (
+        (True, [(first, partition.led[0] < 0, list(range(first, _END)))], [False] * 2)
+        if first < _END
+        else (False, [], [False])
+    )
+    expect(
+        f"what a log keeps before it begins again, after leaders with the ends {ends},",
+        (keeps, _kept(runtime.storage), fetches),
+        expected,
+        Guarantee.LAST_COPY,
+    )
+    expect("the end of that log", log.end_offset, first, Guarantee.LAST_COPY)
+
+
+def _finish_cut(runtime: Connected, disk: SimDisk, log: Log) -> None:
+    """The copy of the rest of a segment must be durable in the step that cuts it. Whole segments are only renamed."""
+    whole = [segment.base_offset for segment in log.segments]
+    if runtime.run(AGAIN_MS + 100, lambda: log.end_offset < _END) and log.end_offset not in whole:
+        durable = [offsets[:1] for _, _, offsets in _kept(disk.copy(durable=True))]
+        expect(
+            "the first durable record of the copy, when the log is cut,",
+            durable,
+            [[log.end_offset]],
+            Guarantee.LAST_COPY,
+        )
 
 
 def _diverge(runtime: Connected, stream: Stream, partition: Partition) -> None:
@@ -80,22 +151,30 @@ def _diverge(runtime: Connected, stream: Stream, partition: Partition) -> None:
     successor_has_all = election.seemed_complete and (log.integrity.watch.syncs_always or not election.after_crash)
     own_tail = partition.led == (_EPOCH, offset) and kind != "unclean" and successor_has_all
     is_error = committed or ((kind != "between" or 1 in election.trusted) and not own_tail)
-    trouble = stream.pick(["", "", "", "append", "epoch"]) if action == "set aside" else ""
+    copies = all(segment.base_offset != offset for segment in log.segments)
+    trouble = (
+        stream.pick(["", "", "", "", "epoch", *["append", "rename", "late epoch"] * copies])
+        if action == "set aside"
+        else ""
+    )
     what = f"a follower with the high watermark {log.high_watermark}, from offset {offset} on, when its leader has committed {leader_committed} after the election {kind!r} {trouble}"
 
-    if trouble == "append":
-        disk.fail("append", f"*{aside.COPYING}")
+    if trouble in {"append", "rename"}:
+        disk.fail("append" if trouble == "append" else "rename", f"*{aside.COPYING}")
+    named: list[str] = []
+    log.integrity.watch.set_aside = named.append
     Shortening(runtime, runtime.metadata, reports).diverges(
         partition, offset, leader_committed, lambda: fetches.append(partition.cutting)
     )
-    partition.leader_epoch += trouble == "epoch"
+    expect(f"whether the log is being cut by {what}", partition.cutting, action != "dispute", Guarantee.REPLICAS_AGREE)
+    runtime.run(runtime.sync_ms * (trouble == "late epoch"))
+    partition.leader_epoch += trouble.endswith("epoch")
+    if action == "set aside":
+        _finish_cut(runtime, disk, log)
     runtime.run(AGAIN_MS + 100)
     disk.heal()
-    entries = [one for one in aside.entries(disk) if one.partition == partition.index]
-    kept = [
-        (one.first_offset, one.acknowledged, [batch.base_offset for batch, _ in aside.batches(disk, one)])
-        for one in entries
-    ]
+    kept, folders = _kept(disk), {path.partition("/")[0] for path in disk.files()} - {log.folder}
+    expect(f"the folders that are left by {what}", sorted(folders), named * len(kept), Guarantee.NO_SILENT_LOSS)
     expected = [(offset, is_error, list(range(offset, _END)))] * (action == "set aside" and not trouble)
     end_offset = _END if trouble or action == "dispute" else offset
     found = log.end_offset, kept, len(disputes)
