@@ -102,7 +102,7 @@ class Evidence:
         self._published[key] = self._metadata.end_offset
 
     def forget(self, key: TopicPartition) -> None:
-        """This broker no longer has a tiered replica of this partition."""
+        """This broker no longer has the tiered replica that it had for this key."""
         for known in (self._published, self._checks, self._waiting, self._found, self._lacking):
             known.pop(key, None)
 
@@ -206,7 +206,8 @@ class Evidence:
                 text = f"keeps its segments from offset {segments[count].base_offset} on, because {folder} lacks their copy"
                 self._runtime.report("error", f"{partition.log.folder} {text}")
             self._lacking[key] = partition, segments[count]
-            self._runtime.after(LONGEST_BACKOFF_MS, partial(self._close, key, check))
+            # The check stays open, because only a later list ends the report, and no further deletion may ask for one.
+            self._runtime.after(LONGEST_BACKOFF_MS, partial(self._again, key, check))
         else:
             self._lacking.pop(key, None)
             self._close(key, check)

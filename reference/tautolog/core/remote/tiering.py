@@ -75,6 +75,8 @@ class Tiering:
         )
         self._claim_version = self.claim.version
         self.evidence = Evidence(runtime, metadata, store, self.claim, self.look, cluster_id, sweep=self._sweep)
+        self.slots = Slots(runtime, COPIES_AT_ONCE * WHOLE_SHARE), Slots(runtime, UPKEEPS_AT_ONCE)
+        """Those of the copies, and those of the upkeep."""
         self._runtime = runtime
         self._metadata = metadata
         self._config = config
@@ -90,8 +92,7 @@ class Tiering:
             self._interval_ms,
             self._count,
             {},
-            Slots(runtime, COPIES_AT_ONCE * WHOLE_SHARE),
-            Slots(runtime, UPKEEPS_AT_ONCE),
+            *self.slots,
         )
         self._removals = Removals(
             runtime,
@@ -307,6 +308,8 @@ class Tiering:
             return None
         self._folders[partition.log.folder] = key
         if key not in self._ages or self._ages[key].log is not partition.log:
+            if key in self._ages:  # it may be another topic of the same name
+                self.evidence.forget(key)
             self._ages[key] = Ages(self._runtime.storage, partition.log)
         if partition.leads and key not in self._leading:
             self._leading[key] = Leading(self._shared, partition, partial(self.look, key))
