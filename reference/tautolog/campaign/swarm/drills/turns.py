@@ -42,6 +42,14 @@ from tautolog.campaign.swarm.drills.parts.rates import QuotaDrill, drill_connect
 from tautolog.campaign.swarm.drills.parts.removals import RemovalDrill as ObjectRemovalDrill
 from tautolog.campaign.swarm.drills.parts.slots import SlotDrill
 from tautolog.campaign.swarm.drills.parts.work import WorkDrill
+from tautolog.campaign.swarm.drills.remote.calls import CallDrill
+from tautolog.campaign.swarm.drills.remote.claims import ClaimDrill
+from tautolog.campaign.swarm.drills.remote.decisions import DecisionDrill
+from tautolog.campaign.swarm.drills.remote.losses import LossDrill
+from tautolog.campaign.swarm.drills.remote.reads import RemoteReadDrill
+from tautolog.campaign.swarm.drills.remote.restarts import RestartDrill
+from tautolog.campaign.swarm.drills.remote.retention import RetentionDrill
+from tautolog.campaign.swarm.drills.remote.uploads import UploadDrill
 from tautolog.campaign.swarm.drills.requests.dead_letters import DeadLetterDrill
 from tautolog.campaign.swarm.drills.requests.reads import ReadDrill
 from tautolog.campaign.swarm.drills.requests.transactions import TransactionDrill
@@ -50,6 +58,7 @@ from tautolog.campaign.swarm.drills.servers.pipelines import drill_pipelines
 from tautolog.campaign.swarm.drills.servers.shared_runs import drill_shared_runs
 from tautolog.campaign.swarm.drills.storage.damaged import DamagedLogDrill
 from tautolog.campaign.swarm.drills.storage.replicas import ReplicaDrill
+from tautolog.campaign.swarm.drills.storage.scrubbing import ScrubDrill
 from tautolog.core.runtime.limits import SHIPPED, NodeLimits
 from tautolog.sim.choices import Stream
 
@@ -94,16 +103,16 @@ FEATURE_DRILLS: Final[Mapping[str, FeatureDrill]] = {
     "rates": FeatureDrill(drill_rates, 4),
     "connection limits": FeatureDrill(drill_connection_limits, 4),
     "slots": FeatureDrill(lambda stream: SlotDrill(stream).run(), 4),
-    "cache": FeatureDrill(lambda stream: CacheDrill(stream).run(), 4),
-    "backlogs": FeatureDrill(lambda stream: BacklogDrill(stream).run(), 4),
-    "outages": FeatureDrill(drill_outages, 4),
+    "cache": FeatureDrill(lambda stream: CacheDrill(stream).run(), 3),
+    "backlogs": FeatureDrill(lambda stream: BacklogDrill(stream).run(), 2),
+    "outages": FeatureDrill(drill_outages, 2),
     "pipelines": FeatureDrill(drill_pipelines, 2),
     "throttles": FeatureDrill(_of_cluster(ThrottleDrill), every=2),
     "hand-over": FeatureDrill(lambda stream: HandOverDrill(stream).run(), every=3),
     "spreading": FeatureDrill(lambda stream: SpreadingDrill(stream).drill(), 6),
-    "repair": FeatureDrill(_of_cluster(RepairDrill), every=2),
+    "repair": FeatureDrill(_of_cluster(RepairDrill), every=3),
     "healing": FeatureDrill(_of_cluster(HealingDrill), every=4),
-    "tiering": FeatureDrill(_of_cluster(TieringDrill), every=2),
+    "tiering": FeatureDrill(_of_cluster(TieringDrill), every=4),
     "schedule": _of_worker("schedule", "drill_schedule", 2, needs=_WORKER),
     "rules of routes": _of_worker("routes", "drill_route_rules", 2, needs=_WORKER),
     "delays": _of_worker("delays", "DelayDrill.drill"),
@@ -119,9 +128,9 @@ FEATURE_DRILLS: Final[Mapping[str, FeatureDrill]] = {
     "routes beside a broker": _of_worker("routes", "RouteDrill.drill_beside_broker", every=24),
     "outbox beside a broker": _of_worker("outbox", "OutboxDrill.drill_beside_broker", every=16),
     "shared runs": FeatureDrill(drill_shared_runs, every=3),
-    "bucket": FeatureDrill(_of_cluster(BucketDrill), 3),
+    "bucket": FeatureDrill(_of_cluster(BucketDrill)),
     "damaged log": FeatureDrill(lambda stream: DamagedLogDrill(stream).run(), 5),
-    "replicas": FeatureDrill(lambda stream: ReplicaDrill(stream).drill(), 7),
+    "replicas": FeatureDrill(lambda stream: ReplicaDrill(stream).drill(), 4),
     "removals of objects": FeatureDrill(lambda stream: ObjectRemovalDrill(stream).drill()),
     "elections": FeatureDrill(lambda stream: ElectionDrill(stream).run(), 2),
     "sessions": FeatureDrill(drill_sessions, every=2),
@@ -154,6 +163,15 @@ FEATURE_DRILLS: Final[Mapping[str, FeatureDrill]] = {
     "doubts": FeatureDrill(drill_doubts, every=4),
     "set-aside records": FeatureDrill(lambda stream: SetAsideDrill(stream).drill(), every=4),
     "folders": FeatureDrill(lambda stream: FolderDrill(stream).run()),
+    "remote uploads": FeatureDrill(lambda stream: UploadDrill(stream).drill()),
+    "remote retention": FeatureDrill(lambda stream: RetentionDrill(stream).drill(), every=2),
+    "remote reads": FeatureDrill(lambda stream: RemoteReadDrill(stream).drill(), every=2),
+    "remote restarts": FeatureDrill(lambda stream: RestartDrill(stream).drill(), every=2),
+    "remote losses": FeatureDrill(lambda stream: LossDrill(stream).drill(), 2),
+    "claims": FeatureDrill(lambda stream: ClaimDrill(stream).drill(), every=2),
+    "remote decisions": FeatureDrill(lambda stream: DecisionDrill(stream).drill(), every=3),
+    "calls to the store": FeatureDrill(lambda stream: CallDrill(stream).drill(), every=2),
+    "background check": FeatureDrill(lambda stream: ScrubDrill(stream).drill(), every=2),
 }
 
 

@@ -2,6 +2,8 @@
 
 No record leaves the disk unless the store has it, and no object goes that may be needed. Each trouble is reported, and the report ends
 with its cause. Afterwards the uploads and the deletions catch up, and a consumer gets all records.
+
+The drills in `remote` have many more such events. This one shows that requests, configs and a real start reach the same code.
 """
 
 from __future__ import annotations
@@ -19,7 +21,7 @@ from tautolog.core.partition.partition import Partition
 from tautolog.core.remote import claims, damage, keys, restores
 from tautolog.core.remote.segments import RemoteLog
 from tautolog.core.runtime.node import StoreCall
-from tautolog.core.runtime.store_calls import Put, StoreFailure, StoreOutcome
+from tautolog.core.runtime.store_calls import StoreOutcome
 from tautolog.invariants.log.tiering import objects_of
 from tautolog.protocol.errors import ErrorCode
 from tautolog.protocol.messages.end_txn import EndTxnRequest
@@ -43,25 +45,21 @@ class BucketDrill(ObservedCluster):
     """One drill. It has none of the costly checks of `swarm`, so that a seed can have several."""
 
     def __init__(self, stream: Stream) -> None:
-        scripts: list[Callable[[], None]] = [self._lose_claim, self._lose_object, self._restore, self._lose_copy]
-        scripts += [self._lose_metadata, self._delay_uploads, self._search, self._leave_objects, self._idle]
-        scripts += [self._lose_marker, self._lose_records, self._change_epochs, self._refuse_puts]
+        scripts: list[Callable[[], None]] = [self._lose_claim, self._lose_object, self._restore, self._search]
+        scripts += [self._lose_marker, self._lose_records, self._lose_metadata, self._delay_uploads]
         self._script = stream.pick(scripts)
         settings = {"remote.storage.url": URL, "remote.log.manager.task.interval.ms": _INTERVAL_MS}
         super().__init__(stream, [1], settings, checked=False, look_ms=60_000)
         self._writer = Writer(self, _TOPIC)
         self._expected: set[str] = set()
         """The problems that only an operator can end."""
-        self._refused: tuple[str, ...] = ()
-        """The first put of each object with such a suffix fails."""
-        self._failed: set[str] = set()
         self._held: list[Callable[[], None]] | None = None
         """While it is a list, the store is silent, and the requests wait here."""
 
     def drill(self) -> None:
         """Raises `CheckFailed`, or the error that stops the broker."""
         self.start()
-        self.create(_TOPIC, [[1]], _TIERED | {_LOCAL: -1 if self._script == self._lose_copy else 0})
+        self.create(_TOPIC, [[1]], _TIERED | {_LOCAL: 0})
         self._write(3)
         self._catch_up()
         self._script()
@@ -73,12 +71,7 @@ class BucketDrill(ObservedCluster):
 
     def call_store(self, sender: SteppedProcess, call: StoreCall, answer: Callable[[StoreOutcome], None]) -> None:
         """See `SteppedCluster.call_store`."""
-        key = call.request.key if isinstance(call.request, Put) else ""
-        subject = key.partition(keys.STATES)[0]  # a repeated description may have a new key
-        if key.endswith(self._refused) and subject not in self._failed:
-            self._failed.add(subject)
-            sender.later(self.stream.pick([1, 50]), lambda: answer(StoreFailure("the put is refused")))
-        elif self._held is None:
+        if self._held is None:
             super().call_store(sender, call, answer)
         else:
             self._held.append(lambda: self.call_store(sender, call, answer))
@@ -167,40 +160,6 @@ class BucketDrill(ObservedCluster):
             expect("whether damage is reported", bool(self.said("cannot read the")), lasts, Guarantee.DESCRIPTIONS)
             self._catch_up(damage.AGAIN_MS[1] + 1000)
 
-    def _lose_copy(self) -> None:
-        """The local segment may be the last copy. The earlier ones go, and the broker puts a lost mark again."""
-        data, segment = self.store.data, self.stream.pick(self._partition.remote.segments)
-        mark = keys.published_key(self._folder, segment)
-        key = self.stream.pick([mark, *objects_of(self._folder, segment)])
-        content = data.pop(key)
-        self._configure({_LOCAL: 0})
-        if key != mark:
-            self._reported("keeps local segments")
-            self._reported("misses objects")
-            self.run(_INTERVAL_MS)
-            expect("the local start", self._partition.log.start_offset, segment.base_offset, Guarantee.LAST_COPY)
-            data[key] = content
-
-    def _refuse_puts(self) -> None:
-        """A segment is published only after each of its failed puts was repeated."""
-        for suffixes in ((keys.INDEX,), (".data",), (keys.PUBLISHED, ".json")):
-            self._refused = suffixes
-            self._write(1)
-            self._catch_up()
-
-    def _leave_objects(self) -> None:
-        """A sweep deletes only the uploads that can never be published."""
-        partition, data, folder = self._partition, self.store.data, self._folder
-        epoch, end = partition.leader_epoch, partition.remote.end_offset
-        places = (0, epoch), (end, epoch), (0, epoch + 1), (1, epoch)
-        passed, running, later, foreign = (keys.UploadName(*place, self.stream.uuid()) for place in places)
-        garbage, kept = keys.index_key(folder, passed), [keys.index_key(folder, one) for one in (running, later)]
-        kept += [keys.published_key(folder, foreign), f"{folder}/notes", keys.index_key(f"{folder}/old", passed)]
-        data.update(dict.fromkeys([garbage, *kept], b"?"))
-        self._reported("remote-foreign-segments", 30_000)
-        expect("the rest", [key for key in (garbage, *kept) if key in data], kept, Guarantee.REMOTE_RECORDS)
-        del data[keys.published_key(folder, foreign)], data[keys.foreign_key(folder, foreign)]
-
     # metadata
 
     def _lose_metadata(self) -> None:
@@ -237,6 +196,7 @@ class BucketDrill(ObservedCluster):
         found = [create(good, validate_only=True), create(good), create(good), create(good, "other")]
         expected = [(0, False), (0, True), (0, True), (ErrorCode.INCONSISTENT_TOPIC_ID, False)]
         expect("a validation, a restore, a retry and a used id", found, expected, Guarantee.ADMIN_CHANGES)
+        self._refuse_restores(old.topic_id)
         before, self._writer = self._writer, Writer(self, "new")
         self._writer.acknowledged = {offset: one for offset, one in before.acknowledged.items() if offset < end}
         self.wait(self.unsettled)
@@ -245,17 +205,15 @@ class BucketDrill(ObservedCluster):
         expect("the restored offsets, and whether the epoch is new", offsets, (start, end, True), Guarantee.RESTORED)
         self._writer.write()
 
-    def _change_epochs(self) -> None:
-        """The leader knows where each epoch ends, also below its local log."""
-        ends = {}
-        for segments in (0, 1, 0, 1):
-            ends[self._partition.leader_epoch] = self._partition.log_end_offset
-            self._next_epoch()
-            self._writer.write()
-            self._write(segments)
-        self._catch_up()
-        found = [self._partition.end_offset_for_epoch(epoch) for epoch in ends]
-        expect("the ends of the leader epochs", found, list(ends.items()), Guarantee.REPLICAS_AGREE)
+    def _refuse_restores(self, removed: bytes) -> None:
+        """The removal of a deleted topic would take the restored objects, and a topic without tiered storage could not read them."""
+        self.admin(requests.delete_topic(_TOPIC))
+        for configs, error in (
+            (_TIERED | {restores.CONFIG: removed.hex()}, ErrorCode.INCONSISTENT_TOPIC_ID),
+            ({restores.CONFIG: self.stream.uuid().hex()}, ErrorCode.INVALID_CONFIG),
+        ):
+            (result,) = self.admin(requests.create_topic("other", 1, configs)).topics
+            expect(f"the error of a restore with {configs}", result.error_code, error, Guarantee.ADMIN_CHANGES)
 
     def _next_epoch(self) -> None:
         self.up[1].node.controller.write([PartitionChangeRecord(0, self._partition.topic_id, 1)])
@@ -337,18 +295,6 @@ class BucketDrill(ObservedCluster):
                 self._write(1)
             self.wait(lambda: ["enough bytes do not end the lag"] * (self._partition.remote.end_offset == end), 1500)
         self._catch_up(_DELAY_MS + 2 * _INTERVAL_MS)
-
-    def _idle(self) -> None:
-        """An idle segment is uploaded after `segment.ms`, also if the broker restarts meanwhile."""
-        self._configure({"segment.ms": 2 * _DELAY_MS})
-        self._write(1)
-        due_ms, base = self.now_ms + 2 * _DELAY_MS, self._partition.log.segments[-1].base_offset
-        self.run(_DELAY_MS)
-        self.processes[1].stop()
-        self.start()
-        self.run(due_ms - self.now_ms - 1000)
-        expect("the active segment", self._partition.log.segments[-1].base_offset, base, Guarantee.NO_EARLY_EXPIRY)
-        self.wait(lambda: ["an old segment is not uploaded"] * (self._partition.remote.end_offset <= base), 4000)
 
     def _search(self) -> None:
         """A search in a silent store ends with its timeout or its leader epoch, and never returns a deleted record."""

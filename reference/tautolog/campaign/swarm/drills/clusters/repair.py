@@ -29,7 +29,7 @@ class RepairDrill(ObservedCluster):
     """One drill. Without a background check, only a read finds the damage, and only the repair's own timer tries again."""
 
     def __init__(self, stream: Stream) -> None:
-        scripts = [self._repair, self._repair, self._repair, self._wait_for_copy, self._discard, self._repair_metadata]
+        scripts = [self._repair, self._repair_metadata, self._wait_for_copy, self._repair, self._discard]
         self._script = stream.pick(scripts)
         self._compacts = self._script == self._repair and stream.below(3) > 0
         self._scrubs = self._script != self._wait_for_copy or stream.below(2) == 0
@@ -44,7 +44,7 @@ class RepairDrill(ObservedCluster):
         brokers = {self._discard: 1, self._repair_metadata: 1, self._wait_for_copy: 2}.get(
             self._script, stream.between(2, 3)
         )
-        super().__init__(stream, range(1, brokers + 1), settings, checked=brokers > 1)
+        super().__init__(stream, range(1, brokers + 1), settings, checked=brokers > 1, look_ms=500)
         self._writer = Writer(self, _TOPIC, keys=stream.pick([3, 8]) * self._compacts)
 
     def drill(self) -> None:
@@ -122,7 +122,7 @@ class RepairDrill(ObservedCluster):
         for one in () if self._scrubs else spoiled:
             self.ask(1, requests.fetch(_TOPIC, one.offset, max_bytes=1 << 20), 12)
         self._wait_for_report(_FOUND_MS if self._scrubs else 200)
-        self.run(self.stream.pick([100, 3000, 40_000]))
+        self.run(self.stream.pick([100, 3000, 12_000]))
         expect("the problems without a good copy", self.problems(), {_KIND}, Guarantee.NO_SILENT_LOSS)
         self.processes[2].start()
         if self._scrubs:

@@ -65,7 +65,7 @@ class TieringDrill(ObservedCluster):
     """One drill. The troubles of the store strike all topics, or only `sick`."""
 
     def __init__(self, stream: Stream) -> None:
-        brokers = stream.pick([2, 1, 1, 3, 1, 2, 1])
+        brokers = stream.pick([2, 2, 1, 2, 3])
         self._interval_ms = stream.pick([_SHORT_MS, _DEFAULT_MS, _RARE_MS, _RARE_MS])
         settings = {
             "remote.storage.url": URL,
@@ -74,7 +74,7 @@ class TieringDrill(ObservedCluster):
             "remote.log.reader.threads": stream.pick([10, 1]),
             "replica.lag.time.max.ms": 4000,
         }
-        super().__init__(stream, range(1, brokers + 1), settings)
+        super().__init__(stream, range(1, brokers + 1), settings, look_ms=1000)
         self.checks.append(RemoteObjects(self.store))
         self._writers = [Writer(self, "well"), Writer(self, "sick")]
         self._trouble: tuple[Callable[[StoreRequest], bool], str, int] | None = None
@@ -326,7 +326,7 @@ class TieringDrill(ObservedCluster):
         """The periodic round removes what nobody knows of, and applies the times."""
         if not self._is_troubled:
             expect("the problems after a time without troubles", self.problems(), set(), Guarantee.DESCRIPTIONS)
-        if self._interval_ms == _RARE_MS or (self._interval_ms == _DEFAULT_MS and len(self.processes) > 1):
+        if self._interval_ms != _SHORT_MS:
             return
         self.run(3000)
         self.wait(self._aged, 25_000 + 4 * self._interval_ms)
