@@ -40,7 +40,7 @@ from tautolog.sim.cluster import CLUSTER_ID, CONTROLLER_ID, NODE_PORT
 from tautolog.sim.guarantees import Guarantee
 from tautolog.sim.stepped.cluster import SteppedProcess, host_of
 
-_SESSION_MS: Final = 900
+SESSION_MS: Final = 900
 _ROUNDS: Final = 125
 _TOPICS: Final = ("a", "b")
 _CONFIGS: Final = {"min.insync.replicas": ["1", "2", "2", "3"], "unclean.leader.election.enable": ["false", "true"]}
@@ -62,11 +62,11 @@ class ControllerDrill:
         self._stream = stream
         settings = {
             "process.roles": "controller",
-            "broker.session.timeout.ms": str(_SESSION_MS),
+            "broker.session.timeout.ms": str(SESSION_MS),
             "controller.quorum.election.timeout.ms": "5",
             "default.replication.factor": stream.pick(["2", "3", "3"]),
             "min.insync.replicas": stream.pick(["1", "2", "2"]),
-            "unclean.recovery.timeout.ms": str(2 * _SESSION_MS),
+            "unclean.recovery.timeout.ms": str(2 * SESSION_MS),
             "leader.imbalance.check.interval.seconds": "2",
             "metadata.log.max.record.bytes.between.snapshots": stream.pick(["100000", "5000"]),
         }
@@ -218,7 +218,7 @@ class ControllerDrill:
     def _wait(self) -> None:
         if self._stream.below(3) == 0:
             self._nodes.refuse_writes(CONTROLLER_ID)
-        self._nodes.run(2 * _SESSION_MS // 3)
+        self._nodes.run(2 * SESSION_MS // 3)
         self._recover()
         for node_id in list(self._brokers):
             self._beat(node_id)

@@ -42,7 +42,9 @@ def _resign(process: SteppedProcess, _now: object) -> None:
 class QuorumDrill:
     """One drill. Its nodes are controllers, and sometimes also brokers without partitions."""
 
-    def __init__(self, stream: Stream, without: frozenset[Protection], limits: NodeLimits = SHIPPED) -> None:
+    def __init__(
+        self, stream: Stream, without: frozenset[Protection], limits: NodeLimits = SHIPPED, *, size: int | None = None
+    ) -> None:
         self._stream = stream
         self._with_brokers = stream.happens(300_000)
         settings = {
@@ -56,7 +58,7 @@ class QuorumDrill:
             "controller.quorum.fetch.max.bytes": stream.pick([100_000, 100_000, 400, 150]),
             "metadata.log.max.record.bytes.between.snapshots": stream.pick([100_000, 1000, 400, 400]),
         }
-        ids = list(range(1, stream.pick([3, 3, 3, 3, 4, 5, 2]) + 1))
+        ids = list(range(1, (size or stream.pick([3, 3, 3, 3, 4, 5, 2])) + 1))
         self._nodes = DrillCluster(
             stream, ids, {name: str(value) for name, value in settings.items()}, without, limits=limits
         )

@@ -33,6 +33,9 @@ from tautolog.campaign.swarm.drills.last_copy.removals import RemovalDrill
 from tautolog.campaign.swarm.drills.last_copy.reports import ReportDrill
 from tautolog.campaign.swarm.drills.last_copy.set_aside import SetAsideDrill
 from tautolog.campaign.swarm.drills.last_copy.shortening import drill_shortening
+from tautolog.campaign.swarm.drills.operated.administration import AdministrationDrill
+from tautolog.campaign.swarm.drills.operated.coordinators import CoordinatorDrill
+from tautolog.campaign.swarm.drills.operated.failovers import FailoverDrill
 from tautolog.campaign.swarm.drills.parts.backlogs import BacklogDrill, drill_outages
 from tautolog.campaign.swarm.drills.parts.cache import CacheDrill
 from tautolog.campaign.swarm.drills.parts.cold_reads import ColdReadDrill
@@ -53,6 +56,9 @@ from tautolog.campaign.swarm.drills.remote.uploads import UploadDrill
 from tautolog.campaign.swarm.drills.requests.dead_letters import DeadLetterDrill
 from tautolog.campaign.swarm.drills.requests.reads import ReadDrill
 from tautolog.campaign.swarm.drills.requests.transactions import TransactionDrill
+from tautolog.campaign.swarm.drills.sequences.controller import RepeatedDecisions
+from tautolog.campaign.swarm.drills.sequences.log import LogSequences
+from tautolog.campaign.swarm.drills.sequences.quorum import DeposedLeader
 from tautolog.campaign.swarm.drills.servers.hand_over import HandOverDrill
 from tautolog.campaign.swarm.drills.servers.pipelines import drill_pipelines
 from tautolog.campaign.swarm.drills.servers.shared_runs import drill_shared_runs
@@ -172,6 +178,12 @@ FEATURE_DRILLS: Final[Mapping[str, FeatureDrill]] = {
     "remote decisions": FeatureDrill(lambda stream: DecisionDrill(stream).drill(), every=3),
     "calls to the store": FeatureDrill(lambda stream: CallDrill(stream).drill(), every=2),
     "background check": FeatureDrill(lambda stream: ScrubDrill(stream).drill(), every=2),
+    "coordinators": FeatureDrill(lambda stream: CoordinatorDrill(stream).drill()),
+    "administration": FeatureDrill(lambda stream: AdministrationDrill(stream).drill(), every=3),
+    "failovers": FeatureDrill(lambda stream: FailoverDrill(stream).drill(), every=3),
+    "log sequences": FeatureDrill(lambda stream: LogSequences(stream).run(4), 3),
+    "repeated decisions": FeatureDrill(lambda stream: RepeatedDecisions(stream).run(), every=3),
+    "deposed leader": FeatureDrill(lambda stream: DeposedLeader(stream).run(), every=6),
 }
 
 

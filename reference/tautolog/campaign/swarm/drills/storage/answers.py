@@ -9,7 +9,7 @@ from typing import NamedTuple
 from tautolog.campaign.swarm.drills.storage.drill import fail
 from tautolog.campaign.swarm.drills.storage.history import History, newest_ms
 from tautolog.core.log.log import Log
-from tautolog.core.log.producers import ProducerBatch
+from tautolog.core.log.producers import ProducerBatch, ProducerStates
 from tautolog.invariants.logs import Entries, Entry
 from tautolog.protocol.errors import ErrorCode
 from tautolog.protocol.messages._base import Buffer
@@ -120,6 +120,15 @@ def check_transactions(log: Log, stored: Entries, history: History, loaded_to: i
     lowest, stable = history.stable_offset(log.high_watermark), states.last_stable_offset(log.high_watermark)
     if not lowest <= stable <= highest:
         fail(f"the last stable offset is {stable}, and not {lowest} to {highest}", Guarantee.ATOMIC_TRANSACTIONS)
+
+
+def check_snapshot(log: Log) -> None:
+    """A snapshot of the producers has the aborted transactions that readers get now. Only a later restart would miss them."""
+    loaded, span = ProducerStates(), (log.start_offset, log.end_offset)
+    loaded.load(log.producers.encode())
+    live, stored = (sorted(states.aborted_between(*span)) for states in (log.producers, loaded))
+    if live != stored:
+        fail(f"the aborted transactions are {live}, but {stored} after a load from a snapshot", Guarantee.RESTORED)
 
 
 def check_producers(log: Log, stored: Entries, history: History, expired: Mapping[int, int]) -> None:

@@ -339,6 +339,7 @@ class LogDrill(StorageDrill):
                 log.delete_before(offset)
                 self._history.start = max(self._history.start, offset)
                 self._losses.committed = max(self._losses.committed, offset)
+            answers.check_snapshot(log)
 
     def _retain(self) -> None:
         log, config, now_ms, refusals = self._log, self._config, self._now.wall_ms, self.refusals
