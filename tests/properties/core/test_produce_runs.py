@@ -223,3 +223,17 @@ def compare_connections(kind, seed):
 @pytest.mark.parametrize("kind", ["plain", "idempotent", "acls", "full disk", "small segments"])
 def test_connections_that_share_a_run_get_the_same_answers_and_files(kind, seed):
     assert max(length for case in range(3 * seed, 3 * seed + 3) for length in compare_connections(kind, case)) > 2
+
+
+@pytest.mark.parametrize("before", [0, 1, 2])
+def test_request_without_acks_is_appended_as_a_whole_after_a_refused_batch(before):
+    broker, ids, _ = prepared("plain", {})
+    valid = build([(b"key", b"value")], timestamp=1)
+
+    def frame(*batches):
+        topic = TopicProduceData("orders", ids["orders"], [PartitionProduceData(0, one) for one in batches])
+        return b"".join(encode_request(api_keys.PRODUCE, 9, 0, "client", ProduceRequest(None, 0, 1000, [topic])))
+
+    broker.feed(frame(valid) * before + frame(valid[:-1] + b"?", valid) + frame(valid))
+    assert broker.connection.closed
+    assert broker.node.replicas.get("orders", 0).log_end_offset == before + 1

@@ -2,7 +2,7 @@
 
 A run looks like one request with all their batches (`tautolog.protocol.runs`). A few rules are about a request and not about a batch. A
 run ends where such a rule could give another result for it than for its single requests: at the request that exceeds a quota, before one
-whose transaction the coordinator must confirm, and with `acks=0` at another partition.
+whose transaction the coordinator must confirm, and with `acks=0` at another partition or a request with several batches.
 
 The requests of a run have the same version, client id, transactional id, `acks`, timeout and topic, and together at most 128 batches and
 1 MiB. A single request is a run of one, so there is no second path, and any division into runs gives the same answers and files
@@ -40,7 +40,9 @@ def run_length(broker: Services, peer: Peer, request: Request) -> int:
     elif survey(body)[1]:  # such a batch refuses its whole request
         usable = [is_transactional(data.records) for data in batches].index(True)
     if not body.acks:
-        usable = min(usable, _of_one_partition(batches))
+        # A request is appended as a whole, even after a refused batch, but a run stops there. So each may have only one.
+        single = next((number for number, count in enumerate(request.run) if count != 1), usable)
+        usable = min(usable, single, _of_one_partition(batches))
     if usable == len(batches) and not broker.image.quotas:
         return len(request.run)
     ends = list(accumulate(request.run))
@@ -49,8 +51,6 @@ def run_length(broker: Services, peer: Peer, request: Request) -> int:
     if room is not None:  # the request that exceeds the quota is the last one, because the next must wait
         sizes = accumulate(len(data.records or b"") for data in batches)
         length = min(length, 1 + bisect_right(ends, bisect_right(list(sizes), room)))
-    if not body.acks:  # a request is appended as a whole, even after a refused batch
-        length = min(length, sum(end == number for number, end in enumerate(ends, 1)))
     return max(length, 1)
 
 
