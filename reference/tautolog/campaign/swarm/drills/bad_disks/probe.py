@@ -12,7 +12,7 @@ import errno
 from collections.abc import Callable
 from functools import partial
 from types import SimpleNamespace
-from typing import Any, Final
+from typing import Any, Final, cast
 
 import attrs
 
@@ -73,7 +73,7 @@ class ProbeDrill:
         before = asyncio._get_running_loop()  # noqa: SLF001  # asyncio exports these two for other loops
         asyncio._set_running_loop(loop)  # noqa: SLF001  # as above
         try:
-            DiskProbe(broker, server, self._storage, ROOT, system)
+            DiskProbe(broker, server, cast("Any", self._storage), ROOT, system)
         finally:
             asyncio._set_running_loop(before)  # noqa: SLF001  # as above
 
@@ -99,7 +99,7 @@ class ProbeDrill:
         storage, self._disk = self._storage, disk
         for number in range(count):
             storage.ended_syncs += disk.busy
-            storage.running_syncs = [disk.sync] if disk.sync else []
+            storage.running_syncs = [disk.sync, _Sync()] if disk.sync else []
             storage.missing_bytes = max(storage.missing_bytes, disk.missing)
             storage.refusal = "no room" if disk.refuses else storage.refusal
             if self._threads and not disk.hangs:
@@ -116,7 +116,7 @@ class ProbeDrill:
         stream, sync, least, ample = self._stream, _Sync(), self._least, self._ample
         full, stalled, failing = DiskProblemKind
         problems = [
-            (stalled, ROUNDS, _Disk(hangs=True), _Disk(hangs=True)),
+            (stalled, ROUNDS, _Disk(hangs=True), _Disk(hangs=True, missing=1 << 41)),
             (stalled, ROUNDS, _Disk(hangs=True, sync=sync), _Disk(sync=sync, busy=True)),
             (stalled, ROUNDS * HUNG + 1, _Disk(sync=sync, busy=True), _Disk(sync=sync)),
             (failing, 2, _Disk(error=errno.EROFS, busy=True), _Disk(error=errno.EIO, busy=True)),
@@ -155,6 +155,9 @@ class ProbeDrill:
         self._needed = min(2 * self._needed, GOOD_ROUNDS[1]) if self._good < FORGOTTEN_ROUNDS else GOOD_ROUNDS[0]
         self._rounds(1, cause, kind)
         self._rounds(2, rest, kind)
+        if kind is DiskProblemKind.FULL:
+            self._rounds(1, _Disk(error=errno.EIO), DiskProblemKind.FAILING)
+            self._rounds(1, cause, kind)
         if kind is not DiskProblemKind.STALLED:  # one bad round begins the count again
             self._rounds(2, good, kind)
             self._rounds(1, rest, kind)

@@ -10,7 +10,7 @@ from __future__ import annotations
 from collections.abc import Iterable
 from functools import partial
 from types import SimpleNamespace
-from typing import Any, Final, NamedTuple
+from typing import Any, Final, NamedTuple, cast
 
 from tautolog.campaign.swarm.drills.expecting import expect
 from tautolog.campaign.swarm.drills.parts.connected import Connected
@@ -49,7 +49,7 @@ class ReaderDrill(Connected):
         super().__init__(stream, {})
         self._stream, self.callee, self.answer_ms = stream, self._play, 20
         self._log: list[_Batch] = []
-        self._epoch, self._leader, self._gone = 1, 2, NOBODY
+        self._epoch, self._leader, self._gone = 2, 2, NOBODY
         self._high_watermark = self._applied = self._start = 0
         self._snapshot, self._troubled = b"", True
         self._addresses = {one: (host_of(one), 1) for one in _VOTERS}
@@ -58,7 +58,7 @@ class ReaderDrill(Connected):
             node_id=1,
             cluster_id="id",
             epoch=1,
-            election=ElectionState(1, 2),
+            election=ElectionState(1, stream.pick([1, 2, _NEW_VOTER])),
             high_watermark=0,
             log=SimpleNamespace(epoch_at=lambda at: self._epoch_at(min(at, self._member.high_watermark - 1))),
             timing=SimpleNamespace(fetch_max_bytes=1000, request_timeout_ms=1000),
@@ -68,7 +68,7 @@ class ReaderDrill(Connected):
             not_reached=lambda _node_id: None,
         )
         machine: Any = self
-        self._reader = QuorumReader(self._member, machine, lambda: self._applied, finish, self._reached)
+        self._reader = QuorumReader(cast("Any", self._member), machine, lambda: self._applied, finish, self._reached)
 
     def drill(self) -> None:
         """Raises `CheckFailed`."""

@@ -7,6 +7,7 @@
 
 from __future__ import annotations
 
+from contextlib import suppress
 from functools import partial
 from typing import Final
 
@@ -16,6 +17,7 @@ from tautolog.core.runtime.node import METADATA_FOLDER
 from tautolog.core.runtime.ports import StorageFull
 from tautolog.net.disk import inventory
 from tautolog.net.disk.directory import OVERHEAD_BYTES
+from tautolog.net.disk.reserve import MOST_OF_DISK
 from tautolog.sim.choices import Stream
 from tautolog.sim.disk import ROOT, SimDisk
 from tautolog.sim.guarantees import Guarantee
@@ -52,6 +54,7 @@ def drill_reserve(stream: Stream) -> None:
         _same("the reserve after a start", disk.system.reserved, wanted if has_room else min(before, wanted))
         for _ in range(12):
             _write(stream, disk, wanted)
+    _make_room(SimDisk())
     _list_folders(stream, SimDisk())
 
 
@@ -76,13 +79,33 @@ def _write(stream: Stream, disk: SimDisk, wanted: int) -> None:
         fail(f"{what} leaves only {disk.system.reserved}", Guarantee.LIMITS)
 
 
+def _make_room(disk: SimDisk) -> None:
+    """The deletion of a topic and retention must write first."""
+    storage = disk.open()
+    storage.keep(4 * OVERHEAD_BYTES)
+    disk.append("events-0/0.log", b"records")
+    disk.fail("rename", full=True)
+    with suppress(StorageFull):
+        disk.rename("events-0", "events-0-delete")
+    expect("the folders after a rename on a full disk", disk.list(""), ["events-0-delete/"], Guarantee.PROGRESS)
+    disk.capacity = disk.used_bytes
+    with suppress(StorageFull):
+        disk.append("events-1/1.log", b"")
+    expect(
+        "the empty segment that retention begins on a full disk", disk.list("events-1"), ["1.log"], Guarantee.PROGRESS
+    )
+    disk.capacity, size = None, disk.system.space("")[0]
+    storage.keep(size)
+    _same("the reserve on a disk that is too small for it", disk.system.reserved, size // MOST_OF_DISK)
+
+
 def _list_folders(stream: Stream, disk: SimDisk) -> None:
-    names = [folder_of("events", bytes(16), index) for index in range(5)]
+    names = [folder_of("events", bytes(16), index) for index in range(16)]
     present, durable, missed = set[str](), set[str](), set[str]()
     note = partial(inventory.note, ROOT, disk.system)
     disk.open()
     for _ in range(12):
-        for name in stream.some(names, 500_000):
+        for name in stream.some(names, 300_000):
             if name not in present:
                 note(inventory.NEW, [name])
                 present, missed = present | {name}, missed - {name}
@@ -103,7 +126,13 @@ def _list_folders(stream: Stream, disk: SimDisk) -> None:
             (sorted(present), sorted(missed)),
             Guarantee.NO_SILENT_LOSS,
         )
-    note(inventory.NEW, names)
+    note(inventory.REMADE, names)
+    expect(
+        "the folders that were made again",
+        inventory.read(ROOT, disk.system),
+        dict.fromkeys(names, inventory.REMADE),
+        Guarantee.NO_SILENT_LOSS,
+    )
     disk.capacity = disk.used_bytes
     note(inventory.REMOVED, names)
     expect(

@@ -46,7 +46,7 @@ class _Node(Connected):
         self.others, self.callee, self.right_ms, self.founding_id = others, self._play, self.offset_ms, "own"
         self.offset_ms += wrong_ms
         self.stand_still(stream.pick([1, 10 * _SETTLE_MS]))
-        committed = SimpleNamespace(elsewhere={}, position=(1, 1), declined=False)
+        committed = SimpleNamespace(elsewhere={}, position=(1, 2), declined=False)
         self.quorum: Any = SimpleNamespace(
             runtime=self, node_id=1, cluster_id="id", conflict="", leader=None, committed=committed
         )
@@ -91,6 +91,12 @@ class _Node(Connected):
 
     def refusals(self, founding_id: str = "own") -> list[bool]:
         """Whether it refuses a vote and a request for records, and whether it sends no vote and no heartbeat."""
+        comparison = Request(
+            api_keys.COMPARE_NODES, 0, f"node{FOUNDING_MARK}{founding_id}", CompareNodesRequest(), None
+        )
+        _described(
+            "whether a node lets another one ask why it refuses", self.identity.admits(comparison), expected=True
+        )
         asked = [
             Request(key, 0, f"node{FOUNDING_MARK}{founding_id}", CompareNodesRequest(), None)
             for key in (api_keys.VOTE, api_keys.PRODUCE)
@@ -144,12 +150,12 @@ def _starts(stream: Stream) -> None:
 
 
 def _jumps(stream: Stream) -> None:
-    for ids in ([], [2]):
-        node = _Node(stream, ids, {2: {}})
+    for ids in ([], [2, 3]):
+        node = _Node(stream, ids, {2: {}, 3: {}})
         node.resumes(10, "with a right clock")
         for duration_ms in (_SETTLE_MS // 2, _SETTLE_MS - 1):
             node.offset_ms += _FAR_MS
-            node.others = {2: {"wall_ms": node.offset_ms - node.right_ms, "clock_is_steady": False}}
+            node.others = {2: {"wall_ms": node.offset_ms - node.right_ms, "clock_is_steady": False}, 3: {}}
             node.holds(duration_ms, "after a jump that no steady clock confirms", problem="clock-unconfirmed")
         node.resumes(3 * _ROUND_MS, "after a jump has lasted")
 
@@ -203,6 +209,11 @@ def _corrections(stream: Stream) -> None:
     node.offset_ms -= _FAR_MS
     node.stand_still(0)
     told = node.peers.answer(CompareNodesRequest(2, "own"))
+    _described(
+        "the commits and the founding that a node tells",
+        (told.committed_epoch, told.committed_offset, told.founding_id),
+        (1, 2, "own"),
+    )
     found = told.wall_ms, told.clock_is_steady, told.running_ms, told.is_registered, [one.kind for one in told.problems]
     _described(
         "what a node with a wrong clock tells",

@@ -45,6 +45,7 @@ def _keep_commits(stream: Stream) -> None:
     log.open()
     for epoch in (1, 1, 3, 3, 3):
         log.append([(None, b"value")], epoch)
+    log.checksum_of_epoch = str  # type: ignore[method-assign, assignment]  # only the first batch of a real leader has one
     committed = Committed(runtime, log)
     for position in ((1, 2), (3, 4)):
         committed.advance(position[1])
@@ -64,7 +65,7 @@ def _keep_commits(stream: Stream) -> None:
         (SnapshotId(9, 4), [first, own, FirstBatch(4, 3, "")], True),
         (SnapshotId(9, 4), [first, FirstBatch(4, 6, "")], True),
         (SnapshotId(9, 4), [FirstBatch(4, 6, "")], False),
-        (SnapshotId(9, 3), [first, own._replace(checksum="other")], bool(own.checksum)),
+        (SnapshotId(9, 3), [first, own._replace(checksum="other")], True),
     ):
         found = committed.lacked_from(snapshot, epochs) is not None
         _same(f"whether {snapshot} with {epochs} lacks commits up to offset 4 of epoch 3", found, lacks)
@@ -126,7 +127,7 @@ def _recover(runtime: Connected) -> None:
         except NotRecoverable:
             continue
         fail(f"node 1 of three voters recovers without the nodes {lost}", Guarantee.ONE_CONTROLLER)
-    recovery = ClusterRecovery(runtime, 1, directory_id(1), [2, 3])
+    recovery = ClusterRecovery(runtime, 1, directory_id(1, 1), [2, 3])
     found = recovery.in_sync, recovery.behind, recovery.gone
     expect(
         "the partitions that are in sync, behind and gone",
@@ -139,6 +140,10 @@ def _recover(runtime: Connected) -> None:
     runtime.storage.power_cut()
     log = MetadataLog(runtime, Voters([]))
     finish(runtime.metadata.restoring(log.open().values, log.snapshot.offset))
+    committed = Committed(runtime, log)
+    committed.load()
+    _same("the end of the commits in a snapshot", committed.position, (log.last_epoch, log.end_offset))
+    _same("the disk of the only voter", [one.voter_directory_id for one in log.voters.latest], [directory_id(1, 1)])
     image, voters = runtime.metadata.image, log.voters.latest
     partitions = image.topics["events"].partitions
     _same(

@@ -3,6 +3,7 @@
 * A new or lost replica without records does not lead. An election uses no epoch that a log has, and waits anew in each outage.
 * A crash, a new disk and the removal of a broker are noted, also while it is in sync, or if the first write fails.
 * A loss ends exactly when the log is back. The synced end of an only replica ends when its log may become shorter on purpose.
+* The newest epoch alone wins no election, and neither do records that an operator has given up.
 * A refused write is no success for any partition of its request.
 """
 
@@ -13,11 +14,13 @@ from typing import Final
 
 from tautolog.campaign.swarm.drills.control.played import FEATURES, PlayedCluster
 from tautolog.campaign.swarm.drills.expecting import expect
+from tautolog.core.controller import comparing
 from tautolog.core.controller.by_logs import LOOK_MS, TIMEOUT
 from tautolog.core.controller.partitions import UNCLEAN
 from tautolog.core.metadata import data_version
-from tautolog.core.metadata.doubts import NO_DOUBTS
+from tautolog.core.metadata.doubts import NO_DOUBTS, DoubtfulElection, Doubts
 from tautolog.core.quorum.voters import Voters
+from tautolog.protocol.messages import alter_partition as proposing
 from tautolog.protocol.messages.report_logs import ReportedEpoch, ReportedLog, ReportLogsRequest
 from tautolog.sim.choices import Stream
 from tautolog.sim.guarantees import Guarantee
@@ -46,7 +49,7 @@ class _Story(PlayedCluster):
 
     def tell(self, node_id: int, end_offset: int, epoch: int = 0, lost_end: int = 0) -> None:
         """A broker reports its log, and asks to be unfenced."""
-        epochs = [ReportedEpoch(epoch, 0)] * bool(end_offset)
+        epochs = [ReportedEpoch(epoch, 0)] * (end_offset > 0 <= epoch)
         log = ReportedLog(self.topic.topic_id, 0, self.state.leader_epoch, 0, 0, end_offset, epochs, lost_end=lost_end)
         self.brokers.by_logs.report(ReportLogsRequest(node_id, self.image.brokers[node_id].epoch, [ReportedLog(), log]))
         self.beat(node_id)
@@ -58,6 +61,8 @@ class _Story(PlayedCluster):
 def drill_doubts(stream: Stream) -> None:
     """Raises `CheckFailed`."""
     _elections(stream)
+    _upgrade(stream)
+    _winners(stream)
     _registrations(stream)
     _only_replica(stream)
 
@@ -89,6 +94,64 @@ def _elections(stream: Stream) -> None:
     story.beat(2)
     story.tell(2, 5)
     _same("the leader while one replica has reported only in an earlier outage", story.state.leader, -1)
+
+
+def _upgrade(stream: Stream) -> None:
+    """The last leader has crashed while a broker had an older release, so no doubt names it."""
+    story = _Story(stream, [1, 2, 3])
+    story.register(4, features=[one for one in FEATURES if one.name != data_version.FEATURE])
+    story.fence(3, 2, 1)
+    for node_id in (1, 2, 4):
+        story.register(node_id, clean=False)
+    story.tell(3, 1)
+    story.run(2 * _WAIT_MS)
+    _same("the leader while the last one is away after an upgrade", story.state.leader, -1)
+    story.tell(1, 5)
+    story.run(2 * _WAIT_MS)
+    found = story.state.leader, (story.next_wake() or 0) <= story.now_ms + LOOK_MS
+    expect(
+        "the leader after its return, and whether the controller still looks,", found, (1, False), Guarantee.PROGRESS
+    )
+
+
+def _winners(stream: Stream) -> None:
+    """Broker 1 is eligible, 2 has crashed, and 3 was behind. A log is its end, and its epoch unless retention has emptied it."""
+    for logs, leader in (([(5, 0), (4, 1), (6, 2)], 1), ([(5, 0), (5, 0), (6, -1)], 3)):
+        story = _Story(stream, [1, 2, 3])
+        story.fence(3, 2, 1)
+        story.register(2, clean=False)
+        for node_id, log in enumerate(logs, 1):
+            story.tell(node_id, *log)
+        expect(f"the winner among {logs}", story.state.leader, leader, Guarantee.RECORDS_SURVIVE)
+    given_up = ReportedLog(bytes(16), 0, 9, 0, 5, 5, [ReportedEpoch(1, 0)])
+    _same(
+        "the commit that counts after an unclean election",
+        comparing.newest_commit([given_up], Doubts(unclean=DoubtfulElection(2, 0, 3)))[1],
+        0,
+    )
+    state, members = story.state, [[proposing.BrokerState(one) for one in (3, other)] for other in (1, 2)]
+    twice = [
+        proposing.AlterPartitionRequestPartitionData(
+            0, state.leader_epoch, new_isr_with_epochs=one, partition_epoch=state.partition_epoch
+        )
+        for one in members
+    ]
+    topics = [proposing.AlterPartitionRequestTopicData(story.topic.topic_id, twice)]
+    answer = story.partitions.alter(proposing.AlterPartitionRequest(3, story.image.brokers[3].epoch, topics))
+    found = [not one.error_code for one in answer.topics[0].partitions], sorted(state.isr)
+    expect(
+        "the success of two proposals in one request, and the ISR,",
+        found,
+        ([True, False], [1, 3]),
+        Guarantee.ADMIN_CHANGES,
+    )
+    story = _Story(stream, [1, 2, 3])
+    story.fence(3, 2, 1)
+    story.register(2, clean=False)
+    story.tell(3, 1)
+    story.register(1, clean=False, disk=1)
+    story.run(2 * _WAIT_MS)
+    _same("the leader while the only complete log is away", story.state.leader, -1)
 
 
 def _registrations(stream: Stream) -> None:
@@ -136,6 +199,9 @@ def _only_replica(stream: Stream) -> None:
     story.fence(2, 1)
     story.tell(1, 3, lost_end=4)
     story.tell(2, 3)
+    story.register(2)
+    story.tell(2, 3)
+    story.tell(1, 3)
     for story.refuses in (True, False):
         refusal = story.partitions.elect([story.key], UNCLEAN)[story.key]
         found = refusal is not None, bool(story.state.doubts.losses)

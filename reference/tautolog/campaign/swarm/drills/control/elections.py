@@ -11,6 +11,7 @@ from __future__ import annotations
 
 from copy import copy
 from functools import partial
+from itertools import permutations
 from typing import Final
 
 from tautolog.campaign.swarm.drills.control.copies import Copies, Copy, Waits
@@ -18,7 +19,7 @@ from tautolog.campaign.swarm.drills.control.played import PlayedCluster
 from tautolog.campaign.swarm.drills.expecting import expect, fail
 from tautolog.core.controller.by_logs import AT_ONCE, LOOK_MS, TIMEOUT
 from tautolog.core.controller.partitions import UNCLEAN
-from tautolog.core.metadata.doubts import MOST_ELECTIONS, NO_DOUBTS, DoubtfulElection, Loss
+from tautolog.core.metadata.doubts import MOST_ELECTIONS, NO_DOUBTS, DoubtfulElection, Doubts, Loss
 from tautolog.core.metadata.image import Topic
 from tautolog.protocol.errors import ErrorCode
 from tautolog.protocol.messages.report_logs import ReportedEpoch, ReportedLog, ReportLogsRequest
@@ -346,9 +347,7 @@ def _merge(stream: Stream) -> None:
     doubts, same = NO_DOUBTS, partial(expect, guarantee=Guarantee.LAST_COPY)
     ends = [(epoch, offset) for epoch in range(MOST_ELECTIONS + 3) for offset in (1, 3, 5)]
     for epoch in range(2, MOST_ELECTIONS + 5):
-        new = DoubtfulElection(
-            epoch, stream.between(max(epoch - 3, 0), epoch - 1), stream.between(1, 5), stream.below(4) == 0, [epoch]
-        )
+        new = DoubtfulElection(epoch, stream.below(epoch), stream.between(1, 5), stream.below(4) == 0, [epoch])
         before, doubts = doubts, doubts.after(new, [])
         if epoch > MOST_ELECTIONS:
             same(
@@ -361,6 +360,16 @@ def _merge(stream: Stream) -> None:
                 {node for one in doubts.elections for node in one.trusted},
                 set(range(2, epoch + 1)),
             )
+    for two in permutations([(1, 1, False), (0, 3, False), (1, 5, True)], 2):
+        before = Doubts(elections=[DoubtfulElection(epoch, *one) for epoch, one in enumerate(two, 2)])
+        doubts = before
+        for epoch in range(4, MOST_ELECTIONS + 3):
+            doubts = doubts.after(DoubtfulElection(epoch, epoch - 1, 9), [])
+        same(
+            f"the forgotten doubts of {two}",
+            [end for end in ends[:9] if before.passed_over(*end) and not doubts.passed_over(*end)],
+            [],
+        )
     certain = Loss(0, bytes(16), 9, 5)
     losses = NO_DOUBTS.with_losses([Loss(node, bytes(16), 5, 5) for node in range(MOST_ELECTIONS)]).with_losses(
         [certain]

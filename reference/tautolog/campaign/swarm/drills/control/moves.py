@@ -5,6 +5,7 @@
 * If the feature is off, the broker is cordoned or its disk fails, running moves are cancelled, and none begins.
 * Otherwise the other displaced partitions still move, also after a failed write or the deletion of a topic.
 * A broker becomes the preferred leader only if that makes the leaders more even.
+* Each broker that was away has its own claim. It survives a refused request and a slow move of an operator. A new controller waits anew.
 """
 
 from __future__ import annotations
@@ -69,7 +70,7 @@ class MoveDrill:
         }
         self._same("the partitions that have moved", on_broker, movable)
         self._same("the moves that the controller still follows", displaced.moves(cluster.image), [])
-        self._share_leaders()
+        (self._share_leaders if self._during else self._several_away)()
 
     def _share_leaders(self) -> None:
         """Two brokers have each partition, so only their order can change. Of an odd number, the last one stays."""
@@ -86,6 +87,51 @@ class MoveDrill:
         cluster.run(2 * _INTERVAL_MS + 5 * NEXT_MS)
         found = sum(state.replicas[0] == 1 for state in topic.partitions), displaced.notes(cluster.image)
         expect(f"a broker's share of {count} leaders, and the notes,", found, (count // 2, []), Guarantee.PLACEMENT)
+
+    def _several_away(self) -> None:
+        """Broker 3 is drained, and 4 stays away."""
+
+        def expect_rest(when: str, duration_ms: int) -> None:
+            cluster.run(duration_ms)
+            found = sorted(one for state in topic.partitions for one in state.replicas if one != 2)
+            expect(f"the brokers that have got a partition {when}", found, [], Guarantee.PLACEMENT)
+            self._catch_up()
+
+        cluster = PlayedCluster(self._stream, _SETTINGS | {displaced.MAX_MOVES: 9})
+        cluster.callee, self._cluster = self._cluster.callee, cluster
+        for node_id in range(1, 6):
+            cluster.register(node_id)
+        cluster.beat(2)
+        cluster.place("own", [[2, 3]])
+        cluster.controller.create_topics(requests.create_topic("a", 3, replication_factor=1).topics)
+        topic = cluster.image.topics["a"]
+        for name, target in (("own", [2]), ("a", [9]), ("own", [2, 3])):
+            cluster.partitions.reassign({cluster.named(name, 0): target}, resize=True)
+        cluster.beat(1)
+        cluster.beat(5)
+        cluster.run(3 * _INTERVAL_MS)
+        cluster.beat(3)
+        expect_rest("during the move of an operator", 0)
+        cluster.fail_over()
+        expect_rest("before a new controller has seen them serve", 2 * _INTERVAL_MS - NEXT_MS)
+        cluster.run(2 * NEXT_MS)
+        arriving = [
+            one
+            for at in range(3)
+            for one in range(1, 6)
+            if displaced.is_arriving(cluster.image, topic.topic_id, at, one)
+        ]
+        expect("the replicas that are throttled", sorted(arriving), [1, 1, 5], Guarantee.LIMITS)
+        for _ in range(3):
+            self._catch_up()
+            cluster.run(2 * NEXT_MS)
+        found = (
+            [note.away for note in displaced.notes(cluster.image)],
+            {one for state in topic.partitions for one in state.replicas},
+        )
+        expect(
+            "the claims that are left, and the brokers with a partition,", found, ([(4,)], {1, 5}), Guarantee.PLACEMENT
+        )
 
     def _same(self, what: str, found: object, expected: object) -> None:
         when = "during" if self._during else "before"

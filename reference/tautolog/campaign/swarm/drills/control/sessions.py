@@ -34,6 +34,11 @@ def drill_sessions(stream: Stream) -> None:
     _hand_over(cluster, stream)
     _stand_still(cluster, stream)
     _register_twice(cluster)
+    cluster.fail_over()
+    for cluster.refuses in (True, False):
+        cluster.run(_SESSION_MS)
+    unfenced = [one.node_id for one in cluster.image.brokers.values() if not one.fenced]
+    expect("the brokers that a new controller has never heard, and does not fence,", unfenced, [], Guarantee.PROGRESS)
 
 
 def _hand_over(cluster: PlayedCluster, stream: Stream) -> None:

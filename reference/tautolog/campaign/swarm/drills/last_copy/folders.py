@@ -15,6 +15,7 @@ import attrs
 
 from tautolog.campaign.swarm.drills.expecting import expect
 from tautolog.campaign.swarm.drills.parts.connected import Connected
+from tautolog.core.log import aside
 from tautolog.core.metadata import data_version, records
 from tautolog.core.metadata.image import Image
 from tautolog.core.partition.folders import folder_of
@@ -23,6 +24,7 @@ from tautolog.core.runtime.limits import NodeLimits
 from tautolog.core.runtime.node import CONTROLLERS, Answer, Call, Outcome
 from tautolog.protocol.errors import ErrorCode
 from tautolog.protocol.messages import offset_for_leader_epoch as asking
+from tautolog.protocol.messages.report_logs import ReportLogsRequest
 from tautolog.sim.choices import Stream
 from tautolog.sim.disk import SimDisk
 from tautolog.sim.guarantees import Guarantee
@@ -56,6 +58,7 @@ class FolderDrill:
         self._image.apply(
             records.RegisterBrokerRecord(2, bytes(16), 1, [records.Endpoint(CONTROLLERS, "node-2", 1)], features, None)
         )
+        self._image.apply(records.RegisterBrokerRecord(1, bytes(16), 2, [], features, None))
         self._start(self._image)
 
     def run(self) -> None:
@@ -63,7 +66,8 @@ class FolderDrill:
         stream = self._stream
         for name in "abc":
             self._create(name)
-        for _ in range(10):
+        self._return_early(self._topics["a"])
+        for _ in range(8):
             self._rest()
             if is_down := stream.below(4) == 0:
                 self._end()
@@ -75,16 +79,18 @@ class FolderDrill:
         self._rest()
         self._forget()
         self._reload()
+        self._leave_behind()
 
     # the broker
 
-    def _start(self, image: Image) -> None:
+    def _start(self, image: Image, *, kept_data: bool = True) -> None:
         self._runtime = runtime = Connected(self._stream, {})
         runtime.storage, runtime.metadata.image, runtime.timers.limits = self._disk, image, self._limits
         runtime.callee, runtime.answer_ms, self._is_up = self._answer, 20, True
-        unused: Any = SimpleNamespace(send=lambda *_, **__: None)
-        self._replicas = Replicas(runtime, runtime.metadata, runtime.config, unused, unused, node_id=1)
-        self._replicas.watch.kept_data = True
+        self._sent: list[object] = []
+        played: Any = SimpleNamespace(send=lambda _key, _versions, body, *_, **__: self._sent.append(body))
+        self._replicas = Replicas(runtime, runtime.metadata, runtime.config, played, played, node_id=1)
+        self._replicas.watch.kept_data = kept_data
         runtime.metadata.subscribe(self._replicas.changed)
         runtime.metadata.publish()
 
@@ -140,6 +146,18 @@ class FolderDrill:
         self._place(topic, 2)
         if not topic.leader:
             self._place(topic, 1)
+
+    def _return_early(self, topic: _Topic) -> None:
+        """An empty replica returns and gets a record, while the deletion of its folder still waits for a slice."""
+        runtime = self._runtime
+        runtime.run(_REST_MS)
+        runtime.slices.start("other work", (self._limits.slice_cost for _ in range(2)))
+        for node_id in (2, 1):
+            runtime.metadata.apply([records.PartitionChangeRecord(0, topic.topic_id, node_id, [node_id], [node_id])], 0)
+        if (partition := self._replicas.open_now(topic.name, 0)) is not None:
+            partition.append_internal([(None, b"value")], runtime.now)
+            topic.end_offset += 1
+        self._check([])
 
     # checks
 
@@ -212,9 +230,48 @@ class FolderDrill:
         self._disk.truncate(path, size)
         self._replicas.reload(partition)
         expect_log("that has lost records of its leader's epoch", _REST_MS, None)
+        self._sent.clear()
         self._place(topic, 1)
         expect_log("in the next epoch", _REST_MS, (1, 1))
-        self._end()
-        self._start(self._image)
+        logs = [log for body in self._sent if isinstance(body, ReportLogsRequest) for log in body.logs]
+        _same(
+            "the synced end that a new only replica tells",
+            {log.end_offset for log in logs if log.topic_id == topic.topic_id},
+            {1},
+        )
+        for kept_data, note in ((True, (1, 1)), (False, (-1, 0))):
+            self._end()
+            self._start(self._image, kept_data=kept_data)
+            self._runtime.run(_REST_MS)
+            _same("the note of a former leader after a restart", self._replicas.partitions[key].led, note)
+
+    def _leave_behind(self) -> None:
+        """A follower loses one of two uncommitted records, and is moved away out of sync. Another log loses all its files."""
+        for topic in list(self._topics.values()):
+            self._replace(topic)
+        self._rest()
+        moved, emptied, cut = self._topics.values()
+        self._place(moved, 1, 2)
+        partition = self._replicas.partitions["a", 0]
+        for _ in range(2):
+            size = partition.log.size_bytes
+            partition.append_internal([(None, b"value")], self._runtime.now)
+        self._apply(records.PartitionChangeRecord(0, moved.topic_id, 2, [2]))
+        self._disk.truncate(partition.log.segments[-1].log_path, size)
+        self._replicas.reload(partition)
+        _same("whether a follower that has lost records vouches for its log", partition.was_in_sync, expected=False)
+        moved.leader, moved.end_offset = "less", 2
+        self._place(moved, 2, 3)
+        self._check([])
+        self._replicas.close()
+        self._disk.sync_all()
+        self._disk.remove(*aside.files(self._disk, emptied.folder))
+        self._disk.rename(cut.folder, entry := aside.new_folder(self._disk, cut.folder, 1))
+        self._disk.close()
+        self._start(Image())
         self._runtime.run(_REST_MS)
-        _same("the note of a former leader after a restart", self._replicas.partitions[key].led, (1, 1))
+        _same(
+            "the folders that a start without metadata names",
+            sorted(self._replicas.aside.entries),
+            [moved.folder, emptied.folder, entry],
+        )

@@ -15,6 +15,7 @@ from typing import Any, Final
 from tautolog.campaign.swarm.drills.expecting import expect
 from tautolog.campaign.swarm.drills.parts.connected import Connected
 from tautolog.core.configs import effective
+from tautolog.core.log import aside
 from tautolog.core.log.epochs import EpochCache
 from tautolog.core.log.integrity import Watch
 from tautolog.core.log.log import Log
@@ -24,6 +25,7 @@ from tautolog.core.partition.aside_records import AsideRecords
 from tautolog.core.partition.folders import Folders, folder_of
 from tautolog.core.partition.leftovers import AT_ONCE, Leftovers
 from tautolog.core.partition.partition import Partition
+from tautolog.core.runtime.limits import NodeLimits
 from tautolog.core.runtime.node import CONTROLLERS, Answer, Call, Failure, FailureKind, Outcome
 from tautolog.protocol.errors import ErrorCode
 from tautolog.protocol.messages import offset_for_leader_epoch as asking
@@ -68,6 +70,7 @@ class RemovalDrill:
         for _ in range(14):
             self._move_away()
         self._compacted()
+        self._return_while_read()
         if self._has_many:
             self._many()
 
@@ -137,6 +140,22 @@ class RemovalDrill:
             [],
             Guarantee.NO_OPERATOR,
         )
+
+    def _return_while_read(self) -> None:
+        runtime, folder, limits = self._runtime, self._open([1, 1], [2, 3], NO_DOUBTS).log.folder, self._runtime.limits
+        runtime.timers.limits, runtime.answer_ms = NodeLimits(slice_cost=1), 100
+        for slices in range(1, 4):
+            self._leftovers.add(folder)
+            runtime.run(slices)
+            self._leftovers.remove(folder)
+            runtime.run(1000)
+            expect(
+                "the segments of a replica that returns while it is read",
+                len(aside.files(runtime.storage, folder)),
+                1,
+                Guarantee.LAST_COPY,
+            )
+        runtime.timers.limits, runtime.answer_ms = limits, 1
 
     def _many(self) -> None:
         image, log = self._runtime.metadata.image, self._open([1], [2, 3], NO_DOUBTS).log

@@ -10,10 +10,11 @@ from __future__ import annotations
 
 from copy import copy
 from functools import partial
-from typing import Any, Final
+from types import SimpleNamespace
+from typing import Any, Final, cast
 
 from tautolog.campaign.swarm.drills.expecting import expect
-from tautolog.campaign.swarm.drills.parts.connected import Connected
+from tautolog.campaign.swarm.drills.last_copy.lazy import LazilySynced
 from tautolog.core.configs import effective
 from tautolog.core.log.log import Log
 from tautolog.core.metadata import data_version
@@ -23,7 +24,7 @@ from tautolog.core.metadata.records import RegisterBrokerRecord, SupportedFeatur
 from tautolog.core.partition import commit_notes, synced_ends
 from tautolog.core.partition.folders import folder_of
 from tautolog.core.partition.partition import Partition
-from tautolog.core.partition.reports import AT_ONCE, LogReports
+from tautolog.core.partition.reports import AT_ONCE, MOST_EPOCHS, LogReports
 from tautolog.core.runtime.node import Answer, Failure, FailureKind, Outcome
 from tautolog.core.runtime.runtime import Then
 from tautolog.protocol.errors import ErrorCode
@@ -41,10 +42,11 @@ class ReportDrill:
 
     def __init__(self, stream: Stream) -> None:
         self._count = stream.pick([3, AT_ONCE + 1, 3, 3])
-        self._stream, self._runtime = stream, Connected(stream, {synced_ends.INTERVAL: _INTERVAL_MS})
+        self._stream, self._runtime = stream, LazilySynced(stream, {synced_ends.INTERVAL: _INTERVAL_MS})
         self._channel: Any = self
         self._controller_epoch = self._broker_epoch = self._errors = 0
         self._known: dict[int, ReportedLog] = {}
+        self._loses = self._is_old = False
         self._register()
 
     def run(self) -> None:
@@ -57,12 +59,17 @@ class ReportDrill:
 
     def send(self, _key: int, _versions: tuple[int, int], body: ReportLogsRequest, then: Then) -> None:
         """See `ControllerChannel.send`."""
+        if self._loses:
+            self._loses = False
+            return
         self._errors -= 1
         refusals: list[Outcome] = [
             Failure(FailureKind.TIMED_OUT),
             Answer(0, ReportLogsResponse(ErrorCode.KAFKA_STORAGE_ERROR)),
         ]
-        if self._errors >= 0 or body.broker_epoch != self._broker_epoch:
+        if self._is_old:
+            self._runtime.after(2, partial(then, Failure(FailureKind.UNSUPPORTED)))
+        elif self._errors >= 0 or body.broker_epoch != self._broker_epoch:
             self._runtime.after(2, partial(then, self._stream.pick(refusals)))
         else:
             self._known |= {log.partition_index: log for log in body.logs}
@@ -160,6 +167,12 @@ class ReportDrill:
             ends.before_stop(partial(stops.append, 0))
             runtime.run(synced_ends.STOP_MS)
             expect("the calls that allow a stop without the disk or the controller", len(stops), 1, Guarantee.PROGRESS)
+        for runtime.sync_ms in (50, 1):
+            self._write(alone)
+            ends.before_stop(lambda: None)
+            runtime.run(0)
+        runtime.run(100)
+        _same("the synced end after a round has overtaken another", self._known[4].end_offset, alone.log_end_offset)
         partitions.clear()
         runtime.run(_INTERVAL_MS)
 
@@ -182,6 +195,7 @@ class ReportDrill:
                 list(map(later.of, folders)),
                 [(0, one.high_watermark) for one in partitions],
             )
+        _same("whether the notes ask for a sync", runtime.optional_syncs > 0, expected=True)
         self._spoil_notes(notes, partitions)
         for complete in (False, True):
             later.load(folders, complete=complete)
@@ -231,6 +245,10 @@ class ReportDrill:
         )
         alone.log.lost_end.note(3)
         _same("the loss that a start has noted", reported(alone), 3)
+        epoch = alone.leader_epoch + 1
+        alone.update(PartitionImage([1], [2], 2, epoch, epoch), runtime.now, frozenset())
+        reports.placed(alone)
+        _same("the loss of a replica that has had a leader, but has not caught up", reported(alone), 3)
         self._elect(alone, 1)
         reports.placed(alone)
         alone.log.lost_end.set_aside_to = 3
@@ -239,7 +257,28 @@ class ReportDrill:
             reported(alone, Doubts(synced_by=1, synced_end=3)),
             None,
         )
+        self._elect(alone, -1, Doubts(synced_by=1, synced_end=4))
+        alone.remote = cast("Any", SimpleNamespace(end_offset=4))
+        reports.placed(alone)
+        _same("whether an only replica misses records that the object store has", reports.pending, expected=False)
+        self._loses = True
+        reported(shared)
+        reports.reload()
+        runtime.run(300)
+        _same("the reports after an exception has lost a request", list(self._known), [shared.index])
         _same("the reports of two epochs in a row", [reported(shared, duration_ms=1), reported(shared)], [0, 0])
+        for _ in range(min(self._count, MOST_EPOCHS)):
+            self._elect(shared, 1)
+            self._write(shared)
+        self._elect(shared, 1)
+        reported(shared)
+        _same("the last epoch with records", self._known[shared.index].epochs[-1].epoch, shared.leader_epoch - 2)
+        for self._is_old in (True, False):
+            _same(
+                "the report to a controller that may be too old, and the wait for it,",
+                (reported(shared), reports.pending),
+                (None if self._is_old else 0, False),
+            )
         shared.cutting = True
         _same("the report of a log that is being cut", reported(shared), None)
         shared.cutting = False

@@ -11,7 +11,7 @@ from functools import partial
 from typing import Final, NamedTuple
 
 from tautolog.campaign.swarm.drills.expecting import expect
-from tautolog.campaign.swarm.drills.parts.connected import Connected
+from tautolog.campaign.swarm.drills.last_copy.lazy import LazilySynced
 from tautolog.core.configs import effective
 from tautolog.core.log import aside
 from tautolog.core.log.log import Log
@@ -86,7 +86,7 @@ def _batches(words: str) -> bytes:
     return b"".join(found)
 
 
-class SetAsideDrill(Connected):
+class SetAsideDrill(LazilySynced):
     """One drill. It runs on broker 1."""
 
     storage: SimDisk

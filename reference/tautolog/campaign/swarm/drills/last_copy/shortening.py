@@ -14,20 +14,21 @@ from types import SimpleNamespace
 from typing import Any, Final
 
 from tautolog.campaign.swarm.drills.expecting import expect
+from tautolog.campaign.swarm.drills.last_copy.lazy import LazilySynced
 from tautolog.campaign.swarm.drills.parts.connected import Connected
 from tautolog.core.configs import effective
 from tautolog.core.log import aside
 from tautolog.core.log.log import Log
 from tautolog.core.metadata.doubts import NO_DOUBTS, DoubtfulElection, Doubts
 from tautolog.core.metadata.records import RegisterBrokerRecord
-from tautolog.core.partition.cuts import AGAIN_MS
+from tautolog.core.partition.cuts import AGAIN_MS, cut_aside
 from tautolog.core.partition.folders import folder_of
 from tautolog.core.partition.partition import Partition
 from tautolog.core.partition.shortening import Shortening
 from tautolog.core.runtime.ports import Storage
 from tautolog.protocol.records.record import build
 from tautolog.sim.choices import Stream
-from tautolog.sim.disk import SimDisk
+from tautolog.sim.disk import Operation, SimDisk
 from tautolog.sim.guarantees import Guarantee
 
 _END: Final = 5
@@ -45,7 +46,7 @@ _SHARED_TO: Final = {
 
 def drill_shortening(stream: Stream) -> None:
     """Raises `CheckFailed`."""
-    runtime = Connected(stream, {})
+    runtime = LazilySynced(stream, {})
     runtime.metadata.image.apply(RegisterBrokerRecord(1, bytes(16), _BROKER_EPOCH, [], [], None))
     config = effective.log_config(runtime.config, {})
     for index in range(12):
@@ -54,7 +55,7 @@ def drill_shortening(stream: Stream) -> None:
         log.open(runtime.now)
         partition, rolls_at = (
             Partition("events", bytes(16), index, log, node_id=1, report=runtime.report),
-            stream.between(1, 2 * _END),
+            stream.between(1, _END + 1),
         )
         for offset in range(_END):
             if offset == rolls_at:
@@ -63,6 +64,9 @@ def drill_shortening(stream: Stream) -> None:
             partition.append_fetched(
                 build([(None, b"value")], timestamp=1, base_offset=offset, leader_epoch=epoch), runtime.now
             )
+        if index > 9:
+            _interrupt(runtime, stream, partition)
+            continue
         for _ in range(4):
             if log.end_offset == _END:
                 (_diverge if index > 2 else _begin_again)(runtime, stream, partition)
@@ -107,6 +111,33 @@ def _begin_again(runtime: Connected, stream: Stream, partition: Partition) -> No
     expect("the end of that log", log.end_offset, first, Guarantee.LAST_COPY)
 
 
+def _interrupt(runtime: Connected, stream: Stream, partition: Partition) -> None:
+    """The disk fails in the middle of the cut of a log that has a checkpoint at its end, or none."""
+    log, disk, named = partition.log, runtime.storage, list[str]()
+    assert isinstance(disk, SimDisk)
+    log.integrity.watch.set_aside, log.high_watermark, offset = named.append, _END, stream.between(1, _END - 1)
+    offset = stream.pick([offset, log.segments[-1].base_offset])
+    if stream.below(3) == 0:
+        log.prepare_close()
+        disk.sync_all()
+        log.close()
+    operations: list[Operation] = ["truncate", "truncate", "remove", "rename", "replace"]
+    disk.fail(stream.pick(operations), f"{log.folder}/*", after=stream.pick([0, 0, 1]))
+    cut_aside(runtime, partition, offset, aside.Reason("the drill cuts them"), lambda: None)
+    runtime.run(AGAIN_MS + 100)
+    disk.heal()
+    kept = {
+        batch.base_offset for one in aside.entries(disk) if one.folder in named for batch, _ in aside.batches(disk, one)
+    }
+    found = sorted(kept.union(range(log.end_offset))), partition.cutting
+    expect(
+        "the records after an interrupted cut, and whether it goes on,",
+        found,
+        ([*range(_END)], False),
+        Guarantee.LAST_COPY,
+    )
+
+
 def _finish_cut(runtime: Connected, disk: SimDisk, log: Log) -> None:
     """The copy of the rest of a segment must be durable in the step that cuts it. Whole segments are only renamed."""
     whole = [segment.base_offset for segment in log.segments]
@@ -140,6 +171,9 @@ def _diverge(runtime: Connected, stream: Stream, partition: Partition) -> None:
         after_crash=stream.below(2) == 0,
     )
     doubts = NO_DOUBTS if kind == "clean" else Doubts(elections=[election], heard=[_BROKER_EPOCH - stream.below(2)])
+    # The first election gave the follower its records. The last one can add no doubt to the one before it.
+    earlier, later = DoubtfulElection(_EPOCH, _EPOCH - 1, 1), election._replace(seemed_complete=True, after_crash=False)
+    doubts = doubts._replace(elections=[earlier] if kind == "clean" else [earlier, election, later])
     partition.doubts = doubts._replace(unclean=election) if kind == "unclean" else doubts
     disputes, fetches = list[Partition](), list[bool]()
     reports: Any = SimpleNamespace(possible=stream.below(10) > 0, send=disputes.append)
