@@ -53,6 +53,7 @@ from tautolog.campaign.swarm.drills.remote.reads import RemoteReadDrill
 from tautolog.campaign.swarm.drills.remote.restarts import RestartDrill
 from tautolog.campaign.swarm.drills.remote.retention import RetentionDrill
 from tautolog.campaign.swarm.drills.remote.uploads import UploadDrill
+from tautolog.campaign.swarm.drills.remote.waits import RemoteWaitDrill
 from tautolog.campaign.swarm.drills.requests.dead_letters import DeadLetterDrill
 from tautolog.campaign.swarm.drills.requests.reads import ReadDrill
 from tautolog.campaign.swarm.drills.requests.transactions import TransactionDrill
@@ -108,8 +109,8 @@ FEATURE_DRILLS: Final[Mapping[str, FeatureDrill]] = {
     "quotas": FeatureDrill(lambda stream: QuotaDrill(stream).run(), 4),
     "rates": FeatureDrill(drill_rates, 4),
     "connection limits": FeatureDrill(drill_connection_limits, 4),
-    "slots": FeatureDrill(lambda stream: SlotDrill(stream).run(), 4),
-    "cache": FeatureDrill(lambda stream: CacheDrill(stream).run(), 3),
+    "slots": FeatureDrill(lambda stream: SlotDrill(stream).run(), 3),
+    "cache": FeatureDrill(lambda stream: CacheDrill(stream).run(), 2),
     "backlogs": FeatureDrill(lambda stream: BacklogDrill(stream).run(), 2),
     "outages": FeatureDrill(drill_outages, 2),
     "pipelines": FeatureDrill(drill_pipelines, 2),
@@ -184,6 +185,7 @@ FEATURE_DRILLS: Final[Mapping[str, FeatureDrill]] = {
     "log sequences": FeatureDrill(lambda stream: LogSequences(stream).run(4), 3),
     "repeated decisions": FeatureDrill(lambda stream: RepeatedDecisions(stream).run(), every=3),
     "deposed leader": FeatureDrill(lambda stream: DeposedLeader(stream).run(), every=6),
+    "remote waits": FeatureDrill(lambda stream: RemoteWaitDrill(stream).drill(), every=3),
 }
 
 

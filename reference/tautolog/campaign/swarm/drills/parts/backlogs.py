@@ -60,7 +60,23 @@ class BacklogDrill:
         for key in _KEYS:
             self._part.note(key, None)
         _same("the problems without a tiered partition", self._runtime.problems.now(), [])
+        self._report_late()
         self._throttle()
+
+    def _report_late(self) -> None:
+        """A small backlog is reported only when it is old, and throttles only on a short disk. Only own partitions are named."""
+        part, key, self._space, self._stopped = self._part, _KEYS[0], (0, 0), []
+        part.note(key, Unsent(4000, 2000, 1000))
+        for duration_ms, kinds in ((backpressure.LATE_MS - 1, []), (1, ["remote-backlog"])):
+            self._runtime.run(duration_ms)
+            _same("the problems of a small backlog", [one.kind for one in self._runtime.problems.now()], kinds)
+        part.uploaded(key[0], 1)
+        self._space = 1 << 20, 0
+        _same("the wait on a short disk", part.count(key, 100), backpressure.LONGEST_WAIT_MS)
+        part.may_copy(_KEYS[1])
+        part.note(_KEYS[1], None)
+        _same("the reported partitions", [list(one.partitions) for one in self._runtime.problems.now()], [[key]])
+        part.note(key, None)
 
     def _room(self) -> float:
         needed = min(self._size // 8, sum(one.local for one in self._unsent.values()) // 4)
@@ -115,6 +131,7 @@ class BacklogDrill:
         part.note(key, Unsent(1 << 20, 1 << 20, _LIMIT + 1))
         if self._stream.below(2):
             self._stopped = [key[0]]
+            part.uploaded(key[0], 1 << 20)
             part.failed(key[0])
             runtime.run(60_000)
         self._stopped, size, written, next_ms = [], self._stream.pick([500, 2000]), 0, 0
@@ -138,10 +155,10 @@ def drill_outages(stream: Stream) -> None:
         key = f"cluster/{topic}/{'0' * 32}/0/object"
         return Put(key, b"") if of_kind is Put else Get(key)
 
-    def run(duration_ms: int) -> None:
+    def run(duration_ms: int, failure: StoreFailure | None = None) -> None:
         runtime.run(duration_ms)
         for call in [one for one in runtime.outbox if isinstance(one, StoreCall)]:
-            runtime.store_answered(runtime.now, call.number, [])
+            runtime.store_answered(runtime.now, call.number, failure or [])
         runtime.outbox.clear()
 
     failing_ppm = stream.pick([500_000, 900_000])
@@ -156,6 +173,15 @@ def drill_outages(stream: Stream) -> None:
         expect("the partitions whose store is down", named, [[("sick", 0)]] * is_down, Guarantee.DESCRIPTIONS)
         stopped = [one for one in ("sick", "well") if part.stops_uploads_of(one)]
         _same("the topics whose uploads have stopped", stopped, ["sick"] * (is_down and kind is Put))
+    for _ in range(2):  # the whole store is silent, and returns although nobody repeats the request
+        ended = part.begin(request(Get, "other"))
+        for _ in range((outages.SILENCE_MS + outages.DOWN_AFTER_MS) // outages.PROBE_MS + 3):
+            run(outages.PROBE_MS, StoreFailure("no answer"))
+        ended(StoreFailure("no answer"))
+        states = [part.stops_uploads_of("well")]
+        run(outages.PROBE_MS)
+        _same("whether a silent store is down, and after its return", [*states, bool(part.reason)], [True, False])
+    part.begin(request(kind, "sick"))(StoreFailure("refused"))
     for _ in range(outages.FORGET_MS // outages.PROBE_MS + 2):
         run(outages.PROBE_MS)
     expect("the problems, long after the last request,", runtime.problems.now(), [], Guarantee.DESCRIPTIONS)

@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 from collections.abc import Callable
+from contextlib import suppress
 from functools import partial
 from typing import Final
 
@@ -67,6 +68,8 @@ class SlotDrill:
         expect("how often each task has ended", {job.ended for job in self._jobs}, {1}, Guarantee.PROGRESS)
         expect("the weight of the failing tasks, when all have ended,", self._slots.failing, 0, Guarantee.PROGRESS)
         self._take_turns()
+        self._pass_stuck_tasks()
+        self._recover()
 
     def _take_turns(self) -> None:
         """Also shows that no slot is lost."""
@@ -77,6 +80,39 @@ class SlotDrill:
         expect("the number of tasks that begin at once", len(self._topics), self._most, Guarantee.LIMITS)
         self._runtime.run(2000)
         expect("the order of the topics", "".join(self._topics[self._most :]), "ababaa", Guarantee.PROGRESS)
+
+    def _pass_stuck_tasks(self) -> None:
+        """One more task of a silent topic begins after `STUCK_MS`, and the next one only after twice that time."""
+        self._trouble, self._was_silent, self._topics = "silent", True, []
+        for _ in range(self._most + 2):
+            self._begin("sick")
+        for duration_ms, more in ((slots.STUCK_MS - 100, 0), (1200, 1), (slots.STUCK_MS + 2000, 1)):
+            self._runtime.run(duration_ms)
+            expect("the number of stuck tasks", len(self._topics), self._most + more, Guarantee.PROGRESS)
+
+    def _recover(self) -> None:
+        """A success makes the next pause short again, a needless wake-up shortens none, and a task with a bug still ends."""
+        runtime, times = Alone(self._stream, {}), list[int]()
+
+        def work() -> Work:
+            for _ in range(2):
+                yield from task.backing_off()
+                times.append(runtime.now_ms - began_ms)
+                task.succeeded()
+            raise ArithmeticError
+
+        task, began_ms = tasks.Task(runtime, "a task", lambda: True, lambda: times.append(-1)), runtime.now_ms
+        task.start(work())
+        runtime.after(10, task.wake)
+        with suppress(ArithmeticError):
+            runtime.run(1000)
+        runtime.run(_TIMEOUT_MS)
+        expect(
+            "the times of a task's tries, and its end",
+            times,
+            [tasks.FIRST_BACKOFF_MS, 2 * tasks.FIRST_BACKOFF_MS, -1],
+            Guarantee.PROGRESS,
+        )
 
     def _begin(self, topic: str) -> _Job:
         job = _Job(slots.Slot(self._slots, topic), self._stream.between(1, 3))

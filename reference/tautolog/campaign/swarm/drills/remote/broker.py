@@ -37,8 +37,10 @@ from tautolog.core.runtime.node import Failure, FailureKind
 from tautolog.core.runtime.ports import Instant
 from tautolog.core.runtime.store_calls import Delete, Put, StoreOutcome, StoreRequest
 from tautolog.invariants.log.tiering import objects_of
+from tautolog.invariants.logs import Entry
 from tautolog.protocol.messages.alter_remote_log import AlterRemoteLogRequest
-from tautolog.protocol.records.batch import batches
+from tautolog.protocol.records.batch import assign, batches, parse
+from tautolog.protocol.records.record import build
 from tautolog.protocol.topic_partition import TopicPartition
 from tautolog.sim.choices import Stream
 from tautolog.sim.guarantees import Guarantee
@@ -148,6 +150,14 @@ class TieredBroker(StoreNode):
             epoch, offset = self.partition.leader_epoch, self.history.end
             entry = self.history.write(self.stream, producer_id, offset=offset, epoch=epoch, now_ms=self.now.wall_ms)
             self.partition.append_fetched(entry.data, self.now)
+
+    def append_at(self, timestamp: int) -> None:
+        """Append one record with any timestamp."""
+        data = build([(None, b"")], timestamp=timestamp)
+        assign(data, parse(data), self.history.end, self.partition.leader_epoch)
+        self.history.add(Entry(parse(data), data, "", 0))
+        self.history.end += 1
+        self.partition.append_fetched(data, self.now)
 
     def fill(self, segments: int = 1, most_batches: int = 5, producers: Sequence[int] = (-1, 0, 1, 1, 2)) -> None:
         """Append whole segments. They are not committed yet, and may leave transactions open."""

@@ -190,6 +190,11 @@ class ClaimDrill(StoreNode):
             self.run(duration_ms)
             self._expect("in a copy", claims.READ_ONLY, may=False)
         self.claims.adopt(validate_only=False)
+        self.strike(Swap, "", Fate.ANSWER_LOST)  # so only the broker learns of the claim, as on each other node
+        self._renew()
+        self.release()
+        if Origin(self, self.place).is_copy:
+            fail("a directory counts as a copy after the adoption", Guarantee.PROGRESS)
 
     def _elect(self) -> None:
         """A new controller of a running cluster does not wait, and a needless adoption changes nothing."""
@@ -225,9 +230,19 @@ class ClaimDrill(StoreNode):
 
     def _put_late(self) -> None:
         """Without a condition, an old put can overwrite its successor."""
-        old = self._content()
+        old, caught_up, offset = self._content(), list[None](), self.next_offset
+        task = Task(self, "a comparison", lambda: True, partial(caught_up.append, None))
+        task.start(self.view.catching_up(task))
+        self.run(5 * _INTERVAL_MS, lambda: caught_up)
+        if not caught_up or self.next_offset < offset + 2:
+            fail("a broker does not wait for two claims to know that its metadata is new", Guarantee.RESTORED)
         self._renew()
         self.objects.data[self.claim_key] = old
+        if self.stream.below(2):  # at a start, it is more likely an old copy of the store
+            self.start()
+            self.run(_INTERVAL_MS)
+            self._expect("with an old store", claims.READ_ONLY, may=False)
+            self.claims.adopt(validate_only=False)
 
     def _cover(self) -> None:
         """A change is covered soon, but not before the store has a later claim."""

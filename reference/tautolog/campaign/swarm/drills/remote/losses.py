@@ -13,6 +13,7 @@ from tautolog.campaign.swarm.drills.remote.node import Fate
 from tautolog.core.metadata import records
 from tautolog.core.remote import claims, damage, keys
 from tautolog.core.remote.cache import NotLoaded, Unreadable
+from tautolog.core.remote.evidence import VALID_MS
 from tautolog.core.remote.removals import LONGEST_PAUSE
 from tautolog.core.remote.segments import RemoteSegment
 from tautolog.core.remote.tasks import LONGEST_BACKOFF_MS
@@ -44,6 +45,7 @@ class LossDrill(TieredBroker):
             self._spoil_log,
             self._lose_state,
             self._leave_damage,
+            self._lose_after_list,
         ]
         self._script = stream.pick(scripts)
         super().__init__(stream)
@@ -93,6 +95,19 @@ class LossDrill(TieredBroker):
         self._reported("misses objects")
         self._bring_back(lost, segment)
 
+    def _lose_after_list(self) -> None:
+        """An old list justifies no deletion."""
+        self.run(1500)
+        self.strike(Get, self.claim_key, Fate.HELD)
+        self.tiering.tell_disk(full=True)
+        self.run(VALID_MS + 1000)
+        segment = self.remote.segments[-2]
+        lost = {key: self.objects.data.pop(key) for key in objects_of(self.folder, segment)}
+        self.release()
+        self._reported("keeps local segments")
+        self.tiering.tell_disk(full=False)
+        self._bring_back(lost, segment)
+
     def _lose_mark(self) -> None:
         segment = self.stream.pick(self.remote.segments[-2:])
         del self.objects.data[keys.published_key(self.folder, segment)]
@@ -123,6 +138,9 @@ class LossDrill(TieredBroker):
             self.release()
             data |= {} if lasts else {key: content}
             self.run(damage.AGAIN_MS[0])
+            with suppress(NotLoaded):  # another range of the same object proves nothing
+                self.reads.producers(self.partition, segment)
+            self.run(10)
             found.append(self._says(key))
             expect("the reports after a failed and a second read", found, [False, lasts], Guarantee.DESCRIPTIONS)
         self._bring_back({key: content}, segment)

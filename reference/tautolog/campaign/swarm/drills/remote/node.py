@@ -63,8 +63,7 @@ class StoreNode(Runtime, ABC):
         self.stream, self.disk, self.objects = stream, MemoryDisk(), Objects()
         super().__init__(self.disk, stream)
         self.now = Instant(stream.pick([0, 1_000_000]), EPOCH_WALL_MS)
-        given = {URL: "s3://drill", INTERVAL: ROUND_MS, "log.retention.check.interval.ms": ROUND_MS, **settings}
-        self.config = BrokerConfig({name: str(value) for name, value in given.items()})
+        self.set_broker_configs(settings)
         self.metadata, self.image, self.next_offset = Metadata(), Image(), 0
         self.runtime, self.quorum = self, SimpleNamespace(node_id=1)
         self.place = DirectoryPlace(1, "host:/data")
@@ -73,6 +72,11 @@ class StoreNode(Runtime, ABC):
         self.held: list[Action] = []
         self.steps = 0
         self._uncommitted: list[MetadataRecord] = []
+
+    def set_broker_configs(self, settings: Mapping[str, object]) -> None:
+        """They count from the next start."""
+        given = {URL: "s3://drill", INTERVAL: ROUND_MS, "log.retention.check.interval.ms": ROUND_MS, **settings}
+        self.config = BrokerConfig({name: str(value) for name, value in given.items()})
 
     @abstractmethod
     def build(self) -> None:

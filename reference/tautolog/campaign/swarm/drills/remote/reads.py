@@ -13,7 +13,7 @@ from tautolog.campaign.swarm.drills.remote.node import CLUSTER_ID, Fate
 from tautolog.campaign.swarm.drills.storage.history import newest_ms
 from tautolog.common.steps import finish
 from tautolog.core.partition.partition import Partition
-from tautolog.core.remote import searching
+from tautolog.core.remote import cache, searching
 from tautolog.core.remote.cache import NotLoaded, Unreadable
 from tautolog.core.remote.reading import CHUNKS_AHEAD, Read, RemoteReads
 from tautolog.core.remote.searching import Result, Search, Searches, candidates
@@ -23,6 +23,7 @@ from tautolog.core.runtime.store_calls import Get
 from tautolog.invariants.log.tiering import objects_of
 from tautolog.protocol.errors import ErrorCode
 from tautolog.sim.guarantees import CheckFailed, Guarantee
+from tautolog.sim.scheduler import EPOCH_WALL_MS
 
 
 class RemoteReadDrill(TieredBroker):
@@ -36,15 +37,23 @@ class RemoteReadDrill(TieredBroker):
             self.append(-1, stream.pick([1, 2]))
             for _ in range(stream.below(3)):
                 self.elect()
-            self.fill(1, 7)
+            if stream.below(2):  # of equal largest timestamps, the first counts
+                self.append_at(EPOCH_WALL_MS + 400)
+            self.fill(1, 5)
             self.set_wall(self.now.wall_ms - stream.pick([0, 0, 60]))
-        self.append(-1)
+        self.append_at(max(map(newest_ms, self.history.entries)) + stream.pick([-1, 0, 0, 0, 1]))
         self.rest()
-        self._searches = Searches(self, self.reads)
+        reads, self._searches = self.reads, Searches(self, self.reads)
         self._read_ahead()
         self._take_turns()
         self._check_all()
         self._search_without_store()
+        self.set_broker_configs({cache.SIZE: 1})  # each range must make room for the next one
+        self.reads = RemoteReads(self, self.metadata, self.config, self.store, CLUSTER_ID)
+        offset = self.remote.start_offset
+        while offset < self.remote.end_offset:
+            offset = self._read(offset, 1 << 20, self.history.end).end_offset
+        self.reads = reads
         self._check_all()
 
     def _check_all(self) -> None:

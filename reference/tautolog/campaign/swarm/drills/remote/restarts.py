@@ -7,13 +7,15 @@ each open transaction as its coordinator has. It sets aside what the store lacks
 from __future__ import annotations
 
 from collections.abc import Iterator
+from copy import copy
 
-from tautolog.campaign.swarm.drills.expecting import expect
+from tautolog.campaign.swarm.drills.expecting import expect, fail
 from tautolog.campaign.swarm.drills.remote.broker import TOPIC, TieredBroker
 from tautolog.campaign.swarm.drills.remote.contents import check_producers
 from tautolog.campaign.swarm.drills.storage.history import IDEMPOTENT
 from tautolog.core.log import aside
-from tautolog.core.remote import keys
+from tautolog.core.log.log import Log
+from tautolog.core.remote import keys, policy
 from tautolog.core.runtime.store_calls import Get, ListObjects
 from tautolog.invariants.logs import Entry
 from tautolog.protocol.records.batch import assign, parse
@@ -37,6 +39,9 @@ class RestartDrill(TieredBroker):
             for _ in range(3):
                 self._return()
             self._install(self.history.entries)
+            local = [len(one.data) for one in self.history.between(self.remote.end_offset, self.history.end)]
+            if not sum(local[2:]) <= policy.only_local_bytes(self.log, self.remote) <= sum(local):
+                fail("retention.bytes miscounts a segment that is partly remote", Guarantee.RETENTION)
             self.elect()
         self._lose_index()
 
@@ -54,24 +59,28 @@ class RestartDrill(TieredBroker):
             self.partition.append_fetched(entry.data, self.now)
 
     def _install(self, entries: list[Entry]) -> None:
-        """Be a follower whose only segment has these batches."""
+        """Be a follower with these batches, and with other borders of its segments."""
         self.elect(2)
         self.close()
         self.run(10)
         self.disk.files.clear()
         self.log_config = self.log_config._replace(segment_bytes=1 << 20)
         self.metadata.repeat(self.topic_id, 0)
-        if entries:
-            self.partition.append_fetched(b"".join(one.data for one in entries), self.now)
+        for entry in entries:
+            if entry.base == self.remote.end_offset and not self.history.has(entry):
+                self.log.roll(self.now)  # this file has the name of the first one after a restart
+            self.partition.append_fetched(entry.data, self.now)
         self.disk.sync_all()
 
     def _diverged(self) -> list[Entry]:
         """The first leader has gone on alone, to below or above the remote end."""
         other = self.history.until(self.remote.segments[0].end_offset)
-        count = self.stream.pick([1, self.remote.end_offset - other.end, self.remote.end_offset])
-        data = build([(None, b"")] * count, timestamp=self.now.wall_ms)
-        assign(data, parse(data), other.end, 0)
-        return [*other.entries, Entry(parse(data), data, "", 0)]
+        missing = self.remote.end_offset - other.end
+        for count in self.stream.pick([[1], [missing], [missing, 1], [missing, 1], [missing + 1]]):
+            data = build([(None, b"")] * count, timestamp=self.now.wall_ms)
+            assign(data, parse(data), other.entries[-1].end, 0)
+            other.add(Entry(parse(data), data, "", 0))
+        return other.entries
 
     def _return(self) -> None:
         stream, history, remote, data = self.stream, self.history, self.remote, self.objects.data
@@ -80,8 +89,8 @@ class RestartDrill(TieredBroker):
         self._install(self._diverged() if diverges else history.between(0, own_end))
         own_end, leader_start = self.log.end_offset, -1
         restarts = diverges or own_end < end
-        if diverges:
-            self._keep_other_records()
+        if diverges or (0 < own_end < end and stream.below(3) == 0):
+            self._keep_records(own_end if diverges else 0)
         if not restarts:
             end = own_end
         elif not leads and own_end < end:
@@ -99,13 +108,13 @@ class RestartDrill(TieredBroker):
         expect("the offsets that are set aside", cuts, [(0, own_end)] * is_last_copy, Guarantee.LAST_COPY)
         self._check_log(end, leads=leads)
 
-    def _keep_other_records(self) -> None:
-        """They have no copy in the store, whatever their offsets are."""
-        self.partition.high_watermark = self.log.end_offset
+    def _keep_records(self, high_watermark: int) -> None:
+        """Records of another history have no copy in the store, and those above the high watermark may be such ones."""
+        self.partition.high_watermark = high_watermark
         self.log.roll(self.now)
         self.configure(local_retention_bytes=0)
-        self.run(1200)
-        expect("the start of a log with another history", self.log.start_offset, 0, Guarantee.LAST_COPY)
+        self.run(1500)
+        expect("the start of a log that may have another history", self.log.start_offset, 0, Guarantee.LAST_COPY)
         self.configure(local_retention_bytes=-1)
 
     def _continue(self, leader_start: int, start: int, *, leads: bool, may_crash: bool) -> None:
@@ -115,8 +124,9 @@ class RestartDrill(TieredBroker):
             if (self.log.start_offset, self.partition.leads, self.partition.cutting) != (start, leads, False):
                 yield f"the replica does not continue at offset {start}, but begins at {self.log.start_offset}"
 
-        trouble = self.stream.below(4)
+        trouble = self.stream.below(6)
         if leads:
+            self.partition.leader = self.stream.pick([1, 2])  # a snapshot may skip the epoch of the other leader
             self.elect()
         else:
             self.restarts.begin(self.partition, leader_start)
@@ -129,10 +139,26 @@ class RestartDrill(TieredBroker):
             self.run(self.stream.below(8))
             self.disk.power_cut(self.stream)
             self.start()
+        elif start and may_crash:
+            self._try_power_cuts(start)
         self.run(100)
         self.release()
         self.wait(unfinished, 5000)
         self.disk.fails_in = 0
+
+    def _try_power_cuts(self, start: int) -> None:
+        """Before each sync, a copy of the disk has a part of the old log, or the new one with its producers."""
+        self.run(50, lambda: self.partition.cutting)
+        for _ in range(6):
+            for _ in range(3 * self.partition.cutting):
+                disk = copy(self.disk)
+                disk.power_cut(self.stream)
+                log = Log(disk, self.log.folder, self.log_config, lambda *_: None, lambda _: None)
+                log.open(self.now)
+                if log.start_offset:
+                    expect("the end of a new log after a power cut", log.end_offset, start, Guarantee.REPLICAS_AGREE)
+                    check_producers(self.history.between(0, start), log.producers, "a new log after a power cut")
+            self.run(2)
 
     def _check_log(self, end: int, *, leads: bool) -> None:
         history = self.history

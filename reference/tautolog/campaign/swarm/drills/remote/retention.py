@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+from functools import partial
 from typing import Any, Final
 
 from tautolog.campaign.swarm.drills.expecting import expect
@@ -11,11 +12,10 @@ from tautolog.campaign.swarm.drills.storage.history import IDEMPOTENT, newest_ms
 from tautolog.core.remote import policy
 from tautolog.core.remote.backpressure import STILL_MS
 from tautolog.core.runtime.store_calls import Put
-from tautolog.invariants.logs import Entry
-from tautolog.protocol.records.batch import assign, parse
-from tautolog.protocol.records.record import build
+from tautolog.core.runtime.timers import Action
 from tautolog.sim.choices import Stream
 from tautolog.sim.guarantees import Guarantee
+from tautolog.sim.scheduler import EPOCH_WALL_MS
 
 _PLAIN: Final = (-1, IDEMPOTENT)
 _SETTLED_MS: Final = 2500
@@ -26,9 +26,16 @@ class RetentionDrill(TieredBroker):
     """One drill. Each script begins and ends without limits, and with an empty active segment."""
 
     def __init__(self, stream: Stream) -> None:
-        scripts = [self._total_size, self._total_age, self._local_size, self._local_age, self._doubt_clock]
-        scripts += [self._lag, self._idle, self._fill_disk, self._odd_times, self._backlog, self._without_uploads]
-        self._scripts = scripts[stream.below(3) :: 3]
+        scripts: list[Action] = [
+            self._total_size,
+            self._total_age,
+            self._local_size,
+            self._local_age,
+            self._doubt_clock,
+        ]
+        scripts += [self._lag, self._idle, self._fill_disk, self._backlog, self._without_uploads]
+        scripts += [partial(self._odd_times, -1), partial(self._odd_times, 2 * EPOCH_WALL_MS), self._clock_goes_back]
+        self._scripts = scripts[stream.below(4) :: 4]
         super().__init__(stream)
 
     def configure(self, **configs: Any) -> None:
@@ -62,7 +69,7 @@ class RetentionDrill(TieredBroker):
     def _age_ms(self, start: int, end: int) -> int:
         return self.now.wall_ms - max(map(newest_ms, self.history.between(start, end)))
 
-    def _expect_start(self, offset: int, **configs: int) -> None:
+    def _expect_start(self, offset: int, **configs: object) -> None:
         self.allowed_start = offset
         self.configure(**configs)
         self.run(600)
@@ -79,7 +86,8 @@ class RetentionDrill(TieredBroker):
         self.rest()
         self.append(-1)
         self.stabilize()
-        self._expect_start(base, retention_bytes=self._size(end) + 1)
+        self._expect_start(self.remote.start_offset, retention_bytes=0, cleanup_policy=())
+        self._expect_start(base, retention_bytes=self._size(end) + 1, cleanup_policy=("delete",))
         self._expect_start(end, retention_bytes=self._size(end))
         self.log.roll(self.now)
 
@@ -125,18 +133,16 @@ class RetentionDrill(TieredBroker):
         self.configure(producer_id_expiration_ms=before)
         self.clock.held = False
 
-    def _odd_times(self) -> None:
+    def _odd_times(self, timestamp: int) -> None:
         """A segment without timestamps is as old as its last append. One from the future does not stay on the disk."""
-        base, timestamp = self.history.end, self.stream.pick([-1, self.now.wall_ms + 10**9])
+        base = self.history.end
         self.set_wall(self.now.wall_ms + 1000)
-        data = build([(None, b"")], timestamp=timestamp)
-        assign(data, parse(data), base, self.partition.leader_epoch)
-        self.history.add(Entry(parse(data), data, "", 0))
-        self.history.end += 1
-        self.partition.append_fetched(data, self.now)
+        self.configure(remote_copy_lag_ms=500)
+        self.append_at(timestamp)
         self.log.roll(self.now)
-        self.rest()
         self.set_wall(self.now.wall_ms + 500)
+        self.rest()
+        self.configure(remote_copy_lag_ms=0)
         self._expect_local(base, local_retention_ms=500)
         self._expect_local(base + 1, local_retention_ms=499)
         self._expect_start(base, retention_ms=500)
@@ -178,12 +184,34 @@ class RetentionDrill(TieredBroker):
         expect("the active segment at its age and after it", found, [base, self.history.end], Guarantee.RETENTION)
         self.configure(segment_ms=before)
 
+    def _clock_goes_back(self) -> None:
+        """A segment that began while the clock was far ahead still ends. Its age ends only one segment in each round."""
+        right_ms = self.now.wall_ms
+        self.set_wall(right_ms + 10**7)
+        self.append_at(right_ms)
+        self.log.roll(self.now)
+        self.rest()
+        self.set_wall(right_ms)
+        self.skip()
+        end = self.history.end + 1
+        for _ in range(2):
+            self.append_at(right_ms)
+            self.set_wall(self.now.wall_ms + 1000)
+            self.configure(local_retention_ms=500)
+            self.run(20)
+            expect("the active segment after its age", self.log.segments[-1].base_offset, end, Guarantee.RETENTION)
+        self.log.roll(self.now)
+
     def _fill_disk(self) -> None:
         """Even the active segment leaves a full disk, but only while it is full."""
         self.append(-1)
         self.stabilize()
         self.run(1100)
         self.tiering.tell_disk(full=True)
+        self.partition.cutting, segments = True, list(self.log.segments)
+        self.run(100)
+        expect("whether a log changes during its truncation", self.log.segments != segments, 0, Guarantee.LAST_COPY)
+        self.partition.cutting = False
         self._expect_local(end := self.history.end)
         self.tiering.tell_disk(full=False)
         self._write(1)

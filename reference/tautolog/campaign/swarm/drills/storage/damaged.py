@@ -26,6 +26,7 @@ from tautolog.core.runtime.timers import Action
 from tautolog.invariants.logs import Entry
 from tautolog.protocol.records.batch import HEADER_SIZE, assign, parse
 from tautolog.protocol.records.record import build
+from tautolog.protocol.records.timestamps import mend
 from tautolog.sim.choices import Stream
 from tautolog.sim.guarantees import Guarantee
 
@@ -38,7 +39,14 @@ class DamagedLogDrill:
 
     def __init__(self, stream: Stream) -> None:
         scripts = [self._spoil, self._lose_segment, self._spoil, self._spoil_tail, self._lose_end, self._spoil_twice]
-        scripts += [self._cut_damage, self._spoil_last, self._spoil_index, self._shorten, self._go_back]
+        scripts += [
+            self._cut_damage,
+            self._spoil_last,
+            self._spoil_index,
+            self._shorten,
+            self._go_back,
+            self._spoil_nested,
+        ]
         self._script = stream.pick(scripts)
         self._stream, self._disk = stream, MemoryDisk()
         self._unsynced: list[Action] = []
@@ -74,6 +82,7 @@ class DamagedLogDrill:
         while len(log.segments) < segments or log.segments[-1].size < 250:
             epoch = max(log.epochs.latest, 0) + (stream.below(6) == 0)
             entry = history.write(stream, stream.pick([-1, 0, 1]), offset=history.end, epoch=epoch, now_ms=_NOW.wall_ms)
+            mend(entry.data, entry.batch)
             log.append(entry.data, [entry.batch], _NOW)
             self._places[entry] = log.segments[-1].log_path, log.segments[-1].size - len(entry.data)
         self._disk.sync_all()
@@ -104,6 +113,20 @@ class DamagedLogDrill:
         for path, position in map(self._places.__getitem__, damaged):
             self._disk.rot(path, position + HEADER_SIZE)
         self._check(damaged)
+
+    def _spoil_nested(self) -> None:
+        """One wrong read is no damage, and a batch inside a value does not end a damaged range."""
+        self._open()
+        log, history, self._disk.misreads = self._log, self._history, True
+        expect("the unreadable batches after one wrong read", self._unreadable(log.end_offset), [], Guarantee.READS)
+        data = bytearray()
+        for _ in range(2):
+            data = build([(None, bytes(data))], timestamp=_NOW.wall_ms)
+            assign(data, parse(data), history.end, log.epochs.latest)
+        history.add(entry := Entry(parse(data), data, "", 0))
+        log.append(data, [entry.batch], _NOW)
+        self._disk.rot(log.segments[-1].log_path, log.segments[-1].size - len(data) + 18)
+        self._survey([entry])
 
     def _shorten(self) -> None:
         """A complete segment loses its end, perhaps at the border of a batch."""
@@ -255,6 +278,12 @@ class DamagedLogDrill:
             self._open()
             found = self._log.end_offset, self._log.lost_end.offset > end, len(aside.entries(self._disk))
             expect("the end, whether more is lost, and the cuts", found, (end, is_lost, cuts), Guarantee.NO_SILENT_LOSS)
+            expect(
+                "whether it knows of acknowledged records aside",
+                self._log.lost_end.set_aside_to > end,
+                cuts,
+                Guarantee.LAST_COPY,
+            )
 
     def _lose_end(self) -> None:
         segments = self._log.segments[self._stream.below(4) :]

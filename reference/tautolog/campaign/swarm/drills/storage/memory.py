@@ -20,6 +20,8 @@ class MemoryDisk:
         """The write with this number, counted from 1, is refused."""
         self.bad_sectors: set[tuple[str, int]] = set()
         """These bytes cannot be read until they are written again."""
+        self.misreads = False
+        """Whether the next read returns zeros, although the file is intact."""
         self._syncs = 0
         self._durable: tuple[int, dict[str, bytes]] = 0, {}
 
@@ -46,7 +48,8 @@ class MemoryDisk:
         """See `Storage.read`."""
         if path not in self.files or (self.bad_sectors and self._bad(path, position, length)):
             raise StorageError(f"{path} cannot be read")
-        return self.files[path][position : position + length]
+        data, is_wrong, self.misreads = self.files[path][position : position + length], self.misreads, False
+        return bytes(len(data)) if is_wrong else data
 
     def _bad(self, path: str, position: int, length: int) -> set[tuple[str, int]]:
         return {one for one in self.bad_sectors if one[0] == path and 0 <= one[1] - position < length}

@@ -30,6 +30,7 @@ class RepairingNode(Alone):
         self.storage = self.disk = MemoryDisk()
         self.source: Log | None = None
         self.spoils_answers = False
+        self.delay_ms = 1
         self.discarded: list[str] = []
         self.partitions: dict[TopicPartition, Any] = {}
         brokers = {node_id: SimpleNamespace(endpoint={CONTROLLERS: ("other", node_id)}.get) for node_id in (2, 3)}
@@ -67,4 +68,4 @@ class RepairingNode(Alone):
         part = answer.responses[0].partitions[0]
         if self.spoils_answers and part.records:
             part.records = bytes(byte ^ (at == 20) for at, byte in enumerate(part.records))
-        self.after(1, lambda: then(Answer(17, answer)))
+        self.after(self.delay_ms, lambda: then(Answer(17, answer)))

@@ -8,6 +8,7 @@
 from __future__ import annotations
 
 from collections.abc import Callable
+from functools import partial
 from typing import Final
 
 from tautolog.campaign.swarm.drills.expecting import expect, fail
@@ -37,7 +38,9 @@ class ReplicaDrill(RepairingNode):
             ["", "silent", "", "behind", "", "other history", "", "wrong bytes", "lost", "", "deleted"]
         )
         super().__init__(stream, {})
-        self._compacts = self._trouble != "lost" and stream.below(4) > 0
+        self._compacts = self._trouble != "lost" and stream.below(2 if self._trouble == "silent" else 4) > 0
+        self._is_large = self._trouble == "lost" and stream.below(2) == 0
+        """Whether the log has one segment, which is written again in several pieces."""
         self._history = History(0, 0)
         self._own, self._other = self._open("own", self.watch), self._open("other", Watch())
         self._wrong = self._open("wrong", Watch())
@@ -45,7 +48,7 @@ class ReplicaDrill(RepairingNode):
     def _open(self, folder: str, watch: Watch) -> Log:
         config = LogConfig(
             ("compact",) if self._compacts else ("delete",),
-            segment_bytes=self.stream.pick([400, 700, 1500]),
+            segment_bytes=1 << 20 if self._is_large else self.stream.pick([400, 700, 1500]),
             index_interval_bytes=self.stream.pick([0, 4096]),
             delete_retention_ms=0,
             min_cleanable_dirty_ratio=0,
@@ -71,12 +74,36 @@ class ReplicaDrill(RepairingNode):
         self.disk.power_cut()
         self._reopen()
         self._check_values()
-        for _ in range(2):  # the logs cost more than their repair, so they are used again
+        if not self._compacts:
+            self._change_log(before)
+        for _ in range(2 * self._compacts):  # the logs cost more than their repair, so they are used again
             self.disk.files = dict(files)
             self._reopen()
             self._spoil()
             self.disk.fails_in = self.stream.below(8)
             self._repair(before)
+
+    def _change_log(self, before: list[Entry]) -> None:
+        """A file loses its end. Then the start moves into damage, and a truncation takes damage away while its copy is on the way."""
+        segment = self._own.segments[0]
+        if self._own.may_replace(segment):
+            self.disk.truncate(segment.log_path, self.stream.below(segment.size))
+            self._reopen()
+            self._own.integrity.suspect(self._own.segments[1].base_offset - 1)
+            self._repair(before)
+        own, last = self._own, before[-1]
+        self.disk.rot(own.segments[0].log_path, HEADER_SIZE)
+        own.delete_before(before[0].end - 1)
+        own.integrity.suspect(own.start_offset)
+        self._repair(before)
+        self.disk.rot(own.segments[-1].log_path, own.segments[-1].size - 1)
+        own.integrity.suspect(last.base)
+        self.delay_ms = 50
+        self.run(20)
+        data = build([(b"z", b"?" * 400)], timestamp=self.now.wall_ms)
+        assign(data, parse(data), last.base, last.epoch)
+        own.truncate(last.base, partial(own.append, data, [parse(data)], self.now))
+        self._repair([*before[:-1], Entry(parse(data), data, "", 0)])
 
     def _refuse_copy(self) -> None:
         self.spoils_answers = self._trouble == "wrong bytes"
@@ -120,7 +147,9 @@ class ReplicaDrill(RepairingNode):
             epoch += stream.below(8) == 0
             self._append(history.write(stream, producer_id, offset=history.end, epoch=epoch, now_ms=self.now.wall_ms))
         for key in (b"y", b"z"):
-            data = bytearray(build([(key, b"." * 400)], timestamp=self.now.wall_ms))
+            data = bytearray(
+                build([(key, b"." * (270_000 if self._is_large and key == b"y" else 400))], timestamp=self.now.wall_ms)
+            )
             assign(data, parse(data), history.end, epoch)
             history.add(entry := Entry(parse(data), data, "", 0))
             history.end = entry.end
@@ -130,7 +159,8 @@ class ReplicaDrill(RepairingNode):
         rounds = stream.pick([(0, 4), (4, 0), (0, 4), (4, 0), (1, 4), (4, 1), (0, 1), (1, 1)])
         for log, count in zip((self._own, self._other), rounds, strict=True):
             log.high_watermark = log.end_offset
-            log.checkpoint()
+            if self._compacts or self._trouble != "silent":  # otherwise the repair must protect the log from a start
+                log.checkpoint()
             self.run(5)
             for _ in range(count * self._compacts):
                 self._clean(log)
@@ -162,9 +192,11 @@ class ReplicaDrill(RepairingNode):
         ]
         stored = stored[:-1] if self._trouble == "deleted" else stored
         places = {stream.below(len(stored)) for _ in range(stream.pick([1, 2, 4]))}
+        if stream.below(3) == 0:  # several ranges in one segment, with intact batches between them
+            places = set(range(len(stored))[stream.below(2) :: stream.between(2, 3)]) or places
         if self._trouble == "lost":
             places.update(at for at, (_, batch) in enumerate(stored) if batch.is_control)
-        elif stream.below(2):  # the last tombstone of a key decides whether it is deleted
+        elif stream.below(3) == 0:  # the last tombstone of a key decides whether it is deleted
             newest = {record.key: (record, one.base) for one in _entries(own) for record in one.records}
             bases = {base for record, base in newest.values() if record.value is None}
             places = {at for at, (_, batch) in enumerate(stored) if batch.base_offset in bases} or places
@@ -175,7 +207,10 @@ class ReplicaDrill(RepairingNode):
                 self.disk.bad_sectors.add((path, position))
             else:
                 self.disk.rot(path, position, 8)
-            own.integrity.suspect(batch.base_offset)
+            self.after(
+                0 if self._trouble else stream.pick([0, 0, 2, 5]), partial(own.integrity.suspect, batch.base_offset)
+            )
+        self.disk.sync_all()
         return [batch.base_offset for _, batch in chosen]
 
     def _check_values(self) -> None:
