@@ -130,7 +130,7 @@ FEATURE_DRILLS: Final[Mapping[str, FeatureDrill]] = {
     "crashes": _of_worker("crashes", "CrashDrill.drill", every=2),
     "refusals": _of_worker("refusals", "RefusalDrill.drill", 2),
     "publishing": _of_worker("publishing", "PublishingDrill.drill", 2),
-    "positions": _of_worker("positions", "PositionDrill.drill", 3),
+    "positions": _of_worker("positions", "PositionDrill.drill", 2),
     "delays beside a broker": _of_worker("delays", "DelayDrill.drill_beside_broker", every=24),
     "routes beside a broker": _of_worker("routes", "RouteDrill.drill_beside_broker", every=24),
     "outbox beside a broker": _of_worker("outbox", "OutboxDrill.drill_beside_broker", every=16),
@@ -156,7 +156,7 @@ FEATURE_DRILLS: Final[Mapping[str, FeatureDrill]] = {
     "transactions": FeatureDrill(lambda stream: TransactionDrill(stream).drill()),
     "wait topic": _of_worker("wait_topic", "WaitTopicDrill.drill"),
     "relay": _of_worker("relays", "RelayDrill.drill"),
-    "jobs": _of_worker("jobs", "JobDrill.drill", 3),
+    "jobs": _of_worker("jobs", "JobDrill.drill", 2),
     "paused partitions": _of_worker("pauses", "PauseDrill.drill", every=2),
     "stores of workers": _of_worker("stores", "StoreDrill.drill", every=2),
     "topics of workers": _of_worker("creation", "CreationDrill.drill", every=2),
@@ -186,6 +186,7 @@ FEATURE_DRILLS: Final[Mapping[str, FeatureDrill]] = {
     "repeated decisions": FeatureDrill(lambda stream: RepeatedDecisions(stream).run(), every=3),
     "deposed leader": FeatureDrill(lambda stream: DeposedLeader(stream).run(), every=6),
     "remote waits": FeatureDrill(lambda stream: RemoteWaitDrill(stream).drill(), every=3),
+    "reader of workers": _of_worker("readers", "ReaderDrill.drill", every=2),
 }
 
 

@@ -3,13 +3,13 @@
 * Each message gets one effect or one dead letter, and a copy gets none. Only then it is finished. The store knows a letter first.
 * A handler gets its messages unchanged, in the order of their keys, and not before their time. Only a failed run counts as an attempt.
 * A new owner continues exactly where the last one has stopped. A handler that was cancelled has no effect, even if it returns.
-* At rest no state is left, and exactly `concurrency` handlers can run.
+* At rest no state and no lease of an id is left, and exactly `concurrency` handlers can run.
 """
 
 from __future__ import annotations
 
 import asyncio
-from collections.abc import AsyncIterator, Callable, Mapping
+from collections.abc import AsyncIterator, Callable, Iterable, Mapping
 from contextlib import asynccontextmanager, suppress
 from typing import Any, Final
 
@@ -26,8 +26,9 @@ from tautolog.worker import Message, Reject, Retry
 from tautolog.worker.group.assigned import Assigned
 from tautolog.worker.group.leases import Leases
 from tautolog.worker.group.saving import Saver
+from tautolog.worker.handling.crashes import WATCH_SECONDS
 from tautolog.worker.handling.ids import Ids
-from tautolog.worker.handling.processing import Processor
+from tautolog.worker.handling.processing import REPEATS, Processor
 from tautolog.worker.handling.runners import Runners
 from tautolog.worker.handling.steps import NotNow, Proceed
 from tautolog.worker.message import Origin
@@ -35,10 +36,13 @@ from tautolog.worker.monitoring.counters import Counters
 from tautolog.worker.store import (
     DeadLetter,
     Known,
+    LeaseLost,
+    Note,
     Partition,
     PartlyRefused,
     Progress,
     RolledBack,
+    Running,
     StoreError,
     StoreUnavailable,
 )
@@ -59,9 +63,9 @@ _KINDS: Final = (
     "early",
     "not now",
 )
-_IN_STORE: Final = ("rolled back", "unanswered", "refused", "partly refused")
-_DEAD: Final = frozenset(("hopeless", "rejected", "expired", "refused", "partly refused"))
-_TASKS: Final = 2
+_IN_STORE: Final = ("rolled back", "unanswered", "id lost", "refused", "partly refused")
+_DEAD: Final = frozenset(("hopeless", "rejected", "expired", "refused", "partly refused", "deadlock"))
+_TASKS: Final = 3
 _PAUSE_MS: Final = 400
 
 
@@ -86,6 +90,12 @@ class _Store(ModelStore):
     def __init__(self, database: Database, cases: list[_Case]) -> None:
         super().__init__(database, GROUP)
         self._cases = cases
+        self.leased: dict[str, int] = {}
+
+    async def lease(self, names: Iterable[str], owner: str, seconds: float, *, force: bool = False) -> dict[str, int]:
+        granted = await super().lease(names, owner, seconds, force=force)
+        self.leased |= granted
+        return granted
 
     @asynccontextmanager
     async def transaction(self, progress: Progress, held: Mapping[str, int]) -> AsyncIterator[ModelTransaction]:
@@ -102,6 +112,13 @@ class _Store(ModelStore):
                         if case.kind == "rolled back"
                         else StoreUnavailable("no answer")
                     )
+                if case.kind == "id lost" and case.obstacles:
+                    case.obstacles -= 1
+                    raise LeaseLost("another worker has the lease on an id")
+                if case.kind == "deadlock":
+                    case.obstacles = (case.obstacles + 1) % (REPEATS + 1)
+                    case.failures += not case.obstacles
+                    raise RolledBack(OSError("a deadlock"))
             if any(case.kind == "refused" for case in cases):
                 for case in cases:
                     case.failures += 1
@@ -126,7 +143,7 @@ class JobDrill(PartDrill):
         self._database, self._counters = self.model.database, Counters()
         self._cases: list[_Case] = []
         self._log = Partition("first", 0)
-        self._committed = self._hanging = 0
+        self._committed = self._hanging = self._losses = 0
 
     async def main(self) -> None:
         """See `PartDrill.main`."""
@@ -145,12 +162,17 @@ class JobDrill(PartDrill):
                     await self._release(60, late=0)
                     await self._open()
             await self._rest()
+            await self._copies_at_once()
+            await self._suspect()
             await self._hang()
+            if self._name == "inbox":
+                await self._lose_lease()
             self._runners.stop()
 
     def _assemble(self) -> Processor:
         self.settings["guarantee"] = self._name
         worker, store = self.worker(), _Store(self._database, self._cases)
+        self._store = store
         store.claims_ids = bool(self.stream.below(2))
         own_id = (lambda message: dict(message.headers).get("order")) if self._ids == "function" else None
         worker.on(SOURCE, retries=self._retries, batch=self._batch, id=own_id, first_delay=0.1, delayed=True)(
@@ -177,7 +199,7 @@ class JobDrill(PartDrill):
         )
 
     def _lost(self, _partition: Assigned) -> None:
-        self.broken("a partition is given up, although no other worker has its lease")
+        self._losses += 1
 
     def _add(self, kind: str) -> None:
         stream, number = self.stream, len(self._cases)
@@ -242,8 +264,49 @@ class JobDrill(PartDrill):
             (self._committed, await self._known()),
             (end, Known([range(end)])),
         )
+        self.expect("the number of lost partitions", self._losses, 0)
+        names = [name for name in self._store.leased if name != str(self._log)]
+        self.expect("the list of the free ids", list(await self._database.memory.lease(names, "other", 0)), names)
         counted = self._counters.finished, self._counters.dead_letters
         self.expect("the counters", counted, (len(self._database.effects), sum(one.letters for one in self._cases)))
+
+    async def _copies_at_once(self) -> None:
+        """Without a key, only their id keeps them apart. Before them, a commit that never succeeds must use up its retries."""
+        if self._name == "inbox" and not self._batch:
+            self._cases.append(_Case("deadlock", None, len(self._cases), (), 0, 0))
+        self._add("plain")
+        self._cases[-1].key = None
+        self._cases += [evolve(self._cases[-1], kind="copy") for _ in range(2)]
+        await self._open()
+        await self._rest()
+
+    async def _suspect(self) -> None:
+        """A message that has run during a crash runs alone at once, and is no suspect after a run that it has survived."""
+        number, log = len(self._cases), self._log
+        self._cases.append(_Case("suspect", None, number, (), 0, 0))
+        self._add("fails")
+        await self._store.save(Progress(notes={log: {number: Note(running=Running.WITH_OTHERS)}}, open={log: True}))
+        await self._open()
+        await self.until(lambda: ["a message has not run after a crash"] * (not self._cases[-1].failures), 300)
+        await self._runners.drain([self._partition], 60)
+        await self._saver.save([self._partition])
+        known = await self._known()
+        self.expect("the marks after their runs, and whether the search goes on", (known.notes, known.open), ({}, True))
+        await self._open()
+        await asyncio.sleep(WATCH_SECONDS + 1)
+        await self._rest()
+
+    async def _lose_lease(self) -> None:
+        for case in self._cases[-_TASKS - 1 :]:
+            case.kind = "taken over"
+        effects = list(self._database.effects)
+        await self._open()
+        await asyncio.sleep(0.1)
+        self.expect(
+            "the effects after the loss of the lease, and whether it is noticed",
+            (self._database.effects, self._losses > 0),
+            (effects, True),
+        )
 
     async def _hang(self) -> None:
         """These messages are of another topic, so the ids of the first one do not count."""
@@ -279,7 +342,11 @@ class JobDrill(PartDrill):
                 await asyncio.Event().wait()
             self._hanging -= 1
             return
+        if "taken over" in kinds:
+            await self._database.memory.lease([str(self._log)], "other", 60, force=True)
         await asyncio.sleep(self.stream.pick([0, 0.02]))
+        if "suspect" in kinds:
+            self.expect("the marks of a suspect", (await self._known()).notes, {numbers[0]: Note(0, 2, Running.ALONE)})
         error: Exception | None = None
         if "rejected" in kinds:
             error = Reject("never")

@@ -53,6 +53,7 @@ class ModelCluster:
         is_down: No broker answers.
         unreachable: The broker that the worker's own connections do not reach, or None.
         loses: Gets each request on the worker's own connections, and returns whether it gets no answer.
+        changes_answer: Gets the broker, the request and the answer, before the worker does.
         creates_topics: A broker creates a missing topic for a client that allows it.
         forbidden_configs: A policy refuses new topics with one of these configs.
         clients: The open producers and connections, each with the event loop of its process.
@@ -70,6 +71,7 @@ class ModelCluster:
         self.is_down = False
         self.unreachable: int | None = None
         self.loses: Callable[[Any], bool] = lambda _: False
+        self.changes_answer: Callable[[int, Any, Any], None] = lambda *_: None
         self.creates_topics = False
         self.forbidden_configs: Collection[str] = ()
         self.clients: dict[object, asyncio.AbstractEventLoop] = {}

@@ -40,9 +40,9 @@ class ModelConnection:
         await asyncio.sleep(TRIP_SECONDS)
         if self._cluster.is_down or self._node == self._cluster.unreachable or self._cluster.loses(request):
             raise NoAnswerError(f"the broker {self._node} cannot be reached")
-        if api.key == api_keys.FETCH:
-            return api.highest, await self._fetch(request)
-        return api.highest, _ANSWERS[api.key](self, request)
+        answer = await self._fetch(request) if api.key == api_keys.FETCH else _ANSWERS[api.key](self, request)
+        self._cluster.changes_answer(self._node, request, answer)
+        return api.highest, answer
 
     def _error(self, name: str, partition: int, epoch: int = -1) -> ErrorCode:
         topic = self._cluster.topics.get(name)
@@ -74,6 +74,8 @@ class ModelConnection:
                     parts.append(PartitionData(index, ErrorCode.UNKNOWN_TOPIC_ID))
                 elif not (log := self._cluster.log(topic.topic, index)).start <= offset <= log.end:
                     parts.append(PartitionData(index, ErrorCode.OFFSET_OUT_OF_RANGE))
+                elif offset == log.end:  # as in most fetches
+                    parts.append(PartitionData(index, 0, offset, offset))
                 else:
                     most = max(0, min(one.partition_max_bytes, request.max_bytes - used))
                     parts.append(log.read(index, offset, most, committed=request.isolation_level, first=not used))

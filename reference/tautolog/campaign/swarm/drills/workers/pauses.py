@@ -80,11 +80,12 @@ class PauseDrill(PartDrill):
         await self._transactions.open(names)
         self.expect("whether the earlier owners are fenced", [one.is_fenced for one in earlier], [True, True])
         self.cluster.fence(ids[not fencing.agreed])  # another group has this id
-        for seconds in (self.stream.pick([3, 36]), 1):
+        for seconds in (19, 1):
             await self._pause(seconds)
         self.expect("the number of the failed partitions", len(self._failed), 0)
         await self._end(ids[fencing.agreed])
         await self._transactions.close()
+        self.expect("the pauses after a rebalance", self._transactions.paused, {})
         admin.close()
 
     def _join(self) -> Fencing:
@@ -137,7 +138,7 @@ class PauseDrill(PartDrill):
         end = log.end
         for _ in range(seconds):
             await self._commit()
-            await asyncio.sleep(1)
+            await asyncio.sleep(1.05)
         if not 1 <= (tries := len(self._warnings) - tries) <= 8 or not log.end == log.end_for(committed=True) == end:
             self.broken(f"a paused partition tries {tries} times in {seconds} s, or writes to a healthy topic")
         self.expect("the offset of the other partition", self.kafka.committed(SOURCE, 1), self._ends[1] - 1)
@@ -161,6 +162,9 @@ class PauseDrill(PartDrill):
             partition.revoke()
             self.expect("whether the last commit is done", await self._commit(), expected=True)
             self._compare()
+            self._target.denies_writes = True
+            self._finish(0)
+            await self._commit()
             return
         self._target.denies_writes = True
         if how == "taken":

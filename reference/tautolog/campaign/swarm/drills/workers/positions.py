@@ -3,6 +3,7 @@
 * It gets no record of an aborted or open transaction. A batch that cannot be decoded becomes a dead letter, and a damaged one is waited for.
 * The worker continues after deleted records, where an unclean election has cut the log, and at the start of a topic that is created again.
 * It obeys an operator's reset once. Without a committed offset it follows its store. With "inbox" it repeats what the store has lost.
+* A lease that the store has lost is taken again. That of a cancelled handler stays until it expires.
 * "latest" skips only what was written before the group first ran.
 * A partition whose messages do not finish takes only its share of the memory, and holds back no other.
 """
@@ -10,9 +11,11 @@
 from __future__ import annotations
 
 import asyncio
+from base64 import urlsafe_b64encode
 from collections import Counter
 from collections.abc import Callable
 from copy import deepcopy
+from functools import partial
 from typing import Final
 
 from aiokafka import TopicPartition
@@ -25,7 +28,8 @@ from tautolog.protocol.records.batch import LOG_APPEND_TIME
 from tautolog.protocol.records.codecs import Codec
 from tautolog.protocol.records.record import Record
 from tautolog.sim.choices import Stream
-from tautolog.worker import Message, Worker
+from tautolog.worker import Message, Worker, running
+from tautolog.worker.group import leases, membership
 
 _PROMPT_MS: Final = 2000
 _LARGE_BYTES: Final = 2000
@@ -51,6 +55,8 @@ class PositionDrill(WorkerDrill):
                 self._expired,
                 self._later_topic,
                 self._lost_store,
+                self._lost_lease,
+                self._cancelled,
             ]
         )
         super().__init__(stream, kafka)
@@ -91,6 +97,7 @@ class PositionDrill(WorkerDrill):
 
     def script(self) -> None:
         """See `WorkerDrill.script`."""
+        self.model.cluster.create(DEAD, 1)
         self._situation()
         self._fill()
         self._finish()
@@ -163,6 +170,8 @@ class PositionDrill(WorkerDrill):
         for _ in range(self.stream.pick([1, 5])):
             self._append(0)
         self._finish()
+        self.model.group.rebalance()  # the partition must not go back a second time
+        self.pass_time(200)
 
     def _created_again(self) -> None:
         self._maybe_latest()
@@ -217,6 +226,36 @@ class PositionDrill(WorkerDrill):
         database.memory = backup
         self._owed.update(lost)
         self.start(self.hosts[0])
+
+    def _lost_lease(self) -> None:
+        """No other worker has the partition, so no rebalance helps."""
+        self.shorten(membership, RENEW_SECONDS=0.3, LOST_SECONDS=0.3)
+        self.shorten(leases, LEASE_SECONDS=0.5)
+        self.shorten(running, REJOIN_SECONDS=0.1)
+        self.settings["guarantee"] = self.stream.pick(["lease", "inbox"])
+        self._run_first()
+        self.run_program(partial(self._take_leases, force=True), 100)
+        self.pass_time(400)
+        self._append(0)
+        self._finish()
+
+    def _cancelled(self) -> None:
+        """The thread of a cancelled handler may still run, so its lease stays."""
+        self.shorten(leases, LEASE_SECONDS=1.5)
+        self.settings |= {"guarantee": "lease", "stop_seconds": 0.1}
+        self._is_stuck = self._checks_commits = True
+        self._fill()
+        self.start()
+        self.pass_time(100)
+        self.stop(self.hosts[0])
+        self.run_program(partial(self._take_leases, force=False), 100)
+        self._is_stuck = False
+        self.start(self.hosts[0])
+
+    async def _take_leases(self, *, force: bool) -> None:
+        name = urlsafe_b64encode(self.model.cluster.topics[SOURCE].uuid).decode().rstrip("=")
+        granted = await self.model.database.memory.lease([f"{name}:0"], "another worker", 0, force=force)
+        self.expect("whether another worker gets the lease of a partition", bool(granted), force)
 
     def _latest(self) -> None:
         self.settings["kafka"]["auto_offset_reset"] = "latest"

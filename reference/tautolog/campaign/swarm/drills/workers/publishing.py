@@ -39,6 +39,8 @@ class PublishingDrill(WorkerDrill):
         self._calls: list[tuple[bytes, list[tuple[str, bytes]]]] = []
         """The key and the headers of each record."""
         self._failing: set[int] = set()
+        self._copies: dict[int, int] = {}
+        """How often each record was written when its call returned."""
 
     def script(self) -> None:
         """See `WorkerDrill.script`."""
@@ -48,6 +50,8 @@ class PublishingDrill(WorkerDrill):
         self.run_program(self._close_after_sending if is_closed else self._end_after_sending, 30_000)
         written = self._written()
         self.expect("the list of the lost records", sorted({*range(len(self._calls))} - {*written} - self._failing), [])
+        again = [number for number, count in self._copies.items() if written.count(number) > count]
+        self.expect("the list of the records that are sent again after their acknowledgement", again, [])
         for partition in range(PARTITIONS):
             records = self.kafka.records(SOURCE, partition)
             numbers = [int(record.value or b"") for record in records]
@@ -75,16 +79,20 @@ class PublishingDrill(WorkerDrill):
         for turn in range(3):
             if turn == 1 and self._problem == "errors":
                 errors = [ErrorCode.OUT_OF_ORDER_SEQUENCE_NUMBER, ErrorCode.UNKNOWN_SERVER_ERROR]
-                cluster.errors[SOURCE] = [stream.pick(errors) for _ in range(stream.between(1, 3))]
+                cluster.errors[SOURCE] = [stream.pick(errors) for _ in range(stream.pick([1, 1, 2, 3]))]
             elif turn == 1 and self._problem == "no leader":
                 cluster.elect(SOURCE, 0, -1)
             elif turn == stream.below(2) and self._problem == "outage" and not cluster.is_down:
                 cluster.go_down(stream.between(100, 1500))
-            count = 25 if turn == 1 and self._problem == "many" else stream.between(1, 8)
+            count = 25 if turn == 1 and self._problem == "many" else stream.between(3, 8)
             checks += [self._send(worker) for _ in range(count)]
             await asyncio.sleep(stream.pick([0, 0.001, 0.05]))
         await asyncio.gather(*checks)
         cluster.elect(SOURCE, 0)
+        if self._problem == "missing":  # an error lets the sender ask again whether the topic exists
+            self.kafka.create("missing")
+            cluster.errors["missing"] = [ErrorCode.OUT_OF_ORDER_SEQUENCE_NUMBER]
+            await worker.send("missing", b"now it exists")
         for _ in range(stream.between(1, 3)):
             self._calls.append((b"a", []))
             worker.send(SOURCE, b"%d" % (len(self._calls) - 1), key=b"a")  # type: ignore[unused-coroutine]  # nobody awaits it
@@ -111,7 +119,8 @@ class PublishingDrill(WorkerDrill):
                     self.broken(f"the call for record {number} fails: {error}")
                 self._failing.add(number)
             else:
-                if number not in self._written(partition):
+                self._copies[number] = self._written(partition).count(number)
+                if not self._copies[number]:
                     self.broken(f"the call for record {number} returns before it is in partition {partition}")
             if self.world.now_ms - called_ms > (_TIMEOUT_MS + 100 if self._problem else 100):
                 self.broken(f"the call for record {number} takes {self.world.now_ms - called_ms} ms")

@@ -12,8 +12,10 @@ from typing import Any, Final
 from tautolog.campaign.swarm.drills.expecting import expect
 from tautolog.sim.choices import Stream
 from tautolog.sim.guarantees import Guarantee
-from tautolog.worker.message import Message, checked_record
+from tautolog.worker.handling import dead_letters
+from tautolog.worker.message import Message, Origin, checked_record
 from tautolog.worker.sending.sending import add_ids, remove_copied_ids
+from tautolog.worker.store import DeadLetter, Form
 
 _same = partial(expect, guarantee=Guarantee.OUTBOX)
 _ID, _ID_TOPIC = "tautolog.id", "tautolog.id.topic"
@@ -30,6 +32,7 @@ _CHOICES: Final[dict[str, list[Any]]] = {
 
 def drill_record_ids(stream: Stream) -> None:
     """Raises `CheckFailed`."""
+    _dead_letter(stream)
     run = {name: stream.pick(values) for name, values in _CHOICES.items()}
     ids = _ids(*run.values())
     for name, values in _CHOICES.items():
@@ -62,3 +65,16 @@ def _ids(group: str, source: str, first: str, last: str, cause: Any, target: str
     records = [checked_record(target, content[1], content[0], (), None) for _ in range(2)]
     add_ids(records, group, causes)
     return {dict(one.fields["headers"])[_ID] for one in records}
+
+
+def _dead_letter(stream: Stream) -> None:
+    """A message that fails again after its redrive must not keep the headers of the first time."""
+    old = [_ID, _ID_TOPIC, "tautolog.redriven.group", "tautolog.original", "tautolog.omitted", "__dlq.errors.sha256"]
+    message = Message(
+        "orders", 1, 5, headers=(("own", b""), *((name, b"old") for name in [*old, "tautolog.timestamp"]))
+    )
+    message.origin, message.first_timestamp, form = Origin("topic", 9), 7, stream.pick(list(Form))
+    found = dead_letters.headers(message, DeadLetter("orders.dead", 1, "why", form), "shop")
+    _same("the old headers of a dead letter", [name for name, value in found if value == b"old"], [])
+    wanted = {_ID: b"topic:1:9", "__dlq.errors.offset": b"9", "own": None if form == Form.PLACE_ONLY else b""}
+    _same("the headers of a delayed dead letter", {name: dict(found).get(name) for name in wanted}, wanted)

@@ -46,7 +46,7 @@ class RelayDrill(PartDrill):
     def __init__(self, stream: Stream, kafka: Callable[[int], Kafka]) -> None:
         super().__init__(stream, kafka)
         self._database = self.model.database
-        self._database.page_rows = 100 if self.variant in {"leader", "slow"} else stream.pick([5, 100])
+        self._database.page_rows = 100 if self.variant in {"leader", "slow", "errors"} else stream.pick([5, 100])
         self._rows: dict[int, tuple[str, bytes | None, int | None]] = {}
         """The topic, the key and the partition of each row, by its place."""
         self._partitions = {_TARGET: 1 if self.variant == "missing" else 3, _HEALTHY: 2}
@@ -59,7 +59,9 @@ class RelayDrill(PartDrill):
         stream, idle_ms = self.stream, self.stream.pick([300, 60_000])
         self.settings["kafka"]["compression_type"] = stream.pick([None, "gzip"])
         self.cluster.create(_TARGET, self._partitions[_TARGET], {SIZE: str(_MOST_BYTES)})
-        self.shorten(relay_writer, BATCH_BYTES=1 if self.variant == "slow" else stream.pick([300, 1 << 19]))
+        self.shorten(
+            relay_writer, BATCH_BYTES=1 if self.variant in {"slow", "errors"} else stream.pick([1200, 1 << 19])
+        )
         self.shorten(relay, IDLE_SECONDS=idle_ms / 1000, MOST_REFUSED=3 if self.variant == "many records" else 100)
         async with AsyncExitStack() as relays:
             await relays.enter_async_context(self._relay())
@@ -74,6 +76,11 @@ class RelayDrill(PartDrill):
                 await self._sent(self._rows, _RETRY_MS)
             if idle_ms < _PROMPT_MS:
                 await self.becomes("the number of idle connections", lambda: len(self.cluster.clients), 0, _RETRY_MS)
+            if self.variant == "denied":  # the relay stops while it pauses
+                self.cluster.topics[_TARGET].denies_writes = True
+                self._add(_TARGET, 1)
+                await asyncio.sleep(0.3)
+                self.cluster.topics[_TARGET].denies_writes = False
             self._add(_TARGET, 3)
             self._add(_HEALTHY, 1)
         if not is_shared:  # else the one with the lease may have stopped before the other
@@ -194,8 +201,10 @@ class RelayDrill(PartDrill):
 
     async def _refuse_records(self) -> None:
         configs, places, large = self.cluster.topics[_TARGET].configs, [], []
-        for keys in ((None,), (b"",), _KEYS):
+        for keys in ((b"",), (None,), _KEYS):
+            places += self._add(_TARGET, 1, 1, keys)
             large += self._add(_TARGET, 1, _MOST_BYTES, keys)
+            await asyncio.sleep(0.25 * (len(large) == 1))  # a batch of only these two
             places += self._add(_TARGET, 4)
             await asyncio.sleep(self.stream.pick([0, 0.3]))
         if self.variant == "records":

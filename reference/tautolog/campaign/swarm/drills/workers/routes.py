@@ -118,7 +118,8 @@ def _refuse_files(stream: Stream) -> None:
 
 def _copy_without_kafka(stream: Stream) -> None:
     """Each source has its own routes. A copy keeps what is null or empty, and names the one message that a refusal concerns."""
-    routes = [{"from": source, "to": f"{source}-copy", "everything": True} for source in (SOURCE, "refunds")]
+    routes: list[object] = [{"from": source, "to": f"{source}-copy", "key": ""} for source in (SOURCE, "refunds")]
+    routes.append({"from": SOURCE, "to": [], "otherwise": True})  # it drops a record on purpose
     subscription, outbox = worker_for(parse({"group": GROUP, "route": routes})).subscriptions[SOURCE], Outbox()
     messages, wanted = [], []
     for offset in range(3):
@@ -127,6 +128,7 @@ def _copy_without_kafka(stream: Stream) -> None:
         message.transaction, message.origin = outbox, stream.pick([None, None, Origin("id", 9)])
         kept_ms = None if message.origin or timestamp < 0 else timestamp
         wanted.append((f"{SOURCE}-copy", [offset], key, value is None, kept_ms, [("\\xff", b"")]))
+    messages.append(Message(SOURCE, 0, 3, b"dropped"))
     handler: Any = subscription.handler
     list(
         through([*subscription.outer, with_original_offsets], messages, lambda: handler(messages)).__await__()
@@ -135,6 +137,7 @@ def _copy_without_kafka(stream: Stream) -> None:
         (topic, [*batch], one["key"], one["value"] is NULL, one["timestamp_ms"], one["headers"])
         for topic, one, batch, _ in outbox.records
     ]
+    expect("the offsets after the handler", [one.offset for one in messages], [0, 1, 2, 3], Guarantee.ROUTES)
     expect("the list of the copies", found, wanted, Guarantee.ROUTES)
 
 

@@ -77,7 +77,7 @@ class StoreDrill(PartDrill):
                 async with first.transaction(self._progress(), lost):
                     self.broken("a transaction begins without its lease")
             own_ways = (
-                ["revoked", "rolled back", "commits"]
+                ["commits", "revoked", "rolled back", "commits"]
                 if self.store == "sqlite"
                 else ["one refused", "all refused", "taken"]
             )
@@ -184,6 +184,8 @@ class StoreDrill(PartDrill):
                     (given[0].rollback if how == "rolled back" else given[0].commit)()
                 else:
                     progress.sent = [self._entry() for _ in range(4)]
+                    if how == "commits":  # more rows of one key than a script looks at
+                        progress.sent[:1] = [progress.sent[0]._replace(key=b"a")] * 21
                     given[0].incrby("count", "text" if "refused" in how else 1)
                     given[1].incrby("count", "text" if how == "all refused" else 1)
                 if how == "fails":
@@ -200,10 +202,9 @@ class StoreDrill(PartDrill):
 
     async def _savepoints(self, transaction: Any, connection: sqlite3.Connection) -> list[Entry]:
         kept, savepoints = list[Entry](), list[int]()
-        for _ in range(12):
-            step = self.stream.pick(
-                ["send", "send", "send", "SAVEPOINT", *["ROLLBACK TO", "RELEASE"] * bool(savepoints)]
-            )
+        for fixed in [*self.stream.pick([[], ["SAVEPOINT", "send", "ROLLBACK TO"]]), *[None] * 10]:
+            steps = ["send", "send", "send", "SAVEPOINT", *["ROLLBACK TO", "RELEASE"] * bool(savepoints)]
+            step = fixed or self.stream.pick(steps)
             if step == "send":
                 kept.append(self._entry())
                 transaction.journal.entries.append(kept[-1])

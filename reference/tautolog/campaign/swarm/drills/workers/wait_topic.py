@@ -4,7 +4,7 @@
 * Without faults it arrives in its tick, in the order of the times and offsets.
 * At rest the number of waiting messages is exact, nothing is written, and exactly the finished records are deleted.
 * Foreign records, a clock that is set back, and a level that loses its end hold back no other message.
-* A message that is too large becomes a dead letter. A deleted or denied topic ends the membership.
+* A message that is too large becomes a dead letter. A deleted, denied or unreachable topic ends the membership.
 """
 
 from __future__ import annotations
@@ -43,6 +43,16 @@ _TRIM_MS: Final = 700
 _PATIENCE_MS: Final = 25_000
 _FOREIGN: Final = -1
 """The number of a record that no worker has written."""
+_ENDS: Final = {
+    "healthy": "unreachable",
+    "restarts": "deleted",
+    "kafka": "denied wait",
+    "truncation": "denied due",
+    "two movers": "denied due",
+    "foreign": "newer",
+    "clock": "replaced",
+}
+"""The problem of a topic with which each variant ends."""
 
 
 class WaitTopicDrill(PartDrill):
@@ -71,7 +81,7 @@ class WaitTopicDrill(PartDrill):
         async with asyncio.TaskGroup() as self._tasks:
             running, self._moving = self._tasks.create_task(self._delays.run()), self._move(self._delays)
             await self._first_message()
-            for _ in range(3):
+            for _ in range(2):
                 await self._burst()
                 await self._disturb(other)
             await self._rest()
@@ -95,9 +105,11 @@ class WaitTopicDrill(PartDrill):
         self.shorten(levels, DECODED=stream.pick([1, 2, 3]))
         if self.variant != "truncation":  # a deletion that meets an unclean election can hit the new records
             self.shorten(topics, TRIM_SECONDS=_TRIM_MS / 1000)
-        if self.variant != "healthy":
+        if self.variant == "healthy":
+            self.shorten(mover, SILENCE_SECONDS=levels.TAIL_WAIT_MS / 1000 + 0.5)
+        else:
             self.shorten(levels, FETCH_BYTES=stream.pick([700, 1 << 19]))
-            self.shorten(mover, MOST_MESSAGES=stream.pick([4, 100]), MOST_UNSAVED=stream.pick([9, 1000]))
+            self.shorten(mover, MOST_MESSAGES=stream.pick([4, 100]), MOST_UNSAVED=9)
 
     def _new_delays(self, admin: Admin) -> Delays:
         names = [topics.Names(SOURCE, WAIT, DUE)]
@@ -115,7 +127,13 @@ class WaitTopicDrill(PartDrill):
         return self._tasks.create_task(delays.move([TopicPartition(DUE, 0)], Fencing(GROUP)))
 
     async def _restart(self) -> None:
+        """For a moment this worker has only other partitions, so it must not fence the mover."""
         await cancel(self._moving)
+        others = [TopicPartition(SOURCE, 0), TopicPartition(DUE, 1)]
+        idle = self._tasks.create_task(self._delays.move(others, Fencing(GROUP)))
+        await asyncio.sleep(0.03)
+        self.expect("the waiting messages of a worker that is no mover", self._delays.waiting(), {})
+        await cancel(idle)
         self._moving = self._move(self._delays)
 
     def _fetch(self, times_ms: list[int], size: int = 0, partition: Assigned | None = None) -> list[int]:
@@ -137,6 +155,7 @@ class WaitTopicDrill(PartDrill):
     async def _first_message(self) -> None:
         """It is alone, so no other message wakes a mover that has lost its timer."""
         await self._rest()
+        await asyncio.sleep(0.05)
         if self.variant == "kafka":
             waits = [0, 0, *[levels.TAIL_WAIT_MS] * 2]
 
@@ -146,11 +165,16 @@ class WaitTopicDrill(PartDrill):
                 return is_lost
 
             self.cluster.loses = loses
-        self._fetch([self.wall_ms + 600])
-        await self.until(lambda: self._unmoved(self._far_ms), 3000)
+        for _ in range(1 + (self.variant == "kafka")):
+            self._fetch([self.wall_ms])
+            await self.until(lambda: self._unmoved(self._far_ms), 2500)
         known = Known(dead={len(self._messages): DeadLetter("dead", 1, "an earlier owner has decided it")})
         self.expect("the dead letters that wait", self._fetch([self._far_ms], 0, self._open(SOURCE, 0, known)), [])
-        self._fetch([self._far_ms], _MOST_BYTES - 120)
+        for size in (0, _MOST_BYTES - 120):
+            self._fetch([self._far_ms], size)
+        redriven = (DELIVER_AT, b"soon"), ("tautolog.redriven.group", b"other"), ("tautolog.id.topic", SOURCE.encode())
+        (partition := self._open(SOURCE, 0)).accept_messages([Message(SOURCE, headers=redriven)])
+        self.expect("the dead letters for the messages of another group", partition.pending, {})
 
     async def _burst(self) -> None:
         stream, now_ms = self.stream, self.wall_ms
@@ -189,7 +213,15 @@ class WaitTopicDrill(PartDrill):
         self.cluster.errors, self.cluster.failing_commits = {}, 0
 
     async def _at_rest(self) -> None:
-        if self.variant == "truncation":
+        if self.variant == "healthy":
+            waiting = self._delays.waiting()[SOURCE]
+            for _ in range(2):  # the first one leaves a level in which the second one stays
+                await asyncio.sleep((-self.wall_ms % TICK_MS + 10) / 1000)
+                self._fetch([self.wall_ms + 700])
+            await asyncio.sleep(0.7)
+            self.expect("the number of waiting messages", self._delays.waiting(), {SOURCE: waiting + 1})
+            await self._rest()
+        elif self.variant == "truncation":
             await self._truncate(self._far_level, self._far_ms)
             await self._truncate(1, self.wall_ms - 9000)
         elif self.variant == "foreign":
@@ -207,9 +239,10 @@ class WaitTopicDrill(PartDrill):
                 await asyncio.sleep(0.1)
                 self.set_clocks_ahead(-back_ms)
             await self.becomes("the count of the last message", lambda: self._moved()[len(self._messages) - 1], 1, 2500)
-        elif self.variant != "healthy":
+        else:
             await asyncio.sleep(_TRIM_MS / 1000)
             await self._restart()
+            await asyncio.sleep(0.3)  # the new mover counts what follows its stored positions
             await self._rest()
 
     async def _truncate(self, level: int, due_ms: int) -> None:
@@ -230,6 +263,9 @@ class WaitTopicDrill(PartDrill):
         self.expect("the list of the dead letters of the due topic", list(partition.pending), foreign)
         partition.finish_messages([one.offset for one in fetched])
         partition.commit.offset = log.end // 2
+        revoked = self._open(DUE, 1) if self._has_own_due_topic else self._open(SOURCE, 1)
+        revoked.commit.offset = 1
+        revoked.revoke()
         self.cluster.elect(DUE, 0)  # the first deletion goes to the old leader
         await asyncio.sleep(0.9 * _TRIM_MS / 1000)
         self.expect("the start of the due topic right after a commit", log.start, 0)
@@ -240,6 +276,9 @@ class WaitTopicDrill(PartDrill):
         if self.variant != "truncation":
             await self.becomes("the start of the due topic", lambda: log.start, partition.commit.offset, 5 * _TRIM_MS)
             await self.becomes("the list of the keys in the wait topic", self._kept, [b"positions"], 5 * _TRIM_MS)
+
+        if self._has_own_due_topic:
+            self.expect("the start of a revoked partition", self.kafka.start_offset(DUE, 1), 0)
 
     def _kept(self) -> list[bytes | None]:
         return [one.key for log in self.cluster.topics[WAIT].logs for one in log.committed if one.offset >= log.start]
@@ -256,16 +295,21 @@ class WaitTopicDrill(PartDrill):
         self.expect("the number of copies after the end of their partition", self._copies()[last], copies)
         self.look()
         self._owed.clear()
-        how = self.stream.pick(["deleted", "replaced", "denied"])
-        if how == "denied":
-            cluster.topics[self.stream.pick([WAIT, DUE])].denies_writes = True
+        how = _ENDS[self.variant]
+        if how == "unreachable":
+            cluster.unreachable = 2
+        elif how == "newer":
+            self.kafka.produce(WAIT, 0, Record(0, 0, b"positions", b'{"version": %d}' % (mover.VERSION + 1)))
+            await self._restart()
+        elif "denied" in how:
+            cluster.topics[WAIT if how == "denied wait" else DUE].denies_writes = True
             self._fetch([self.wall_ms], 0, self._sources[1])
         else:
             cluster.create(DUE, 1)
             if how == "deleted":
                 del cluster.topics[DUE]
-        expected = [WorkerError if how == "denied" else CutOff]
-        await self.becomes(f"the error for a {how} topic", lambda: [*map(type, self._left[:1])], expected, 13_000)
+        expected = [WorkerError if "denied" in how or how == "newer" else CutOff]
+        await self.becomes(f"the error for the {how} topic", lambda: [*map(type, self._left[:1])], expected, 15_000)
 
     def _copies(self) -> Counter[int]:
         """The records that the intake has written. Those of the mover are in transactions."""
