@@ -6,6 +6,7 @@ from unittest.mock import AsyncMock, MagicMock
 from aiokafka.errors import KafkaError
 
 from tautolog.campaign.swarm.drills.workers.crashes import CrashDrill
+from tautolog.campaign.swarm.drills.workers.wait_topic import WaitTopicDrill
 from tautolog.sim.choices import Seeded
 from tautolog.worker.delay.mover import Mover
 from tautolog.worker.delay.topics import names_of
@@ -40,3 +41,19 @@ def test_mover_ends_if_it_is_cancelled_while_a_transaction_fails():
         assert running.cancelled(), running.exception()
 
     asyncio.run(main())
+
+
+def test_idle_mover_deletes_the_records_that_the_last_one_has_moved():
+    class Replaced(WaitTopicDrill):
+        variants = ("restarts",)
+
+        async def _first_message(self):
+            self._fetch([self.wall_ms])
+            await self._rest()
+            await self._restart()
+            await self.becomes(
+                "the messages that are kept", lambda: {*self._kept()} - {b"positions", b"begin"}, set(), 3000
+            )
+            await super()._first_message()
+
+    Replaced.drill(Seeded(0).stream("drill"))

@@ -146,6 +146,8 @@ class Mover:
             Level(TopicPartition(self._names.wait, n), topic, positions.get(n, LevelOffsets())) for n in LEVELS
         ]
         self._saved_tails = sum(position.tail for position in positions.values())
+        # The last mover may have ended before its deletion, and the next hop may be months away.
+        self._finished.update({level.partition: level.position.head for level in levels})
         async with asyncio.TaskGroup() as tasks:
             routines = (follow_tails(self._cluster, self._tails, levels, self._changed.set), self._trim())
             started = [tasks.create_task(routine) for routine in routines]
