@@ -37,9 +37,14 @@ from tautolog.campaign.swarm.drills.operated.administration import Administratio
 from tautolog.campaign.swarm.drills.operated.coordinators import CoordinatorDrill
 from tautolog.campaign.swarm.drills.operated.failovers import FailoverDrill
 from tautolog.campaign.swarm.drills.parts.backlogs import BacklogDrill, drill_outages
+from tautolog.campaign.swarm.drills.parts.batches import drill_batches
 from tautolog.campaign.swarm.drills.parts.cache import CacheDrill
 from tautolog.campaign.swarm.drills.parts.cold_reads import ColdReadDrill
+from tautolog.campaign.swarm.drills.parts.durability import drill_durability
+from tautolog.campaign.swarm.drills.parts.flushes import drill_flushes
 from tautolog.campaign.swarm.drills.parts.frames import drill_frames
+from tautolog.campaign.swarm.drills.parts.in_flight import InFlightDrill
+from tautolog.campaign.swarm.drills.parts.kept_reads import drill_kept_reads
 from tautolog.campaign.swarm.drills.parts.queues import drill_queues
 from tautolog.campaign.swarm.drills.parts.rates import QuotaDrill, drill_connection_limits, drill_rates
 from tautolog.campaign.swarm.drills.parts.removals import RemovalDrill as ObjectRemovalDrill
@@ -54,12 +59,19 @@ from tautolog.campaign.swarm.drills.remote.restarts import RestartDrill
 from tautolog.campaign.swarm.drills.remote.retention import RetentionDrill
 from tautolog.campaign.swarm.drills.remote.uploads import UploadDrill
 from tautolog.campaign.swarm.drills.remote.waits import RemoteWaitDrill
+from tautolog.campaign.swarm.drills.requests.acks import AckDrill
 from tautolog.campaign.swarm.drills.requests.dead_letters import DeadLetterDrill
+from tautolog.campaign.swarm.drills.requests.fetchers import FetcherDrill
+from tautolog.campaign.swarm.drills.requests.fetches import FetchDrill
+from tautolog.campaign.swarm.drills.requests.followers import FollowerDrill
+from tautolog.campaign.swarm.drills.requests.journals import JournalDrill
 from tautolog.campaign.swarm.drills.requests.reads import ReadDrill
+from tautolog.campaign.swarm.drills.requests.runs import RunDrill
 from tautolog.campaign.swarm.drills.requests.transactions import TransactionDrill
 from tautolog.campaign.swarm.drills.sequences.controller import RepeatedDecisions
 from tautolog.campaign.swarm.drills.sequences.log import LogSequences
 from tautolog.campaign.swarm.drills.sequences.quorum import DeposedLeader
+from tautolog.campaign.swarm.drills.servers.backpressure import BackpressureDrill
 from tautolog.campaign.swarm.drills.servers.hand_over import HandOverDrill
 from tautolog.campaign.swarm.drills.servers.pipelines import drill_pipelines
 from tautolog.campaign.swarm.drills.servers.shared_runs import drill_shared_runs
@@ -104,17 +116,17 @@ def _of_worker(
 
 
 FEATURE_DRILLS: Final[Mapping[str, FeatureDrill]] = {
-    "frames": FeatureDrill(drill_frames, 4),
-    "queues": FeatureDrill(drill_queues, 4),
-    "quotas": FeatureDrill(lambda stream: QuotaDrill(stream).run(), 4),
-    "rates": FeatureDrill(drill_rates, 4),
-    "connection limits": FeatureDrill(drill_connection_limits, 4),
+    "frames": FeatureDrill(drill_frames, 3),
+    "queues": FeatureDrill(drill_queues, 2),
+    "quotas": FeatureDrill(lambda stream: QuotaDrill(stream).run()),
+    "rates": FeatureDrill(drill_rates, 2),
+    "connection limits": FeatureDrill(drill_connection_limits, 2),
     "slots": FeatureDrill(lambda stream: SlotDrill(stream).run(), 3),
     "cache": FeatureDrill(lambda stream: CacheDrill(stream).run(), 2),
     "backlogs": FeatureDrill(lambda stream: BacklogDrill(stream).run(), 2),
     "outages": FeatureDrill(drill_outages, 2),
-    "pipelines": FeatureDrill(drill_pipelines, 2),
-    "throttles": FeatureDrill(_of_cluster(ThrottleDrill), every=2),
+    "pipelines": FeatureDrill(drill_pipelines),
+    "throttles": FeatureDrill(_of_cluster(ThrottleDrill), every=3),
     "hand-over": FeatureDrill(lambda stream: HandOverDrill(stream).run(), every=3),
     "spreading": FeatureDrill(lambda stream: SpreadingDrill(stream).drill(), 6),
     "repair": FeatureDrill(_of_cluster(RepairDrill), every=3),
@@ -152,7 +164,7 @@ FEATURE_DRILLS: Final[Mapping[str, FeatureDrill]] = {
     "cold reads": FeatureDrill(lambda stream: ColdReadDrill(stream).run(), 2),
     "long work": FeatureDrill(lambda stream: WorkDrill(stream).drill(), 2),
     "reads": FeatureDrill(lambda stream: ReadDrill(stream).drill()),
-    "dead letters": FeatureDrill(lambda stream: DeadLetterDrill(stream).drill()),
+    "dead letters": FeatureDrill(lambda stream: DeadLetterDrill(stream).drill(), every=2),
     "transactions": FeatureDrill(lambda stream: TransactionDrill(stream).drill()),
     "wait topic": _of_worker("wait_topic", "WaitTopicDrill.drill"),
     "relay": _of_worker("relays", "RelayDrill.drill"),
@@ -187,6 +199,18 @@ FEATURE_DRILLS: Final[Mapping[str, FeatureDrill]] = {
     "deposed leader": FeatureDrill(lambda stream: DeposedLeader(stream).run(), every=6),
     "remote waits": FeatureDrill(lambda stream: RemoteWaitDrill(stream).drill(), every=3),
     "reader of workers": _of_worker("readers", "ReaderDrill.drill", every=2),
+    "followers": FeatureDrill(lambda stream: FollowerDrill(stream).drill()),
+    "fetchers": FeatureDrill(lambda stream: FetcherDrill(stream).drill()),
+    "acknowledgements": FeatureDrill(lambda stream: AckDrill(stream).drill()),
+    "back-pressure": FeatureDrill(lambda stream: BackpressureDrill(stream).run()),
+    "batches": FeatureDrill(drill_batches),
+    "flushes": FeatureDrill(drill_flushes),
+    "journals": FeatureDrill(lambda stream: JournalDrill(stream).drill()),
+    "records in flight": FeatureDrill(lambda stream: InFlightDrill(stream).run()),
+    "kept reads": FeatureDrill(drill_kept_reads),
+    "durability": FeatureDrill(drill_durability),
+    "runs": FeatureDrill(lambda stream: RunDrill(stream).drill()),
+    "fetches": FeatureDrill(lambda stream: FetchDrill(stream).drill()),
 }
 
 

@@ -25,6 +25,7 @@ class ThrottleDrill(ObservedCluster):
     """The topics `slow` and `free` get replicas on broker 3, and `live` has one there. Only `free` is in no list."""
 
     def __init__(self, stream: Stream) -> None:
+        self._kind = stream.pick(["follower", "controller", "leader"])
         self._rate = stream.pick([3000, 6000])
         settings = {
             "replica.fetch.max.bytes": _FETCH_BYTES,
@@ -39,7 +40,7 @@ class ThrottleDrill(ObservedCluster):
         """Raises `CheckFailed`, or the error that stops a broker."""
         self.start()
         self.create("live", [[1, 3]])
-        self.stream.pick([self._of_operator, self._of_operator, self._of_operator, self._of_controller])()
+        (self._of_controller if self._kind == "controller" else self._of_operator)()
 
     def _fill(self, topic: str, batches: int) -> None:
         for index in range(len(self.image.topics[topic].partitions)):
@@ -66,7 +67,7 @@ class ThrottleDrill(ObservedCluster):
 
     def _of_operator(self) -> None:
         stream = self.stream
-        on_leader, on_follower = stream.pick([(True, False), (False, True), (True, True)])
+        on_leader, on_follower = self._kind == "leader" or stream.below(3) == 0, self._kind == "follower"
         leaders = [1, 1] if on_leader and not on_follower else [1, stream.between(1, 2)]
         lists = {throttles.LEADER_REPLICAS: stream.pick(["*", f"0:1,1:{leaders[1]}"])}
         lists[throttles.FOLLOWER_REPLICAS] = stream.pick(["*", "0:3, 01:3"])

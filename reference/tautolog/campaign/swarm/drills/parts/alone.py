@@ -6,6 +6,7 @@ from collections.abc import Mapping
 
 from tautolog.core.configs.broker import BrokerConfig
 from tautolog.core.metadata.publisher import Metadata
+from tautolog.core.runtime.limits import SHIPPED, NodeLimits
 from tautolog.core.runtime.ports import Instant
 from tautolog.core.runtime.runtime import Runtime
 from tautolog.sim.choices import Stream
@@ -16,8 +17,8 @@ from tautolog.sim.scheduler import EPOCH_WALL_MS
 class Alone(Runtime):
     """A runtime with configs and empty metadata. An exception in a timer ends the drill."""
 
-    def __init__(self, stream: Stream, settings: Mapping[str, object]) -> None:
-        super().__init__(SimDisk(), stream)
+    def __init__(self, stream: Stream, settings: Mapping[str, object], limits: NodeLimits = SHIPPED) -> None:
+        super().__init__(SimDisk(), stream, limits=limits)
         self.config = BrokerConfig({name: str(value) for name, value in settings.items()})
         self.metadata = Metadata()
         self.now = _instant(stream.pick([0, 1_000_000]))

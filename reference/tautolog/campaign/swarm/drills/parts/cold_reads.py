@@ -14,10 +14,10 @@ from typing import Final
 
 from tautolog.campaign.swarm.drills.expecting import expect, fail
 from tautolog.core.runtime.disk_reads import DiskIterator, DiskReads, Pause, awaiting_disk
-from tautolog.core.runtime.ports import Extent, StorageError
+from tautolog.core.runtime.ports import Extent, NotCached, StorageError
 from tautolog.core.runtime.slices import Work
-from tautolog.net.disk.cold_reads import KEPT_MS
-from tautolog.net.server.read_threads import MOST_THREADS, TIMEOUT_S, ReadThreads
+from tautolog.net.disk.cold_reads import KEPT_MS, UNUSED_BYTES
+from tautolog.net.server.read_threads import MOST_OF_A_FILE, MOST_THREADS, TIMEOUT_S, ReadThreads
 from tautolog.sim.choices import Seeded, Stream
 from tautolog.sim.guarantees import Guarantee
 from tautolog.sim.page_cache import PageCache
@@ -115,14 +115,18 @@ class ColdReadDrill:
             await self._finished(3, "")
             self._disk.heal()
         expect("the list of the refused readers", self._refused, [path], Guarantee.READS)
+        for position in range(MOST_OF_A_FILE + 2):  # some reads begin only when their file is gone
+            self._start(_PATHS[1], self._reading(_PATHS[1], position, 9))
+        self._disk.remove(_PATHS[1])
 
     async def _more_than_is_kept(self) -> None:
-        """Each small result counts as a large one, so together they exceed the memory for results."""
+        """Results that nobody uses fill the memory, because each counts with the length that was asked for."""
         self._cache.cold_percent, self._cache.fixed_ms = 100, lambda _path: 1
-        for number in range(8):
-            self._append(path := f"many/{number}", 200)
-            for position in reversed(range(150)):
-                self._start(path, self._reading(path, position, 1))
+        for position in range(3 * MOST_OF_A_FILE):
+            self._reads.begin(NotCached(Extent(_STUCK, position, UNUSED_BYTES // 2)))
+        await asyncio.sleep(0.02)
+        for path in _PATHS:
+            self._start(path, self._walking(path))
         await self._finished(10, "")
 
     async def _finished(self, seconds: int, besides: str) -> None:

@@ -6,6 +6,7 @@ from collections.abc import Callable, Mapping
 from functools import partial
 
 from tautolog.campaign.swarm.drills.parts.alone import Alone
+from tautolog.core.runtime.limits import SHIPPED, NodeLimits
 from tautolog.core.runtime.node import Call, Outcome, Report, Synced
 from tautolog.core.runtime.ports import Instant
 from tautolog.core.runtime.timers import Action
@@ -15,8 +16,8 @@ from tautolog.sim.choices import Stream
 class Connected(Alone):
     """`callee` plays the other nodes. If it returns None, the call never ends."""
 
-    def __init__(self, stream: Stream, settings: Mapping[str, object]) -> None:
-        super().__init__(stream, settings)
+    def __init__(self, stream: Stream, settings: Mapping[str, object], limits: NodeLimits = SHIPPED) -> None:
+        super().__init__(stream, settings, limits)
         self.callee: Callable[[Call], Outcome | None] = lambda _call: None
         self.answer_ms = self.sync_ms = 1
         self.offset_ms = self.now.wall_ms - self.now.monotonic_ms

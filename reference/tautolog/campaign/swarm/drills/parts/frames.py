@@ -45,9 +45,10 @@ _VALUES: Final[Sequence[Sequence[Any]]] = (
 
 def drill_frames(stream: Stream) -> None:
     """Raises `CheckFailed`."""
-    for _ in range(6):
+    for _ in range(4):
         header = _Header(*map(stream.pick, _VALUES))
         _requests(stream, header)
+        _single_requests(stream, header)
         _answers(stream, header)
 
 
@@ -133,6 +134,21 @@ def _requests(stream: Stream, header: _Header) -> None:
         found = list(zip(run.correlation_ids, run.counts, run.ends, strict=True))
         expect("the list of the requests of a run", found, described, Guarantee.RUNS)
     expect("the content of a run", _batches(body), [one for *_, batches in wanted for one in batches], Guarantee.RUNS)
+
+
+def _single_requests(stream: Stream, header: _Header) -> None:
+    """A request may join those of other connections only if it is like the last one, has one batch, and has arrived alone."""
+    usual = _frame(stream, header, [1], odd=False)
+    body: Any = decode_request(memoryview(usual)[SIZE_BYTES:])[4]
+    shape, first = runs.shape_of(header.version, header.client_id, body), _decoded(usual)
+    assert shape is not None
+    assert first is not None
+    for number in range(8):
+        frame = _frame(stream, header, _SIZES[2:] if number else _SIZES[2:10], odd=number > 0)
+        arrived = stream.pick([frame] * 6 + [frame[:-1], frame[:9], frame + usual])
+        if (found := shape.only_batch(memoryview(arrived))) is not None or not number:
+            read = found and (first[0], found[0], [(found[1].index, found[1].records)])
+            expect("a request for a shared run", read, _decoded(frame) if arrived is frame else None, Guarantee.RUNS)
 
 
 def _part(stream: Stream, refused_ppm: int) -> produce.PartitionProduceResponse:

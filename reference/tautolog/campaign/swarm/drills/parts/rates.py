@@ -28,7 +28,7 @@ _near = partial(expect_near, guarantee=Guarantee.LIMITS)
 _same = partial(expect, guarantee=Guarantee.LIMITS)
 
 
-class _Bucket:
+class Bucket:
     """It gains `per_second` tokens, up to those of `window_ms`. It may be overdrawn."""
 
     def __init__(self, runtime: Alone, per_second: float, window_ms: int, first_ms: int | None = None) -> None:
@@ -39,10 +39,12 @@ class _Bucket:
 
     @property
     def tokens(self) -> float:
+        """What it has now."""
         return min(self._tokens + (self._runtime.now_ms - self._filled_ms) * self.per_ms, self.most)
 
     @property
     def debt_ms(self) -> float:
+        """The time until it has tokens again. It is negative if there are some."""
         return -self.tokens / self.per_ms
 
     def take(self, tokens: float, most_debt_ms: float = 1e18) -> None:
@@ -69,7 +71,7 @@ class QuotaDrill:
         self._runtime = Alone(stream, settings)
         self._quotas = quotas.Quotas(self._runtime, self._runtime.metadata, self._runtime.config)
         self._given: dict[tuple[_Name, str], float] = {}
-        self._buckets: dict[object, _Bucket] = {}
+        self._buckets: dict[object, Bucket] = {}
 
     def run(self) -> None:
         """Raises `CheckFailed`."""
@@ -97,7 +99,7 @@ class QuotaDrill:
             parts = (QuotaPart(quotas.CLIENT_ID, client), QuotaPart(quotas.USER, user))
             stored.setdefault(tuple(one for one in parts if one[1] != _ABSENT), {})[key] = value
 
-    def _bucket(self, key: str, user: str, client: str) -> _Bucket | None:
+    def _bucket(self, key: str, user: str, client: str) -> Bucket | None:
         """The order is that of Kafka's documentation. A default is a quota for each user or client id, and not one for all."""
         names = [(its_user, its_client) for its_user in (user, None, _ABSENT) for its_client in (client, None, _ABSENT)]
         for name in names:
@@ -105,7 +107,7 @@ class QuotaDrill:
                 sharers = key, name[0] != _ABSENT and user, name[1] != _ABSENT and f"client {client}", value
                 per_second = value * 10 if key == quotas.REQUESTS else value
                 window_ms = self._mutation_ms if key == quotas.MUTATIONS else self._burst_ms
-                return self._buckets.setdefault(sharers, _Bucket(self._runtime, per_second, window_ms))
+                return self._buckets.setdefault(sharers, Bucket(self._runtime, per_second, window_ms))
         return None
 
     def _bytes(self, peer: Peer, user: str, client: str) -> None:
@@ -153,7 +155,7 @@ def drill_connection_limits(stream: Stream) -> None:
     runtime.quotas = quotas.Quotas(runtime, runtime.metadata, runtime.config)
     for address, per_second in ((None, 4.0), ("10.0.0.2", 1.0)):
         runtime.metadata.image.quotas[QuotaPart(quotas.IP, address),] = {quotas.CONNECTIONS: per_second}
-    buckets = {f"/10.0.0.{last}": _Bucket(runtime, 1 if last == 2 else 4, 1000) for last in (1, 2, 3)}
+    buckets = {f"/10.0.0.{last}": Bucket(runtime, 1 if last == 2 else 4, 1000) for last in (1, 2, 3)}
     limits, admitted = ClientLimits(runtime), list[Peer]()
     for number in range(80):
         peer = Peer(number, stream.pick(list(buckets)), stream.pick(["OUTER", "INNER"]))
@@ -189,8 +191,8 @@ def drill_rates(stream: Stream) -> None:
             per_second = stream.pick([one for one in (900, 4000, 70_000) if one != per_second])
             rates = dict.fromkeys([FOLLOWER_RATE, f"{prefix}.max.bytes.per.second"], str(per_second))
             runtime.config.change(for_all=rates, for_this={})
-            copied = _Bucket(runtime, per_second, window_ms, throttles.PORTION_MS)
-            uploaded = _Bucket(runtime, per_second, window_ms, 0)
+            copied = Bucket(runtime, per_second, window_ms, throttles.PORTION_MS)
+            uploaded = Bucket(runtime, per_second, window_ms, 0)
         expected_ms = min(max(copied.debt_ms + throttles.PORTION_MS, 0), throttles.LOOK_AGAIN_MS)
         _near("the wait of a throttled replica", throttle.wait_ms(), expected_ms)
         _near("the room of a throttle", throttle.free_bytes(), max(copied.tokens, 0))

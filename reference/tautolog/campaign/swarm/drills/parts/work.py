@@ -2,11 +2,13 @@
 
 * A step does no more work than its budget, and no job waits for all the others.
 * The requests of a connection end in their order, each once. One that waits for the disk, or fails, holds up no other connection.
-* A backlog repeats each attempt until it succeeds.
+* A backlog repeats each attempt until it succeeds, also after an exception.
+* Timers run in their order, a limited number in each step.
 """
 
 from __future__ import annotations
 
+from bisect import insort
 from collections import Counter
 from functools import partial
 from typing import Final
@@ -16,9 +18,11 @@ from tautolog.campaign.swarm.drills.parts.alone import Alone
 from tautolog.core.coordinator.backlog import RETRY_MS, Attempt, Backlog
 from tautolog.core.partition.turns import Turns
 from tautolog.core.runtime.disk_reads import Pause
+from tautolog.core.runtime.limits import NodeLimits
 from tautolog.core.runtime.node import Disconnect, DiskRead, Peer
 from tautolog.core.runtime.ports import Extent
 from tautolog.core.runtime.slices import Work
+from tautolog.core.runtime.timers import Timer, Timers
 from tautolog.protocol.errors import ErrorCode
 from tautolog.sim.choices import Stream
 from tautolog.sim.guarantees import Guarantee
@@ -42,16 +46,18 @@ class WorkDrill(Alone):
         self._disconnected: list[int] = []
         self._read_ends_ms: dict[Extent, int] = {}
 
-    def recover(self, what: str, error: Exception) -> None:
+    def contain(self, what: str, error: Exception) -> None:
         """Only the failures that the drill plays are contained."""
         if not isinstance(error, _RequestFailed):
-            self.contain(what, error)
+            super().contain(what, error)
 
     def drill(self) -> None:
         """Raises `CheckFailed`."""
         self._jobs()
         self._requests()
+        self._fair_line()
         self._backlog()
+        self._timers()
 
     def _pass(self, duration_ms: int) -> None:
         end_ms = self.now_ms + duration_ms
@@ -127,6 +133,33 @@ class WorkDrill(Alone):
         expect("the connections that were ended", self._disconnected, failing, Guarantee.ANSWERED)
         expect("the connections that still wait", list(turns.waiting), [], Guarantee.PROGRESS)
 
+    def _fair_line(self) -> None:
+        turns, ended = Turns(self), list[int]()
+        for connection in (0, 0, 0, 1, 1, 2):
+            turns.now_or_later(
+                Peer(connection, "/client"), partial(self._working, 9), partial(ended.append, connection)
+            )
+        self.run(_READ_MS)
+        expect("the order in which connections have their turns", ended, [0, 1, 2, 0, 1, 0], Guarantee.LIMITS)
+
+    def _timers(self) -> None:
+        stream, timers = self._stream, Timers(NodeLimits(timers_at_once=3))
+        waiting, ran = list[tuple[int, int, Timer]](), list[int]()
+        for now_ms in range(30):
+            for _ in range(stream.below(6)):
+                at_ms, number = now_ms + stream.between(-1, 2), timers.count
+                insort(waiting, (at_ms, number, timers.at(at_ms, partial(ran.append, number))))
+            if waiting and stream.below(2):
+                waiting.pop(stream.below(len(waiting)))[2].cancel()
+            due = [number for at_ms, number, _ in waiting[:3] if at_ms <= now_ms]
+            del waiting[: len(due)], ran[:]
+            for action in timers.due(now_ms):
+                action()
+                if stream.below(6) == 0:  # a timer that a timer sets waits for the next millisecond
+                    insort(waiting, (now_ms + 1, timers.count, timers.at(now_ms, partial(ran.append, timers.count))))
+            expect("the list of the timers of a step", ran, due, Guarantee.PROGRESS)
+            expect("the next deadline", timers.next_deadline(), waiting[0][0] if waiting else None, Guarantee.PROGRESS)
+
     def _backlog(self) -> None:
         stream, tries = self._stream, Counter[int]()
         errors = [ErrorCode.KAFKA_STORAGE_ERROR, ErrorCode.NOT_ENOUGH_REPLICAS]
@@ -135,11 +168,14 @@ class WorkDrill(Alone):
         ]
 
         def attempt(key: int) -> Attempt:
-            yield from self._working(stream.between(1, 3))
+            yield from self._working(stream.between(1, 3), fails=key < 0)
             tries[key] += 1
             return plans[key][min(tries[key], len(plans[key])) - 1]
 
-        backlog = Backlog(self, "a backlog", attempt, lambda: None)
+        backlog = Backlog(self, "a backlog", attempt, partial(tries.update, [-1]))
+        backlog.add([-1])
+        self.run(5)
+        expect("how often the owner of a backlog learns of an exception", tries[-1], 1, Guarantee.PROGRESS)
         for first in range(0, len(plans), 3):
             backlog.add(range(first, first + 3))
             self.run(stream.pick([0, 1, RETRY_MS // 2, 4 * RETRY_MS]))

@@ -1,1 +1,1 @@
-"""Drills in which clients use brokers without faults. So the drill knows each log, and can check each answer alone."""
+"""Drills of the way of records through a broker. Only the drill writes, so it knows each log, and can check each answer alone."""

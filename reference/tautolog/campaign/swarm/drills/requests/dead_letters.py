@@ -25,6 +25,7 @@ from tautolog.sim.guarantees import Guarantee
 
 _GROUP, _MEMBER, _DEAD = "workers", "member", "dlq.jobs"
 _MOST_DELIVERIES: Final = 3
+_RECENT: Final = "by_duration:PT5S"
 _TROUBLES: Final = ("none", "failed reads", "restart", "new topic")
 _ANSWERS: Final = (AcknowledgeType.ACCEPT, AcknowledgeType.REJECT, *[AcknowledgeType.RELEASE] * 3)
 
@@ -72,10 +73,11 @@ class DeadLetterDrill(KnownCluster):
         """Let the group begin among older records, and return its first offset."""
         stream = self.stream
         self.append([log])
-        self.run(8000)
+        reset = stream.pick(["earliest", "latest", _RECENT, _RECENT])
+        self.run(5100 if reset == _RECENT else 0)
         recent = log.end()
         self.append([log])
-        reset, first = stream.pick([("earliest", 0), ("latest", log.end()), *[("by_duration:PT5S", recent)] * 2])
+        first = {"earliest": 0, "latest": log.end(), _RECENT: recent}[reset]
         configs = {
             "share.auto.offset.reset": reset,
             "share.delivery.count.limit": _MOST_DELIVERIES,

@@ -71,7 +71,7 @@ class ReadDrill(KnownCluster):
         self._transactions = [self.begin(name) for name in ("one", "other")]
         if self._kind != "warm":
             self.cool(stream.pick([30, 70, 100]))
-        self._rounds(12 if self._kind == "warm" else 7)
+        self._rounds(7 if self._kind == "warm" else 4)
         if self._kind == "follower":
             self._move()
         elif self._kind == "restart":

@@ -2,22 +2,30 @@
 
 * With the first protocol, a begin behind a commit on the same connection waits for the markers. If it is refused, the producer may abort.
 * With the second one, an end whose answer is lost can be repeated, also when it has given the producer a new id.
+* A request that is appended in slices is not overtaken, and stops when its transaction or its leader epoch ends.
 * A replaced producer is fenced, and a consumer gets exactly the committed transactions.
 """
 
 from __future__ import annotations
 
-from typing import Any
+from typing import Any, Final
 
 from tautolog.campaign.swarm.drills.expecting import expect, fail
 from tautolog.campaign.swarm.drills.requests.known import KnownCluster, KnownLog, Transaction
+from tautolog.core.metadata.image import PartitionImage
 from tautolog.core.runtime.limits import NodeLimits
 from tautolog.protocol.errors import ErrorCode
 from tautolog.protocol.messages.add_partitions_to_txn import AddPartitionsToTxnRequest, AddPartitionsToTxnTopic
 from tautolog.protocol.messages.end_txn import EndTxnRequest
 from tautolog.protocol.messages.fetch import FetchPartition
+from tautolog.protocol.messages.produce import PartitionProduceData, ProduceRequest, TopicProduceData
+from tautolog.protocol.records.batch import parse
+from tautolog.protocol.records.codecs import Codec, packed
+from tautolog.protocol.records.record import build
 from tautolog.sim.choices import Stream
 from tautolog.sim.guarantees import Guarantee
+
+_WIDE: Final = 20
 
 
 class TransactionDrill(KnownCluster):
@@ -26,7 +34,13 @@ class TransactionDrill(KnownCluster):
     def __init__(self, stream: Stream) -> None:
         self._has_new_epochs = stream.below(2)
         super().__init__(stream, {})
-        self.limits = NodeLimits(highest_producer_epoch=2, producer_id_block=stream.pick([1, 1000]))
+        self.limits = NodeLimits(
+            highest_producer_epoch=2,
+            producer_id_block=stream.pick([1, 1000]),
+            slice_cost=150,
+            wide_produce_batches=4,
+            produce_batches_at_once=1,
+        )
         self.processes[1].slowest_sync_ms = 2
 
     def drill(self) -> None:
@@ -39,6 +53,39 @@ class TransactionDrill(KnownCluster):
             self._in_one_epoch(log)
         part, _ = self.read(log.topic, log.index, 0, isolation_level=1)
         log.check_part(FetchPartition(partition_max_bytes=1 << 20), part, committed=True, is_first=True)
+        for event in self.stream.some(["nothing", "abort", "election"], 500_000):
+            self._in_slices(log, event)
+
+    def _in_slices(self, log: KnownLog, event: str) -> None:
+        transaction, partition, answers = self.begin(event), self.leading(log.topic), list[Any]()
+        assert partition is not None
+        identity, end = (event, transaction.producer_id, transaction.epoch), partition.log_end_offset
+        self.ask(1, AddPartitionsToTxnRequest([], *identity, [AddPartitionsToTxnTopic(log.topic, [log.index])]), 3)
+        producer: Any = {"producer_id": identity[1], "producer_epoch": identity[2], "transactional": True}
+        buffers = [
+            memoryview(build([(None, b"")], timestamp=1, base_sequence=at, **producer)) for at in range(_WIDE + 1)
+        ]
+        # A small request without compression would be appended at once.
+        buffers[0] = memoryview(bytearray(packed(buffers[0], parse(buffers[0]), Codec.lz4)[0]))
+        for sent in (buffers[:-1], buffers[-1:]):
+            topic = TopicProduceData(log.topic, partition_data=[PartitionProduceData(log.index, one) for one in sent])
+            self.processes[1].request(ProduceRequest(event, -1, 1000, [topic]), 9, answers.append)
+            for buffer in sent:  # a server reads the next request into it
+                buffer[:] = bytes(len(buffer))
+            self.run(1000, lambda: partition.log_end_offset > end)
+        appended = partition.log_end_offset - end if event == "election" else _WIDE + 1
+        if event == "election":
+            state = PartitionImage([1], [1], 1, partition.leader_epoch + 1, partition.partition_epoch + 1)
+            self.processes[1].step(lambda now: partition.update(state, now, frozenset()))
+        if event != "abort":
+            self.run(1000, lambda: len(answers) == 2)
+            found = partition.log_end_offset - end
+            expect(f"the number of appended batches ({event})", found, appended, Guarantee.ATOMIC_TRANSACTIONS)
+        self.coordinated(EndTxnRequest(*identity, committed=False), 3)
+        self.run(200)
+        state_at_rest = len(answers), self.processes[1].node.kept_records.total, partition.last_stable_offset
+        what = "the answers, the kept bytes and the last stable offset after an abort"
+        expect(what, state_at_rest, (2, 0, partition.log_end_offset), Guarantee.ATOMIC_TRANSACTIONS)
 
     def _with_new_epochs(self, log: KnownLog) -> None:
         stream, transaction = self.stream, self.begin("shop")

@@ -1,7 +1,7 @@
 """The drill of the pipelines: each kind of producer, and each refusal, goes through the runs of Produce requests.
 
-Two equal clusters get the same requests, one of them one by one, and the other one in bursts. Their answers and their logs must be the
-same. A quota must hold in a burst, and no answer may wait for a later request.
+Two pairs of equal topics get the same requests, one of them one by one, and the other one in bursts. Their answers and their logs must be
+the same. A quota must hold in a burst, and no answer may wait for a later request.
 """
 
 from __future__ import annotations
@@ -14,6 +14,7 @@ from typing import Any, Final, NamedTuple
 from tautolog.campaign.swarm.drills.expecting import expect, fail
 from tautolog.campaign.swarm.drills.servers.served import ServedCluster
 from tautolog.core.metadata.acls import Operation, PatternType, Permission, ResourceType
+from tautolog.core.metadata.image import Image
 from tautolog.net.server.node import Fsync
 from tautolog.protocol.codec import decode_response, encode_request
 from tautolog.protocol.errors import ErrorCode
@@ -22,6 +23,7 @@ from tautolog.protocol.messages._base import Buffer
 from tautolog.protocol.messages.add_partitions_to_txn import AddPartitionsToTxnRequest, AddPartitionsToTxnTopic
 from tautolog.protocol.messages.api_keys import PRODUCE
 from tautolog.protocol.messages.create_acls import AclCreation, CreateAclsRequest
+from tautolog.protocol.messages.create_topics import CreateTopicsRequest
 from tautolog.protocol.messages.find_coordinator import FindCoordinatorRequest
 from tautolog.protocol.messages.init_producer_id import InitProducerIdRequest
 from tautolog.protocol.messages.produce import PartitionProduceData, ProduceRequest, TopicProduceData
@@ -38,6 +40,8 @@ from tautolog.sim.scheduler import EPOCH_WALL_MS
 
 _KINDS: Final = ("idempotent", "transactional", "no acks", "quota", "slow replica", "ACLs", "plain")
 _TOPICS: Final = ("orders", "others")
+_ALONE, _IN_BURSTS = "alone", "bursts"
+"""The client id of each way to send, and the prefix of its topics."""
 _CONFIGS: Final[list[dict[str, str]]] = [
     {},
     {"internal.segment.bytes": "1500"},
@@ -58,8 +62,15 @@ _TIMES: Final = re.compile(r"\d{13}")
 class _Request(NamedTuple):
     version: int
     body: ProduceRequest
-    frame: bytes
     may_overtake: bool
+
+    def frame(self, number: int, way: str, image: Image) -> bytes:
+        body, topics = self.body, []
+        for topic in body.topic_data:
+            known = image.topics[f"{way}.{topic.name}"]
+            topics.append(TopicProduceData(known.name, known.topic_id, topic.partition_data))
+        body = ProduceRequest(body.transactional_id, body.acks, body.timeout_ms, topics)
+        return b"".join(encode_request(PRODUCE, self.version, number, way, body))
 
     @property
     def size(self) -> int:
@@ -69,8 +80,8 @@ class _Request(NamedTuple):
 class _Producer:
     """Makes requests that are mostly right, and mostly like the one before."""
 
-    def __init__(self, stream: Stream, kind: str, ids: dict[str, bytes], identity: tuple[int, int]) -> None:
-        self._stream, self._kind, self._ids = stream, kind, ids
+    def __init__(self, stream: Stream, kind: str, identity: tuple[int, int]) -> None:
+        self._stream, self._kind = stream, kind
         self._identity = identity if kind in {"idempotent", "transactional"} or stream.below(2) else (-1, -1)
         first = stream.pick([0, MAX_SEQUENCE - 9]) if kind == "idempotent" else 0
         self._sequences = {(name, index): first for name in _TOPICS for index in range(4)}
@@ -117,7 +128,7 @@ class _Producer:
         self._sent.append((key, bytes(batch)))
         return bytes(batch)
 
-    def request(self, number: int) -> _Request:
+    def request(self) -> _Request:
         stream = self._stream
         if stream.happens(120_000):
             self._choose_header()
@@ -125,11 +136,10 @@ class _Producer:
             self._index = stream.below(3 if self._kind == "slow replica" else 2)
         indexes = stream.pick([[], [0, 1], [1, 0], [0, 0], [3]]) if self._rarely() or self._rarely() else [self._index]
         parts = [PartitionProduceData(index, self._batch(index)) for index in indexes]
-        topics = [TopicProduceData(self._topic, self._ids[self._topic], parts)] * (1 + self._rarely())
+        topics = [TopicProduceData(self._topic, partition_data=parts)] * (1 + self._rarely())
         body = ProduceRequest("t" if self._kind == "transactional" else None, self._acks, _TIMEOUT_MS, topics)
-        frame = b"".join(encode_request(PRODUCE, self._version, number, "app", body))
         is_foreign = self._kind == "transactional" and not all(self._is_own(part.records) for part in parts)
-        return _Request(self._version, body, frame, is_foreign)
+        return _Request(self._version, body, is_foreign)
 
     def _is_own(self, records: Buffer | None) -> bool:
         try:
@@ -148,16 +158,15 @@ def drill_pipelines(stream: Stream) -> None:
         settings["allow.everyone.if.no.acl.found"] = "true"
     # With acks=0, a refusal ends the connection only after its sync, and later requests are served meanwhile.
     fsync = Fsync.NEVER if kind == "no acks" else Fsync.ALWAYS
-    sent: list[_Request] = []
-    results = []
-    for in_bursts in (False, True):
-        cluster = ServedCluster(seed, 1 + (kind == "slow replica"), settings, fsync, checked=in_bursts)
-        with cluster.running():
-            ids, identity = _prepare(cluster, kind, configs)
-            producer = _Producer(stream, kind, ids, identity)
-            sent = sent or [producer.request(number) for number in range(_REQUESTS)]
-            sizes = _bursts(stream, sent) if in_bursts else [1] * len(sent)
-            results.append((_send(cluster, sent, sizes, has_quota=kind == "quota"), _logs(cluster)))
+    # The rules of the steps cost more than the drill. They add something where a replica or a coordinator takes part.
+    checked = kind in {"slow replica", "transactional"}
+    cluster, results = ServedCluster(seed, 1 + (kind == "slow replica"), settings, fsync, checked=checked), []
+    with cluster.running():
+        producer = _Producer(stream, kind, _prepare(cluster, kind, configs))
+        sent = [producer.request() for _ in range(_REQUESTS)]
+        for way, sizes in ((_ALONE, [1] * len(sent)), (_IN_BURSTS, _bursts(stream, sent))):
+            has_quota = kind == "quota" and way == _IN_BURSTS
+            results.append((_send(cluster, way, sent, sizes, has_quota=has_quota), _logs(cluster, way)))
     (answers, logs), (answers_in_bursts, logs_in_bursts) = results
     for number, (found, expected) in enumerate(zip(answers_in_bursts, answers, strict=False)):
         expect(
@@ -179,13 +188,13 @@ def _bursts(stream: Stream, sent: list[_Request]) -> list[int]:
     return sizes
 
 
-def _prepare(
-    cluster: ServedCluster, kind: str, configs: list[dict[str, str]]
-) -> tuple[dict[str, bytes], tuple[int, int]]:
-    """Return the ids of the topics, and the id and the epoch of the producer."""
+def _prepare(cluster: ServedCluster, kind: str, configs: list[dict[str, str]]) -> tuple[int, int]:
+    """Return the id and the epoch of the producer."""
     placements = [[[1], [1], [2]], [[1, 2], [1, 2], [2, 1]]] if kind == "slow replica" else [[[1], [1]]] * 2
+    ways, topics = (_ALONE, _IN_BURSTS), []
     for name, replicas, its in zip(_TOPICS, placements, configs, strict=True):
-        cluster.ask(requests.place_topic(name, replicas, its, timeout_ms=5000), 7)
+        topics += [requests.place_topic(f"{way}.{name}", replicas, its).topics[0] for way in ways]
+    cluster.ask(CreateTopicsRequest(topics, 5000), 7)
     cluster.world.run_for(100)
     identity = 7, 0
     if kind == "transactional":
@@ -194,24 +203,25 @@ def _prepare(
         while (answer := cluster.ask(InitProducerIdRequest("t", 600_000), 3)).error_code:
             cluster.world.run_for(100)
         identity = answer.producer_id, answer.producer_epoch
-        cluster.ask(AddPartitionsToTxnRequest([], "t", *identity, [AddPartitionsToTxnTopic(_TOPICS[0], [0, 1])]), 3)
+        added = [AddPartitionsToTxnTopic(f"{way}.{_TOPICS[0]}", [0, 1]) for way in ways]
+        cluster.ask(AddPartitionsToTxnRequest([], "t", *identity, added), 3)
     elif kind == "quota":
-        entity = [quotas.AlterClientQuotasRequestEntityData("client-id", "app")]
+        entity = [quotas.AlterClientQuotasRequestEntityData("client-id", _IN_BURSTS)]
         entry = quotas.AlterClientQuotasRequestEntryData(entity, [quotas.OpData("producer_byte_rate", float(_RATE))])
         cluster.ask(quotas.AlterClientQuotasRequest([entry]), 1)
     elif kind == "ACLs":
-        acl = AclCreation(
-            ResourceType.TOPIC, _TOPICS[1], PatternType.LITERAL, "User:*", "*", Operation.READ, Permission.ALLOW
+        rule = PatternType.LITERAL, "User:*", "*", Operation.READ, Permission.ALLOW
+        cluster.ask(
+            CreateAclsRequest([AclCreation(ResourceType.TOPIC, f"{way}.{_TOPICS[1]}", *rule) for way in ways]), 3
         )
-        cluster.ask(CreateAclsRequest([acl]), 3)
     elif kind == "slow replica":
         cluster.brokers[1].pause()
-    return {name: cluster.brokers[0].node.image.topics[name].topic_id for name in _TOPICS}, identity
+    return identity
 
 
-def _send(cluster: ServedCluster, sent: list[_Request], sizes: list[int], *, has_quota: bool) -> list[Any]:
+def _send(cluster: ServedCluster, way: str, sent: list[_Request], sizes: list[int], *, has_quota: bool) -> list[Any]:
     """Send bursts of these sizes, each after the answers to the one before. Return the answers without their times."""
-    world, answers = cluster.world, list[Any]()
+    world, image, answers = cluster.world, cluster.brokers[0].node.image, list[Any]()
 
     async def client(_process: Process) -> None:
         reader, writer = await asyncio.open_connection(cluster.brokers[0].host, PORT)
@@ -219,7 +229,7 @@ def _send(cluster: ServedCluster, sent: list[_Request], sizes: list[int], *, has
         with suppress(asyncio.IncompleteReadError, ConnectionError):
             for size in sizes:
                 burst, sent_ms, is_held = sent[first : first + size], world.now_ms, has_quota
-                writer.write(b"".join(one.frame for one in burst))
+                writer.write(b"".join(one.frame(number, way, image) for number, one in enumerate(burst, first)))
                 for number, request in enumerate(burst, first):
                     if request.body.acks:
                         frame = await reader.readexactly(int.from_bytes(await reader.readexactly(4)))
@@ -233,9 +243,10 @@ def _send(cluster: ServedCluster, sent: list[_Request], sizes: list[int], *, has
                 await asyncio.sleep(0.01 * any(not one.body.acks for one in burst))
         writer.close()
 
-    process = world.add_application("producer", client)
+    process = world.add_application(way, client)
     process.start()
-    cluster.expect_within(60_000, lambda: not process.is_alive, "a request has no answer")
+    if not world.run_for(60_000, lambda: not process.is_alive):
+        fail("a request has no answer after a minute", Guarantee.PROGRESS)
     assert process.main is not None
     process.main.result()
     world.run_for(50)
@@ -261,11 +272,11 @@ def _note(answers: list[Any], request: _Request, frame: bytes, *, has_quota: boo
     return any(part.error_code == ErrorCode.REQUEST_TIMED_OUT for part in parts)
 
 
-def _logs(cluster: ServedCluster) -> set[tuple[Any, ...]]:
+def _logs(cluster: ServedCluster, way: str) -> set[tuple[Any, ...]]:
     process, found = cluster.brokers[0], set[tuple[Any, ...]]()
     with process.disk.without_faults():
         for key, partition in process.node.replicas.partitions.items():
-            for batch, data in partition.log.batches(0) if key[0] in _TOPICS else ():
+            for batch, data in partition.log.batches(0) if key[0].startswith(way) else ():
                 header = (
                     batch.base_offset,
                     batch.producer_id,
@@ -274,5 +285,13 @@ def _logs(cluster: ServedCluster) -> set[tuple[Any, ...]]:
                     batch.compression,
                 )
                 values = tuple((one.offset, bytes(one.value or b"")) for one in batch_records(data, batch))
-                found.add((key, header, 0 if batch.log_append_time else batch.max_timestamp, values))
+                found.add(
+                    (
+                        key[0].removeprefix(way),
+                        key[1],
+                        header,
+                        0 if batch.log_append_time else batch.max_timestamp,
+                        values,
+                    )
+                )
     return found
