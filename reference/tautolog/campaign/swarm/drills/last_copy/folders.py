@@ -142,9 +142,11 @@ class FolderDrill:
 
     def _move(self, topic: _Topic) -> None:
         """It may return at once, before the answer of the leader."""
-        topic.leader = self._stream.pick(["", "all"] if topic.leader else ["", "nothing", "less", "all"])
+        leader = self._stream.pick(["", "all"] if topic.leader else ["", "nothing", "less", "all"])
+        topic.leader = leader or "nothing"  # an answer to an earlier question may come meanwhile
         self._place(topic, 2)
-        if not topic.leader:
+        topic.leader = leader
+        if not leader:
             self._place(topic, 1)
 
     def _return_early(self, topic: _Topic) -> None:
