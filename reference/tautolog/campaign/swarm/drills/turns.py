@@ -76,6 +76,7 @@ from tautolog.campaign.swarm.drills.servers.hand_over import HandOverDrill
 from tautolog.campaign.swarm.drills.servers.pipelines import drill_pipelines
 from tautolog.campaign.swarm.drills.servers.shared_runs import drill_shared_runs
 from tautolog.campaign.swarm.drills.storage.damaged import DamagedLogDrill
+from tautolog.campaign.swarm.drills.storage.merges import MergeDrill
 from tautolog.campaign.swarm.drills.storage.replicas import ReplicaDrill
 from tautolog.campaign.swarm.drills.storage.scrubbing import ScrubDrill
 from tautolog.core.runtime.limits import SHIPPED, NodeLimits
@@ -149,7 +150,7 @@ FEATURE_DRILLS: Final[Mapping[str, FeatureDrill]] = {
     "shared runs": FeatureDrill(drill_shared_runs, every=3),
     "bucket": FeatureDrill(_of_cluster(BucketDrill)),
     "damaged log": FeatureDrill(lambda stream: DamagedLogDrill(stream).run(), 5),
-    "replicas": FeatureDrill(lambda stream: ReplicaDrill(stream).drill(), 4),
+    "replicas": FeatureDrill(lambda stream: ReplicaDrill(stream).drill(), 3),
     "removals of objects": FeatureDrill(lambda stream: ObjectRemovalDrill(stream).drill()),
     "elections": FeatureDrill(lambda stream: ElectionDrill(stream).run(), 2),
     "sessions": FeatureDrill(drill_sessions, every=2),
@@ -211,6 +212,7 @@ FEATURE_DRILLS: Final[Mapping[str, FeatureDrill]] = {
     "durability": FeatureDrill(drill_durability),
     "runs": FeatureDrill(lambda stream: RunDrill(stream).drill()),
     "fetches": FeatureDrill(lambda stream: FetchDrill(stream).drill()),
+    "merges": FeatureDrill(lambda stream: MergeDrill(stream).drill(), every=2),
 }
 
 

@@ -89,6 +89,13 @@ class RemovalDrill(Alone):
         self.run(20_000)
         self._expect("while one deletion is refused", [self._refused, *kept])
         self._refused = ""
+        self.run(60_000)
+        other = records.RemoteRemovalRecord(bytes(16), "events", self.metadata.end_offset)
+        data[keys.state_key(keys.partition_folder("cluster", other.name, other.topic_id, 0), 0)] = b""
+        self._commit([other])
+        self.run(500)
+        self._expect("soon after a second removal", kept)
+        self._commit([other._replace(done=True)])
         self.run(stream.pick([60_000, 20 * _HOUR_MS]))
         data[stream.pick(garbage)] = b""
         self.run(22 * _HOUR_MS)

@@ -73,6 +73,7 @@ class ClaimDrill(StoreNode):
             self._run_ahead,
             self._put_late,
             self._cover,
+            self._answer_late,
         ]
         for event in sorted(events * 2, key=lambda _: self.stream.below(1000)):
             self._renew()
@@ -243,6 +244,17 @@ class ClaimDrill(StoreNode):
             self.run(_INTERVAL_MS)
             self._expect("with an old store", claims.READ_ONLY, may=False)
             self.claims.adopt(validate_only=False)
+
+    def _answer_late(self) -> None:
+        """A slow read returns the claim of its own time, which is no sign of another store."""
+        self.strike(Get, "", Fate.HELD)
+        self.run(2 * _INTERVAL_MS, lambda: self.held)
+        self._shown = partial(bytes, self._content())
+        self.run(3 * _INTERVAL_MS)
+        self.release()
+        self.run(2)
+        self._shown = None
+        self._expect("after a slow read", may=True)
 
     def _cover(self) -> None:
         """A change is covered soon, but not before the store has a later claim."""

@@ -24,7 +24,7 @@ def check_segment(history: History, segment: RemoteSegment, contents: list[bytes
     same(f"the content of {what}", b"".join(parts), b"".join(one.data for one in entries))
     sizes = segment.size_bytes, segment.index_bytes + segment.producers_bytes, end
     same(f"the size of {what}", sizes, (sum(map(len, parts)), len(rest), entries[-1].end))
-    epochs = {one.epoch: max(one.base, base) for one in reversed(entries)}
+    epochs = {one.epoch: max(one.base, base) for one in reversed(entries)} | {entries[0].epoch: base}
     same(f"the list of the epochs of {what}", segment.epochs, sorted(epochs.items()))
     same(f"the largest timestamp of {what}", segment.max_timestamp, max(map(newest_ms, entries)))
     for chunk in index.chunks:

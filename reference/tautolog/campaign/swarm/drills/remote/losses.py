@@ -120,8 +120,8 @@ class LossDrill(TieredBroker):
     def _lose_object(self) -> None:
         """One wrong read is no damage, and neither is an outage. A second wrong read is, until the object is back."""
         data, segment = self.objects.data, self.remote.segments[0]
-        key = self.stream.pick([keys.part_key(self.folder, segment, 0), keys.index_key(self.folder, segment)])
-        for lasts in (False, True):
+        names = [keys.part_key(self.folder, segment, 0), keys.index_key(self.folder, segment)]
+        for lasts, key in ((False, self.stream.pick(names)), (True, names[self._is_second])):
             self.skip()  # the cache forgets
             content = data.pop(key)
             if self.stream.below(2):

@@ -32,17 +32,22 @@ class RemoteReadDrill(TieredBroker):
     def drill(self) -> None:
         """Raises `CheckFailed`."""
         stream = self.stream
-        self.configure(local_retention_bytes=0)
         for _ in range(4):
             self.append(-1, stream.pick([1, 2]))
-            for _ in range(stream.below(3)):
+            for _ in range(stream.pick([0, 0, 2])):
                 self.elect()
             if stream.below(2):  # of equal largest timestamps, the first counts
                 self.append_at(EPOCH_WALL_MS + 400)
             self.fill(1, 5)
+            if stream.below(2):
+                self.elect()
             self.set_wall(self.now.wall_ms - stream.pick([0, 0, 60]))
         self.append_at(max(map(newest_ms, self.history.entries)) + stream.pick([-1, 0, 0, 0, 1]))
         self.rest()
+        # A replica with other borders of its segments begins inside a remote one.
+        last = self.remote.segments[-1]
+        self._local_start = stream.pick(self.history.between(last.base_offset, last.end_offset)).end
+        self.log.delete_before(self._local_start)
         reads, self._searches = self.reads, Searches(self, self.reads)
         self._read_ahead()
         self._take_turns()
@@ -51,7 +56,7 @@ class RemoteReadDrill(TieredBroker):
         self.set_broker_configs({cache.SIZE: 1})  # each range must make room for the next one
         self.reads = RemoteReads(self, self.metadata, self.config, self.store, CLUSTER_ID)
         offset = self.remote.start_offset
-        while offset < self.remote.end_offset:
+        while offset < self.log.start_offset:
             offset = self._read(offset, 1 << 20, self.history.end).end_offset
         self.reads = reads
         self._check_all()
@@ -78,6 +83,8 @@ class RemoteReadDrill(TieredBroker):
         for _ in range(10):
             with suppress(NotLoaded):
                 if (read := self.reads.read(self.partition, offset, limit, end, at_least_one=at_least_one)) is not None:
+                    if at_least_one and read.end_offset <= offset and end == self.history.end:
+                        break
                     return read
             self.run(10)
         raise CheckFailed(1, f"the remote offset {offset} cannot be read", Guarantee.READS)
@@ -99,7 +106,7 @@ class RemoteReadDrill(TieredBroker):
         """A fast consumer waits for the store only once in each segment, and no range is read twice."""
         self.requests.clear()
         offset, bases = 0, [one.base_offset for one in self.remote.segments]
-        while offset < self.remote.end_offset:
+        while offset < self.log.start_offset:
             before, read = self.now, self._read(offset, 1, self.history.end)
             if self.now != before and offset not in bases:
                 fail(f"the remote offset {offset} is not read ahead", Guarantee.PROGRESS)

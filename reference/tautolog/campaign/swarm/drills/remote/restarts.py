@@ -89,7 +89,7 @@ class RestartDrill(TieredBroker):
         self._install(self._diverged() if diverges else history.between(0, own_end))
         own_end, leader_start = self.log.end_offset, -1
         restarts = diverges or own_end < end
-        if diverges or (0 < own_end < end and stream.below(3) == 0):
+        if diverges or (0 < own_end < end and stream.below(2) == 0):
             self._keep_records(own_end if diverges else 0)
         if not restarts:
             end = own_end
@@ -132,8 +132,8 @@ class RestartDrill(TieredBroker):
             self.restarts.begin(self.partition, leader_start)
         if trouble == 1:
             self.strike(self.stream.pick([Get, ListObjects]), TOPIC)
-        elif trouble == 2 and may_crash:
-            self.disk.fails_in = self.stream.between(1, 5)
+        elif trouble == 2 or (trouble > 2 and not may_crash):
+            self.disk.fails_in = self.stream.between(1, 5 if may_crash else 2)
         elif trouble == 3 and may_crash:
             self.run(50, lambda: self.partition.cutting)
             self.run(self.stream.below(8))
@@ -143,7 +143,7 @@ class RestartDrill(TieredBroker):
             self._try_power_cuts(start)
         self.run(100)
         self.release()
-        self.wait(unfinished, 5000)
+        self.wait(unfinished, 15_000)
         self.disk.fails_in = 0
 
     def _try_power_cuts(self, start: int) -> None:

@@ -10,7 +10,7 @@ from tautolog.campaign.swarm.drills.remote.node import Fate, path_of
 from tautolog.common.steps import finish
 from tautolog.core.controller import remote_logs
 from tautolog.core.metadata import records
-from tautolog.core.remote import keys
+from tautolog.core.remote import claims, keys
 from tautolog.core.remote.uploads import OPEN_PUTS
 from tautolog.core.runtime.store_calls import Delete, Get, ListObjects, Put
 from tautolog.core.runtime.timers import Action
@@ -32,7 +32,9 @@ class UploadDrill(TieredBroker):
     """One drill."""
 
     def __init__(self, stream: Stream) -> None:
-        self._last = stream.pick([self._limit_puts, self._limit_rate, self._share, self._begin_later, self._wait])
+        self._last = stream.pick(
+            [self._limit_puts, self._limit_rate, self._share, self._begin_later, self._leave_gap, self._wait]
+        )
         super().__init__(stream)
 
     def drill(self) -> None:
@@ -44,6 +46,7 @@ class UploadDrill(TieredBroker):
             self._pause_copies,
             stream.pick([self._switch_off, self._switch_off, self._replace]),
             self._load_snapshot,
+            self._lose_claim,
         ]
         for change in sorted(changes, key=lambda _: stream.below(1000))[:6]:
             self._disturb()
@@ -81,6 +84,33 @@ class UploadDrill(TieredBroker):
         self.run(8000)
         self.rest()
         self.is_orderly = True
+
+    def report(self, level: str, text: str) -> None:
+        """The disk is intact, so no upload has a reason to give up."""
+        if "uploaded later" in text:
+            fail(f"the broker logs the {level}: {text}", Guarantee.PROGRESS)
+
+    def _lose_claim(self) -> None:
+        """The held requests end while the store is read-only, and no further ones follow."""
+        self.strike(Put, TOPIC, Fate.HELD)
+        self.fill()
+        self.stabilize()
+        self.run(20_000, lambda: self.view.may_write)
+        self.run(50)
+        record = self.image.store_claim
+        assert record is not None
+        self.commit(record._replace(state=claims.ClaimState.COPIED))
+        self.release()
+        self.run(500)
+        self.claims.adopt(validate_only=False)
+
+    def _leave_gap(self) -> None:
+        """The cleaner has removed the last offsets of a segment, before the topic was tiered."""
+        self.configure(cleanup_policy=("compact", "delete"))
+        self.append(-1)
+        self.history.end = self.log.end_offset = self.log.end_offset + 2
+        self.log.roll(self.now)
+        self.fill()
 
     def _load_snapshot(self) -> None:
         finish(self.metadata.restoring(self.metadata.snapshot(), self.metadata.end_offset))

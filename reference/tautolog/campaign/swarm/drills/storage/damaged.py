@@ -253,6 +253,15 @@ class DamagedLogDrill:
             cuts = aside.entries(self._disk)
             found = [(one.first_offset, one.end_offset, one.acknowledged) for one in cuts]
             expect("the cut", found, [(entries[number].base, self._history.end, True)], Guarantee.LAST_COPY)
+            if aside.new_folder(self._disk, _FOLDER, _NOW.wall_ms) == cuts[0].folder:
+                fail("a second cut at the same time would overwrite the first", Guarantee.LAST_COPY)
+            inside = cuts[0]._replace(first_offset=self._history.end - 1)
+            expect(
+                "the number of batches aside from the last offset on",
+                len(list(aside.batches(self._disk, inside))),
+                1,
+                Guarantee.LAST_COPY,
+            )
             kept = [batch.base_offset for batch, _ in aside.batches(self._disk, cuts[0])]
             expect("the batches aside", kept, [one.base for one in entries[number + 1 :]], Guarantee.LAST_COPY)
 

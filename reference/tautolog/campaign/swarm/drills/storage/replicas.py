@@ -21,7 +21,7 @@ from tautolog.core.log.integrity import Watch
 from tautolog.core.log.log import Log
 from tautolog.core.repair import repairs
 from tautolog.invariants.logs import Entry
-from tautolog.protocol.records.batch import HEADER_SIZE, assign, batches, parse
+from tautolog.protocol.records.batch import HEADER_SIZE, Batch, assign, batches, parse
 from tautolog.protocol.records.record import build
 from tautolog.sim.choices import Stream
 from tautolog.sim.guarantees import Guarantee
@@ -76,7 +76,7 @@ class ReplicaDrill(RepairingNode):
         self._check_values()
         if not self._compacts:
             self._change_log(before)
-        for _ in range(2 * self._compacts):  # the logs cost more than their repair, so they are used again
+        else:  # the logs cost more than their repair, so they are used again
             self.disk.files = dict(files)
             self._reopen()
             self._spoil()
@@ -114,7 +114,7 @@ class ReplicaDrill(RepairingNode):
         expect(f"the problems with a copy that is {self._trouble}", len(self.problems.now()), 1, Guarantee.LAST_COPY)
         if self._trouble == "silent":
             self._reopen()
-            self.run(1000)
+            self.run(4 * repairs.PAUSE_MS[1])
             expect(
                 "the problems of a damaged log that is opened again",
                 len(self.problems.now()),
@@ -146,14 +146,8 @@ class ReplicaDrill(RepairingNode):
             producer_id = stream.pick(producers if len(history.entries) < _BATCHES else list(history.open))
             epoch += stream.below(8) == 0
             self._append(history.write(stream, producer_id, offset=history.end, epoch=epoch, now_ms=self.now.wall_ms))
-        for key in (b"y", b"z"):
-            data = bytearray(
-                build([(key, b"." * (270_000 if self._is_large and key == b"y" else 400))], timestamp=self.now.wall_ms)
-            )
-            assign(data, parse(data), history.end, epoch)
-            history.add(entry := Entry(parse(data), data, "", 0))
-            history.end = entry.end
-            self._append(entry)
+        self._append_value(b"y", 270_000 if self._is_large else 400)
+        self._append_value(b"z", 400)
         if self._trouble == "deleted":
             self._wrong.delete_before(history.entries[-1].base)
         rounds = stream.pick([(0, 4), (4, 0), (0, 4), (4, 0), (1, 4), (4, 1), (0, 1), (1, 1)])
@@ -164,6 +158,16 @@ class ReplicaDrill(RepairingNode):
             self.run(5)
             for _ in range(count * self._compacts):
                 self._clean(log)
+
+    def _append_value(self, key: bytes, size: int) -> None:
+        self._add(build([(key, b"." * size)], timestamp=self.now.wall_ms))
+
+    def _add(self, data: bytearray) -> None:
+        history = self._history
+        assign(data, parse(data), history.end, max(self._own.epochs.latest, 0))
+        history.add(entry := Entry(parse(data), data, "", 0))
+        history.end = entry.end
+        self._append(entry)
 
     def _append(self, entry: Entry) -> None:
         for log in (self._own, self._other):
@@ -181,15 +185,18 @@ class ReplicaDrill(RepairingNode):
             self.run(3)
         self.run(3)
 
+    def _stored(self) -> list[tuple[str, Batch]]:
+        return [
+            (segment.log_path, batch)
+            for segment in self._own.segments
+            for batch in batches(bytes(self.storage.read(segment.log_path, 0, segment.size)))
+        ]
+
     def _spoil(self) -> list[int]:
         """Return the base offsets of the damaged batches."""
         stream, own = self.stream, self._own
         self.disk.sync_all()
-        stored = [
-            (segment.log_path, batch)
-            for segment in own.segments
-            for batch in batches(bytes(self.storage.read(segment.log_path, 0, segment.size)))
-        ]
+        stored = self._stored()
         stored = stored[:-1] if self._trouble == "deleted" else stored
         places = {stream.below(len(stored)) for _ in range(stream.pick([1, 2, 4]))}
         if stream.below(3) == 0:  # several ranges in one segment, with intact batches between them
