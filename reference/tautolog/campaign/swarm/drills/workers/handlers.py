@@ -180,7 +180,8 @@ class HandlerDrill(WorkerDrill):
             self._check_run(number, message, numbers)
             for part in range(_PARTS):
                 mark = b"%d %d %d" % (run, number, part)
-                worker.send(_EFFECTS, b"done", key=message.key, headers=[*message.headers, ("run", mark)]).close()
+                headers, transaction = [*message.headers, ("run", mark)], None if part else message.transaction
+                worker.send(_EFFECTS, b"done", key=message.key, headers=headers, transaction=transaction).close()
         if self.store == "sqlite" and self._name == "inbox":
             messages[0].transaction.execute("SAVEPOINT undone")
             worker.send(_EFFECTS, b"undone", headers={"run": b"-1 0 0"}).close()

@@ -68,7 +68,8 @@ class WorkerDrill(ABC):
         self.settings: dict[str, Any] = {
             "bootstrap": self.kafka.bootstrap,
             "stop_seconds": 1,
-            "kafka": {"session_timeout_ms": _SESSION_MS, "heartbeat_interval_ms": 500},
+            # Without a client id, aiokafka numbers its producers across all runs of this process.
+            "kafka": {"session_timeout_ms": _SESSION_MS, "client_id": "worker", "heartbeat_interval_ms": 500},
         }
         self._resources = ExitStack()
         self._joined = 0

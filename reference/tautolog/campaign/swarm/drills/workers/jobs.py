@@ -11,6 +11,7 @@ from __future__ import annotations
 import asyncio
 from collections.abc import AsyncIterator, Callable, Iterable, Mapping
 from contextlib import asynccontextmanager, suppress
+from contextvars import copy_context
 from typing import Any, Final
 
 from aiokafka import TopicPartition
@@ -22,7 +23,7 @@ from tautolog.campaign.swarm.drills.workers.hosts import SOURCE
 from tautolog.campaign.swarm.drills.workers.kafka import GROUP, Kafka
 from tautolog.campaign.swarm.drills.workers.model_store import Database, ModelStore, ModelTransaction
 from tautolog.sim.choices import Stream
-from tautolog.worker import Message, Reject, Retry
+from tautolog.worker import Message, Reject, Retry, SendError
 from tautolog.worker.group.assigned import Assigned
 from tautolog.worker.group.leases import Leases
 from tautolog.worker.group.saving import Saver
@@ -138,7 +139,8 @@ class JobDrill(PartDrill):
     def __init__(self, stream: Stream, kafka: Callable[[int], Kafka]) -> None:
         super().__init__(stream, kafka)
         self._name, self._batch = self.variant
-        self._ids = stream.pick(["header", "function", *["origin"] * (self._name != "at-least-once")])
+        self._ids = stream.pick(["header", "header", "function", *["origin"] * (self._name != "at-least-once")])
+        self._expires_after = stream.pick([None, 3600])
         self._retries = stream.between(1, 3)
         self._database, self._counters = self.model.database, Counters()
         self._cases: list[_Case] = []
@@ -163,6 +165,8 @@ class JobDrill(PartDrill):
                     await self._open()
             await self._rest()
             await self._copies_at_once()
+            with self.raising("a record that is sent after the end of its run", SendError):
+                self._context.run(self._worker.send, SOURCE, b"late").close()
             await self._suspect()
             await self._hang()
             if self._name == "inbox":
@@ -172,13 +176,19 @@ class JobDrill(PartDrill):
     def _assemble(self) -> Processor:
         self.settings["guarantee"] = self._name
         worker, store = self.worker(), _Store(self._database, self._cases)
-        self._store = store
+        self._store, self._worker = store, worker
         store.claims_ids = bool(self.stream.below(2))
         own_id = (lambda message: dict(message.headers).get("order")) if self._ids == "function" else None
-        worker.on(SOURCE, retries=self._retries, batch=self._batch, id=own_id, first_delay=0.1, delayed=True)(
-            self._handle
-        )
-        self._subscription = evolve(worker.subscriptions[SOURCE], outer=(self._step,) * self.stream.below(2))
+        worker.on(
+            SOURCE,
+            retries=self._retries,
+            batch=self._batch,
+            id=own_id,
+            first_delay=0.1,
+            delayed=True,
+            expires_after=self._expires_after,
+        )(self._handle)
+        self._subscription = evolve(worker.subscriptions[SOURCE], outer=(self._step,) * (self.stream.below(3) == 0))
         guarantee, retrying = options_of(worker).guarantee, RetryingStore(store)
         self._leases = Leases(retrying, "owner") if guarantee.leases else None
         self._runners = Runners(_TASKS, retrying.available)
@@ -216,6 +226,8 @@ class JobDrill(PartDrill):
             "expired": (("tautolog.expires_at", b"%d" % (self.wall_ms - 1)),),
             "early": (("tautolog.deliver_at", b"%d" % due_ms),),
         }
+        if self._expires_after:  # its timestamp says it
+            del headers["expired"]
         self._cases.append(
             _Case(kind, stream.pick([b"a", b"b", b"", None]), number, headers.get(kind, ()), due_ms, stream.below(3))
         )
@@ -234,6 +246,7 @@ class JobDrill(PartDrill):
         messages, first = [], self._partition.offsets.next
         for offset, case in enumerate(self._cases[first:], first):
             messages.append(Message(SOURCE, 0, offset, case.key, b"%d" % case.value, case.headers, self.wall_ms))
+            messages[-1].timestamp -= 3_600_001 * (case.kind == "expired")
             messages[-1].origin = Origin("topic", case.value) if self._ids == "origin" else None
         self._partition.offsets.weigh({one.offset: 100 + one.offset for one in messages})
         for job in self._partition.accept_messages(messages) if messages else ():
@@ -277,6 +290,9 @@ class JobDrill(PartDrill):
         self._add("plain")
         self._cases[-1].key = None
         self._cases += [evolve(self._cases[-1], kind="copy") for _ in range(2)]
+        if not self._store.claims_ids:  # an earlier release has stored the id itself
+            await self._store.save(Progress(ids=["old"]))
+            self._cases.append(evolve(self._cases[-1], headers=(("tautolog.id", b"old"),)))
         await self._open()
         await self._rest()
 
@@ -336,6 +352,7 @@ class JobDrill(PartDrill):
             self._check_run(message, numbers)
             message.key, message.value = b"changed", b"changed"
         kinds = {self._cases[one].kind for one in numbers}
+        self._context = copy_context()
         if "hangs" in kinds:
             self._hanging += 1
             with suppress(asyncio.CancelledError):

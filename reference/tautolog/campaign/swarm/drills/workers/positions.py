@@ -166,10 +166,11 @@ class PositionDrill(WorkerDrill):
         for _ in range(2):
             self._append(0)
         self._finish()
-        self.model.cluster.elect(SOURCE, 0, end=self.stream.pick(self._log(0).batches).first)
-        for _ in range(self.stream.pick([1, 5])):
-            self._append(0)
-        self._finish()
+        for end in (self.stream.pick(self._log(0).batches[1:]).first, 0):
+            self.model.cluster.elect(SOURCE, 0, end=end)
+            for _ in range(self.stream.pick([1, 4])):
+                self._append(0)
+            self._finish()
         self.model.group.rebalance()  # the partition must not go back a second time
         self.pass_time(200)
 

@@ -167,4 +167,5 @@ class ReaderDrill(PartDrill):
         source.partition.finish_messages([job.messages[0].offset for job in self._held])
         source.partition.records.take(end)
         self._held = None
+        self.cluster.log(SOURCE, 0).append([Record(0, 0, None, bytes(3 * _BYTES))] * 3)  # more than its share
         await self._read(SOURCE, 3 * _PROMPT_MS)

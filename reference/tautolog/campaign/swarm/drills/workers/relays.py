@@ -165,6 +165,7 @@ class RelayDrill(PartDrill):
         elif self.variant == "errors":
             cluster.errors[_TARGET] = [stream.pick([ErrorCode.NONE, ErrorCode.REQUEST_TIMED_OUT]) for _ in range(8)]
             await self._sent(self._add(_TARGET, 20), 8 * _RETRY_MS)
+            cluster.changes_answer = _leave_out_errors  # the second time
             cluster.errors.clear()
         elif self.variant == "slow":
             self._is_slow, places = True, self._add(_TARGET, 5, keys=(b"a",))
@@ -251,3 +252,8 @@ class RelayDrill(PartDrill):
         self.expect("the list of the rows that are deleted but not sent", lost, [])
         if self.variant not in {"errors", "store"} and not (self.variant == "slow" and self._wake[1:]):
             self.expect("the number of second copies", copies.total() - len(copies), 0)
+
+
+def _leave_out_errors(_node: int, _request: Any, answer: Any) -> None:
+    for topic in getattr(answer, "responses", ()):
+        topic.partition_responses = [one for one in topic.partition_responses if not one.error_code]

@@ -118,7 +118,7 @@ class WaitTopicDrill(PartDrill):
     def _open(self, topic: str, number: int, known: Known | None = None) -> Assigned:
         subscription = self._options.subscriptions[SOURCE]
         partition = Assigned(
-            TopicPartition(topic, number), Partition(topic, number), subscription, 0, known or Known(), {}
+            TopicPartition(topic, number), Partition(f"id of {topic}", number), subscription, 0, known or Known(), {}
         )
         self._delays.attach(partition)
         return partition
@@ -253,12 +253,20 @@ class WaitTopicDrill(PartDrill):
         self.cluster.elect(WAIT, level, end=end)
         self._fetch([due_ms] * self.stream.pick([1, 3]))
         await self._rest()
+        if level > 1:  # no message hops, but the next mover must know of the loss
+            await asyncio.sleep(1.5)
+            await self._restart()
+            await asyncio.sleep(0.3)
+            await self._rest()
 
     async def _finish_due_topic(self) -> None:
         partition, log = self._open(DUE, 0), self.cluster.log(DUE, 0)
         fetched = [Message(DUE, 0, one.offset, one.key, one.value) for one in log.committed]
-        if fetched:
-            partition.accept_messages(fetched)
+        for (message,) in (job.messages for job in (partition.accept_messages(fetched) if fetched else ())):
+            if (number := int(message.value or b"")) != _FOREIGN:
+                self.expect(
+                    "the id of a due message", message.id, f"id of {SOURCE}:{self._messages[number][0]}:{number}"
+                )
         foreign = [one.offset for one in fetched if int(one.value or b"") == _FOREIGN]
         self.expect("the list of the dead letters of the due topic", list(partition.pending), foreign)
         partition.finish_messages([one.offset for one in fetched])
