@@ -8,35 +8,18 @@ from __future__ import annotations
 
 from typing import Final
 
+from tautolog.campaign.swarm.drills.operated.busy import BusySharers, BusyTransactors
 from tautolog.campaign.swarm.drills.operated.cluster import SESSION_MS, TOPIC, OperatedCluster
 from tautolog.campaign.swarm.operators.bad_members import BadMembers
 from tautolog.campaign.swarm.operators.operator import error_of
-from tautolog.campaign.swarm.operators.sharers import Sharers
-from tautolog.campaign.swarm.operators.transactors import Transactors
 from tautolog.campaign.swarm.operators.zombies import Zombies
 from tautolog.core.metadata.names import OFFSETS_TOPIC, SHARE_STATE_TOPIC, TRANSACTIONS_TOPIC
 from tautolog.core.runtime.limits import SHIPPED, NodeLimits
-from tautolog.protocol.records.record import build
-from tautolog.sim import requests
 from tautolog.sim.choices import Stream
 from tautolog.sim.clients.link import Outcome
-from tautolog.sim.clients.scripts import Ask, Script
+from tautolog.sim.clients.scripts import Ask
 
-
-class _BusySharers(Sharers):
-    """By chance alone, members seldom answer new records out of order. Only that leaves gaps in the stored state."""
-
-    def step(self) -> Script[None]:
-        yield from super().step()
-        if self._assigned and self.stream.happens(300_000) and (topic := (yield from self.own_topic())):
-            member = self.stream.pick(self._members)
-            yield from self.ask(1, requests.produce(self.name, build([(None, b"value")] * 4, timestamp=0)), until=12)
-            for act in (self._fetch, self._fetch, self._acknowledge):
-                yield from act(1, topic.topic_id, member)
-                yield 25
-
-
-_VARIANTS: Final[tuple[tuple[type[Zombies], int], ...]] = ((BadMembers, 90), (Transactors, 35), (_BusySharers, 60))
+_VARIANTS: Final[tuple[tuple[type[Zombies], int], ...]] = ((BadMembers, 80), (BusyTransactors, 20), (BusySharers, 50))
 """Each operator with its number of steps."""
 
 

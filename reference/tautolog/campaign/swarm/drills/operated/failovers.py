@@ -10,11 +10,11 @@ from __future__ import annotations
 from typing import Any, Final
 
 from tautolog.campaign.swarm.drills.expecting import fail
+from tautolog.campaign.swarm.drills.operated.busy import BusyTransactors
 from tautolog.campaign.swarm.drills.operated.cluster import TOPIC, OperatedCluster
 from tautolog.campaign.swarm.operators.bad_members import BadMembers
 from tautolog.campaign.swarm.operators.operator import UNCERTAIN, error_of
 from tautolog.campaign.swarm.operators.sharers import Sharers
-from tautolog.campaign.swarm.operators.transactors import Transactors
 from tautolog.campaign.swarm.operators.zombies import Zombies
 from tautolog.core.metadata.names import TRANSACTIONS_TOPIC
 from tautolog.protocol.messages._base import Message
@@ -28,7 +28,7 @@ from tautolog.sim.choices import Stream
 from tautolog.sim.cluster import CONTROLLER_ID
 from tautolog.sim.guarantees import Guarantee
 
-_VARIANTS: Final[tuple[tuple[type[Zombies], int], ...]] = ((Transactors, 20), (Sharers, 30), (BadMembers, 30))
+_VARIANTS: Final[tuple[tuple[type[Zombies], int], ...]] = ((BusyTransactors, 12), (Sharers, 30), (BadMembers, 30))
 """Each operator with its number of steps."""
 _HELD_MS: Final = 300
 """It is shorter than all timeouts between nodes."""
@@ -67,7 +67,7 @@ class FailoverDrill(OperatedCluster):
             if step % 10 == 9 and journals:
                 self._change_leader(stream.pick(journals))
         self.wait(self.unsettled)
-        if self._kind is Transactors:
+        if self._kind is BusyTransactors:
             self._mark_unknown_partition()
         self.loads.finish(self.running)
 

@@ -23,6 +23,7 @@ class LogSequences(LogDrill):
         self._config = self._config._replace(
             cleanup_policy=("compact",) if self._sequence == self._clean_twice else ("delete",),
             segment_bytes=300,
+            retention_bytes=400,
             delete_retention_ms=200,
             producer_id_expiration_ms=10**9,
         )
@@ -39,7 +40,7 @@ class LogSequences(LogDrill):
             self.do(action)
 
     def _crash_twice(self) -> None:
-        self._do_all(self._append, self._kill, self._settle, self._sync, self._power_cut)
+        self._do_all(self._append, self._kill, self._settle, self._sync, self._power_cut, self._commit, self._retain)
 
     def _lose_segments(self) -> None:
         self._do_all(self._append, self._sync, self._append, self._append, self._power_cut)
