@@ -12,6 +12,7 @@ import asyncio
 from collections.abc import AsyncIterator, Callable, Iterable, Mapping
 from contextlib import asynccontextmanager, suppress
 from contextvars import copy_context
+from types import SimpleNamespace
 from typing import Any, Final
 
 from aiokafka import TopicPartition
@@ -192,7 +193,7 @@ class JobDrill(PartDrill):
         guarantee, retrying = options_of(worker).guarantee, RetryingStore(store)
         self._leases = Leases(retrying, "owner") if guarantee.leases else None
         self._runners = Runners(_TASKS, retrying.available)
-        substitute: Any = self
+        substitute: Any = SimpleNamespace(send=self._send_letter, commit=self._commit)
         self._saver = Saver(retrying, substitute, None, None, self._lost)
         return Processor(
             store=retrying,
@@ -397,7 +398,7 @@ class JobDrill(PartDrill):
         case = self._cases[number]
         return bool(case.letters) or case.value in self._database.effects
 
-    async def send(self, message: Message, letter: DeadLetter) -> None:
+    async def _send_letter(self, message: Message, letter: DeadLetter) -> None:
         """Stand for `DeadLetters.send`."""
         number, case = message.offset, self._cases[message.offset]
         self.expect(f"the stored dead letter of message {number}", (await self._known()).dead.get(number), letter)
@@ -411,7 +412,7 @@ class JobDrill(PartDrill):
             raise KafkaError("the dead-letter topic has no leader")
         case.letters += 1
 
-    async def commit(self, offsets: Mapping[TopicPartition, Any]) -> None:
+    async def _commit(self, offsets: Mapping[TopicPartition, Any]) -> None:
         """Stand for the commit of the consumer."""
         ((self._committed, _),), known = offsets.values(), await self._known()
         for number in range(len(self._cases)):
