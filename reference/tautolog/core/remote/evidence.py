@@ -61,6 +61,8 @@ class _Check:
     wanted: int
     metadata_offset: int
     """The end of the batch that has published them, or a later offset."""
+    removed_below_epoch: int
+    """If it grows, the same records get other segments, which `metadata_offset` does not cover."""
     backoff_ms: int = 0
 
 
@@ -121,7 +123,9 @@ class Evidence:
                 end_offset = min(segment.end_offset, check.wanted) if self._claim.may_write else -1
         if max(end_offset, partition.log.start_offset) < wanted and key not in self._checks:
             offset = self._published.get(key, self._metadata.end_offset)
-            self._checks[key] = self._waiting[key] = _Check(partition, wanted, offset)
+            self._checks[key] = self._waiting[key] = _Check(
+                partition, wanted, offset, partition.remote.removed_below_epoch
+            )
             if self._claim.covers(offset):
                 self.begin()
         return min(end_offset, wanted)
@@ -181,6 +185,9 @@ class Evidence:
 
     def _checking(self, task: Task, key: TopicPartition, check: _Check) -> Work:
         partition, remote = check.partition, check.partition.remote
+        if remote.removed_below_epoch != check.removed_below_epoch:
+            self._close(key, check)
+            return
         first = remote.place_of(partition.log.start_offset)
         segments = remote.segments[first : remote.place_of(check.wanted - 1) + 1]
         folder = self._folder(partition)

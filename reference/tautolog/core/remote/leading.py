@@ -40,7 +40,7 @@ from tautolog.core.runtime.store_calls import NotFound
 from tautolog.core.runtime.timers import Action
 from tautolog.protocol.messages.alter_remote_log import AlterRemoteLogRequest
 from tautolog.protocol.records.errors import RecordsError
-from tautolog.protocol.topic_partition import TopicIdPartition
+from tautolog.protocol.topic_partition import TopicIdPartition, TopicPartition
 
 
 class Shared(NamedTuple):
@@ -58,6 +58,8 @@ class Shared(NamedTuple):
     """The offsets that this broker had to leave out of an upload, because a recovery has lost them."""
     copy_slots: Slots
     upkeep_slots: Slots
+    state_keys: dict[TopicPartition, str]
+    """The last key of a description for each partition. New tasks may begin without new metadata, and must not use it again."""
 
 
 class Leading:
@@ -85,6 +87,7 @@ class Leading:
             interval_ms=shared.interval_ms,
             count_removed=shared.count_removed,
             look=look,
+            state_keys=shared.state_keys,
         )
         if Protection.KAFKA_15351_REMOTE_START in self._runtime.without:
             partition.wanted_start = partition.log.start_offset

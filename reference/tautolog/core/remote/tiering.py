@@ -93,6 +93,7 @@ class Tiering:
             self._count,
             {},
             *self.slots,
+            {},
         )
         self._removals = Removals(
             runtime,
@@ -295,7 +296,7 @@ class Tiering:
             if leading.partition is not partition or not leading.current:
                 del self._leading[key]
         if not self._is_tiered(key):
-            for known in (self._tiered, self._polls, self._ages):
+            for known in (self._tiered, self._polls, self._ages, self._shared.state_keys):
                 known.pop(key, None)
             self.evidence.forget(key)
             self.backpressure.note(key, None)

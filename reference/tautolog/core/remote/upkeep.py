@@ -49,6 +49,7 @@ from tautolog.core.remote.sweeps import Findings, Sweep
 from tautolog.core.remote.tasks import Task
 from tautolog.core.runtime.runtime import Runtime
 from tautolog.core.runtime.slices import Work
+from tautolog.protocol.topic_partition import TopicPartition
 
 PATIENCE_MS: Final = 15_000
 _END_SINCE: Final = 4
@@ -77,6 +78,7 @@ class Upkeep:
         interval_ms: Callable[[], int],
         count_removed: Callable[[int], None],
         look: Callable[[], None],
+        state_keys: dict[TopicPartition, str],
     ) -> None:
         self.findings: Findings | None = None
         """Of the last sweep of the whole folder."""
@@ -96,6 +98,8 @@ class Upkeep:
         self._deletions = Deletions(store, claim, count_removed)
         self._foreign = Foreign(store, claim, folder, self._state)
         self._listed_states: list[str] = []  # those of others, until this leader has written one
+        self._state_keys = state_keys
+        self._earlier_key = state_keys.get((partition.topic, partition.index))
         self._awaited_offset = 0
         self._began_ms = runtime.now.monotonic_ms
         self._first_end = self._marked_to = partition.remote.end_offset
@@ -173,6 +177,7 @@ class Upkeep:
             is_end_due = has_waited or self._unmarked() is None
             is_due = state != (known if is_end_due else known._replace(end_offset=state.end_offset))
         is_taken = key in self._deletions.waiting or (self._described is not None and key == self._described[1])
+        is_taken = is_taken or key == self._earlier_key
         if is_due and is_taken and self._awaited_offset <= self._metadata.end_offset:
             self._awaited_offset = self._metadata.end_offset + 1  # the next claim brings it
             self._metadata.when(self._awaited_offset, self._look)
@@ -204,6 +209,7 @@ class Upkeep:
         if self._sent is None or self._sent[1] != self._state_key():  # a key never gets other bytes
             self._sent = self._description(), self._state_key()
         state, key = self._sent
+        self._state_keys[self._partition.topic, self._partition.index] = key
         if self._refused_since_ms is None:
             self._refused_since_ms = self._runtime.now.monotonic_ms
         if (yield from task.attempt(partial(self._store.put, key, encode_state(state)))) is not None:
