@@ -14,7 +14,7 @@ from typing import Any, Final
 from tautolog.campaign.swarm.drills.expecting import expect, fail
 from tautolog.core.runtime.disk_reads import MOST_READS, DiskReads
 from tautolog.core.runtime.node import DiskRead
-from tautolog.core.runtime.ports import Extent, NotCached
+from tautolog.core.runtime.ports import Extent, NotCached, StorageError
 from tautolog.net.disk.cold_reads import KEPT_BYTES, KEPT_MS, PROTECTED_MS, UNUSED_BYTES, ColdRead, KeptReads
 from tautolog.sim.choices import Stream
 from tautolog.sim.guarantees import Guarantee
@@ -26,6 +26,7 @@ _same = partial(expect, guarantee=Guarantee.LIMITS)
 def drill_kept_reads(stream: Stream) -> None:
     """Raises `CheckFailed`."""
     _results(stream)
+    _failures()
     _attempts(stream)
 
 
@@ -63,6 +64,26 @@ def _results(stream: Stream) -> None:
         ages_ms = {one: age_ms for one, age_ms in ages_ms.items() if one in present}
         unused = {one for one in unused & present if ages_ms[one] < PROTECTED_MS}
         _same("whether a read may begin", kept.has_room, sum(one.size for one in unused) < UNUSED_BYTES)
+
+
+def _failures() -> None:
+    """Only a reader that wants the bad bytes gets their error, and only once."""
+
+    def read(length: int) -> bytes:
+        if length > len(_DATA):
+            raise StorageError("a bad sector")
+        return _DATA[:length]
+
+    for length, right in ((len(_DATA), [_DATA, _DATA]), (len(_DATA) + 1, [None, b""])):
+        kept, result, found = KeptReads(), ColdRead(Extent("log", 0, length), 100, read), list[bytes | None]()
+        result.run()
+        kept.add(result)
+        for _ in range(2):
+            try:
+                found.append(bytes(kept.find(*result.extent)))
+            except StorageError:
+                found.append(None)
+        expect("what two readers get near a bad sector", found, right, Guarantee.READS)
 
 
 class _Cold:

@@ -14,6 +14,7 @@ from tautolog.campaign.swarm.drills.expecting import expect, fail
 from tautolog.campaign.swarm.drills.requests.known import KnownCluster, KnownLog
 from tautolog.core.configs.definitions import Resource
 from tautolog.core.share.in_flight import AcknowledgeType
+from tautolog.protocol.errors import ErrorCode
 from tautolog.protocol.messages import share_acknowledge as acknowledging
 from tautolog.protocol.messages import share_fetch as fetching
 from tautolog.protocol.messages.find_coordinator import FindCoordinatorRequest
@@ -37,7 +38,7 @@ class DeadLetterDrill(KnownCluster):
         self._trouble = stream.pick(_TROUBLES)
         super().__init__(stream, {"errors.deadletterqueue.auto.create.topics.enable": "true"})
         self.value_bytes = [10, 150, 400]
-        self._epoch = 0
+        self._epoch, self._backoff_ms = 0, 1
         self._deliveries: Counter[int] = Counter()
         self._ended: dict[int, bool] = {}
         """The offsets whose last answer is confirmed, and whether each needs a dead letter."""
@@ -104,6 +105,10 @@ class DeadLetterDrill(KnownCluster):
             _GROUP, _MEMBER, self._epoch, 300, 1, max_records=9, batch_size=9, topics=wanted
         )
         parts = self._ask(body)
+        if any(part.error_code == ErrorCode.KAFKA_STORAGE_ERROR for part in parts):
+            # If its check fails too, a range counts as damaged until the repair reads it again.
+            self.run(self._backoff_ms)
+            self._backoff_ms = min(4 * self._backoff_ms, 5000)
         values = {one.offset: one.value for part in parts for one in records(part.records or b"")}
         acquired = (run for part in parts for run in part.acquired_records)
         answers, kinds = {}, self.stream.pick([_ANSWERS, _ANSWERS, [AcknowledgeType.REJECT]])

@@ -131,8 +131,8 @@ class BackpressureDrill:
 
     def _burst(self, client: Client, *, fetches: bool = True) -> None:
         stream = self._stream
-        headers = stream.pick([[client.header], [client.header, None]]) if fetches else [client.header]
-        sizes = stream.pick([_SIZES, _SIZES, [10], [LARGEST_BYTES]])
+        headers: list[Any] = [client.header, None] if fetches and stream.below(2) else [client.header]
+        sizes = stream.pick([_SIZES, _SIZES, _SIZES[:1], _SIZES[-1:]])
         for _ in range(stream.between(1, 6)):
             self._send(client, stream.pick(headers), stream.pick(sizes))
         client.socket.deliver()

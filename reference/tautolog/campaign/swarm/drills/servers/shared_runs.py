@@ -60,8 +60,8 @@ class _Producer:
 
     async def run(self, _process: Process, host: str) -> None:
         reader, self.writer = await asyncio.open_connection(host, PORT)
-        while first := await reader.read(1):
-            frame = await reader.readexactly(int.from_bytes(first + await reader.readexactly(3)))
+        while True:
+            frame = await reader.readexactly(int.from_bytes(await reader.readexactly(4)))
             number, answer = decode_response(PRODUCE, self._version, memoryview(frame))
             expect(f"the next answer of {self.name}", number, len(self.answers), Guarantee.RUNS)
             self.answers.append(answer)
@@ -147,10 +147,6 @@ def drill_shared_runs(stream: Stream) -> None:
                 5000, lambda: all(len(one.answers) == len(one.sent) for one in producers), "a request has no answer"
             )
         _compare(cluster, producers, limited=_SINGLED_OUT if kind == "quota" else "")
-        for producer in producers:  # a program that the world has to kill costs a collection of all garbage
-            assert producer.writer is not None
-            producer.writer.close()
-        world.run_for(5)
 
 
 def _deny_one_host(cluster: ServedCluster) -> None:
