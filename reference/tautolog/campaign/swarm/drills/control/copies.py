@@ -175,7 +175,12 @@ class Copies:
 
     def _check_winner(self, candidates: Mapping[int, Copy]) -> None:
         state, winner, trusted = self.state, candidates[self.state.leader], self._trusted()
-        known = max((log.epochs[: log.high_watermark] for log in candidates.values()), key=len)
+        # Of an unclean leader the metadata has only the end, so it cannot tell whether a commit of an older epoch was given up.
+        commits, since = (
+            (log.epochs[: log.high_watermark] for log in candidates.values()),
+            self.before.doubts.unclean.last_epoch,
+        )
+        known = max((one for one in commits if one and one[-1] >= since), key=len, default=())
         best = candidates.keys() & set(self.before.elr) or candidates.keys() & trusted
         needed = self.committed if best and all(candidates[node].has(self.committed) for node in best) else known
         if not winner.has(needed) or any(
