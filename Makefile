@@ -5,7 +5,8 @@ BIN := $(VENV)/bin
 READY := $(VENV)/.ready
 SLOW_READY := $(VENV)/.slow-ready
 LOCK := requirements.lock
-INSTALL := $(BIN)/python -m pip install --quiet --disable-pip-version-check --constraint $(LOCK)
+# Python compiles a file at its first import. Most files of the libraries are never imported, and pip would spend half of its time on them.
+INSTALL := $(BIN)/python -m pip install --no-compile --quiet --disable-pip-version-check --constraint $(LOCK)
 
 # An empty value means that Python keeps compiled files. Without them, each process of the tests needs a second more to start.
 export PYTHONDONTWRITEBYTECODE :=

@@ -3,6 +3,7 @@
 import gc
 import itertools
 import os
+import re
 
 import pytest
 from hypothesis import HealthCheck, settings
@@ -14,6 +15,7 @@ from tautolog.core.runtime.runtime import Runtime
 from tautolog.local.served import Served
 
 collect_ignore_glob = ["support/*", "conformance/conversations/*", "conformance/[!t]*.py", "conformance/talk.py"]
+ALL_SLOW = re.compile(r"(?m)^pytestmark = .*pytest\.mark\.slow")
 
 # For the brokers that tests start: no test may pass over a contained exception.
 os.environ["TAUTOLOG_STOP_ON_BUG"] = "1"
@@ -51,6 +53,20 @@ def pytest_collection():
         gc.enable()
 
 
+def starts_processes(name):
+    """Such tests are slow. Those of `core` share one broker."""
+    return name.startswith("tests/interop/") and not name.startswith("tests/interop/core/")
+
+
+def pytest_ignore_collect(collection_path, config):
+    """`make test` does not import the files that have only slow tests, because each of its processes would need seconds for them."""
+    if config.option.markexpr == "not slow and not apache_kafka" and collection_path.match("test_*.py"):
+        name = collection_path.relative_to(config.rootpath).as_posix()
+        if starts_processes(name) or ALL_SLOW.search(collection_path.read_text("utf-8")):
+            return True
+    return None
+
+
 @pytest.hookimpl(tryfirst=True)  # before pytest selects by markers
 def pytest_collection_modifyitems(items):
     """A failed test with real processes runs once more, because it depends on the load of the machine. The report lists it.
@@ -62,8 +78,8 @@ def pytest_collection_modifyitems(items):
     for item in items:
         if item.nodeid.startswith(("tests/interop/", "tests/conformance/")):
             item.add_marker(pytest.mark.flaky(reruns=1))
-        if item.nodeid.startswith("tests/interop/") and not item.nodeid.startswith("tests/interop/core/"):
-            item.add_marker(pytest.mark.slow)  # they start processes; those of `core` share one broker
+        if starts_processes(item.nodeid):
+            item.add_marker(pytest.mark.slow)
 
 
 @pytest.fixture(scope="module", autouse=True)

@@ -179,6 +179,7 @@ IGNORED_PARTS = {
 }
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize("name", IGNORED_PARTS)
 def test_checker_that_ignores_events_is_found(name, known):
     assert caught(known, IGNORED_PARTS[name])

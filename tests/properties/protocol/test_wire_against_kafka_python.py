@@ -32,6 +32,7 @@ def only_success(field: schema.Field, _random: Random):
     return 0 if field.name == "error_code" else NotImplemented
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize("name", [name for key, name in api_keys.NAMES.items() if (key, "request") in THEIRS])
 def test_encoded_messages_equal_those_of_kafka_python(name):
     random = Random(name)

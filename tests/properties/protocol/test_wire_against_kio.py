@@ -21,6 +21,8 @@ from kio.serial import entity_reader, entity_writer
 
 from tautolog.protocol.messages import api_keys
 
+pytestmark = pytest.mark.slow
+
 ROUNDS = 6
 NEWER = {18: 5, 28: 6, 42: 3, 88: 1, 89: 1, 93: 0, 94: 0}
 """The versions of Kafka 4.4 that kio does not have. The conformance tests send them to Apache Kafka."""

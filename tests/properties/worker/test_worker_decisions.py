@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+import pytest
 from hypothesis import given
 from hypothesis import strategies as st
 
@@ -9,6 +10,7 @@ from tautolog.worker.group.offsets import Offsets
 from tautolog.worker.handling.keys import KeyOrder
 
 
+@pytest.mark.slow
 @given(gaps=st.lists(st.integers(1, 3), max_size=30), data=st.data())
 def test_all_messages_below_a_committed_offset_are_finished(gaps, data):
     offsets = Offsets(5)

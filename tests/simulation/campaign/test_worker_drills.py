@@ -3,6 +3,7 @@
 import asyncio
 from unittest.mock import AsyncMock, MagicMock
 
+import pytest
 from aiokafka.errors import KafkaError
 
 from tautolog.campaign.swarm.drills.workers.crashes import CrashDrill
@@ -12,6 +13,7 @@ from tautolog.worker.delay.mover import Mover
 from tautolog.worker.delay.topics import names_of
 
 
+@pytest.mark.slow
 def test_message_that_ends_the_process_is_found_behind_a_long_run_of_its_key():
     class BehindLongRun(CrashDrill):
         def __init__(self, stream, kafka):

@@ -11,6 +11,7 @@ from tautolog.sim.world import World
 SEEDS = range(20)
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize("seed", SEEDS)
 def test_new_leader_within_half_a_second_after_a_kill(seed):
     with three_brokers(seed) as cluster:
@@ -27,6 +28,7 @@ def test_new_leader_within_half_a_second_after_a_kill(seed):
         assert gone not in listed
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize("seed", SEEDS)
 def test_leader_goes_on_after_both_followers_are_killed(seed):
     with three_brokers(seed) as cluster:
@@ -39,6 +41,7 @@ def test_leader_goes_on_after_both_followers_are_killed(seed):
         assert cluster.world.run_for(500, lambda: len(partition.in_sync.isr) == 1), "it waits for dead replicas"
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize("end", ["stop", "kill"])
 @pytest.mark.parametrize("seed", SEEDS)
 def test_new_controller_within_half_a_second(end, seed):

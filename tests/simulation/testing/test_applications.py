@@ -113,6 +113,7 @@ def test_picture_shows_more_than_the_first_word_of_a_record(failure, tmp_path):
     assert "write order 17" in (tmp_path / ".tautolog/test-0.html").read_text(encoding="utf-8")
 
 
+@pytest.mark.slow
 def test_wrong_arguments_are_refused(failure):
     async def test(world):
         with pytest.raises(ValueError, match="Unknown broker config name: partitions"):

@@ -86,6 +86,7 @@ def test_module_that_the_test_changes_is_shared(project, change):
     """)
 
 
+@pytest.mark.slow
 def test_lazy_object_of_the_test_is_not_evaluated(project):
     assert not project.failure("""
         from django.conf import settings
@@ -110,6 +111,7 @@ def test_failure_names_the_setting_that_shares_a_module(project):
     assert not project.failure(test, shared=["bank"])
 
 
+@pytest.mark.slow
 def test_each_host_has_its_own_environment_arguments_and_metrics(project):
     project.write(
         service="""
@@ -129,6 +131,7 @@ def test_each_host_has_its_own_environment_arguments_and_metrics(project):
     assert not project.failure(test)
 
 
+@pytest.mark.slow
 def test_kill_releases_everything_and_runs_nothing(project):
     steps, lock, reentrant, jobs = [], threading.Lock(), threading.RLock(), queue.Queue()
 
@@ -165,6 +168,7 @@ def test_kill_releases_everything_and_runs_nothing(project):
     assert not project.failure(test)
 
 
+@pytest.mark.slow
 def test_each_run_has_its_own_handlers_of_logging(project):
     def program(name):
         logging.basicConfig(filename=f"{name}.log", format="%(message)s")
@@ -188,6 +192,7 @@ def test_each_run_has_its_own_handlers_of_logging(project):
     assert "b warning: audit: b" in found
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize("stop_s", [20, None])
 def test_healed_waits_for_a_slow_stop_and_one_that_hangs_is_killed(project, stop_s):
     steps = []
@@ -209,6 +214,7 @@ def test_healed_waits_for_a_slow_stop_and_one_that_hangs_is_killed(project, stop
     assert not project.failure(test, faults=("stop",), fault_seconds=5, most_faults=1)
 
 
+@pytest.mark.slow
 def test_pool_that_hosts_share_works_after_a_kill_and_an_exit(project):
     pool = ThreadPoolExecutor(1)
 
@@ -228,6 +234,7 @@ def test_log_names_the_line_at_which_a_program_failed(project):
     assert "'x', in billing.py:2: int('x')" in found
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize("journal", ["delete", "wal"])
 def test_locked_database_is_awaited_in_simulated_time(project, journal):
     def hold():
@@ -253,6 +260,7 @@ def test_locked_database_is_awaited_in_simulated_time(project, journal):
     assert not project.failure(test)
 
 
+@pytest.mark.slow
 def test_sqlite_and_uuid1_have_the_simulated_clock_and_chance(project):
     def test(world):
         database = sqlite3.connect("shop.db")
@@ -275,6 +283,7 @@ def test_sqlite_and_uuid1_have_the_simulated_clock_and_chance(project):
     assert first == second
 
 
+@pytest.mark.slow
 def test_connections_that_a_program_forgets_are_closed(project):
     def test(world):
         before = os.open(os.devnull, os.O_RDONLY)
@@ -332,6 +341,7 @@ CHANGES = {
 }
 
 
+@pytest.mark.slow
 def test_no_change_reaches_the_project(project):
     """`shop` has code, so it begins as a link. `state` has only data."""
     project.write(shop__billing="")

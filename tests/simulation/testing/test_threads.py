@@ -39,6 +39,7 @@ def started(function, *arguments, **options):
     return thread
 
 
+@pytest.mark.slow
 def test_waits_take_simulated_time(project):
     def test(world):
         lock, began = threading.Lock(), time.monotonic()
@@ -61,6 +62,7 @@ def test_waits_take_simulated_time(project):
     assert not project.failure(test)
 
 
+@pytest.mark.slow
 def test_objects_that_are_older_than_the_run_work(project):
     def now(clock=time.monotonic):
         return clock()
@@ -154,6 +156,7 @@ def test_busy_loop_lets_time_pass(project, step):
     assert not project.failure(test)
 
 
+@pytest.mark.slow
 def test_loop_of_tiny_timeouts_needs_few_steps(project):
     def test(world):
         for _ in range(100):
@@ -163,6 +166,7 @@ def test_loop_of_tiny_timeouts_needs_few_steps(project):
     assert not project.failure(test)
 
 
+@pytest.mark.slow
 def test_coroutine_that_blocks_stops_its_loop_but_not_the_threads(project):
     async def test(world):
         steps = []
@@ -176,6 +180,7 @@ def test_coroutine_that_blocks_stops_its_loop_but_not_the_threads(project):
     assert not project.failure(test)
 
 
+@pytest.mark.slow
 def test_program_may_need_the_loop_before_its_coroutine(project):
     async def test(world):
         assert await world.host("a").run(lambda: asyncio.gather(asyncio.sleep(1, "x"))).result() == ["x"]
@@ -184,6 +189,7 @@ def test_program_may_need_the_loop_before_its_coroutine(project):
     assert not project.failure(test)
 
 
+@pytest.mark.slow
 def test_sockets_connect_hosts(project):
     class Hello(http.server.BaseHTTPRequestHandler):
         def do_GET(self):
@@ -212,6 +218,7 @@ def test_sockets_connect_hosts(project):
     assert not project.failure(test)
 
 
+@pytest.mark.slow
 def test_plain_program_runs_its_own_event_loop(project):
     async def serve():
         stopping = asyncio.Event()
@@ -234,6 +241,7 @@ def test_plain_program_runs_its_own_event_loop(project):
     assert not project.failure(test)
 
 
+@pytest.mark.slow
 def test_stopped_process_ends_after_its_threads_and_atexit(project):
     steps = []
 
@@ -258,6 +266,7 @@ def test_stopped_process_ends_after_its_threads_and_atexit(project):
     assert not project.failure(test)
 
 
+@pytest.mark.slow
 def test_pause_stops_all_threads(project):
     def test(world):
         ticks = []
@@ -272,6 +281,7 @@ def test_pause_stops_all_threads(project):
     assert not project.failure(test)
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize("end", [lambda: os._exit(1), lambda: os.kill(os.getpid(), signal.SIGTERM)])
 def test_program_that_ends_itself_at_once_starts_again(project, end):
     steps = []

@@ -93,6 +93,7 @@ def test_a_certificate_is_an_order_of_invocations(call):
     assert json.loads(text)["files"][0]["certificate"] == [0, 2]
 
 
+@pytest.mark.slow
 def test_folder_checks_all_its_histories(call):
     folder = call.folder / "folder"
     folder.mkdir()
@@ -469,6 +470,7 @@ def test_full_disk_error_names_the_file(call):
     assert (ended.returncode, ended.stderr) == (74, "tautolog: /dev/full: No space left on device\n")
 
 
+@pytest.mark.slow
 def test_unusual_characters_in_a_history_can_be_printed(call):
     odd = call.folder / "odd.jsonl"
     odd.write_text(history(("put", "[/red] \ud800", "[/red] \ud800"), ("get", None, "\U0001f600"), key="\ud800"))

@@ -98,6 +98,7 @@ def test_one_bug_with_its_trace(tmp_path):
     assert page.read_text(encoding="utf-8").count('<g class="') == one.steps
 
 
+@pytest.mark.slow
 def test_bug_with_the_options_that_its_plan_needs():
     assert "with session_timeout_ms=1800000 at group-1-member-1\n" in run("bugs", "REBALANCE_TIMEOUT")[1]
     assert "with offsets.retention.check.interval.ms=1000\n" in run("bugs", "KIP_211_ACTIVE_GROUP_OFFSETS")[1]

@@ -114,6 +114,7 @@ def test_prove_returns_two_if_the_solver_has_no_answer(token, monkeypatch):
     assert "consecution grant exclusive: unknown" in output
 
 
+@pytest.mark.slow
 def test_explore_accepts_several_bounds_after_one_option():
     arguments = ("--bound", "Replica=3", "LogSize=2", "MaxRecords=2", "MaxLeaderEpoch=1")
     code, output = run("explore", "kip-320", *arguments, "--json")

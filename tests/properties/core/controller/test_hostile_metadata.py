@@ -216,6 +216,7 @@ def test_any_topic_name_is_valid_or_refused_with_a_message(name):
     assert (sentence is None) is legal
 
 
+@pytest.mark.slow
 @given(st.sampled_from([2, 4, 16, 32]), st.lists(INCREMENTAL, max_size=4, unique_by=lambda config: config.name))
 def test_any_config_change_is_applied_or_refused(kind, configs):
     world = WholeBroker()

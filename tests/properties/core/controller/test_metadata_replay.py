@@ -5,6 +5,7 @@ a refused one. A broker that starts on the same disk, cleanly or after a power c
 """
 
 import hypothesis.strategies as st
+import pytest
 from hypothesis import settings
 from hypothesis.stateful import RuleBasedStateMachine, initialize, invariant, rule
 
@@ -166,4 +167,4 @@ class Metadata(RuleBasedStateMachine):
 
 
 Metadata.TestCase.settings = settings(stateful_step_count=40)
-TestMetadata = Metadata.TestCase
+TestMetadata = pytest.mark.slow(Metadata.TestCase)

@@ -9,6 +9,7 @@ the group becomes Stable with clients that follow the protocol, and then Empty w
 
 from __future__ import annotations
 
+import pytest
 from hypothesis import settings
 from hypothesis import strategies as st
 from hypothesis.stateful import RuleBasedStateMachine, initialize, invariant, precondition, rule
@@ -433,4 +434,4 @@ class Membership(RuleBasedStateMachine):
 
 
 Membership.TestCase.settings = settings(max_examples=size(50, 800), stateful_step_count=40)
-TestMembership = Membership.TestCase
+TestMembership = pytest.mark.slow(Membership.TestCase)

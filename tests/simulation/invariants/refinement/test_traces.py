@@ -38,6 +38,7 @@ def test_trace_of_a_run_conforms_to_the_model(tmp_path):
         assert said.endswith(f"conforms to {model}\n")
 
 
+@pytest.mark.slow
 def test_shortened_trace_is_a_failure_of_both_commands(tmp_path, monkeypatch):
     monkeypatch.setattr(groups, "MOST_GENERATIONS", 0)
     code, said = run(simulate, "--seeds", 1, "--profile", "small", "--json", "--trace", tmp_path, "--out", tmp_path)

@@ -70,6 +70,7 @@ def test_reassignment_moves_only_the_tail():
     leads_correctly(world, other, kept)
 
 
+@pytest.mark.slow
 def test_follower_waits_for_the_store():
     world, leader, follower = new_world()
     world.stop(follower)
