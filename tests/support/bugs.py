@@ -24,7 +24,7 @@ def find(bug, monkeypatch, seeds):
     """Inject a bug, and return the first of its runs that ends with its message. The test fails if there is none."""
     reasons = set()
     for finding in findings(bug, monkeypatch, seeds):
-        if re.search(bug.message, finding.reason):
+        if finding.outcome and re.search(bug.message, finding.reason):
             return finding
         reasons.add(finding.reason)
     raise AssertionError(f"{seeds} seeds do not report {bug.message!r}, but {sorted(reasons)[:5]}")
