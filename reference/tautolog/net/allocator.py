@@ -14,8 +14,8 @@ import asyncio
 import os
 import time
 from collections.abc import Callable
-from functools import cache
-from typing import Final
+from functools import cache, partial
+from typing import Final, NamedTuple
 
 KEPT_BYTES: Final = 128 << 20
 """A busy broker keeps this much unused memory: enough for the largest answer, and for its encrypted copy."""
@@ -31,22 +31,43 @@ _FILLED_BYTES: Final = 64 << 10
 """To fill a smaller buffer costs less than the call that avoids it."""
 _M_TRIM_THRESHOLD: Final = -1
 _M_MMAP_THRESHOLD: Final = -3
+_M_ARENA_MAX: Final = -8
 _SETTINGS: Final = ("MALLOC_TRIM_THRESHOLD_", "MALLOC_MMAP_THRESHOLD_")
+
+
+def share_arena() -> None:
+    """Let all threads use the memory of the main thread. Call it before the first thread starts.
+
+    Otherwise each gets an arena of its own, and `malloc_trim` does not shorten those. So each thread that reads from the disk or from the
+    object store would keep the peak of its buffers for ever.
+    """
+    if "MALLOC_ARENA_MAX" not in os.environ and (glibc := _glibc()) is not None:
+        glibc.mallopt(_M_ARENA_MAX, 1)
 
 
 def start() -> None:
     """Keep freed memory from now on. Call it on the event loop."""
+    glibc = _glibc()
+    if glibc and glibc.mallopt(_M_MMAP_THRESHOLD, MAPPED_FROM) and glibc.mallopt(_M_TRIM_THRESHOLD, KEPT_BYTES):
+        _release_in_time(glibc.trim, 0.0, 0, was_busy=True)
+
+
+class _Glibc(NamedTuple):
+    mallopt: Callable[[int, int], int]
+    trim: Callable[[], object]
+
+
+def _glibc() -> _Glibc | None:
+    """None with another C library, or if the environment has settings for it."""
     if any(name in os.environ for name in _SETTINGS) or "glibc.malloc" in os.environ.get("GLIBC_TUNABLES", ""):
-        return
+        return None
     try:
         import ctypes  # noqa: PLC0415  # Python can be built without it
 
         library = ctypes.CDLL(None)
-        mallopt, trim = library.mallopt, library.malloc_trim
+        return _Glibc(library.mallopt, partial(library.malloc_trim, ctypes.c_size_t(0)))
     except (ImportError, OSError, AttributeError):
-        return
-    if mallopt(_M_MMAP_THRESHOLD, MAPPED_FROM) and mallopt(_M_TRIM_THRESHOLD, KEPT_BYTES):
-        _release_in_time(lambda: trim(ctypes.c_size_t(0)), 0.0, 0, was_busy=True)
+        return None
 
 
 def unfilled(length: int) -> bytearray:
@@ -64,7 +85,7 @@ def unfilled(length: int) -> bytearray:
 @cache
 def _resize() -> Callable[[bytearray, int], int] | None:
     try:
-        import ctypes  # noqa: PLC0415  # as in `start`
+        import ctypes  # noqa: PLC0415  # as in `_glibc`
 
         signature = ctypes.PYFUNCTYPE(ctypes.c_int, ctypes.py_object, ctypes.c_ssize_t)
         return signature(("PyByteArray_Resize", ctypes.pythonapi))

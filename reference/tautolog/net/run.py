@@ -214,6 +214,7 @@ def run(options: Options, ready: Callable[[str], None]) -> BaseException | None:
     `ready` is called once with the bootstrap address. Raises `Refused` when the broker cannot start.
     """
     gc.disable()  # objects that are created during the start are not garbage
+    allocator.share_arena()
     descriptors = raise_limit()
     with contextlib.ExitStack() as stack:
         listeners = _Listeners(options, stack)

@@ -41,12 +41,16 @@ import asyncio, os, sys
 from tautolog.local.process import resident_mb
 from tautolog.net import allocator
 
+def burst():
+    return [b"x" * (1 << 20) for _ in range(40)]
+
 async def main():
     allocator.IDLE_S, allocator.IDLE_SHARE = 0.01, float(sys.argv[1])
+    allocator.share_arena()
     allocator.start()
     before = resident_mb(os.getpid())
-    buffers = [b"x" * (1 << 20) for _ in range(40)]
-    del buffers
+    buffers = await asyncio.to_thread(burst) if sys.argv[2] == "thread" else burst()
+    buffers.clear()
     assert resident_mb(os.getpid()) > before + 30, "the memory is not kept"
     for _ in range(10 * allocator.KEPT_ROUNDS):
         await asyncio.sleep(allocator.IDLE_S)
@@ -60,6 +64,7 @@ asyncio.run(main())
 
 @pytest.mark.skipif(platform.libc_ver()[0] != "glibc", reason="it needs glibc")
 @pytest.mark.parametrize("idle_share", ["-1", "inf"], ids=["always busy", "always idle"])
-def test_the_memory_of_a_burst_is_returned_under_a_steady_load(idle_share):
-    done = subprocess.run([sys.executable, "-c", BURST, idle_share], capture_output=True, text=True, check=False)
+@pytest.mark.parametrize("place", ["loop", "thread"])
+def test_the_memory_of_a_burst_is_returned_under_a_steady_load(idle_share, place):
+    done = subprocess.run([sys.executable, "-c", BURST, idle_share, place], capture_output=True, text=True, check=False)
     assert done.returncode == 0, done.stderr
