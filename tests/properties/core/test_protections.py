@@ -15,6 +15,8 @@ from support.cluster_world import ClusterWorld
 from support.sizes import size
 from tautolog.core.errors import InvariantBroken
 from tautolog.core.runtime.protections import Protection
+from tautolog.protocol.messages.broker_registration import BrokerRegistrationRequest
+from tautolog.protocol.messages.fetch import FetchRequest
 from tautolog.sim.guarantees import CheckFailed
 
 BUG = (AssertionError, CheckFailed, InvariantBroken)
@@ -104,6 +106,27 @@ def unclean_election_is_disabled(seed, without):
     world.nothing_is_lost()
 
 
+def leader_returns_with_old_metadata(seed, without):
+    """It has lost a record, and registers again. The metadata that deposes it is late."""
+    world = Scenario(seed, without, synced=False)
+    assert world.write(b"one")
+    process, carry = world.processes[world.first], world.carry
+
+    def lose(kind):
+        world.carry = lambda sender, call: (sender is process and isinstance(call.body, kind)) or carry(sender, call)
+
+    lose(BrokerRegistrationRequest)
+    process.power_off(silent=True)
+    process.start()
+    world.run(300)
+    lose(FetchRequest)
+    world.run(1000)
+    world.act(world.first, lambda broker: broker.lifecycle.start())
+    world.run(5000)
+    partition = process.broker.replicas.partitions.get(("orders", 0))
+    assert partition is None or not partition.leads or partition.log.end_offset == 1
+
+
 def shows_the_bug(play, seed, *protections):
     try:
         play(seed, without=frozenset(protections))
@@ -117,6 +140,7 @@ SCENARIOS = {
     Protection.KIP_966_LAST_REPLICA_STANDING: last_replica_loses_its_disk,
     Protection.KIP_966_UNCLEAN_SHUTDOWN: eligible_replica_loses_its_disk,
     Protection.KIP_106_CLEAN_ELECTION: unclean_election_is_disabled,
+    Protection.KIP_380_BROKER_GENERATION: leader_returns_with_old_metadata,
 }
 
 
@@ -146,7 +170,6 @@ QUORUM = (
 PARTITIONS = {
     Protection.KIP_101_TRUNCATE_BY_EPOCH: test_cluster_faults.play,
     Protection.KIP_106_CLEAN_ELECTION: test_cluster_faults.play,
-    Protection.KIP_380_BROKER_GENERATION: test_cluster_faults.play,
     Protection.KIP_966_HIGH_WATERMARK_MIN_ISR: partial(test_cluster_faults.play, acks=1),
     Protection.KAFKA_13141_DIVERGING_FETCH: test_cluster_faults.play,
 }
