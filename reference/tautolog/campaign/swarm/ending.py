@@ -6,7 +6,7 @@
 2. The brokers return, and repair their damaged logs. Dead clients stay dead, so only timeouts can end their sessions and transactions. The controller
    moves the partitions that it has placed without a broker. Each broker votes, also with a new disk, unless an operator has removed it.
 3. The clients end without a word, and all brokers start again. So each state is loaded from a disk. With the feature
-   `new-disks`, more disks are then replaced in turn.
+   `new-disks`, more disks are then replaced in turn. If a disk had the only replica of the topic `tiers`, an operator gives that up.
 4. Each replica leads in turn, takes a write, and is read from its beginning. So each broker is each coordinator, too.
 5. With the feature `tiered-storage`, the store must get all complete segments, and lose all other objects.
 6. The cluster is healthy, because a brake must not stop it after faults that its guarantees cover.
@@ -28,7 +28,7 @@ from tautolog.campaign.applications import (
 )
 from tautolog.campaign.ending import Ending
 from tautolog.campaign.faults import Nemesis
-from tautolog.campaign.swarm import repairs, tiering
+from tautolog.campaign.swarm import repairs, tiering, undecidable
 from tautolog.campaign.swarm.clients import GROUPS, Swarm
 from tautolog.campaign.swarm.features import Feature
 from tautolog.campaign.swarm.health import errors
@@ -38,18 +38,20 @@ from tautolog.campaign.transactional import COPIED
 from tautolog.core.broker import Broker
 from tautolog.core.configs.definitions import Resource
 from tautolog.core.configs.throttles import RATES
+from tautolog.core.controller.partitions import UNCLEAN
 from tautolog.core.groups.group import Group
 from tautolog.core.log.aside import SetAsideRecords
 from tautolog.core.metadata import cordons, displaced
 from tautolog.core.metadata.disks import is_offline
 from tautolog.core.metadata.image import PartitionImage
+from tautolog.net.server.node import Fsync
 from tautolog.protocol.messages import api_keys
 from tautolog.protocol.messages.alter_partition_reassignments import (
     AlterPartitionReassignmentsRequest,
     ReassignablePartition,
     ReassignableTopic,
 )
-from tautolog.protocol.messages.elect_leaders import ElectLeadersRequest
+from tautolog.protocol.messages.elect_leaders import ElectLeadersRequest, TopicPartitions
 from tautolog.protocol.topic_partition import TopicPartition
 from tautolog.sim.choices import Stream
 from tautolog.sim.clients.admin import Admin
@@ -110,6 +112,8 @@ class SwarmEnding(Ending):
         self._admin = self._start("last-admin", Admin, Application, **timeouts)
         self._stream = self.world.choices.stream("workload/ending")
         self._ask_again_ns = self._restore_ns = 0
+        self._replaced: set[int] = set()
+        self._undecidable: set[tuple[str, str]] = set()
 
     def _start(
         self, name: str, kind: Callable[..., Any], application: Callable[..., Any], **options: Any
@@ -123,6 +127,9 @@ class SwarmEnding(Ending):
         try:
             self._finish_work()
             offsets = self._offsets()
+            # The restart adds an election to each partition, which must not excuse an earlier entry.
+            unsynced = () if self._mix.fsync is Fsync.ALWAYS else self._struck_by("power-off")
+            self._undecidable = set(undecidable.tails(self.participants.brokers, unsynced))
             before_restart()
             self._restart()
             if Feature.NEW_DISKS in self._mix:
@@ -149,8 +156,32 @@ class SwarmEnding(Ending):
                 repairs.restore_lost([one for one in self.participants.brokers if one.name not in self._gone])
             return next(filter(None, (condition() for condition in conditions)), [])
 
-        if not self._wait(waiting):
-            raise _Unfinished(waiting())
+        if self._wait(waiting):
+            return
+        if self._has_lost_only_replica():
+            self._admin.act(self._give_up)
+            if self._wait(waiting):
+                return
+        raise _Unfinished(waiting())
+
+    def _struck_by(self, kind: str) -> set[int]:
+        names = {name for fault in self.nemesis.struck if fault.kind == kind for name in fault.target}
+        return {node_id for node_id, one in enumerate(self.participants.brokers, 1) if one.name in names}
+
+    def _has_lost_only_replica(self) -> bool:
+        """The operator `tiers` may leave its topic one replica. With a new disk, that must not lead by itself: offsets would repeat."""
+        wiped = self._replaced | self._struck_by("wipe")
+        for partition, state in self._partitions() if self._brokers() else ():
+            if partition == (Tiers.name, 0) and state.leader < 0:
+                holders = [node_id for node_id in state.replicas if node_id not in state.adding]
+                return len(holders) == 1 and holders[0] in wiped and state.doubts.has_lost(holders[0])
+        return False
+
+    def _give_up(self, now: Any) -> None:
+        admin: Admin = self._admin.node.client
+        admin.now = now
+        body = ElectLeadersRequest(UNCLEAN, [TopicPartitions(Tiers.name, [0])])
+        admin.call(admin.any_broker(), api_keys.ELECT_LEADERS, lambda _: body, lambda _: None)
 
     def _remove_obstacles(self) -> None:
         """Remove throttles and cordons. Ask during each wait, because a request may get lost, and one that sets them may be late."""
@@ -197,6 +228,7 @@ class SwarmEnding(Ending):
             self.shared.recorder.note("nemesis", "wipe", {"target": [broker.name]})
             broker.machine.power_off()
             broker.disk.wipe()
+            self._replaced.add(brokers.index(broker) + 1)
             broker.start()
         self._until(self._cluster_rests, self._without_vote)
 
@@ -322,7 +354,7 @@ class SwarmEnding(Ending):
         """The operator `tiers` allows unclean elections in its own topic, so records of that one may be set aside.
 
         So may those behind damaged bytes, if no other replica has sent them again, or this one has left the partition. A crash or a power
-        cut excuses nothing.
+        cut excuses only the tails of `undecidable.py`.
         """
         kinds = errors(self.participants.brokers)
         entries = [
@@ -331,6 +363,7 @@ class SwarmEnding(Ending):
             if process.node is not None
             for one in process.node.replicas.aside.entries.values()
             if one.acknowledged and not (process.disk.lost_records and _may_be_last_copy(process.node, one))
+            if (process.name, one.folder) not in self._undecidable
         ]
         state = next((one.image.topics[Tiers.name] for one in self._brokers() if Tiers.name in one.image.topics), None)
         is_unclean = state is not None and state.configs.get("unclean.leader.election.enable") == "true"

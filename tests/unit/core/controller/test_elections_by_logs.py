@@ -696,3 +696,32 @@ def test_no_loss_is_named_if_another_replica_was_eligible(change):
     change_files(world, 1, change) if change else world.processes[1].replace_disk()
     world.restart(2, 3, 1)
     assert (problems_of_all(world), world.values(1)) == ([], numbers(2))
+
+
+def test_tail_of_a_follower_may_be_acknowledged_in_an_epoch_without_records():
+    """Broker 2 has never led, and the winner's last record is newer than its own. That does not prove that its own was not committed."""
+
+    def lead(*order):
+        world.ask(OTHER, requests.reassign("t", 0, list(order)), 0)
+        world.ask(OTHER, ElectLeadersRequest(0, None), 2)
+        world.run(100)
+        assert world.state.leader == order[0]
+
+    world = World(min_insync_replicas=3)
+    world.write(2)
+    world.cut |= {(1, 3), (2, 3), (3, 1), (3, 2)}
+    world.produce(1, "t", 0, b"3", acks=1)
+    world.run(100)
+    lead(3, 1, 2)
+    world.produce(3, "t", 0, b"99", acks=1)
+    world.run(100)
+    older = world.copy(3)
+    lead(1, 2, 3)
+    world.cut.clear()
+    assert world.run(5000, lambda: world.processes[1].broker.replicas.get("t", 0).high_watermark == 3)
+    world.kill(2, 3, 1)
+    world.acknowledged.clear()
+    world.processes[3].replace_disk(older)
+    world.restart(2, 3)
+    world.in_sync(2, 3)
+    assert (world.values(2), world.set_aside(2), world.problems(2)) == ([1, 2, 99], [(2, 3)], ["records-set-aside"])
