@@ -7,7 +7,8 @@ disk, and not the broker, whether data is durable. A run makes limits tiny by gi
   must not lose a record that is published in the object store.
 * After a fault that lets a disk return wrong bytes, the checks stay on, and read the intact batches of that disk.
 * A run ends only when the cluster is healthy, because the protections against data loss must not stop it after faults that its guarantees
-  cover. Only records that are set aside after an unclean election or behind damaged bytes may wait for an operator.
+  cover. Only records that are set aside after an unclean election or behind damaged bytes may wait for an operator, and those
+  of which no broker can know that they were uncommitted (`campaign/swarm/undecidable.py`).
 * With tiered storage, a run ends only when the store has each complete segment, one description of each partition, and no other object.
 
 All profiles have these checks, and `swarm` keeps them with `--without`. Only a fixed workload with a mistake on purpose has those of

@@ -20,8 +20,8 @@ import inspect
 import math
 import socket
 from collections import deque
-from collections.abc import Callable, Coroutine, Generator
-from contextlib import suppress
+from collections.abc import Callable, Coroutine, Generator, Iterator
+from contextlib import contextmanager, suppress
 from heapq import heappop, heappush
 from typing import Any, Final, NoReturn, TypeVar
 
@@ -48,6 +48,17 @@ _set_running_loop: Final = asyncio._set_running_loop  # noqa: SLF001  # document
 
 def _nothing() -> None:
     """Replaces a cancelled callback."""
+
+
+@contextmanager
+def as_running_loop(loop: Any) -> Iterator[None]:
+    """Within the block, `asyncio.get_running_loop` returns `loop`. So a drill can play the loop for one part of the server."""
+    before = asyncio._get_running_loop()  # noqa: SLF001  # as `_set_running_loop`
+    _set_running_loop(loop)
+    try:
+        yield
+    finally:
+        _set_running_loop(before)
 
 
 class SimHandle(asyncio.TimerHandle):

@@ -55,7 +55,7 @@ def test_preconditions_are_counted_for_the_checks_that_run():
     shipped = backlogs.drill_outages.__code__
     with preconditions.counting() as counts:
         backlogs.drill_outages(Seeded(1).stream("drill"))
-    assert sorted(counts.values()) == [1, 1, 40, 40]
+    assert sorted(counts.values()) == [1, 1, 2, 40, 40]
     assert all(name.startswith("campaign/swarm/drills/parts/backlogs.py:") for name in counts)
     assert len(set(preconditions.all_checks()) - counts.keys()) > 500
     assert backlogs.drill_outages.__code__ is shipped

@@ -7,7 +7,6 @@
 
 from __future__ import annotations
 
-import asyncio
 import errno
 from collections.abc import Callable
 from functools import partial
@@ -25,6 +24,7 @@ from tautolog.net.disk.disk_probe import FORGOTTEN_ROUNDS, GOOD_ROUNDS, HUNG, RO
 from tautolog.sim.choices import Stream
 from tautolog.sim.disk import ROOT
 from tautolog.sim.guarantees import Guarantee
+from tautolog.sim.loop import as_running_loop
 
 _MIB: Final = 1 << 20
 _SIZES: Final = ((16 * _MIB, _MIB, 2 * _MIB), (1000 * _MIB, 2 * _MIB, 20 * _MIB), (1 << 40, 2 * _MIB, 256 * _MIB))
@@ -70,12 +70,8 @@ class ProbeDrill:
         server.driver = SimpleNamespace(step=lambda step: step(None))
         system: Any = SimpleNamespace(space=lambda _: (self._size, self._disk.free), try_write=self._write)
         loop: Any = SimpleNamespace(call_later=lambda _, then: self._timers.append(then), run_in_executor=self._submit)
-        before = asyncio._get_running_loop()  # noqa: SLF001  # asyncio exports these two for other loops
-        asyncio._set_running_loop(loop)  # noqa: SLF001  # as above
-        try:
+        with as_running_loop(loop):
             DiskProbe(broker, server, cast("Any", self._storage), ROOT, system)
-        finally:
-            asyncio._set_running_loop(before)  # noqa: SLF001  # as above
 
     def _change(self, problem: DiskProblem | None) -> None:
         self._state.problem = problem

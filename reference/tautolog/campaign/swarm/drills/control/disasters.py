@@ -39,13 +39,19 @@ def drill_disasters(stream: Stream) -> None:
     _recover(Connected(stream, {}))
 
 
+class _LogWithChecksums(MetadataLog):
+    """Only the first batch of a real leader has a checksum of its epoch, and this drill has no leader."""
+
+    def checksum_of_epoch(self, epoch: int) -> str:
+        return str(epoch)
+
+
 def _keep_commits(stream: Stream) -> None:
     runtime = Connected(stream, {})
-    log = MetadataLog(runtime, Voters([]))
+    log = _LogWithChecksums(runtime, Voters([]))
     log.open()
     for epoch in (1, 1, 3, 3, 3):
         log.append([(None, b"value")], epoch)
-    log.checksum_of_epoch = str  # type: ignore[method-assign, assignment]  # only the first batch of a real leader has one
     committed = Committed(runtime, log)
     for position in ((1, 2), (3, 4)):
         committed.advance(position[1])

@@ -2,10 +2,9 @@
 
 from __future__ import annotations
 
-import asyncio
 from collections.abc import Callable
 from functools import partial
-from typing import Any, Final, cast
+from typing import Any, Final
 
 from tautolog.campaign.swarm.drills.expecting import expect
 from tautolog.campaign.swarm.drills.parts.alone import Alone
@@ -17,6 +16,7 @@ from tautolog.net.server import store_calls
 from tautolog.net.stores.link import SLOW_BYTES_PER_S
 from tautolog.sim.choices import Stream
 from tautolog.sim.guarantees import Guarantee
+from tautolog.sim.loop import as_running_loop
 
 _TIMEOUT_MS: Final = 30_000
 _LARGE: Final = bytes(40 * SLOW_BYTES_PER_S)
@@ -31,12 +31,8 @@ class CallDrill(Alone):
         self._stream = stream
         self._open: dict[str, Callable[[StoreOutcome], None]] = {}
         self._outcomes: list[list[StoreOutcome]] = []
-        before = asyncio._get_running_loop()  # noqa: SLF001  # the hook for other event loops
-        asyncio._set_running_loop(cast("Any", self))  # noqa: SLF001  # the hook for other event loops
-        try:
+        with as_running_loop(self):
             self._queues = store_calls.StoreCalls(self, lambda number, outcome: self._outcomes[number].append(outcome))
-        finally:
-            asyncio._set_running_loop(before)  # noqa: SLF001  # the hook for other event loops
 
     def time(self) -> float:
         """See `loop.time`."""
