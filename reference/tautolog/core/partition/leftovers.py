@@ -24,11 +24,12 @@ from tautolog.core.log.config import LogConfig
 from tautolog.core.log.epochs import EpochCache
 from tautolog.core.log.integrity import Watch
 from tautolog.core.log.log import Log
-from tautolog.core.metadata.image import Topic
+from tautolog.core.metadata.image import PartitionImage, Topic
 from tautolog.core.metadata.publisher import Metadata
 from tautolog.core.partition.aside_records import AsideRecords
 from tautolog.core.partition.commit_notes import CommitNotes, is_uncommitted
 from tautolog.core.partition.folders import Folders
+from tautolog.core.partition.partition import Partition
 from tautolog.core.runtime.node import CONTROLLERS, Answer, Durable, Outcome
 from tautolog.core.runtime.ports import StorageError
 from tautolog.core.runtime.protections import Protection
@@ -88,6 +89,8 @@ class Leftovers:
         self._log_config = log_config
         self._notes = notes
         self._node_id = node_id
+        self._lacked: set[str] = set()
+        """The folders with records that their leader has lacked, and that may have been acknowledged."""
         self._busy = False
         self._calls = 0
 
@@ -113,7 +116,17 @@ class Leftovers:
             self.undecided.pop(folder, None)
             self._records.entries.pop(folder, None)
 
+    def opened(self, partition: Partition, state: PartitionImage) -> None:
+        """Keep the doubt about a folder that is moved back, because the metadata has none about a partition with one replica."""
+        log = partition.log
+        joins_only_replica = self._node_id in state.adding and len(state.replicas) - len(state.adding) == 1
+        joins_only_replica = joins_only_replica and state.leader not in state.adding  # else the move has had a failover
+        if (joins_only_replica or log.folder in self._lacked) and log.start_offset < log.end_offset:
+            partition.returned_with = log.epochs.epoch_at(log.end_offset - 1), log.end_offset
+        self._lacked.discard(log.folder)
+
     def _delete(self, folder: str) -> None:
+        self._lacked.discard(folder)
         self.remove(folder)
         self._notes.forget(folder)
         self._deleter.delete(folder)
@@ -243,6 +256,8 @@ class Leftovers:
             committed = committed and not is_uncommitted(
                 note, state.doubts, first_offset, end, syncs_always=syncs_always
             )
+        if committed:
+            self._lacked.add(folder)
         why = f"the replica was moved away, but leader {leader} lacks them"
         self._records.add(SetAsideRecords(folder, *_named(folder), first_offset, log.end_offset, why, committed))
 

@@ -115,6 +115,7 @@ class Partition:
         "remote",
         "replicas",
         "report",
+        "returned_with",
         "sessions",
         "topic",
         "topic_id",
@@ -142,6 +143,8 @@ class Partition:
         self.doubts = NO_DOUBTS
         self.was_in_sync = False
         """Whether this replica has been in sync since its log was opened. Then no older copy has taken the place of its files."""
+        self.returned_with = NO_EPOCH, 0
+        """The last epoch and the end of a log that was moved away and back, if the others may have lost its records meanwhile."""
         self.led = NO_EPOCH, 0
         """The last epoch in which this replica has led others, and the offset up to which it has committed then (`commit_notes`)."""
         self.on_commit: Callable[[Partition], None] | None = None

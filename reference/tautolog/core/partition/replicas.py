@@ -255,6 +255,7 @@ class Replicas:
             runtime.report("info", f"{topic.name}-{index} is open again")
         self._flush_as_configured(partition)
         partition.led = self._commit_notes.of(log.folder)
+        self.leftovers.opened(partition, state)
         self._place(partition, state)
         if topic.name in INTERNAL and not self._changing:  # its coordinator has heard of it when it was not open yet
             runtime.after(0, partial(self._metadata.repeat, topic.topic_id, index))

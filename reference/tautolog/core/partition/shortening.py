@@ -11,6 +11,8 @@ directory, and then the follower may have the last copy. So the follower looks a
     or its election has compared this log,
     or an operator has chosen an unclean election
 
+The metadata does not show what an only replica has lost. So a log that is moved back to one sets the records aside, as `leftovers.py` would.
+
 Records that are set aside make the cluster unhealthy, unless they are what an outage leaves: the last writes of a leader that it has not
 committed (`commit_notes.py`).
 """
@@ -48,9 +50,15 @@ class Shortening:
         end = _last_epoch(partition), log.end_offset
         elections = partition.doubts.passed_over(*end)
         doubtful = committed or bool(elections)
+        returned = end[0] >= 0 and end <= partition.returned_with and not partition.was_in_sync
         if Protection.FOLLOWER_KEEPS_COMMITTED in self._runtime.without:
-            doubtful = False
-        if not doubtful:
+            doubtful = returned = False
+        if returned and not doubtful:
+            text = f"the replica was moved away, but leader {partition.leader} lacks them"
+            cut_aside(
+                self._runtime, partition, offset, Reason(text, not _is_uncommitted_tail(partition, offset)), again
+            )
+        elif not doubtful:
             partition.truncate(offset, again)
         elif (why := self._why_leader_wins(partition, offset, leader_committed)) is not None:
             # A replica that was known to be behind, with records older than the winner's, most likely has the tail of a former leader.

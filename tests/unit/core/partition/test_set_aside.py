@@ -452,6 +452,29 @@ class TestMove:
         world.run(500)
         assert entries(world, world.first) == [(24, 25, False)]
 
+    @pytest.mark.parametrize(("away", "others"), [(True, 1), (False, 1), (False, 2)])
+    def test_move_back_does_not_cut_what_the_only_replica_has_lost(self, world, away, others):
+        targets = [world.first, world.second][:others]
+
+        def moving():
+            world.run(5000)
+            move(world, world.first)
+            world.run(1000)
+            world.flip(world.first, 8)
+            world.restart(world.first, cleanly=False)
+            world.run(4000)
+            if away:
+                move(world, world.first, world.third)
+
+        world.restart(world.third, cleanly=False, meanwhile=moving)
+        for replicas in [] if away else [targets, [*targets, world.third]]:
+            world.run(1000)
+            move(world, *replicas)
+        world.run(2000)
+        assert entries(world, world.third) == [(8, 24, True)]
+        assert aside_offsets(world.processes[world.third].disk) == list(range(8, 24, 2))
+        assert world.stored(world.third) == world.stored(world.first)
+
     def test_gap_in_the_folder_of_a_compacted_topic_is_no_damage(self):
         world = DamagedCluster(min_insync_replicas=1, log_cleanup_policy="compact", log_cleaner_enable="false")
         world.fill(4)
