@@ -98,6 +98,9 @@ class Leader:
         self._check: Timer | None = None
         self._began = member.runtime.now.monotonic_ms
         self._epoch_start = member.log.end_offset
+        self._epoch_is_durable = len(member.voters) > 1
+        """A single voter wins before its vote is synced. A power cut would let it begin this epoch again, with other records at the
+        same offsets. So it hands out none until its first sync."""
         self._receiving_ms: dict[tuple[int, bytes], int] = {}
         self._silent: list[int] = []
         self.progress: dict[int, MemberProgress] = {}
@@ -149,6 +152,7 @@ class Leader:
 
     def _synced(self, end_offset: int) -> None:
         if not self._left:
+            self._epoch_is_durable = True
             self.durable_end = max(self.durable_end, end_offset)
             self._commit()
 
@@ -265,6 +269,8 @@ class Leader:
 
     def _has_news(self, wanted: FetchPartition) -> bool:
         member = self._member
+        if not self._epoch_is_durable:
+            return False
         return wanted.fetch_offset < member.log.end_offset or wanted.high_watermark < member.high_watermark
 
     def _answer(self, waiting: _Waiting, *, late: bool = False) -> None:
@@ -280,6 +286,8 @@ class Leader:
 
     def _read(self, wanted: FetchPartition) -> FetchResponse:
         """Return the next records. A disk that cannot read them must not fail an append that has just succeeded."""
+        if not self._epoch_is_durable:
+            return fetched(self._member, PartitionData(records=b""))
         try:
             records = self._member.log.read(wanted.fetch_offset, wanted.partition_max_bytes)
         except StorageError as error:

@@ -106,6 +106,20 @@ def test_split_vote_does_not_wait_for_the_killed_leader(seed):
     assert world.leader().quorum.epoch > epoch + 1, "the vote was split"
 
 
+def test_single_voter_hands_out_no_record_of_an_epoch_that_a_power_cut_can_take():
+    """It would begin that epoch again, with other records."""
+    world = QuorumWorld(1, members=2)
+    world.voters = world.voters[:1]
+    voter, observer = world.members.values()
+    voter.sync_ms = lambda: 1000
+    voter.start()
+    observer.start()
+    world.run(900)
+    assert (observer.quorum.leader_id, observer.quorum.log.end_offset) == (1, 0)
+    world.run(150)
+    assert observer.quorum.log.end_offset == voter.quorum.log.end_offset
+
+
 def test_new_leader_after_a_kill_within_the_time_of_six_syncs():
     for seed in range(20):
         world = QuorumWorld(seed, slowest_sync_ms=50)
