@@ -109,3 +109,11 @@ def test_start_that_removes_intact_batches_is_blamed_although_other_replicas_hav
     faults = [Fault(2500, "power-off", ("broker-1",), 10), Fault(2500, "bit-rot", ("broker-1",), repairable=True)]
     result = run(faults, brokers=3, without=["SET_ASIDE"], log_flush_offset_checkpoint_interval_ms=60_000)
     assert "does not set it aside" in result.verdict.reason
+
+
+def test_first_disk_of_a_replica_that_has_missed_all_records_is_not_new():
+    """Broker 3 is away while the topics of the workload are created. Then the other replica of `pairs-1` loses its disk."""
+    faults = [Fault(0, "kill", ("broker-3",), 2600), Fault(2500, "wipe", ("broker-2",), 10)]
+    result = run(faults, brokers=3, clients=("producer-1", "founder", "writer"))
+    assert not result.outcome, result.verdict.reason
+    assert b"pairs-1: broker 3 leads, and may lack committed records" in result.history

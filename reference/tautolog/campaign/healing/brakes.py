@@ -13,7 +13,7 @@ from collections.abc import Callable
 from typing import Any, Final
 
 from tautolog.campaign.healing.ledger import Ledger
-from tautolog.core.metadata.records import NO_LEADER, PartitionChangeRecord
+from tautolog.core.metadata.records import NO_LEADER, PartitionChangeRecord, PartitionRecord
 from tautolog.core.runtime.node import FOUNDING_MARK
 from tautolog.core.runtime.ports import Instant
 from tautolog.invariants.observer import Asked, Node, Observer, Replica, Rule
@@ -40,6 +40,8 @@ class Successors(Rule):
         self._processes: dict[tuple[int, bytes], Node] = {}
         self._in_sync: defaultdict[TopicIdPartition, set[tuple[int, int]]] = defaultdict(set)
         """The node ids and the numbers of the disks that have been in sync."""
+        self._first: dict[TopicIdPartition, set[tuple[int, int]]] = {}
+        """The disks on which each partition was created. One that has missed all records is behind, and not new."""
 
     def watch(self, node: Node) -> None:
         """Observe the decisions of this controller."""
@@ -49,6 +51,8 @@ class Successors(Rule):
             for record in records:
                 if isinstance(record, PartitionChangeRecord) and record.leader >= 0:
                     self._elects(node, record)
+                elif isinstance(record, PartitionRecord):
+                    self._creates(node, record)
             return write(records, *values)
 
         probes.CONTROLLER_WRITE.around(node.broker.controller, write)
@@ -58,6 +62,11 @@ class Successors(Rule):
         for replica in node.replicas.values():
             if replica.partition.was_in_sync:
                 self._in_sync[replica.partition.topic_id, replica.partition.index].add((node.node_id, node.disk_number))
+
+    def _creates(self, controller: Node, record: PartitionRecord) -> None:
+        brokers = controller.broker.controller.image.brokers
+        nodes = [self._processes.get((one, brokers[one].incarnation_id)) for one in record.replicas if one in brokers]
+        self._first[record.topic_id, record.partition_id] = {(one.node_id, one.disk_number) for one in nodes if one}
 
     def _elects(self, controller: Node, record: PartitionChangeRecord) -> None:
         image, key = controller.broker.controller.image, (record.topic_id, record.partition_id)
@@ -85,7 +94,8 @@ class Successors(Rule):
                 winner.fail(
                     f"{text}, but broker {other.node.node_id} has more committed records", Guarantee.RECORDS_SURVIVE
                 )
-        is_new = self._in_sync[key] and (record.leader, winner.node.disk_number) not in self._in_sync[key]
+        disk = record.leader, winner.node.disk_number
+        is_new = self._in_sync[key] and disk not in self._in_sync[key] and disk not in self._first.get(key, ())
         if winner.end == 0 and is_new and self._ledger.has_records(key):
             text = f"broker {record.leader} is elected with a new disk, so it hands out offset 0 again"
             winner.fail(text, Guarantee.NO_SILENT_LOSS)
