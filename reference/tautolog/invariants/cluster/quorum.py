@@ -157,7 +157,7 @@ class Elections(Rule):
     def _become_leader(self, node: Node, become: Callable[[list[int]], None], granted: list[int]) -> None:
         quorum = node.broker.quorum
         what = f"controller {node.node_id} leads in epoch {quorum.epoch}"
-        # A single voter needs no durable vote, so after a power cut it may have an epoch again that nobody has seen.
+        # A single voter needs no durable vote, so after a power cut it may have an epoch again of which nobody has a record.
         if self._leaders.setdefault(quorum.epoch, node) is not node and len(quorum.voters) > 1:
             node.fail(f"{what}, which had another process as its leader", Guarantee.ONE_CONTROLLER)
         votes = [voter for voter, candidate in self._votes.get(quorum.epoch, {}).items() if candidate == node.node_id]
@@ -340,8 +340,10 @@ class MetadataLog(Rule):
             return
         reported[voter] = offset
         if last is not None and voter == _voter(follower) and follower in self._logs and not follower.ended:
+            if follower.disk.number != follower.disk_number:
+                return  # the fetch has outlived the disk that had its log and its snapshot
             copy = self._log(follower)
-            if copy.has(last) and follower.disk.number == follower.disk_number and not copy.is_durable(offset):
+            if copy.has(last) and not copy.is_durable(offset):
                 text = f"controller {follower.node_id} reports the metadata below offset {offset} before it is synced"
                 node.fail(text, Guarantee.METADATA_SURVIVES)
 
