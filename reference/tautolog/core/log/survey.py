@@ -201,10 +201,24 @@ def _continues(integrity: Integrity, segment: Segment, start: BatchPlace, stated
         confirmed = batch.base_offset in {start.offset + stated.last_offset_delta + 1, stated.next_offset}
         if not confirmed and start.offset <= stated.base_offset and batch.base_offset < stated.next_offset:
             # The two batches overlap, and in a compacted log either offset may be the wrong one.
-            confirmed = not integrity.may_have_gaps(start.offset)
+            confirmed = not integrity.may_have_gaps(start.offset) and _joins_next(integrity, segment, batch)
             if not confirmed:
                 return False
+    # Its offset may be too low, which looks like a gap after it. Where the cleaner has been, gaps are too common to tell.
+    if not confirmed and batch.next_offset >= integrity.log.cleaned_to and not _joins_next(integrity, segment, batch):
+        return False
     return _is_intact(integrity, segment, BatchPlace(batch.position, batch.base_offset), 1 if confirmed else 2)
+
+
+def _joins_next(integrity: Integrity, segment: Segment, batch: Batch) -> bool:
+    """Whether the next batch, or the next segment, begins with the offset after `batch`."""
+    end = batch.position + batch.size
+    if end + HEADER_SIZE > segment.size:
+        return batch.next_offset == integrity.end_of(segment)
+    try:
+        return batch.next_offset == int.from_bytes(integrity.storage.read(segment.log_path, end, 8), "big")
+    except StorageError:
+        return False
 
 
 def _indexes_agree(segment: Segment, seen: dict[int, tuple[int, int]], start: int, end: int) -> bool:

@@ -290,3 +290,14 @@ def test_age_of_a_segment_is_read_again_after_its_repair():
     world.fetch(0, world.second)
     assert world.run(1000, lambda: world.said("a log is repaired"))
     assert segment.first_timestamp == first_timestamp
+
+
+@pytest.mark.parametrize("policy", ["delete", "compact"])
+@pytest.mark.parametrize(("offset", "mask"), [(4, 7), (6, 3)])
+def test_batch_with_a_lowered_offset_does_not_end_the_damage(offset, mask, policy):
+    world, intact = filled(log_cleanup_policy=policy, log_cleaner_enable="false")
+    path, position, size = world.place(world.first, offset - 2)
+    world.flip(world.first, offset, 7, mask)
+    world.put(world.first, path, position, bytes(size))
+    assert world.fetch(offset - 2) == REFUSED
+    assert world.run(1000, lambda: world.stored(world.first) == intact)
