@@ -114,7 +114,18 @@ class Checked(Protocol):
 class Integrity:
     """The checked reads of `log`, which has `segments` with the base offsets `bases`. Call `forget` after they have changed."""
 
-    __slots__ = ("_places", "_stored", "bases", "damages", "log", "segments", "storage", "suspicions", "watch")
+    __slots__ = (
+        "_places",
+        "_stored",
+        "bases",
+        "damages",
+        "inherited",
+        "log",
+        "segments",
+        "storage",
+        "suspicions",
+        "watch",
+    )
 
     def __init__(self, storage: Storage, log: Checked, segments: list[Segment], bases: list[int], watch: Watch) -> None:
         self.storage = storage
@@ -126,6 +137,8 @@ class Integrity:
         """In the order of their offsets. Those below the start of the log only tell reads where to begin."""
         self.suspicions: dict[int, None] = {}
         """The offsets at which a read has failed, and that no survey has looked at since."""
+        self.inherited = False
+        """Whether the suspicions come from the last process. It may have written their repair, and ended before the sync."""
         self._places: dict[int, tuple[Segment, BatchPlace]] = {}  # where the last reads have ended
         self._stored = b""
 
@@ -172,6 +185,7 @@ class Integrity:
         path = f"{self.log.folder}/{FILE}"
         if size := self.storage.size(path):
             self._stored = bytes(self.storage.read(path, 0, size))
+            self.inherited = True
             for word in self._stored.split():
                 self.suspect(int(word) if word.isdigit() and len(word) < 20 else self.log.start_offset)
 

@@ -183,6 +183,12 @@ class Repairs:
 
     def _attempt(self, case: _Case) -> Repairing[None]:
         log, integrity = case.log, case.log.integrity
+        if integrity.inherited and log.segments:  # else a survey could find a repair that only the page cache has
+            integrity.inherited = False
+            for offset in integrity.suspicions:
+                if (segment := integrity.segment_of(offset)).size:
+                    integrity.storage.mark_dirty(segment.log_path)
+            yield WAIT
         for offset in [*integrity.suspicions, *(damage.start.offset for damage in integrity.unrepaired)]:
             if log.segments and offset < log.end_offset:
                 yield from surveying(integrity, offset, 1)

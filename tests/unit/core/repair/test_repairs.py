@@ -301,3 +301,17 @@ def test_batch_with_a_lowered_offset_does_not_end_the_damage(offset, mask, polic
     world.put(world.first, path, position, bytes(size))
     assert world.fetch(offset - 2) == REFUSED
     assert world.run(1000, lambda: world.stored(world.first) == intact)
+
+
+def test_repair_of_a_killed_process_becomes_durable():
+    world, _ = filled()
+    disk = world.processes[world.second].disk
+    path, position, _ = world.place(world.second, 2)
+    world.restart(world.second)  # for a checkpoint behind the damage
+    disk.spoil(path, position + 100, b"?", 2)
+    (spoiled,) = disk.unrepaired
+    world.act(world.second, lambda _: world.log(world.second).integrity.suspect(2))
+    assert world.run(1000, lambda: world.log(world.second).overwritten)
+    assert spoiled.unrepaired
+    world.restart(world.second, cleanly=False)
+    assert world.run(1000, lambda: not spoiled.unrepaired)
