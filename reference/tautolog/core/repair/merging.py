@@ -97,7 +97,7 @@ class Merge:
                 copies = yield from self._next(offset)
                 offset = copies[-1].batch.next_offset
                 for copy in copies:
-                    if copy.batch.base_offset < damage.end.offset:
+                    if copy.batch.base_offset < damage.end.offset and not self._has_emptied(copy.batch, damage):
                         if copy.batch.base_offset < damage.start.offset or copy.batch.next_offset > damage.end.offset:
                             raise NoCopy("has other batches around these offsets")
                         found.append(copy)
@@ -105,6 +105,11 @@ class Merge:
                 if size > MOST_BYTES:
                     raise NoCopy(f"has compacted these offsets differently, and they have more than {MOST_BYTES} bytes")
         return found
+
+    def _has_emptied(self, batch: Batch, damage: Damage) -> bool:
+        """Whether an earlier repair has removed this batch, and left an empty one with its last offset right after the damage."""
+        own = self._log.batch_at(batch.last_offset) if batch.last_offset == damage.end.offset else None
+        return own is not None and own.last_offset == batch.last_offset and not own.record_count
 
     def _next(self, offset: int) -> Repairing[list[Copy]]:
         """Return some batches. The cleaner keeps the last offset of a log, so there is one below the stable offset."""

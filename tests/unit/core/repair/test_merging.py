@@ -233,3 +233,20 @@ def test_operator_gives_up_only_the_named_range(named):
     world.restart(1, cleanly=False)
     assert not world.problems(1)
     assert table(world, 1) == {b"a": b"stays", b"c": b"later"}
+
+
+def test_second_damage_before_the_empty_batch_of_an_earlier_repair():
+    world = DamagedCluster(**COMPACTED)
+    world.write((b"a", b"stays"), (b"b", b"old"))
+    world.write((b"b", b"older"), (b"c", b"old"))
+    world.roll(world.first)
+    world.write((b"b", None), (b"c", None))
+    for node_id in world.processes:
+        world.log(node_id).config = world.log(node_id).config._replace(segment_bytes=100)  # no segments are joined
+    for _ in range(3):
+        clean(world, world.first)
+    for offset in (3, 0):
+        destroy(world, world.first, offset)
+        assert repaired(world, world.first), world.problems(world.first)
+        assert world.log(world.first).batch_at(2).base_offset == 3
+    assert table(world, world.first) == {b"a": b"stays"}
