@@ -99,7 +99,11 @@ class Maintenance:
         emptied = log.start_offset == log.end_offset and log.segments and log.segments[-1].size
         if emptied and not by_time and not partition.cutting and not log.config.remote_storage_enable:
             log.roll(runtime.now)  # else the last segment would stay until the next append
-        yield from log.retaining(runtime.now, runtime.clock.expiry_ms, by_time=by_time)
+        led = partition.leads
+        for cost in log.retaining(runtime.now, runtime.clock.expiry_ms, by_time=by_time):
+            yield cost
+            if led and not partition.leads:
+                return  # the clock of the new leader decides now
 
     def _checkpoints(self) -> Work:
         # First, or these logs would be chosen again for data that their checkpoints already cover.
