@@ -174,6 +174,9 @@ class Recoveries:
         start_offset = max(start_offset, one.start_offset)
         states = normal_states(one, other, start_offset, self._expired.get(one.folder, ()), same_files=same_files)
         found = self._comparison.difference(_epochs(one, start_offset), _epochs(other, start_offset))
+        if found and (first := other.batch_at(start_offset)) is not None and first.base_offset > start_offset:
+            # No batch tells the epoch of a gap at the start. Only a log that has once ended there, or had its records, knows one.
+            found = self._comparison.difference(_epochs(one, first.base_offset), _epochs(other, first.base_offset))
         return found._replace(path=f"epochs{found.path}") if found else self._comparison.difference(*states)
 
 

@@ -17,7 +17,7 @@ from tautolog.core.metadata.records import PartitionChangeRecord
 from tautolog.core.partition.partition import Partition
 from tautolog.core.runtime.control import METADATA_TOPIC_ID
 from tautolog.core.runtime.node import CONTROLLERS, Call
-from tautolog.invariants.logs import Entry
+from tautolog.invariants.logs import Entries, Entry
 from tautolog.invariants.observer import Asked, Node, Observer, Replica, Rule
 from tautolog.protocol.messages.fetch import FetchPartition, FetchRequest
 from tautolog.sim import probes
@@ -161,7 +161,7 @@ class Replication(Rule):
         committed = replica.committed
         own, common = replica.between(start, end), committed.between(start, end)
         if committed.compacted:  # each replica removes other records, and some of them get a new checksum
-            wrong = next((entry for entry in own if not committed.has(entry)), None)
+            wrong = next((entry for entry in own if not (committed.has(entry) or _ends_batch(committed, entry))), None)
         else:
             wrong = next((a or b for a, b in zip_longest(own, common) if not (a and b and a.data == b.data)), None)
         if wrong is not None:
@@ -291,3 +291,10 @@ def _has_committed(replica: Replica) -> bool:
     committed = replica.committed
     last = replica.at(committed.end - 1)
     return replica.log.end_offset >= committed.end and (last is None or not committed.entries or committed.has(last))
+
+
+def _ends_batch(committed: Entries, entry: Entry) -> bool:
+    """A repair that removes the last batch of a segment leaves an empty one, with its last offset and its epoch, and no producer."""
+    whole, batch = committed.at(entry.base), entry.batch
+    empty = (batch.record_count, batch.last_offset_delta, batch.producer_id) == (0, 0, -1)
+    return empty and whole is not None and (whole.end, whole.epoch) == (entry.end, entry.epoch)
