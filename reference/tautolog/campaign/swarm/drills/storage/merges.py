@@ -25,7 +25,7 @@ _BATCHES: Final[tuple[tuple[int, ControlType | tuple[bytes, bytes | None]], ...]
     (2, ControlType.ABORT),
 )
 """The producer and the content of the batch at each even offset. The odd ones have keys of their own, so the cleaner keeps them."""
-_DAMAGED: Final = ({1}, {5, 16}, {7}, {14}, {8}, {0, 10}, {12, 17})
+_DAMAGED: Final = ({1}, {5, 16}, {7}, {14}, {8}, {0, 10}, {12, 17}, {2 * len(_BATCHES) + 2})
 """Sets of offsets. A damaged range also covers the removed offsets beside it."""
 
 
@@ -65,6 +65,10 @@ class MergeDrill(ReplicaDrill):
                     )
                 )
             self._append_value(b"%d" % sequence, 1)
+        self._append_value(b"beside", 1)
+        self._append_value(b"before", 1)
+        self._add(build([(b"beside", None), (b"stays", b"1")], timestamp=wall_ms))  # its batch outlives the tombstone
+        self._append_value(b"last", 1)
         for log in logs:
             log.roll(self.now)
             log.high_watermark = log.end_offset
