@@ -16,10 +16,11 @@ from tautolog.core.metadata.image import Image
 from tautolog.core.metadata.publisher import Metadata
 from tautolog.core.remote import claims
 from tautolog.core.remote.claim_view import OVERDUE_MS, ClaimView
+from tautolog.core.remote.outages import DOWN_AFTER_MS
 from tautolog.core.remote.place import Origin
 from tautolog.core.remote.tasks import Task
 from tautolog.core.remote.tiering import INTERVAL
-from tautolog.core.runtime.store_calls import Get, NotFound, StoreOutcome, StoreRequest, Swap
+from tautolog.core.runtime.store_calls import Get, ListFolders, NotFound, StoreFailure, StoreOutcome, StoreRequest, Swap
 from tautolog.sim.choices import Stream
 from tautolog.sim.guarantees import Guarantee
 
@@ -35,9 +36,12 @@ class ClaimDrill(StoreNode):
         self.objects.has_conditions = stream.below(3) > 0
         self._shown: Callable[[], bytes | NotFound] | None = None
         """What a read finds in place of the claim. A controller whose puts succeed does not read."""
+        self._failed_probes_ms: list[int] = []
+        """When the probes of the store began and ended that have failed in a row."""
 
     def build(self) -> None:
         """See `StoreNode.build`."""
+        self._failed_probes_ms = []
         origin = Origin(self, self.place)
         self.view = ClaimView(self, self.metadata, self.store, origin, self._notify, node_id=1, cluster_id=CLUSTER_ID)
         self.metadata.subscribe(lambda _: self.view.changed(in_use=bool(self.image.topics)))
@@ -54,7 +58,16 @@ class ClaimDrill(StoreNode):
         """See `Runtime.call_store`."""
         if isinstance(request, Swap) and request.data != self._content():
             fail("a claim is put before its record is committed", Guarantee.LAST_COPY)
+        if isinstance(request, ListFolders) and not request.folder:
+            then = partial(self._probed, self.now.monotonic_ms, then)
         super().call_store(request, then, timeout_ms)
+
+    def _probed(self, began_ms: int, then: Callable[[StoreOutcome], None], outcome: StoreOutcome) -> None:
+        if isinstance(outcome, StoreFailure):
+            self._failed_probes_ms += [began_ms, self.now.monotonic_ms]
+        else:
+            self._failed_probes_ms = []
+        then(outcome)
 
     def _content(self, ahead: int = 0, **fields: Any) -> bytes:
         record = self.metadata.image.store_claim
@@ -89,7 +102,9 @@ class ClaimDrill(StoreNode):
     def _expect(self, when: str, *kinds: str, may: bool) -> None:
         found = self.view.may_write, self.view.may_remove, self.view.covers(0), *self._told
         expect(f"{when}, the list of the rights in the store", found, (may,) * 5, Guarantee.LAST_COPY)
-        expect(f"{when}, the list of the problems", self.kinds(), list(kinds), Guarantee.DESCRIPTIONS)
+        if (failed_ms := self._failed_probes_ms) and failed_ms[-1] - failed_ms[0] >= DOWN_AFTER_MS:
+            kinds += ("remote-storage-down",)  # to the probes, two short outages in a row can be one long outage
+        expect(f"{when}, the list of the problems", sorted(self.kinds()), sorted(kinds), Guarantee.DESCRIPTIONS)
 
     def _renew(self, within_ms: int = _WATCHED_MS + 4 * _INTERVAL_MS) -> None:
         """Stop right after the broker has seen a new claim."""

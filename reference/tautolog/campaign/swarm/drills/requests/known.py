@@ -146,8 +146,10 @@ class KnownCluster(ObservedCluster):
 
     def cool(self, percent: int) -> PageCache:
         """From now on, so many reads of broker 1 miss the page cache."""
-        cache = PageCache(self.stream, percent, self.stream.pick([1, 3]))
-        self.processes[1].disk.system.page_cache = cache
+        system, read_ms = self.processes[1].disk.system, self.stream.pick([1, 3])
+        # A thread that is under way knows the present cache. A new one would take its read for a wait of the event loop.
+        cache = system.page_cache = system.page_cache or PageCache(self.stream, percent, read_ms)
+        cache.cold_percent, cache.read_ms, cache.waits = percent, read_ms, {}
         return cache
 
     def append(self, logs: Sequence[KnownLog], transaction: Transaction | None = None, version: int = 12) -> None:
