@@ -12,6 +12,7 @@ from collections.abc import Callable, Iterable, Sequence
 from typing import Any, Final, NamedTuple
 
 from tautolog.core.metadata.names import INTERNAL
+from tautolog.core.partition.folders import DELETED
 from tautolog.invariants.logs import Entry
 from tautolog.invariants.observer import Node, Observer, Replica, Rule
 from tautolog.protocol.topic_partition import TopicIdPartition
@@ -81,11 +82,11 @@ class Ledger(Rule):
         """Whether a partition has ever had committed records."""
         return (*key, 0) in self._first_at
 
-    def on(self, disk: SimDisk, batches: Iterable[Kept], *, durable: bool = False) -> set[Kept]:
-        """Those of the batches that a disk has."""
+    def on(self, disk: SimDisk, batches: Iterable[Kept], *, durable: bool = False, deleted: bool = True) -> set[Kept]:
+        """Those of the batches that a disk has. With `deleted`, folders that await their removal count."""
         contents: defaultdict[str, bytearray] = defaultdict(bytearray)
         for path, content in disk.files(durable=durable).items():
-            if match := _PARTITION.match(path):
+            if (match := _PARTITION.match(path)) and (deleted or DELETED not in path[match.end() :].partition("/")[0]):
                 contents[match[0]] += content
         return {one for one in batches if one.data in contents[one.folder]}
 
@@ -187,6 +188,7 @@ class Ledger(Rule):
             self._unheard |= unsynced & self._taken
 
     def _take(self, batches: set[Kept]) -> None:
+        """A folder that was deleted before the fault is no copy: when its broker decided, another one existed."""
         for disk, torn in self._torn.items():
-            batches = batches - (self.on(disk, batches) - torn) if batches else batches
+            batches = batches - (self.on(disk, batches, deleted=False) - torn) if batches else batches
         self._taken |= batches
