@@ -173,14 +173,19 @@ class Copies:
         if asked and not proven:
             expect("the losses after an operator's election", self.state.doubts.losses, [], Guarantee.ADMIN_CHANGES)
 
+    def _is_surely_kept(self, commit: tuple[int, ...]) -> bool:
+        """Whether the metadata shows that the last unclean election has not given up these records.
+
+        It has only the end of that leader's log, and not even that if an operator has asked before any report.
+        """
+        unclean = self.before.doubts.unclean
+        had = commit[-1] == unclean.last_epoch and len(commit) <= unclean.end_offset
+        return had or commit[-1] >= unclean.leader_epoch
+
     def _check_winner(self, candidates: Mapping[int, Copy]) -> None:
         state, winner, trusted = self.state, candidates[self.state.leader], self._trusted()
-        # Of an unclean leader the metadata has only the end, so it cannot tell whether a commit of an older epoch was given up.
-        commits, since = (
-            (log.epochs[: log.high_watermark] for log in candidates.values()),
-            self.before.doubts.unclean.last_epoch,
-        )
-        known = max((one for one in commits if one and one[-1] >= since), key=len, default=())
+        commits = (log.epochs[: log.high_watermark] for log in candidates.values())
+        known = max((one for one in commits if one and self._is_surely_kept(one)), key=len, default=())
         best = candidates.keys() & set(self.before.elr) or candidates.keys() & trusted
         needed = self.committed if best and all(candidates[node].has(self.committed) for node in best) else known
         if not winner.has(needed) or any(
