@@ -213,6 +213,8 @@ class ByLogs:
                 [] if blind.leader == NO_LEADER else self._in_doubt(topic, index, blind, {}, unclean=True, asked=True)
             )
         wait_ms = self._wait_ms(partition, rules, logs, list(reported)) if logs else None
+        if _has_lost_only_replica(partition) and not (rules.unclean and any(node in logs for node in partition.adding)):
+            wait_ms = wait_ms if Protection.ONLY_REPLICA_WAITS in rules.without else None
         if not rules.asked and (wait_ms is None or not self._has_waited((topic.topic_id, index), partition, wait_ms)):
             return []
         commit = comparing.newest_commit(logs.values(), partition.doubts)
@@ -306,6 +308,12 @@ def _trusted(partition: PartitionImage) -> list[int]:
 
 def _once_complete(partition: PartitionImage) -> list[int]:
     return [*partition.elr, *partition.doubts.crashed, *partition.last_known_elr]
+
+
+def _has_lost_only_replica(partition: PartitionImage) -> bool:
+    """A move does not end this wait, because the replicas that it adds have at most a part of the lost log."""
+    old = [node for node in partition.replicas if node not in partition.adding or node in _once_complete(partition)]
+    return len(old) == 1 and partition.doubts.has_lost(old[0])
 
 
 def _may_lead(partition: PartitionImage, node_id: int, log: ReportedLog, rules: Rules) -> bool:

@@ -81,7 +81,7 @@ class Doubts(NamedTuple):
     """Each of them stays until an operator accepts it, or the old disk returns."""
     synced_by: int = -1
     synced_end: int = 0
-    """As long as the partition has only the replica `synced_by`: that one has synced the records below this offset."""
+    """The only replica, `synced_by`, has synced the records below this offset. A move keeps this until another replica is in sync."""
 
     def has_lost(self, node_id: int) -> bool:
         """Whether this replica has lost its log."""
@@ -89,7 +89,7 @@ class Doubts(NamedTuple):
 
     def remaining(self, replicas: list[int], isr: list[int], *, joined: bool) -> Doubts:
         """Return the doubts after a change of the partition. If a replica has `joined`, the leader may commit without the others."""
-        if self.synced_end and replicas != [self.synced_by]:
+        if self.synced_end and not (self.synced_by in replicas and {*isr} <= {self.synced_by}):
             return self.without_synced_end().remaining(replicas, isr, joined=joined)
         if not (self.lost or self.crashed or self.disputed):
             return self

@@ -92,7 +92,8 @@ class LogReports:
 
     def _lost_end(self, partition: Partition) -> int:
         """The log has had the records below this offset. A folder exists only if it has had one."""
-        log, synced_end = partition.log, partition.doubts.synced_end
+        log, doubts = partition.log, partition.doubts
+        synced_end = doubts.synced_end if doubts.synced_by == self._node_id else 0
         has_synced = synced_end <= max(log.end_offset, log.lost_end.set_aside_to, partition.remote.end_offset)
         return max(log.lost_end.offset, int(log.folder in self._missing), 0 if has_synced else synced_end)
 

@@ -57,6 +57,9 @@ class ReportedLogs:
         }
         if state.leader != NO_LEADER or not usable:
             return False
+        old = {*state.replicas}.difference(state.adding).union(state.elr, state.doubts.crashed, state.last_known_elr)
+        if len(old) == 1 and state.doubts.has_lost(min(old)) and not (unclean and usable.keys() - old):
+            return False  # an only replica has lost its log, and a move does not end that wait
         if not state.doubts.disputed and any(log.was_in_sync and one in state.elr for one, log in usable.items()):
             return True
         return None not in live.values() and (unclean or len(live) == len(state.replicas))

@@ -605,6 +605,33 @@ def test_operator_gives_up_the_end_of_the_only_replica(end, change, left):
     assert (world.state.leader, world.values(1), world.problems(1)) == (1, numbers(left), [])
 
 
+@pytest.mark.parametrize(
+    ("targets", "is_down", "gives_up"), [([1, 2], False, False), ([2], True, False), ([2], False, True)]
+)
+def test_move_does_not_end_the_wait_of_an_only_replica(targets, is_down, gives_up):
+    world = World((1,), log_flush_offset_checkpoint_interval_ms=500)
+    world.write(2)
+    older = world.copy(1)
+    world.write(2)
+    assert world.run(2000, lambda: world.state.doubts.synced_end == 4)
+    world.kill(1)
+    newer = world.processes[1].replace_disk(older)
+    if not is_down:
+        world.restart(1)
+    world.ask(OTHER, requests.reassign("t", 0, targets, timeout_ms=5000), 0)
+    if is_down:
+        world.restart(1)
+    world.run(1000)
+    assert (world.state.leader, world.problems(1), world.problems(2)) == (-1, ["replica-lost"], [])
+    if gives_up:
+        world.give_up()
+    else:
+        world.processes[1].replace_disk(newer)
+        world.restart(1)
+    world.in_sync(*targets)
+    assert (world.values(2), world.problems(1) + world.problems(2)) == (numbers(2 if gives_up else 4), [])
+
+
 def test_lost_end_is_remembered_until_the_controller_knows_it():
     world = World((1,))
     world.write(4)
