@@ -9,12 +9,14 @@ from __future__ import annotations
 import re
 from collections import defaultdict
 from collections.abc import Callable, Iterable, Sequence
+from functools import partial
 from typing import Any, Final, NamedTuple
 
 from tautolog.core.metadata.names import INTERNAL
 from tautolog.core.partition.folders import DELETED
 from tautolog.invariants.logs import Entry
-from tautolog.invariants.observer import Node, Observer, Replica, Rule
+from tautolog.invariants.observer import Asked, Node, Observer, Replica, Rule
+from tautolog.protocol.messages.offset_for_leader_epoch import OffsetForLeaderEpochRequest
 from tautolog.protocol.topic_partition import TopicIdPartition
 from tautolog.sim import probes
 from tautolog.sim.disk import SimDisk
@@ -52,6 +54,8 @@ class Kept(NamedTuple):
 class Ledger(Rule):
     """The batches of the users' topics. Coordinators compact their own topics, so a batch there may disappear at any time."""
 
+    requests = (OffsetForLeaderEpochRequest,)
+
     def __init__(self, observer: Observer, world: World) -> None:
         super().__init__(observer)
         self._world = world
@@ -61,6 +65,8 @@ class Ledger(Rule):
         self._taken: set[Kept] = set()
         self._torn: dict[SimDisk, set[Kept]] = {}
         """For each disk, the batches that were not synced when its power failed. They count again when a log has them."""
+        self._confirmed: dict[tuple[int, str], tuple[SimDisk, set[Kept]]] = {}
+        """For the folder of a former replica: the disk of the leader that it has asked last, and what faults have taken there since."""
         self._unheard: set[Kept] = set()
         self._ends: dict[Replica, int] = {}
         self._first_at: dict[tuple[bytes, int, int], Kept] = {}
@@ -98,13 +104,28 @@ class Ledger(Rule):
     # brokers
 
     def watch(self, node: Node) -> None:
-        """Observe the faults of its disk."""
+        """Observe the faults of its disk, and the deletion of its folders."""
         disk = node.disk
+        probes.FOLDERS_MAKE_ROOM.around(probes.folders_of(node.broker.replicas), partial(self._renaming, node))
         if disk not in self._torn:
             self._torn[disk] = set()
             probes.DISK_POWER_CUT.around(disk, lambda *call: self._power_cut(disk, *call))
             for probe in _FAULTS_OF_DISKS:
                 probe.around(disk, lambda *call, **options: self._fault(disk, *call, **options))
+
+    def answered(self, node: Node, asked: Asked, answer: Any) -> None:
+        """A leader tells a former replica how much of its folder it has."""
+        for topic in answer.topics:
+            for found in topic.partitions:
+                if not found.error_code and (replica := node.replica(topic.topic, found.partition)) is not None:
+                    self._confirmed[asked.body.replica_id, replica.log.folder] = node.disk, set()
+
+    def _renaming(self, node: Node, make_room: Callable[[str], None], folder: str) -> None:
+        """No broker can know of a fault that strikes the leader between its response and the deletion of the folder."""
+        _, struck = self._confirmed.pop((node.node_id, folder), (node.disk, set[Kept]()))
+        had = self.on(node.disk, struck, deleted=False) if struck else struck
+        make_room(folder)
+        self._take(had)
 
     def stepping(self, node: Node, now: Any, arguments: tuple[Any, ...]) -> None:  # noqa: ARG002  # only the time matters
         """Follow the clocks. If most of them are wrong in the same way, no node can know it."""
@@ -174,7 +195,7 @@ class Ledger(Rule):
         fault(*arguments, **options)
         after = self.on(disk, self._committed)
         self._taken -= after - before  # an old disk or a copy has returned
-        self._take(before - after)
+        self._strike(disk, before - after)
 
     def _power_cut(self, disk: SimDisk, power_cut: Callable[..., None], *arguments: Any) -> None:
         """An unsynced batch can survive behind one that is lost. A recovery cannot tell it from any other torn write."""
@@ -183,9 +204,15 @@ class Ledger(Rule):
         power_cut(*arguments)
         unsynced |= before - self.on(disk, before)
         self._torn[disk] |= unsynced
-        self._take(unsynced)
+        self._strike(disk, unsynced)
         if self.observer.always:  # each answer waits for the sync, so no client has heard of these offsets
             self._unheard |= unsynced & self._taken
+
+    def _strike(self, disk: SimDisk, batches: set[Kept]) -> None:
+        for (_, folder), (asked, struck) in self._confirmed.items():
+            if asked is disk:
+                struck.update(one for one in batches if one.folder == folder)
+        self._take(batches)
 
     def _take(self, batches: set[Kept]) -> None:
         """A folder that was deleted before the fault is no copy: when its broker decided, another one existed."""
