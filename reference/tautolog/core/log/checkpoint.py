@@ -36,6 +36,8 @@ class Checkpoint(NamedTuple):
     """The offset of the producer snapshot for the recovery point, or -1 if there were no producers."""
     cleaned_to: int = 0
     """The first offset that the cleaner has not processed."""
+    discarded_to: int = 0
+    """If not 0, the log is empty, and all segment files must go (`emptying`). They ended at this offset."""
 
     def scanning_from(self, base_offset: int, *, snapshot: int) -> Checkpoint:
         """Return a checkpoint for the same log that requires a scan from the start of this segment."""
@@ -57,7 +59,8 @@ class Checkpoint(NamedTuple):
     def encode(self) -> bytes:
         """Return the content of the file."""
         lines = [f"version {_VERSION}\n"]
-        lines += [f"{name} {value}\n" for name, value in self._asdict().items()]
+        # Earlier releases cannot read `discarded_to`, so it is there only while it is needed.
+        lines += [f"{name} {value}\n" for name, value in self._asdict().items() if value or name != "discarded_to"]
         text = "".join(lines).encode()
         return text + f"crc32c {crc32c(text)}\n".encode()
 

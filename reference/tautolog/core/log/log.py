@@ -41,6 +41,7 @@ from tautolog.core.log.compaction import SWAP, WAIT, Cleaner, Round, finish_swap
 from tautolog.core.log.config import LogConfig
 from tautolog.core.log.cutting import CutMark
 from tautolog.core.log.dropping import Dropped
+from tautolog.core.log.emptying import Emptying
 from tautolog.core.log.epochs import FILE as EPOCHS_FILE
 from tautolog.core.log.epochs import EpochCache
 from tautolog.core.log.index import TIME_ENTRY
@@ -54,7 +55,7 @@ from tautolog.core.log.reindexing import Reindexing
 from tautolog.core.log.retention import FUTURE_MS, count_expired, loading_candidates, newest_ms
 from tautolog.core.log.rolling import must_roll
 from tautolog.core.log.scan import PIECE
-from tautolog.core.log.segment import MAX_RELATIVE_OFFSET, Found, Report, Segment
+from tautolog.core.log.segment import LOG, MAX_RELATIVE_OFFSET, Found, Report, Segment, file_name, offsets_of
 from tautolog.core.log.snapshots import Snapshots
 from tautolog.core.log.work import BATCH_COST, LIMIT, RecoveryWork
 from tautolog.core.runtime.clock import BEFORE_ALL_MS
@@ -124,6 +125,7 @@ class Log:
         self._dropped = Dropped(storage, folder, self._bases, report, when_durable, self._work.start)
         self._snapshots = Snapshots(storage, folder)
         self._cut_mark = CutMark(storage, folder, when_durable)
+        self._emptying = Emptying(folder, report, when_durable)
         self._reindexing = Reindexing(self._segments, report, when_durable)
         self._cleaned_to = 0
         self._future_segment = -1  # the last one that was reported
@@ -159,6 +161,11 @@ class Log:
     def cleaned_to(self) -> int:
         """The first offset that the cleaner has not processed."""
         return self._cleaned_to
+
+    @property
+    def is_emptying(self) -> bool:
+        """Whether the log is empty, but its folder may still have the old records. It refuses appends meanwhile (`emptying`)."""
+        return bool(self._emptying.steps)
 
     @property
     def version(self) -> int:
@@ -216,6 +223,7 @@ class Log:
         self._planned = None
         self._dropped.clear()
         self._cut_mark.abandon()
+        self._emptying.abandon()
         self._work.logs.pop(self, None)
         self._install([])
         self._rounds.stop()
@@ -409,6 +417,7 @@ class Log:
         return self._new_segment(base, now)
 
     def _new_segment(self, base: int, now: Instant) -> Segment:
+        self._emptying.check_done()
         interval = self.config.index_interval_bytes
         return Segment(self._storage, self._report, self.folder, base, interval=interval, now_ms=now.wall_ms)
 
@@ -584,10 +593,11 @@ class Log:
         The cleaner may have removed older records because of them: values of the same keys, an aborted transaction, batches of the same
         producers. After an unclean election these count again, so the replica must copy them again.
         """
-        cleaned_to = max(
-            self._cleaned_to, self._written.segment if self.config.compacts else 0
-        )  # also in an unfinished round
-        return self.start_offset if offset < self.high_watermark and cleaned_to > self.start_offset else offset
+        return self.start_offset if offset < self.high_watermark and self._may_be_cleaned() else offset
+
+    def _may_be_cleaned(self) -> bool:
+        unfinished_to = self._written.segment if self.config.compacts else 0  # a round sets `cleaned_to` at its end
+        return max(self._cleaned_to, unfinished_to) > self.start_offset
 
     def truncate(self, offset: int, then: Action | None = None, *, into: str | None = None) -> None:
         """Remove the batch that contains `offset`, and all later ones, or more (`cut_point`).
@@ -595,9 +605,15 @@ class Log:
         `then` is called when the next append is allowed. Whole segments move to the folder `into`, if there is one (`aside`).
 
         Usually the log is truncated at once. After an unclean election, the recovery point may have to move back first. Then the
-        log is truncated right before `then` is called, unless a new leader epoch has begun in the meantime.
+        log is truncated right before `then` is called, unless a new leader epoch has begun in the meantime. A cleaned log is emptied at
+        once, and its files follow (`emptying`).
         """
         offset = self.cut_point(offset)
+        if offset <= self.start_offset < self.end_offset and self._may_be_cleaned():
+            self._empty(into)
+        if self.is_emptying:
+            self._emptying.resume(then)
+            return
         if max(offset, self.start_offset) >= max(self.recovery_point, self._written.snapshot):
             self._cut(offset, into)
             if then is not None:
@@ -624,6 +640,40 @@ class Log:
                 self._when_durable(then)
 
         self._when_durable(cut)
+
+    def _empty(self, into: str | None) -> None:
+        start, segments = self.start_offset, self._segments.copy()
+        self._rounds.stop()
+        self._planned = None
+        producers = self._producers_at(start)
+        marked = self._scanning_from(start, lambda: producers)._replace(discarded_to=self.end_offset)
+        before = self.high_watermark, self._cleaned_to
+        self.high_watermark, self._cleaned_to = start, min(self._cleaned_to, start)
+        try:
+            self._write_checkpoint(marked)
+        except StorageError:
+            self.high_watermark, self._cleaned_to = before
+            raise
+        self.end_offset, self.unscanned = start, 0
+        self._install([])
+        self._shortened(start, producers)
+
+        def remove_files() -> None:
+            self._snapshots.remove_above(start)
+            if into is not None:
+                self._watch.set_aside(into)
+            while segments:
+                segments[-1].remove(into)
+                segments.pop()
+            for base in offsets_of(self._storage.list(self.folder), LOG):  # replaced by the cleaner, or deleted
+                self._storage.remove(file_name(self.folder, base, LOG))
+
+        def remove_mark() -> None:
+            self._planned = None  # it would write the mark again
+            self._cut_mark.set()
+            self._write_checkpoint(self._written._replace(discarded_to=0))
+
+        self._emptying.begin([remove_files, remove_mark])
 
     def _producers_at(self, offset: int, *, past_damage: bool = True) -> ProducerStates:
         if not self.producers.producers and not self.producers.aborted:
@@ -716,6 +766,7 @@ class Log:
 
         An append at or after the old end is allowed at once. `producers` are the states at `offset`, after `prepare_restart`.
         """
+        self._emptying.check_done()
         if offset < self.start_offset:
             if any(one.size and one.base_offset >= offset for one in self._segments):
                 self.restart_at(self.end_offset)  # or after a crash, their deleted records would pass for new ones

@@ -24,6 +24,7 @@ from tautolog.core.log.checkpoint import FILE, Checkpoint
 from tautolog.core.log.compaction import finish_swaps
 from tautolog.core.log.config import LogConfig
 from tautolog.core.log.cutting import FILE as CUTTING_FILE
+from tautolog.core.log.emptying import finish_emptying
 from tautolog.core.log.epochs import FILE as EPOCHS_FILE
 from tautolog.core.log.epochs import EpochCache
 from tautolog.core.log.integrity import FILE as DAMAGED_FILE
@@ -160,6 +161,10 @@ class Recovery:
             self._settle()
             self._cut = True  # `restart_at` may have left its removals to this recovery
         known = self._read_checkpoint(names)
+        if known is not None and known.discarded_to:
+            self._report("info", f"{self._folder}: its truncation to offset {known.start_offset} is completed")
+            known = finish_emptying(self._storage, self._folder, known, self._watch, self._now.wall_ms)
+            names = self._storage.list(self._folder)
         self.was_damaged = DAMAGED_FILE in names
         if LOST_END_FILE in names:
             self.lost_end.load()

@@ -97,7 +97,8 @@ class Leftovers:
     def add(self, folder: str, log: Log | None = None, *, in_sync: bool = False) -> None:
         """Decide about a folder, also if that was done before. `log` is its log, which the caller has abandoned."""
         if log is not None or folder not in self.folders:
-            self.folders[folder] = None if log is None else _describe(log, in_sync=in_sync)
+            # The recovery of a half emptied log sets its records aside.
+            self.folders[folder] = None if log is None or log.is_emptying else _describe(log, in_sync=in_sync)
         if (known := self.folders[folder]) is not None:
             known.shared_to = known.end_offset
         self.undecided[folder] = None

@@ -145,7 +145,7 @@ def _checkpoints(live: Log, loaded: Log) -> tuple[object, object]:
     written, start, end = probes.checkpoint_of(live), loaded.start_offset, live.end_offset
     return (
         {
-            "checkpoint": written,
+            "checkpoint": written._replace(discarded_to=0),  # a recovery completes the removal
             "stored high watermark": min(max(written.high_watermark, start), end),
             "stored cleaned_to": min(written.cleaned_to, end),
         },

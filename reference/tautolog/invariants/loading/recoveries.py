@@ -79,6 +79,7 @@ _RULES: Final = Rules(
                 "_rounds",
                 "_dropped",
                 "_cut_mark",
+                "_emptying",
                 "_reindexing",
                 "_planned",
                 "_uncommitted",

@@ -185,6 +185,10 @@ class LogDrill(StorageDrill):
         if self._cutting:
             self._sync()
             return
+        if self._log.is_emptying and self.refusals:  # the disk has stopped the removal of its files
+            end, self._cutting = self._log.end_offset, True
+            self._log.truncate(end, partial(self._truncated, self._log, end, self.refusals))
+            return
         log, history, stream = self._log, self._history, self.stream
         end, entries = history.end, []
         for _ in range(stream.pick([1, 1, 2, 3])):
@@ -513,7 +517,8 @@ class LogDrill(StorageDrill):
     def _kill(self) -> None:
         old = self._log
         self._open()
-        stored = probes.checkpoint_of(old), min(probes.checkpoint_of(old).cleaned_to, old.end_offset)
+        written = probes.checkpoint_of(old)._replace(discarded_to=0)  # a recovery completes the removal
+        stored = written, min(written.cleaned_to, old.end_offset)
         if (probes.checkpoint_of(self._log), self._log.cleaned_to) != stored:
             fail(
                 f"the checkpoint was {probes.checkpoint_of(old)}, and is {probes.checkpoint_of(self._log)} now",
@@ -556,20 +561,25 @@ class LogDrill(StorageDrill):
         """The log is the start of one of its histories, with all that was synced."""
         self.disk.power_cut()
         self._open()
-        log, histories, errors = self._log, self._histories, []
+        log, histories = self._log, self._histories
+        errors: list[CheckFailed] = []
+        wrong_offsets: list[CheckFailed] = []
         # A deletion is not atomic with its snapshot, and the deleted records may not have been synced.
         self._forgetful |= not log.segments or histories[0].synced_start < histories[-1].start
         self._read_files()
         for index in reversed(range(len(histories))):
+            rest = None
             try:
-                self._histories = [self._recovered(histories[index:])]
+                rest = self._recovered(histories[index:])
+                self._check(rest)
             except CheckFailed as error:
-                errors.append(error)
+                (wrong_offsets if rest is None else errors).append(error)
             else:
+                self._histories = [rest]
                 known = max(log.high_watermark, log.recovery_point)
                 self._losses.committed = max(min(self._losses.committed, log.end_offset), known)
                 return
-        raise errors[0]
+        raise (errors or wrong_offsets)[0]  # a history with the offsets of the log tells what is really wrong
 
     def _recovered(self, histories: list[History]) -> History:
         """Return the rest of the first history. A part of the changes that have led to the others may have survived."""
@@ -585,7 +595,6 @@ class LogDrill(StorageDrill):
         rest = history.until(end)
         rest.start = rest.synced_start = start
         rest.synced_end = end
-        self._check(rest)
         return rest
 
 
