@@ -76,8 +76,6 @@ class SharedState:
         """Value of a copy -> the partition and the offset of the copied record."""
         self.dead_letters = False
         """Whether the share group has a dead-letter topic."""
-        self.unclean: set[bytes] = set()
-        """The ids of the deleted topics that allowed unclean elections."""
         self.accepted: set[tuple[int, int]] = set()
         """The partition and the offset of each record that a member of the share group has accepted."""
 

@@ -4,31 +4,62 @@ import pytest
 
 from tautolog.campaign.profiles import PROFILES
 from tautolog.campaign.run import Run, run_seed
-from tautolog.campaign.swarm.ending import SwarmEnding
-from tautolog.campaign.swarm.undecidable import leaves_doubt
+from tautolog.campaign.swarm.ending import SwarmEnding, set_far_clocks
+from tautolog.campaign.swarm.undecidable import Past, Tail, leaves_doubt
 from tautolog.core.metadata.doubts import DoubtfulElection
 from tautolog.invariants import loading
+from tautolog.sim.scheduler import Clock
 
-SHORTER = DoubtfulElection(5, 1, 6, trusted=[1, 2])
-NEWER = DoubtfulElection(5, 2, 8, leaders_between=True, trusted=[1, 2])
+SHORTER = DoubtfulElection(5, 1, 6, trusted=[1, 2], seemed_complete=True)
+NEWER = DoubtfulElection(5, 2, 8, leaders_between=True, trusted=[1, 2], seemed_complete=True)
+COPIED = Tail(1, epoch=1, end_offset=7)
+MOVED = COPIED._replace(moved=True)
 
 
 @pytest.mark.parametrize(
-    ("election", "unsynced", "excused"),
+    ("tail", "past", "excused"),
     [
-        (SHORTER, [1], True),
-        (SHORTER, [], False),
-        (SHORTER, [2], False),
-        (SHORTER._replace(after_crash=True), [2], True),
-        (SHORTER._replace(after_crash=True), [3], False),
-        (SHORTER._replace(end_offset=7, leaders_between=True), [1], False),
-        (NEWER, [], True),
-        (NEWER._replace(leaders_between=False), [1], False),
-        (NEWER._replace(trusted=[2]), [1], False),
+        (COPIED, Past(), False),
+        (COPIED, Past((SHORTER,)), True),
+        (COPIED, Past((SHORTER._replace(end_offset=7),)), False),
+        (COPIED, Past((NEWER,)), True),
+        (COPIED, Past((NEWER._replace(leaders_between=False),)), False),
+        (COPIED, Past((NEWER._replace(trusted=[2]),)), False),
+        (COPIED, Past(alone_in=2), False),
+        (MOVED, Past(alone_in=2), True),
+        (MOVED, Past(alone_in=1), False),
+        (MOVED, Past((SHORTER,)), True),
+        (MOVED, Past((NEWER._replace(trusted=[2]),)), True),
     ],
 )
-def test_only_two_kinds_of_elections_excuse_a_tail(election, unsynced, excused):
-    assert leaves_doubt(election, 1, (1, 7), unsynced) == excused
+def test_uncommitted_tail_without_a_note_needs_a_later_leader_that_may_have_lost_it(tail, past, excused):
+    assert leaves_doubt(tail, past, [], syncs_always=True) == excused
+    assert not leaves_doubt(tail._replace(committed=True), past, [], syncs_always=True)
+    assert not leaves_doubt(tail._replace(noted=True), past, [], syncs_always=True)
+
+
+@pytest.mark.parametrize(
+    ("election", "faults", "syncs_always", "excused"),
+    [
+        (SHORTER, ["kill", "disk-stall"], False, False),
+        (SHORTER, ["power-off"], False, True),
+        (SHORTER, ["power-off"], True, False),
+        (SHORTER, ["power-off", "disk-stall"], True, True),
+        (SHORTER, ["write-error"], True, True),
+        (SHORTER._replace(after_crash=True), [], False, True),
+        (SHORTER._replace(after_crash=True), [], True, False),
+        (SHORTER._replace(seemed_complete=False), [], True, True),
+    ],
+)
+def test_former_leader_must_decide_by_its_note(election, faults, syncs_always, excused):
+    assert leaves_doubt(COPIED._replace(noted=True), Past((election,)), faults, syncs_always=syncs_always) == excused
+
+
+@pytest.mark.parametrize(("behind_ms", "left_ms"), [(20_000, 20_000), (29_990, 0), (36_000, 0)])
+def test_clocks_are_set_only_if_a_broker_may_report_them(behind_ms, left_ms):
+    clocks = [Clock(), Clock(offset_ms=-behind_ms)]
+    set_far_clocks(clocks, 0, 30_000)
+    assert [Clock().instant(0).wall_ms - one.instant(0).wall_ms for one in clocks] == [0, left_ms]
 
 
 @pytest.mark.slow

@@ -7,6 +7,7 @@
    moves the partitions that it has placed without a broker. Each broker votes, also with a new disk, unless an operator has removed it.
 3. The clients end without a word, and all brokers start again. So each state is loaded from a disk. With the feature
    `new-disks`, more disks are then replaced in turn. If a disk had the only replica of the topic `tiers`, an operator gives that up.
+   Clocks that are too far apart are set during the restart, because nothing would expire.
 4. Each replica leads in turn, takes a write, and is read from its beginning. So each broker is each coordinator, too.
 5. With the feature `tiered-storage`, the store must get all complete segments, and lose all other objects.
 6. The cluster is healthy, because a brake must not stop it after faults that its guarantees cover.
@@ -28,23 +29,24 @@ from tautolog.campaign.applications import (
 )
 from tautolog.campaign.ending import Ending
 from tautolog.campaign.faults import Nemesis
-from tautolog.campaign.swarm import repairs, tiering, undecidable
+from tautolog.campaign.swarm import repairs, tiering
 from tautolog.campaign.swarm.clients import GROUPS, Swarm
 from tautolog.campaign.swarm.features import Feature
 from tautolog.campaign.swarm.health import errors
 from tautolog.campaign.swarm.operators.tiers import Tiers
 from tautolog.campaign.swarm.tolerance import has_vote
+from tautolog.campaign.swarm.undecidable import Undecidable
 from tautolog.campaign.transactional import COPIED
+from tautolog.core import peers
 from tautolog.core.broker import Broker
 from tautolog.core.configs.definitions import Resource
 from tautolog.core.configs.throttles import RATES
 from tautolog.core.controller.partitions import UNCLEAN
 from tautolog.core.groups.group import Group
-from tautolog.core.log.aside import SetAsideRecords
 from tautolog.core.metadata import cordons, displaced
 from tautolog.core.metadata.disks import is_offline
 from tautolog.core.metadata.image import PartitionImage
-from tautolog.net.server.node import Fsync
+from tautolog.core.runtime.clock import MAX_DIFFERENCE
 from tautolog.protocol.messages import api_keys
 from tautolog.protocol.messages.alter_partition_reassignments import (
     AlterPartitionReassignmentsRequest,
@@ -59,7 +61,7 @@ from tautolog.sim.clients.consumer import Consumer
 from tautolog.sim.clients.process import ClientProcess
 from tautolog.sim.clients.producer import Producer
 from tautolog.sim.process import State
-from tautolog.sim.scheduler import MILLISECOND
+from tautolog.sim.scheduler import MILLISECOND, Clock
 
 _ASK_AGAIN_MS: Final = 300
 
@@ -91,10 +93,15 @@ class _Prober(SendingApplication):
         ]
 
 
-def _may_be_last_copy(broker: Broker, entry: SetAsideRecords) -> bool:
-    partition = broker.replicas.get(entry.topic, entry.partition)
-    in_doubt = partition is None or entry.differs or bool(partition.doubts.elections)
-    return entry.why.endswith("was damaged") and in_doubt
+def set_far_clocks(clocks: Sequence[Clock], now_ns: int, most_ms: int) -> None:
+    """The steps of clocks outlast their faults, and add up. If brokers may rightly report that, set each clock to the latest time.
+
+    A broker sees a difference that is larger by the time that a response takes.
+    """
+    times_ms = [clock.instant(now_ns).wall_ms for clock in clocks]
+    if max(times_ms) - min(times_ms) + peers.TIMEOUT_MS > most_ms:
+        for clock, time_ms in zip(clocks, times_ms, strict=True):
+            clock.step(max(times_ms) - time_ms)
 
 
 class SwarmEnding(Ending):
@@ -102,7 +109,7 @@ class SwarmEnding(Ending):
 
     finish_ms = 60_000
 
-    def __init__(self, participants: Swarm, nemesis: Nemesis) -> None:
+    def __init__(self, participants: Swarm, nemesis: Nemesis, undecidable: Undecidable) -> None:
         super().__init__(participants, nemesis, committed_only=participants.mix.transactions)
         self._swarm = participants
         self._mix = participants.mix
@@ -113,7 +120,7 @@ class SwarmEnding(Ending):
         self._stream = self.world.choices.stream("workload/ending")
         self._ask_again_ns = self._restore_ns = 0
         self._replaced: set[int] = set()
-        self._undecidable: set[tuple[str, str]] = set()
+        self._undecidable = undecidable
 
     def _start(
         self, name: str, kind: Callable[..., Any], application: Callable[..., Any], **options: Any
@@ -127,9 +134,6 @@ class SwarmEnding(Ending):
         try:
             self._finish_work()
             offsets = self._offsets()
-            # The restart adds an election to each partition, which must not excuse an earlier entry.
-            unsynced = () if self._mix.fsync is Fsync.ALWAYS else self._struck_by("power-off")
-            self._undecidable = set(undecidable.tails(self.participants.brokers, unsynced))
             before_restart()
             self._restart()
             if Feature.NEW_DISKS in self._mix:
@@ -239,11 +243,13 @@ class SwarmEnding(Ending):
         for process in self.participants.senders + self.participants.members + self.participants.share_members:
             self._stream.pick([process.kill, process.machine.power_off])()
         brokers = self.participants.brokers
+        most_ms = self._brokers()[0].config.get_int(MAX_DIFFERENCE)
         how = self._stream.pick(["stop", "kill", "kill" if Feature.LATE_SYNCS in self._mix else "power-off"])
         for broker in brokers:
             self.shared.recorder.note("nemesis", how, {"target": [broker.name]})
             {"stop": broker.stop, "kill": broker.kill, "power-off": broker.machine.power_off}[how]()
         self._until(lambda: [f"{one.name} does not stop" for one in brokers if one.state is not State.DOWN])
+        set_far_clocks([one.machine.clock for one in brokers], self.world.now_ns, most_ms)
         for broker in brokers:
             broker.start()
         self._until(self._cluster_rests)
@@ -351,28 +357,17 @@ class SwarmEnding(Ending):
         ]
 
     def _needs_an_operator(self) -> list[str]:
-        """The operator `tiers` allows unclean elections in its own topic, so records of that one may be set aside.
-
-        So may those behind damaged bytes, if no other replica has sent them again, or this one has left the partition. A crash or a power
-        cut excuses only the tails of `undecidable.py`.
-        """
-        kinds = errors(self.participants.brokers)
-        entries = [
-            one
-            for process in self.participants.brokers
-            if process.node is not None
-            for one in process.node.replicas.aside.entries.values()
-            if one.acknowledged and not (process.disk.lost_records and _may_be_last_copy(process.node, one))
-            if (process.name, one.folder) not in self._undecidable
-        ]
-        state = next((one.image.topics[Tiers.name] for one in self._brokers() if Tiers.name in one.image.topics), None)
-        is_unclean = state is not None and state.configs.get("unclean.leader.election.enable") == "true"
-        lacks = ("leader ", "the replica was moved away, but leader ")
-        unclean = self.shared.unclean | ({state.topic_id} if state is not None and is_unclean else set())
-        if all(one.topic_id in unclean and one.why.startswith(lacks) for one in entries):
-            kinds = [kind for kind in kinds if kind != "records-set-aside"]
+        """The errors of the cluster's health, except those that a broker must report because it knows less than the simulator."""
+        kinds = [kind for kind in errors(self.participants.brokers) if kind != "records-set-aside"]
+        for process in (one for one in self.participants.brokers if one.node is not None):
+            faults = {fault.kind for fault in self.nemesis.struck if process.name in fault.target}
+            kinds += [
+                f"records-set-aside ({process.name}, {one.topic}-{one.partition}, {one.offsets}: {one.why})"
+                for one in process.node.replicas.aside.entries.values()
+                if one.acknowledged and not self._undecidable.explains(process.node, process.disk, one, faults)
+            ]
         # A broker cannot know that the synced records that damage has taken from it were not committed. The history shows whether they were.
-        damaged = {one.node.node_id for one in self.participants.brokers if one.node and one.disk.lost_records}
+        damaged = self._undecidable.damaged
         partitions = [
             one for broker in self._brokers() for topic in broker.image.topics.values() for one in topic.partitions
         ]

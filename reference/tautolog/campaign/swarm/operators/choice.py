@@ -96,9 +96,7 @@ class Operators:
         self._mix = mix
         world = self._world = participants.world
         world.joins_produce_requests = True
-        self._cluster = ClusterUnderTest(
-            world, participants.brokers, mix.settings, participants.shared.topics, participants.shared.unclean
-        )
+        self._cluster = ClusterUnderTest(world, participants.brokers, mix.settings, participants.shared.topics)
         self._mechanism = world.choices.stream("workload/mechanism").pick(logins.MECHANISMS)
         self._admitted = False
         self._operators: list[Operator] = []

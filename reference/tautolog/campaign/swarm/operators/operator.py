@@ -51,8 +51,6 @@ class ClusterUnderTest(NamedTuple):
     brokers: Sequence[ServerProcess]
     settings: Mapping[str, str]
     topics: Mapping[str, int]
-    unclean: set[bytes]
-    """See `SharedState.unclean`."""
 
     @property
     def ids(self) -> list[int]:

@@ -100,10 +100,7 @@ class Tiers(Operator):
         replicas = [free.pop(self.stream.below(len(free))) for _ in range(self.stream.between(least, len(free)))]
         yield from self.ask(self.any_broker(), requests.reassign(self.name, 0, replicas))
 
-    def _delete(self, leader: Partition) -> Script[None]:
-        topic = self.cluster.node(leader.node_id).image.by_id.get(leader.topic_id)
-        if topic is not None and topic.configs.get("unclean.leader.election.enable") == "true":
-            self.cluster.unclean.add(topic.topic_id)
+    def _delete(self, _: Partition) -> Script[None]:
         yield from self.ask(self.any_broker(), requests.delete_topic(self.name))
 
     # reads

@@ -109,7 +109,7 @@ class OperatedCluster(ObservedCluster):
         self._client = self.connect()
         servers: list[Any] = [_Server(process) for process in self._by_host.values()]
         # Of their world, operators read only `now_ns` and `limits`.
-        self.under_test = ClusterUnderTest(cast("Any", self), servers, self.settings, {TOPIC: 2}, set())
+        self.under_test = ClusterUnderTest(cast("Any", self), servers, self.settings, {TOPIC: 2})
 
     @property
     def now_ns(self) -> int:
