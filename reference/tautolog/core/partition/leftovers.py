@@ -29,7 +29,7 @@ from tautolog.core.metadata.publisher import Metadata
 from tautolog.core.partition.aside_records import AsideRecords
 from tautolog.core.partition.commit_notes import CommitNotes, is_uncommitted
 from tautolog.core.partition.folders import Folders
-from tautolog.core.partition.partition import Partition
+from tautolog.core.partition.partition import Partition, ReturnedLog
 from tautolog.core.runtime.node import CONTROLLERS, Answer, Durable, Outcome
 from tautolog.core.runtime.ports import StorageError
 from tautolog.core.runtime.protections import Protection
@@ -89,8 +89,8 @@ class Leftovers:
         self._log_config = log_config
         self._notes = notes
         self._node_id = node_id
-        self._lacked: set[str] = set()
-        """The folders with records that their leader has lacked, and that may have been acknowledged."""
+        self._lacked: dict[str, int] = {}
+        """The folders with records that their leader has lacked, and that may have been acknowledged, with their first offset."""
         self._busy = False
         self._calls = 0
 
@@ -122,12 +122,14 @@ class Leftovers:
         log = partition.log
         joins_only_replica = self._node_id in state.adding and len(state.replicas) - len(state.adding) == 1
         joins_only_replica = joins_only_replica and state.leader not in state.adding  # else the move has had a failover
-        if (joins_only_replica or log.folder in self._lacked) and log.start_offset < log.end_offset:
-            partition.returned_with = log.epochs.epoch_at(log.end_offset - 1), log.end_offset
-        self._lacked.discard(log.folder)
+        lacked_from = self._lacked.pop(log.folder, log.end_offset)
+        lacked = lacked_from < log.end_offset
+        if (lacked or self._node_id in state.adding) and log.start_offset < log.end_offset:
+            end = log.epochs.epoch_at(log.end_offset - 1), log.end_offset
+            partition.returned_with = ReturnedLog(end, lacked_from, acknowledged=lacked or joins_only_replica)
 
     def _delete(self, folder: str) -> None:
-        self._lacked.discard(folder)
+        self._lacked.pop(folder, None)
         self.remove(folder)
         self._notes.forget(folder)
         self._deleter.delete(folder)
@@ -258,7 +260,7 @@ class Leftovers:
                 note, state.doubts, first_offset, end, syncs_always=syncs_always
             )
         if committed:
-            self._lacked.add(folder)
+            self._lacked[folder] = first_offset
         why = f"the replica was moved away, but leader {leader} lacks them"
         self._records.add(SetAsideRecords(folder, *_named(folder), first_offset, log.end_offset, why, committed))
 

@@ -14,7 +14,7 @@ from bisect import insort
 from collections import deque
 from collections.abc import Callable, Sequence
 from itertools import islice
-from typing import Final, Protocol, TypeAlias
+from typing import Final, NamedTuple, Protocol, TypeAlias
 
 from tautolog.common.steps import finish
 from tautolog.core.errors import IllegalChange
@@ -82,6 +82,17 @@ NO_LEADER_ID: Final = -1
 _NONE: Final = ErrorCode.NONE
 
 
+class ReturnedLog(NamedTuple):
+    """The records with which a replica joins a partition. It may have been moved away, and the others may have lost them since."""
+
+    end: tuple[int, int]
+    """The last epoch, and the end offset."""
+    lacked_from: int
+    """A leader has said that it lacks the records from this offset on. It is the end offset if none has."""
+    acknowledged: bool
+    """Whether there is a sign that those which the leader lacks may have been acknowledged."""
+
+
 class Partition:
     """One partition on this broker. `update` tells it who leads.
 
@@ -143,8 +154,7 @@ class Partition:
         self.doubts = NO_DOUBTS
         self.was_in_sync = False
         """Whether this replica has been in sync since its log was opened. Then no older copy has taken the place of its files."""
-        self.returned_with = NO_EPOCH, 0
-        """The last epoch and the end of a log that was moved away and back, if the others may have lost its records meanwhile."""
+        self.returned_with: ReturnedLog | None = None
         self.led = NO_EPOCH, 0
         """The last epoch in which this replica has led others, and the offset up to which it has committed then (`commit_notes`)."""
         self.on_commit: Callable[[Partition], None] | None = None

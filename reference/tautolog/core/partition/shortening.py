@@ -11,7 +11,8 @@ directory, and then the follower may have the last copy. So the follower looks a
     or its election has compared this log,
     or an operator has chosen an unclean election
 
-The metadata does not show what an only replica has lost. So a log that is moved back to one sets the records aside, as `leftovers.py` would.
+The metadata does not show what an only replica has lost. Nor does it show that a partition once had only one. So each log that is moved
+back sets the records aside, as `leftovers.py` would.
 
 Records that are set aside make the cluster unhealthy, unless they are what an outage leaves: the last writes of a leader that it has not
 committed (`commit_notes.py`).
@@ -19,13 +20,15 @@ committed (`commit_notes.py`).
 
 from __future__ import annotations
 
+from bisect import bisect_left
 from typing import Final
 
 from tautolog.core.log.aside import Reason
+from tautolog.core.log.epochs import NO_EPOCH
 from tautolog.core.metadata.publisher import Metadata
 from tautolog.core.partition.commit_notes import is_uncommitted
 from tautolog.core.partition.cuts import cut_aside
-from tautolog.core.partition.partition import Partition
+from tautolog.core.partition.partition import Partition, ReturnedLog
 from tautolog.core.partition.reports import LogReports
 from tautolog.core.runtime.protections import Protection
 from tautolog.core.runtime.runtime import Runtime
@@ -50,14 +53,11 @@ class Shortening:
         end = _last_epoch(partition), log.end_offset
         elections = partition.doubts.passed_over(*end)
         doubtful = committed or bool(elections)
-        returned = end[0] >= 0 and end <= partition.returned_with and not partition.was_in_sync
+        returned = _returned(partition)
         if Protection.FOLLOWER_KEEPS_COMMITTED in self._runtime.without:
-            doubtful = returned = False
-        if returned and not doubtful:
-            text = f"the replica was moved away, but leader {partition.leader} lacks them"
-            cut_aside(
-                self._runtime, partition, offset, Reason(text, not _is_uncommitted_tail(partition, offset)), again
-            )
+            doubtful, returned = False, None
+        if returned is not None and not doubtful:
+            self._cut_returned(partition, returned, offset, again)
         elif not doubtful:
             partition.truncate(offset, again)
         elif (why := self._why_leader_wins(partition, offset, leader_committed)) is not None:
@@ -67,6 +67,12 @@ class Shortening:
             cut_aside(self._runtime, partition, offset, Reason(why, acknowledged=acknowledged), again)
         else:
             self._dispute(partition, again)
+
+    def _cut_returned(self, partition: Partition, returned: ReturnedLog, offset: int, again: Action) -> None:
+        why = f"the replica was moved away, but leader {partition.leader} lacks them"
+        acknowledged = returned.acknowledged or max(offset, partition.log.start_offset) < partition.log.high_watermark
+        acknowledged = acknowledged and not _is_uncommitted_tail(partition, offset)
+        cut_aside(self._runtime, partition, offset, Reason(why, acknowledged), again)
 
     def disputes_epoch(self, partition: Partition, again: Action) -> bool:
         """Dispute a leader whose epoch is older than the last record here. The metadata is an older copy then, and must skip epochs."""
@@ -98,8 +104,14 @@ class Shortening:
         log = partition.log
         end = _last_epoch(partition), log.end_offset
         lacking = [election for election in partition.doubts.elections if election.lacked(*end)]
+        returned = _returned(partition)
         if Protection.FOLLOWER_KEEPS_COMMITTED in self._runtime.without:
-            lacking = []
+            lacking, returned = [], None
+        if returned is not None and not lacking:
+            first = min(returned.lacked_from, _differs_from_remote(partition))
+            if first < min(log.end_offset, returned.end[1]):
+                self._cut_returned(partition, returned, first, again)
+                return True
         if not lacking:
             return False
         first = min(min(one.end_offset, max(log.end_offset_for_epoch(one.last_epoch)[1], 0)) for one in lacking)
@@ -107,6 +119,23 @@ class Shortening:
         first = max(first, log.start_offset)
         cut_aside(self._runtime, partition, first, Reason(why, not _is_uncommitted_tail(partition, first)), again)
         return True
+
+
+def _returned(partition: Partition) -> ReturnedLog | None:
+    """What the replica has joined with, as long as it has copied nothing newer and has not been in sync."""
+    returned, end = partition.returned_with, (_last_epoch(partition), partition.log.end_offset)
+    return returned if returned and end[0] >= 0 and end <= returned.end and not partition.was_in_sync else None
+
+
+def _differs_from_remote(partition: Partition) -> int:
+    """The first offset at which the remote segments have a record of another epoch, or else the end of the log."""
+    log, remote = partition.log, partition.remote
+
+    def differs(offset: int) -> bool:
+        return remote.epoch_at(offset) not in {NO_EPOCH, log.epochs.epoch_at(offset)}
+
+    both = range(log.start_offset, min(log.end_offset, remote.end_offset))
+    return both[bisect_left(both, 1, key=differs)] if both and differs(both[-1]) else log.end_offset
 
 
 def _is_uncommitted_tail(partition: Partition, offset: int) -> bool:

@@ -6,6 +6,7 @@ from support.damaged_cluster import DamagedCluster
 from support.logs import Seeded
 from support.permissions import GuardedBroker, creating, peer_of
 from support.small_broker import SmallBroker, batch
+from support.tiered_cluster import TOPIC, TieredCluster
 from tautolog.core.log import aside
 from tautolog.core.log.aside import Reason
 from tautolog.core.metadata.image import MOST_DELETED_TOPICS, Image
@@ -366,8 +367,8 @@ class TestStart:
         assert (world.problems(world.second), world.stored(world.second)) == ([], world.stored(world.first))
 
 
-def move(world, *replicas):
-    body = requests.reassign("t", 0, [*replicas], timeout_ms=5000)
+def move(world, *replicas, topic="t"):
+    body = requests.reassign(topic, 0, [*replicas], timeout_ms=5000)
     assert world.ask(replicas[0], body, 0).responses[0].partitions[0].error_code == 0
 
 
@@ -474,6 +475,59 @@ class TestMove:
         assert entries(world, world.third) == [(8, 24, True)]
         assert aside_offsets(world.processes[world.third].disk) == list(range(8, 24, 2))
         assert world.stored(world.third) == world.stored(world.first)
+
+    def lose_as_only_replica(self, world):
+        world.run(5000)
+        move(world, world.first)
+        world.run(1000)
+        world.flip(world.first, 8)
+        world.restart(world.first, cleanly=False)
+        world.run(1000)
+
+    def test_move_back_to_a_partition_that_has_grown_keeps_the_lost_records_with_a_warning(self, world):
+        def moving():
+            self.lose_as_only_replica(world)
+            move(world, world.first, world.second)
+            world.run(1000)
+            move(world, world.first, world.second, world.third)
+
+        world.restart(world.third, cleanly=False, meanwhile=moving)
+        world.run(1000)
+        assert entries(world, world.third) == [(8, 24, False)]
+        assert world.stored(world.third) == world.stored(world.first)
+
+    @pytest.mark.parametrize("start", [24, 26])
+    def test_move_back_keeps_lacked_records_whose_offsets_the_leader_has_deleted(self, world, start):
+        world.restart(world.third, cleanly=False, meanwhile=lambda: self.lose_as_only_replica(world))
+        world.run(500)
+        for _ in range(10):
+            world.write((b"other", b""), (b"records", b""))
+        world.ask(world.first, requests.delete_records("t", start, timeout_ms=5000), 2)
+        move(world, world.first, world.third)
+        world.run(1000)
+        assert (entries(world, world.third), world.log(world.third).end_offset) == ([(8, 24, True)], 28)
+
+    @pytest.mark.parametrize("loses", [False, True])
+    def test_move_back_keeps_the_records_that_differ_from_the_remote_ones(self, loses):
+        world = TieredCluster(3).create_tiered()
+        first = world.leader(TOPIC, 0)
+        only, former = world.processes[first], world.processes[other := first % 3 + 1]
+        world.write(1)
+        older = only.disk.copy(), only.directory_id
+        world.write(1)
+        former.kill()
+        world.run(5000)
+        move(world, first, topic=TOPIC)
+        world.acknowledged.clear()
+        only.replace_disk(older) if loses else only.kill()
+        only.start()
+        assert world.run(20_000, lambda: only.ready and world.leader(TOPIC, 0) == first)
+        world.write(7)
+        assert world.run(10_000, lambda: world.partition.log.start_offset > 2)
+        move(world, first, other, topic=TOPIC)
+        former.start()
+        assert world.run(10_000, lambda: other in world.partition.isr)
+        assert entries(world, other) == [(1, 2, True)] * loses
 
     def test_gap_in_the_folder_of_a_compacted_topic_is_no_damage(self):
         world = DamagedCluster(min_insync_replicas=1, log_cleanup_policy="compact", log_cleaner_enable="false")
