@@ -227,7 +227,8 @@ class Run:
 
     def _make_checks(self) -> list[Check]:
         if isinstance(self.participants, Healing):
-            return [self.participants.observer]  # its faults go beyond the guarantees
+            self._undecidable = Undecidable({}, syncs_always=self.fsync is Fsync.ALWAYS)  # the ledger knows the commits
+            return [self.participants.observer, self._undecidable]  # its faults go beyond the guarantees
         if self.checks is Checks.DAMAGE:
             return [BasicChecks()]
         loads = loading.checks()
@@ -405,7 +406,7 @@ class Run:
         began_ns = self.world.now_ns
         waiting: list[str] = []
         if isinstance(self.participants, Healing):
-            ending = HealingEnding(self.participants, self.nemesis)
+            ending = HealingEnding(self.participants, self.nemesis, self._undecidable)
             self._check_cluster([lambda _: ending.run()])
         elif isinstance(self.participants, Swarm):
             look = partial(self._check_cluster, [check.before_restart for check in self._checks])

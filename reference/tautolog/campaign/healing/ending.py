@@ -6,7 +6,7 @@
   cut short during a power cut looks like a torn write, so the batches behind it are set aside with only a warning.
 * An offset is not given out twice in silence, unless a fault has left no evidence of the first time, or no client can have heard of it.
 * After outages alone, each partition has a leader again. The cluster is healthy, too, unless a power cut may have taken acknowledged
-  records.
+  records, or a broker cannot know that its tail was uncommitted (`swarm/undecidable.py`).
 """
 
 from __future__ import annotations
@@ -20,6 +20,7 @@ from tautolog.campaign.healing.faults import OUTAGES
 from tautolog.campaign.healing.ledger import Kept
 from tautolog.campaign.healing.workload import Healing
 from tautolog.campaign.swarm.health import errors
+from tautolog.campaign.swarm.undecidable import Undecidable
 from tautolog.core.log import aside
 from tautolog.core.partition.partition import Partition
 from tautolog.core.runtime.ports import StorageError
@@ -41,10 +42,11 @@ _WITHOUT_EVIDENCE: Final = ("restore-directory", "missing-file", "shortened-file
 class HealingEnding:
     """The last phase of one seed."""
 
-    def __init__(self, participants: Healing, nemesis: Nemesis) -> None:
+    def __init__(self, participants: Healing, nemesis: Nemesis, undecidable: Undecidable) -> None:
         self._participants = participants
         self._brokers = participants.brokers
         self._nemesis = nemesis
+        self._undecidable = undecidable
         self._ledger = participants.ledger
 
     def run(self) -> None:
@@ -100,9 +102,22 @@ class HealingEnding:
         if all(fault.kind in OUTAGES for fault in self._nemesis.struck):
             always = self._participants.mix.fsync is Fsync.ALWAYS
             may_lose = not always and any(fault.kind == "power-off" for fault in self._nemesis.struck)
-            if left := [kind for kind in problems if not may_lose or kind != "records-set-aside"]:
+            may_doubt = may_lose or self._has_only_undecidable_tails()
+            if left := [kind for kind in problems if not may_doubt or kind != "records-set-aside"]:
                 text = f"there were only outages, but these problems stay: {', '.join(left)}"
                 yield CheckFailed(1, text, Guarantee.NO_OPERATOR)
+
+    def _has_only_undecidable_tails(self) -> bool:
+        """Whether each entry that is set aside as an error ends in an uncommitted batch, of which its broker cannot know that."""
+        for process in (one for one in self._brokers if one.node is not None):
+            faults = {fault.kind for fault in self._nemesis.struck if process.name in fault.target}
+            for entry in (one for one in process.node.replicas.aside.entries.values() if one.acknowledged):
+                last = [*aside.batches(process.disk.copy(), entry)][-1:]
+                if any(self._ledger.is_committed(bytes(data[batch.position :][: batch.size])) for batch, data in last):
+                    return False
+                if not self._undecidable.explains(process.node, process.disk, entry, faults):
+                    return False
+        return True
 
     def _silent_reuse(self, problems: list[str]) -> Iterator[CheckFailed]:
         hidden = _WITHOUT_EVIDENCE + ("power-off", "wipe") * (self._participants.mix.fsync is not Fsync.ALWAYS)
