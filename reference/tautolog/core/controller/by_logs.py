@@ -213,8 +213,11 @@ class ByLogs:
                 [] if blind.leader == NO_LEADER else self._in_doubt(topic, index, blind, {}, unclean=True, asked=True)
             )
         wait_ms = self._wait_ms(partition, rules, logs, list(reported)) if logs else None
-        if _has_lost_only_replica(partition) and not (rules.unclean and any(node in logs for node in partition.adding)):
-            wait_ms = wait_ms if Protection.ONLY_REPLICA_WAITS in rules.without else None
+        waits_for_disk = _has_lost_only_replica(partition)
+        if Protection.ONLY_REPLICA_WAITS in rules.without:
+            waits_for_disk = False
+        if waits_for_disk and not (rules.unclean and any(node in logs for node in partition.adding)):
+            wait_ms = None
         if not rules.asked and (wait_ms is None or not self._has_waited((topic.topic_id, index), partition, wait_ms)):
             return []
         commit = comparing.newest_commit(logs.values(), partition.doubts)
