@@ -23,8 +23,9 @@ PYTEST := $(BIN)/python -m pytest -rfER --rerun-show-tracebacks --failures-at-on
 # Four processes suit two cores, because tests with real brokers wait much of the time.
 PARALLEL := -n4 --dist=worksteal
 
+# These tests hardly wait, and each process needs many seconds to collect them. So there is only one for each core.
 test: $(READY)
-	@$(PYTEST) $(PARALLEL) -m "not slow and not apache_kafka"
+	@$(PYTEST) -n logical --maxprocesses=4 --dist=worksteal -m "not slow and not apache_kafka"
 
 test-slow: $(SLOW_READY)
 	@$(PYTEST) $(PARALLEL) -m "slow and not apache_kafka"

@@ -37,6 +37,8 @@ def pytest_addoption(parser):
 def pytest_configure(config):
     """At night, Hypothesis uses the seed of the run, and a test has more time."""
     reports.configure(config)
+    if config.option.markexpr == "not slow and not apache_kafka":
+        config.pluginmanager.register(OnlyFastFiles())
     config.option.hypothesis_seed = size(config.option.hypothesis_seed, str(FIRST_SEED))
     if config.option.timeout is None:
         config.option.timeout = size(None, 1800)
@@ -58,13 +60,19 @@ def starts_processes(name):
     return name.startswith("tests/interop/") and not name.startswith("tests/interop/core/")
 
 
-def pytest_ignore_collect(collection_path, config):
-    """`make test` does not import the files that have only slow tests, because each of its processes would need seconds for them."""
-    if config.option.markexpr == "not slow and not apache_kafka" and collection_path.match("test_*.py"):
-        name = collection_path.relative_to(config.rootpath).as_posix()
-        if starts_processes(name) or ALL_SLOW.search(collection_path.read_text("utf-8")):
-            return True
-    return None
+class OnlyFastFiles:
+    """`make test` does not import files without a fast test or a doctest, because each of its processes would need seconds for them.
+
+    This is a plugin, because a hook of this file would not see the folders of the source.
+    """
+
+    def pytest_ignore_collect(self, collection_path, config):
+        if collection_path.suffix != ".py":
+            return None
+        name, text = collection_path.relative_to(config.rootpath).as_posix(), collection_path.read_text("utf-8")
+        if collection_path.match("test_*.py"):
+            return True if starts_processes(name) or ALL_SLOW.search(text) else None
+        return None if ">>> " in text else True
 
 
 @pytest.hookimpl(tryfirst=True)  # before pytest selects by markers
