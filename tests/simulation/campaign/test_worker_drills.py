@@ -1,4 +1,4 @@
-"""Faults of the worker that its drills have found, each in the situation that shows it."""
+"""Faults of the worker that its drills have found, and their false alarms, each in the situation that shows it."""
 
 import asyncio
 from unittest.mock import AsyncMock, MagicMock
@@ -7,10 +7,12 @@ import pytest
 from aiokafka.errors import KafkaError
 
 from tautolog.campaign.swarm.drills.workers.crashes import CrashDrill
+from tautolog.campaign.swarm.drills.workers.delays import DUE, DelayDrill
 from tautolog.campaign.swarm.drills.workers.wait_topic import WaitTopicDrill
 from tautolog.sim.choices import Seeded
 from tautolog.worker.delay.mover import Mover
 from tautolog.worker.delay.topics import names_of
+from tautolog.worker.store.base import KEEP_IDS_SECONDS
 
 
 @pytest.mark.slow
@@ -59,3 +61,22 @@ def test_idle_mover_deletes_the_records_that_the_last_one_has_moved():
             await super()._first_message()
 
     Replaced.drill(Seeded(0).stream("drill"))
+
+
+def test_shared_store_keeps_its_ids_when_the_clocks_of_the_workers_jump():
+    class CopyAfterJump(DelayDrill):
+        def __init__(self, stream, kafka):
+            super().__init__(stream, kafka)
+            self.settings["guarantee"], self.store = "inbox", "model"
+            self.has_faults, self._is_transactional = True, False
+
+        def script(self):
+            self.start()
+            self._send(self.wall_ms)
+            self.wait(lambda: self._unfinished(self.wall_ms), 2000)
+            self.set_clocks_ahead(2 * KEEP_IDS_SECONDS * 1000)
+            partition, (record,) = self.sent[0][0], self.kafka.records(DUE)
+            copy = self.kafka.produce(DUE, partition, record)
+            self.wait(lambda: ["the copy is not finished"] * (self.kafka.committed(DUE, partition) <= copy), 2000)
+
+    CopyAfterJump.drill(Seeded(0).stream("drill"))

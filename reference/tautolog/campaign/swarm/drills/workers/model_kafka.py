@@ -35,7 +35,7 @@ class ModelKafka(Kafka):
         self.bootstrap = f"{HOST}:{BROKERS[0]}"
         self.cluster = ModelCluster(self.world, self.world.choices.stream("model"))
         self.group = ModelGroup(self.cluster)
-        self.database = model_store.Database()
+        self.database = model_store.Database(self.world)
         self.stores: list[Store] = []
         """Those that the workers have opened."""
         self.world.on_end = self.group.expire

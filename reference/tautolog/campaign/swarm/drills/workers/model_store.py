@@ -9,6 +9,8 @@ import asyncio
 from collections.abc import AsyncIterator, Collection, Iterable, Mapping, Sequence
 from contextlib import asynccontextmanager
 
+from tautolog.sim.scheduler import EPOCH_WALL_MS
+from tautolog.sim.world import World
 from tautolog.worker.store import Known, LeaseLost, Partition, Progress, Revocable, Store, StoreUnavailable
 from tautolog.worker.store.base import REVOKED, WorkerStatus
 from tautolog.worker.store.memory import MemoryStore
@@ -20,8 +22,10 @@ URL = "model:"
 class Database:
     """The shared state. `effects` are those of the committed transactions. `unanswered_commits` is a number of next ones."""
 
-    def __init__(self) -> None:
-        self.memory = MemoryStore("group")
+    def __init__(self, world: World) -> None:
+        # It has its own clock, like PostgreSQL and Redis. By the clock of a worker that jumps weeks ahead, the id of a message
+        # would expire while its second copy is on the way.
+        self.memory = MemoryStore("group", lambda: (EPOCH_WALL_MS + world.now_ms) / 1000)
         self.effects: list[int] = []
         self.rows: dict[str, list[Row]] = {}
         self.places = 0
