@@ -80,3 +80,14 @@ def test_plan_repeats_the_drill_of_a_feature_that_has_failed(monkeypatch):
     assert run_plan(result.plan).verdict.reason == result.verdict.reason
     workload = {name: value for name, value in result.plan.workload.items() if name != "drill"}
     assert not run_plan(attrs.evolve(result.plan, workload=workload)).outcome
+
+
+RARE_DRAWS = {
+    "a new replica lacks the deleted begin of an aborted transaction": ("reads", 6200252),
+}
+
+
+@pytest.mark.parametrize(("name", "seed"), RARE_DRAWS.values(), ids=RARE_DRAWS)
+def test_rare_draw_raises_no_false_alarm(name, seed):
+    """The drill raises `CheckFailed` otherwise."""
+    choice.run_feature_drill(name, Seeded(seed), seed)

@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 from collections.abc import Mapping, Sequence
+from itertools import pairwise
 from typing import Any, Final, NamedTuple
 
 import attrs
@@ -111,9 +112,17 @@ class KnownLog:
         if len(data) > wanted.partition_max_bytes and not (is_first and len(found) == 1):
             fail(f"{what} has {len(data)} bytes, with a limit of {wanted.partition_max_bytes}", Guarantee.LIMITS)
         if committed:
-            listed = {(one.producer_id, max(one.first_offset, self.start)) for one in part.aborted_transactions or ()}
+            listed = {self._begin(one.producer_id, one.first_offset) for one in part.aborted_transactions or ()}
             if not self._aborted(sent) <= listed <= self._aborted(self.batches):
                 fail(f"{what} calls {sorted(listed)} the aborted transactions", Guarantee.ATOMIC_TRANSACTIONS)
+
+    def _begin(self, producer_id: int, offset: int) -> tuple[int, int]:
+        """A replica that was copied after a deletion knows a transaction only from its first batch that has remained."""
+        own = [one for one in self.batches if one.transaction and one.transaction.producer_id == producer_id]
+        for deleted, kept in pairwise(own):
+            if deleted.transaction is kept.transaction and deleted.end <= self.start and kept.first == offset:
+                return producer_id, self.start
+        return producer_id, max(offset, self.start)
 
     def _aborted(self, among: Sequence[KnownBatch]) -> set[tuple[int, int]]:
         """The producer id and the first offset of each aborted transaction that has records in these batches."""
