@@ -153,7 +153,10 @@ class TieredBroker(StoreNode):
 
     def append_at(self, timestamp: int) -> None:
         """Append one record with any timestamp."""
-        data = build([(None, b"")], timestamp=timestamp)
+        self.append_batch(build([(None, b"")], timestamp=timestamp))
+
+    def append_batch(self, data: bytearray) -> None:
+        """Append a batch with one record."""
         assign(data, parse(data), self.history.end, self.partition.leader_epoch)
         self.history.add(Entry(parse(data), data, "", 0))
         self.history.end += 1

@@ -2,9 +2,11 @@
 
 from __future__ import annotations
 
+from collections import Counter
 from collections.abc import Sequence
 from contextlib import suppress
 from itertools import accumulate, pairwise
+from typing import Final
 
 from tautolog.campaign.swarm.drills.expecting import expect, fail
 from tautolog.campaign.swarm.drills.remote.broker import TOPIC, TieredBroker
@@ -22,8 +24,16 @@ from tautolog.core.remote.turns import RemoteTurns
 from tautolog.core.runtime.store_calls import Get
 from tautolog.invariants.log.tiering import objects_of
 from tautolog.protocol.errors import ErrorCode
+from tautolog.protocol.records.control import ControlType, EndMarker, build_end_marker
+from tautolog.protocol.records.record import build
 from tautolog.sim.guarantees import CheckFailed, Guarantee
 from tautolog.sim.scheduler import EPOCH_WALL_MS
+
+_TRANSACTIONS: Final = ("3 4 3:abort 5 3 3:commit 6 6:abort 5:abort 3 3:abort 4", "4:abort")
+"""Two segments, of which the first has several chunks. Each word is a record or a marker of the producer with this id.
+
+Aborted transactions lie in the first, a middle and the last chunk, across chunks, and across the segments.
+"""
 
 
 class RemoteReadDrill(TieredBroker):
@@ -60,6 +70,7 @@ class RemoteReadDrill(TieredBroker):
             offset = self._read(offset, 1 << 20, self.history.end).end_offset
         self.reads = reads
         self._check_all()
+        self._read_transactions()
 
     def _check_all(self) -> None:
         stream, history, start = self.stream, self.history, self.remote.start_offset
@@ -101,6 +112,31 @@ class RemoteReadDrill(TieredBroker):
         if entries:
             expect(f"the end of {what}", {read.end_offset, self.reads.read_end}, {entries[-1].end}, Guarantee.READS)
         check_aborted(self.history, entries, read.aborted)
+
+    def _read_transactions(self) -> None:
+        """Read from each batch to each later one. Drawn batches rarely have a whole aborted transaction in a read of several chunks."""
+        start, sequences, now_ms = self.history.end, Counter[str](), self.now.wall_ms
+        for segment in _TRANSACTIONS:
+            self.log.roll(self.now)
+            for producer, _, outcome in (word.partition(":") for word in segment.split()):
+                if outcome:
+                    marker = EndMarker(ControlType[outcome.upper()], 0)
+                    data = build_end_marker(marker, timestamp=now_ms, producer_id=int(producer), producer_epoch=0)
+                else:
+                    data = build(
+                        [(None, b"")],
+                        timestamp=now_ms,
+                        producer_id=int(producer),
+                        producer_epoch=0,
+                        base_sequence=sequences[producer],
+                        transactional=True,
+                    )
+                    sequences[producer] += 1
+                self.append_batch(data)
+        self.rest()
+        for offset in reversed(range(start, self.remote.end_offset)):  # a read joins only chunks that are in memory
+            for end in range(offset, self.remote.end_offset):
+                self._check_read(offset, 1 << 20, end + 1, at_least_one=True)
 
     def _read_ahead(self) -> None:
         """A fast consumer waits for the store only once in each segment, and no range is read twice."""

@@ -3,6 +3,7 @@
 * No message runs or reaches the due topic early. It reaches its handler unchanged.
 * Without faults, each runs once and in time, and those with the same key and time run in their order.
 * A message that can never run becomes a dead letter. The time for which a message waits does not count as its age.
+* A message runs however long ago it was due.
 * A write that fails is repeated.
 * Only finished records are deleted.
 """
@@ -28,6 +29,8 @@ _EFFECTS: Final = "effects"
 _LATE_MS: Final = 1000
 """A tick, and the transactions on the way."""
 _DAY_MS: Final = 86_400_000
+_OVERDUE_MS: Final = (_DAY_MS // 12, 4000 * _DAY_MS)
+"""Two hours, and more than the longest delay."""
 _ALL_FAULTS: Final = ("kill", "kill", "kill", "pause", "stop", "kafka")
 _VARIANTS: Final = (
     ("transactional", _ALL_FAULTS),
@@ -120,6 +123,9 @@ class DelayDrill(WorkerDrill):
                 self.strike(stream.pick([[WAIT], [WAIT], [DUE], [_EFFECTS, DUE]]), self._faults)
             self.pass_time(stream.below(900))
         self._send(far_ms)
+        for place, overdue_ms in enumerate(_OVERDUE_MS):
+            due_ms = self._due_ms[len(self.sent)] = self.wall_ms - overdue_ms
+            self.send(partition := place % PARTITIONS, b"key" * partition, [(DELIVER_AT, b"%d" % due_ms)])
         self.wait(lambda: self._unfinished(far_ms - 1), 4000 + _LATE_MS)
         self.set_clocks_ahead(far_ms - self.wall_ms - stream.below(1000))
         self._jumped_ms = self.wall_ms

@@ -1,6 +1,7 @@
 """The drill of the relay alone. One topic has a problem, twice, and another one has none.
 
 * A row is deleted only when its record is in Kafka. The first copies of a key are in their order, and in the partition of the key.
+* No error code counts as an acknowledgement, and none ends the attempts.
 * A relay writes only under its lease, and waits for all replicas. Only a lost answer makes a second copy.
 * A problem holds back only its own key, partition or topic. It is tried again in time, but never without a pause.
 * A commit of the own worker is sent at once. A relay that stops sends the rest, and leaves no lease and no connection.
@@ -11,7 +12,7 @@ from __future__ import annotations
 import asyncio
 from collections import Counter
 from collections.abc import Callable, Iterable
-from contextlib import AbstractAsyncContextManager, AsyncExitStack
+from contextlib import AbstractAsyncContextManager, AsyncExitStack, suppress
 from typing import Any, Final
 
 from aiokafka.partitioner import DefaultPartitioner
@@ -21,6 +22,7 @@ from tautolog.campaign.swarm.drills.workers.hosts import SOURCE
 from tautolog.campaign.swarm.drills.workers.kafka import GROUP, Kafka
 from tautolog.campaign.swarm.drills.workers.model_cluster import SIZE
 from tautolog.campaign.swarm.drills.workers.model_store import ModelStore
+from tautolog.client.protocol import name_of_code
 from tautolog.protocol.errors import ErrorCode
 from tautolog.protocol.messages import api_keys
 from tautolog.sim.choices import Stream
@@ -31,10 +33,12 @@ from tautolog.worker.sending import relay, relay_writer
 from tautolog.worker.store import StoreError
 from tautolog.worker.store.outbox import Row
 
-_TARGET, _HEALTHY = "invoices", SOURCE
+_TARGET, _HEALTHY, _FAILING = "invoices", SOURCE, "mails"
 _KEYS: Final = (b"a", b"b", b"d", b"", None, None)
 _MOST_BYTES: Final = 1000
 _PROMPT_MS, _RETRY_MS, _REFUSED_MS = 500, 1500, 6000
+_CODES: Final = (*filter(None, ErrorCode), max(ErrorCode) + 1)
+"""Each error code, and one of a later Kafka. Each variant tries its share of them."""
 
 
 class RelayDrill(PartDrill):
@@ -88,6 +92,7 @@ class RelayDrill(PartDrill):
             names = [f"outbox:{topic}" for topic in self._partitions]
             self.expect("the list of the free leases", list(await self._database.memory.lease(names, "next", 0)), names)
         await self._break_store()
+        await self._answer_with(_CODES[self.variants.index(self.variant) :: len(self.variants)])
 
     def _relay(self) -> AbstractAsyncContextManager[None]:
         leases: dict[str, float] = {}
@@ -231,7 +236,36 @@ class RelayDrill(PartDrill):
         with self.raising("a relay whose store refuses it", WorkerError):
             async with self._relay():
                 await self.becomes("the number of the reported failures", lambda: self._failures, 1, _PROMPT_MS)
+        self._is_broken = False
         self.look()
+
+    async def _answer_with(self, codes: Iterable[int]) -> None:
+        """Kafka keeps none of these writes: even after an append, the next leader may lack the batch."""
+        cluster, answered = self.cluster, asyncio.Event()
+
+        def change(_node: int, _request: Any, answer: Any) -> None:
+            for one in (one for topic in getattr(answer, "responses", ()) for one in topic.partition_responses):
+                if one.error_code == ErrorCode.TOPIC_AUTHORIZATION_FAILED:
+                    one.error_code = code
+                    answered.set()
+
+        self._partitions[_FAILING] = 1
+        cluster.create(_FAILING, 1)  # no earlier relay has its lease
+        cluster.topics[_FAILING].denies_writes, cluster.changes_answer = True, change
+        places, last = self._add(_FAILING, 2, 1), "its start"
+        async with self._relay():
+            for code in codes:
+                answered.clear()
+                with suppress(TimeoutError):
+                    await asyncio.wait_for(answered.wait(), _REFUSED_MS / 1000)
+                if not answered.is_set():
+                    self.broken(f"a relay does not write its rows within {_REFUSED_MS} ms after {last}")
+                last = f"the error {name_of_code(code)}"
+                await asyncio.sleep(0.1)
+                if not self._waiting().issuperset(places):
+                    self.broken(f"a relay deletes a row after {last}, but Kafka does not have its record")
+            cluster.topics[_FAILING].denies_writes = False
+            await self._sent(places, _REFUSED_MS)
 
     def look(self) -> None:
         """See `WorkerDrill.look`."""

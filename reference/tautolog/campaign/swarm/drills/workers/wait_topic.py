@@ -2,6 +2,7 @@
 
 * An offset is finished only when its message is in the wait topic. Each copy there reaches the due topic once, and never early.
 * Without faults it arrives in its tick, in the order of the times and offsets.
+* It also arrives if the mover sees it only hours or a year after its time.
 * At rest the number of waiting messages is exact, nothing is written, and exactly the finished records are deleted.
 * Foreign records, a clock that is set back, and a level that loses its end hold back no other message.
 * A message that is too large becomes a dead letter. A deleted, denied or unreachable topic ends the membership.
@@ -41,6 +42,7 @@ from tautolog.worker.worker import options_of
 _MOST_BYTES: Final = 3000
 _TRIM_MS: Final = 700
 _PATIENCE_MS: Final = 25_000
+_HOUR_MS: Final = 3_600_000
 _FOREIGN: Final = -1
 """The number of a record that no worker has written."""
 _ENDS: Final = {
@@ -88,6 +90,7 @@ class WaitTopicDrill(PartDrill):
             await self._at_rest()
             self.set_clocks_ahead(self._far_ms - self.wall_ms - self.stream.below(1200))
             await self._rest(self._far_ms)
+            await self._become_overdue()
             await self._finish_due_topic()
             await self._end()
             await cancel(running, self._moving)
@@ -259,6 +262,13 @@ class WaitTopicDrill(PartDrill):
             await asyncio.sleep(0.3)
             await self._rest()
 
+    async def _become_overdue(self) -> None:
+        """Messages in a short, a middle and the last level miss their ticks, as when no worker runs for long."""
+        self._fetch([self.wall_ms + hours * _HOUR_MS + 60_000 for hours in (0, 24, 9998)], 0, self._sources[0])
+        await self.until(lambda: self._unmoved(self._far_ms), _PATIENCE_MS)
+        self.set_clocks_ahead(10_000 * _HOUR_MS)
+        await self._rest(self.wall_ms)
+
     async def _finish_due_topic(self) -> None:
         partition, log = self._open(DUE, 0), self.cluster.log(DUE, 0)
         fetched = [Message(DUE, 0, one.offset, one.key, one.value) for one in log.committed]
@@ -294,7 +304,7 @@ class WaitTopicDrill(PartDrill):
     async def _end(self) -> None:
         cluster, partition = self.cluster, self._sources[0]
         cluster.errors[WAIT] = [ErrorCode.OUT_OF_ORDER_SEQUENCE_NUMBER] * self.stream.below(2)
-        (last,) = self._fetch([self.wall_ms + 3_600_000], 0, partition)
+        (last,) = self._fetch([self.wall_ms + _HOUR_MS], 0, partition)
         await asyncio.sleep(0.001)
         partition.revoke()
         await partition.jobs.idle.wait()
