@@ -10,7 +10,8 @@ from __future__ import annotations
 
 import asyncio
 import sqlite3
-from collections.abc import Callable
+from collections import Counter
+from collections.abc import Callable, Iterable, Sequence
 from contextlib import closing
 from importlib import import_module
 from typing import Any, Final
@@ -33,15 +34,17 @@ from tautolog.worker.store import (
     StoreUnavailable,
     open_store,
 )
-from tautolog.worker.store.outbox import Entry, Row, StoredOutbox, headers_of, stored_headers
+from tautolog.worker.store.outbox import Entry, OutboxQueue, Row, StoredOutbox, headers_of, stored_headers
 from tautolog.worker.store.retrying import RetryingStore
 
+_NAMES: Final = {"sqlite": "SQLite", "redis": "Redis"}
 _PARTITION: Final = Partition("topic", 0)
 _TOPICS: Final = ("invoices", "mails")
 _LEASE: Final = "partition"
 _OFFSETS: Final = 8
 _DAY_SECONDS: Final = 86_400
 _HEADERS: Final = [("é", b"\xff a"), ("none", None), ("empty", b"")]
+_STORED_HEADERS: Final = stored_headers(_HEADERS)
 
 
 class StoreDrill(PartDrill):
@@ -60,8 +63,33 @@ class StoreDrill(PartDrill):
         self._ids: dict[str, bool] = {}
         self._entries: list[Entry] = []
 
+    def broken(self, text: str) -> None:
+        """Each finding names the store, because the two have different code."""
+        super().broken(f"in the {_NAMES[self.store]} store, {text}")
+
+    def _expect_items(self, where: str, found: Sequence[str], expected: Sequence[str]) -> None:
+        """Name the kind of the difference and its first item, because two long lists hide both."""
+        missing, surplus = Counter(expected) - Counter(found), Counter(found) - Counter(expected)
+        if missing and surplus:
+            self.broken(f"{where} has {_first_of(surplus)} instead of {_first_of(missing)}")
+        elif missing:
+            self.broken(f"{where} has lost {_first_of(missing)}")
+        elif surplus:
+            self.broken(f"{where} wrongly has {_first_of(surplus)}")
+        elif swapped := [(one, other) for one, other in zip(found, expected, strict=True) if one != other]:
+            self.broken(f"{where} has a wrong order: {swapped[0][0]} comes before {swapped[0][1]}")
+
+    def _expect_records(self, where: str, found: Iterable[Row | Entry], expected: Iterable[Entry]) -> None:
+        self._expect_items(where, [*map(_described, found)], [*map(_described, expected)])
+
     async def main(self) -> None:
         """See `PartDrill.main`."""
+        try:
+            await self._call_stores()
+        except (StoreError, PartlyRefused) as error:
+            self.broken(f"a call fails with an unexpected {type(error).__name__}: {error}")
+
+    async def _call_stores(self) -> None:
         self.shorten(
             import_module(f"tautolog.worker.store.{self.store}_outbox"),
             PAGE_RECORDS=3,
@@ -90,12 +118,10 @@ class StoreDrill(PartDrill):
             self._finished, self._known = set(), Known()
             await (self._own_transactions(first) if self.store == "sqlite" else self._lost_answer(first))
             assert other.outbox is not None
-            found = (
-                await RetryingStore(other).seen(list(self._ids)),
-                await other.outbox.topics(),
-                await other.outbox.read(_TOPICS[0]),
-            )
-            self.expect("what another group sees", found, (set(), [], []))
+            if await RetryingStore(other).seen(list(self._ids)):
+                self.broken("a group sees the finished ids of another group")
+            if await other.outbox.topics() or await other.outbox.read(_TOPICS[0]):
+                self.broken("a group sees the outbox of another group")
             await asyncio.sleep(13.9 * _DAY_SECONDS)
             await first.save(progress := Progress({_PARTITION: [range(1)]}, ["late"]))
             self._apply(progress)
@@ -105,9 +131,12 @@ class StoreDrill(PartDrill):
         """Return a lease that is lost, and the present one."""
         old = await first.lease([_LEASE], "first", 10)
         await asyncio.sleep(9)
-        self.expect("a renewed lease", await first.lease([_LEASE], "first", 10), old)
+        if await first.lease([_LEASE], "first", 10) != old:
+            self.broken("an owner that renews its lease in time does not keep its token")
         await asyncio.sleep(9)
-        self.expect("the list of the free leases", list(await second.lease([_LEASE, "id"], "second", 10)), ["id"])
+        granted = await second.lease([_LEASE, "id"], "second", 10)
+        if list(granted) != ["id"]:
+            self.broken(f"a worker {'gets the lease of another one' if _LEASE in granted else 'gets no free lease'}")
         for number, how in enumerate(["expired", "released", "forced"]):
             await (first.release(old) if how == "released" else asyncio.sleep(2))
             lost, old = old, await second.lease([_LEASE], f"owner {number}", 10, force=how == "forced")
@@ -149,20 +178,22 @@ class StoreDrill(PartDrill):
 
     async def _compare(self, store: Store) -> None:
         known = (await store.load([_PARTITION]))[_PARTITION]
-        self.expect(
-            "the list of the finished offsets", [at for one in known.finished for at in one], sorted(self._finished)
+        finished = [f"offset {at}" for one in known.finished for at in one]
+        self._expect_items(
+            "the list of the finished offsets", finished, [f"offset {at}" for at in sorted(self._finished)]
         )
-        known.finished = []
-        self.expect("the state of the unfinished messages", known, self._known)
-        self.expect(
-            "the list of the finished ids",
-            sorted(await store.seen(list(self._ids))),
-            sorted(filter(self._ids.get, self._ids)),
-        )
+        for name, what in (("attempts", "number of attempts"), ("dead", "dead letter"), ("notes", "note")):
+            found, expected = getattr(known, name), getattr(self._known, name)
+            for at in sorted({*found, *expected}):
+                self.expect(f"the {what} of offset {at} is not the saved one: it", found.get(at), expected.get(at))
+        if known.open != self._known.open:
+            self.broken(f"a partition wrongly counts as {'open' if known.open else 'closed'}")
+        seen = sorted(await store.seen(list(self._ids)))
+        self._expect_items("the list of the finished ids", seen, sorted(filter(self._ids.get, self._ids)))
 
     def _entry(self) -> Entry:
         key, value = self.stream.pick([None, b"", b"a", b"- "]), self.stream.pick([None, b"", b"\xff b"])
-        return Entry(self.stream.pick(_TOPICS), key, value, stored_headers(_HEADERS))
+        return Entry(self.stream.pick(_TOPICS), key, value, _STORED_HEADERS)
 
     async def _transaction(self, store: Store, other: Store, held: dict[str, int], how: str) -> None:
         """Run a batch of two messages as the worker does."""
@@ -218,33 +249,44 @@ class StoreDrill(PartDrill):
             else:
                 del kept[savepoints[-1] :]
         await transaction.settle_journal()
-        self.expect("the list of the records after the savepoints", transaction.journal.entries, kept)
+        self._expect_records("a transaction with savepoints", transaction.journal.entries, kept)
+        if transaction.journal.entries != kept:
+            self.broken("a transaction with savepoints keeps a record for the wrong topic")
         return kept
 
     async def _empty(self, outbox: StoredOutbox) -> None:
         """Take all rows out as a relay does whose first row of each topic is refused."""
-        self.expect(
-            "the list of the topics",
-            [one.topic for one in await outbox.backlog()],
-            sorted({one.topic for one in self._entries}),
+        topics = sorted({f"topic {one.topic}" for one in self._entries})
+        self._expect_items(
+            "the backlog of the outbox", [f"topic {one.topic}" for one in await outbox.backlog()], topics
         )
         for topic in await outbox.topics():
-            expected, page = [one[1:] for one in self._entries if one.topic == topic], await outbox.read(topic)
+            expected, page = [one for one in self._entries if one.topic == topic], await outbox.read(topic)
+            where = f"the outbox of topic {topic}"
             if page:
                 first = page[0]
-                self.expect("the headers of a row", headers_of(first.headers), _HEADERS)
+                self.expect(f"{where} changes the headers of a record: their list", headers_of(first.headers), _HEADERS)
                 await outbox.remove(topic, [first._replace(written=first.written - 1)])  # a lost row had its place
                 await outbox.refuse(topic, first, "too large")
-                queue = next(one for one in await outbox.backlog() if one.topic == topic)
-                self.expect(
-                    "the backlog", (queue.records, queue.refused, queue.reason), (len(expected), 1, "too large")
+                queue = next(
+                    (one for one in await outbox.backlog() if one.topic == topic), OutboxQueue(topic, 0, 0, 0, "")
                 )
-                free = [one for one in expected[1:] if first.key is None or one[0] != first.key]
+                if queue.records != len(expected):
+                    how = (
+                        "has lost records that no relay has sent"
+                        if queue.records < len(expected)
+                        else "has too many records"
+                    )
+                    self.broken(f"{where} {how}: it counts {queue.records}, but {len(expected)} were committed")
+                self.expect(f"the number of the refused records in {where}", queue.refused, 1)
+                self.expect(f"the reason for the refusal in {where}", queue.reason, "too large")
+                free = [one for one in expected[1:] if first.key is None or one.key != first.key]
                 rows = await _take(outbox, topic, [] if first.key is None else [first.key], [first.place])
-                self.expect("the list of the rows behind a refused one", [row[2:] for row in rows], free)
+                self._expect_records(f"a read behind a refused record in {where}", rows, free)
                 page = sorted(rows + await _take(outbox, topic, [], []))
-            self.expect("the list of the rows", [row[2:] for row in page], expected)
-        self.expect("the list of the topics of an empty outbox", await outbox.topics(), [])
+            self._expect_records(where, page, expected)
+        for topic in await outbox.topics():
+            self.broken(f"the outbox still lists topic {topic} after the removal of all its records")
         self._entries.clear()
 
     async def _own_transactions(self, store: Store) -> None:
@@ -258,14 +300,16 @@ class StoreDrill(PartDrill):
                     await self.worker().send(_TOPICS[0], b"value", key="key", headers=headers, transaction=connection)
                 end()
         rows = await _take(store.outbox, _TOPICS[0], [], [], keep=1)
-        self.expect("the list of the records of own transactions", [row[2:4] for row in rows], [(b"key", b"value")] * 5)
+        what = "an application's own transaction"
+        self.expect(f"the number of the records of {what}", len(rows), len(given))
         found = [headers_of(row.headers) for row in rows]
-        self.expect(
-            "their headers beside the id",
-            [one[1:] for one in found],
-            [[], *[[("tautolog.id.topic", _TOPICS[0].encode())]] * 4],
-        )
-        self.expect("the first id and the number of ids", (found[0][0][1], len({one[0] for one in found})), (b"own", 5))
+        for place, (row, its) in enumerate(zip(rows, found, strict=True)):
+            self.expect(f"{what} changes a record: its key with its value", (row.key, row.value), (b"key", b"value"))
+            beside = [("tautolog.id.topic", _TOPICS[0].encode())] if place else []
+            self.expect(f"a record of {what} has wrong headers beside the id: their list", its[1:], beside)
+        self.expect(f"{what} replaces the given id of a record: it", found[0][0][1], b"own")
+        if len({one[0] for one in found}) < len(found):
+            self.broken(f"two records of {what} have the same id")
 
     async def _lost_answer(self, store: Store) -> None:
         """Redis restarts before it gets a transaction, or after it. The caller must learn which it was."""
@@ -283,6 +327,15 @@ class StoreDrill(PartDrill):
             self._apply(progress)
         await asyncio.sleep(1)
         await RetryingStore(store).load([_PARTITION])
+
+
+def _described(record: Row | Entry) -> str:
+    headers = "" if record.headers == _STORED_HEADERS else f", headers {record.headers}"
+    return f"a record (key {record.key!r}, value {record.value!r}{headers})"
+
+
+def _first_of(items: Counter[str]) -> str:
+    return next(iter(items)) + (f" and {items.total() - 1} more" if items.total() > 1 else "")
 
 
 async def _take(outbox: StoredOutbox, topic: str, keys: list[bytes], places: list[int], keep: int = 0) -> list[Row]:
