@@ -8,7 +8,7 @@ import re
 import pytest
 from hypothesis import HealthCheck, settings
 
-from support import reports
+from support import early_failures, reports
 from support.sizes import FIRST_SEED, size
 from tautolog.core.errors import IllegalChange
 from tautolog.core.runtime.runtime import Runtime
@@ -37,6 +37,7 @@ def pytest_addoption(parser):
 def pytest_configure(config):
     """At night, Hypothesis uses the seed of the run, and a test has more time."""
     reports.configure(config)
+    early_failures.configure(config)
     if config.option.markexpr == "not slow and not apache_kafka":
         config.pluginmanager.register(OnlyFastFiles())
     config.option.hypothesis_seed = size(config.option.hypothesis_seed, str(FIRST_SEED))

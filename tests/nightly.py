@@ -20,7 +20,7 @@ from pathlib import Path
 
 import pytest
 
-from support import nightly_tests, reports, sizes
+from support import early_failures, nightly_tests, reports, sizes
 
 TESTS = Path(__file__).parent
 OPTIONS = ("-m", "not apache_kafka", "--failures-at-once", "--tb=short", "--force-reruns=0", "-rs")
@@ -71,7 +71,11 @@ class Night:
 
     def _turn(self, name, seed):
         began = time.monotonic()
-        code, output = self._pytest(name, seed)
+        with tempfile.NamedTemporaryFile("r", encoding="utf-8") as early:
+            code, output = self._pytest(name, seed, early.name)
+            if failure := early.read():
+                output += f"\nthe turn ended during the shrinking of this failure:\n{failure}\n"
+                output += reports.REPEAT + reports.command(name, seed)
         repeats = [line.removeprefix(reports.REPEAT) for line in output.splitlines() if line.startswith(reports.REPEAT)]
         if repeats or code not in {None, pytest.ExitCode.OK, pytest.ExitCode.NO_TESTS_COLLECTED}:
             result, repeats = FAILED, repeats or [reports.command(name, seed)]
@@ -86,11 +90,11 @@ class Night:
             if result in {FAILED, SKIPPED}:
                 say(output)
 
-    def _pytest(self, name, seed):
+    def _pytest(self, name, seed, early):
         """Return the exit code, or None if the time was over first, and the output."""
         command, environment = (
             [sys.executable, "-m", "pytest", *OPTIONS, name],
-            os.environ | {sizes.VARIABLE: str(seed)},
+            os.environ | {sizes.VARIABLE: str(seed), early_failures.VARIABLE: early},
         )
         with tempfile.TemporaryFile("w+", errors="replace") as output:
             streams = {"stdin": subprocess.DEVNULL, "stdout": output, "stderr": subprocess.STDOUT}

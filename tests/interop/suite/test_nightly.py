@@ -79,3 +79,28 @@ def test_skip_fails_in_ci_and_the_small_size_has_seed_0(project):
     at_once = done.stdout.partition("= FAILURES =")[0]
     assert "must not skip a test. Skipped: no server" in at_once
     assert f"{reports.REPEAT}.venv/bin/python -m pytest tests/test_it.py::test_same_at_night\n" in at_once
+
+
+SHRINKING = """
+import pathlib, time
+from hypothesis import given, strategies
+
+seen = []
+
+@given(strategies.integers())
+def test_shrinks(number):
+    if seen:
+        pathlib.Path("begun").touch()
+        time.sleep(100)
+    seen.append(number)
+    raise ValueError("planted")
+"""
+
+
+def test_failure_counts_if_the_time_ends_while_it_shrinks(project, monkeypatch, capsys):
+    (project / "tests/test_it.py").write_text(SHRINKING)
+    monkeypatch.setattr(nightly.Night, "left_s", lambda _: 0 if (project / "begun").exists() else 60)
+    assert nightly.main(["--minutes", "1", "--jobs", "1"], project / "tests") == 1
+    turn, _, summary = capsys.readouterr().out.partition("turns: 0 passed, 1 failed, 0 skipped, 0 stopped")
+    assert "ValueError: planted" in turn
+    assert summary.endswith(" -m pytest tests/test_it.py::test_shrinks\n")
