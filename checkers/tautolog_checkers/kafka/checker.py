@@ -125,7 +125,7 @@ def check_kafka(
 
 def _decide(kafka: KafkaHistory, cause: Anomaly | None, limit: str) -> tuple[Outcome, str]:
     if cause is not None:
-        return Outcome.VIOLATED, f"{cause.name}: {cause.text}"
+        return Outcome.VIOLATED, cause.text if run_events.is_of_drill(cause) else f"{cause.name}: {cause.text}"
     if not kafka.operations:
         return Outcome.UNKNOWN, "no operations"
     if limit:

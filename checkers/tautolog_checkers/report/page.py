@@ -10,6 +10,7 @@ from pathlib import Path
 from tautolog_checkers.guarantees import DAMAGE, GUARANTEES, guarantee_of
 from tautolog_checkers.history.events import INFO, OK, History
 from tautolog_checkers.history.operations import Operation
+from tautolog_checkers.kafka.checks.run_events import is_of_drill
 from tautolog_checkers.report.lanes import system_lane
 from tautolog_checkers.report.page_data import SHOWN, Report, page_data
 from tautolog_checkers.report.shell import drawn_page, plain
@@ -67,7 +68,8 @@ def _explanation(verdict: Verdict) -> str:
         more = ": the checks found no record that is lost, duplicated or out of order" if whole else ""
         return f'<p class="what">{plain(abridged(verdict.reason))}{more}</p>'
     guarantee = f'<p class="guarantee">Broken guarantee: {plain(guarantee_of(cause))}.</p>'
-    return f'<p class="what"><b>{plain(cause.name)}</b> {plain(abridged(cause.text))}</p>{guarantee}'
+    name = "failure" if is_of_drill(cause) else cause.name
+    return f'<p class="what"><b>{plain(name)}</b> {plain(abridged(cause.text))}</p>{guarantee}'
 
 
 def _loss(report: Report) -> str:

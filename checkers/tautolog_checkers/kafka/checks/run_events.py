@@ -1,7 +1,8 @@
 """broker-failed and unconverged: a broker stopped, or the run did not finish all work.
 
 * broker-failed: a broker stopped because of an internal error (event `failed` of a broker). If the error is a broken invariant,
-  the field `guarantee` of the event says which guarantee it protects.
+  the field `guarantee` of the event says which guarantee it protects. The simulator records a failed drill as such an event of the
+  first broker, although no broker of the history has stopped.
 * unconverged: after all faults had ended and clients sent nothing new, something was still open when the time limit was
   reached (event `quiet` of the cluster).
 
@@ -11,11 +12,19 @@ Counted per event.
 from __future__ import annotations
 
 from tautolog_checkers.kafka.kafka_history import KafkaHistory
-from tautolog_checkers.verdict import Anomalies
+from tautolog_checkers.verdict import Anomalies, Anomaly
 
 FAILED, UNCONVERGED = "broker-failed", "unconverged"
 LONGEST_GUARANTEE = 200
 """Commands print the guarantee as one line, and anybody can write a history."""
+_OF_DRILLS = ("in the drill of ", "in a drill of ")
+"""Only the text marks a drill, also in the stored histories of releases."""
+_NO_CRASH = "no part of the system may stop because of its own bug"
+
+
+def is_of_drill(anomaly: Anomaly) -> bool:
+    """Whether the anomaly is a failed drill. Then the name of its class would mislead a reader."""
+    return anomaly.name == FAILED and anomaly.text.startswith(_OF_DRILLS)
 
 
 def check(history: KafkaHistory, anomalies: Anomalies) -> None:
@@ -24,9 +33,12 @@ def check(history: KafkaHistory, anomalies: Anomalies) -> None:
         if event.process.startswith("broker"):
             named = (event.extra or {}).get("guarantee")
             guarantee = named[:LONGEST_GUARANTEE] if isinstance(named, str) and named.isprintable() else ""
-            anomalies.add(
-                FAILED, None, (event.index,), "{} stopped: {}", event.process, event.value, guarantee=guarantee
-            )
+            text = str(event.value).partition(": ")[2]
+            if text.startswith(_OF_DRILLS):
+                guarantee = guarantee or _NO_CRASH
+            else:
+                text = f"{event.process} stopped: {event.value}"
+            anomalies.add(FAILED, None, (event.index,), "{}", text, guarantee=guarantee)
     for event in history.system_events("quiet"):
         if isinstance(event.value, dict) and event.value.get("converged") is False:
             open_ = "; ".join(map(str, event.value.get("waiting") or ["no details"]))
