@@ -10,6 +10,7 @@ from contextlib import contextmanager
 from functools import partial
 from typing import Any, Final, TypeAlias
 
+from tautolog.campaign import endless_steps
 from tautolog.campaign.dask_cluster import dask_workers
 from tautolog.campaign.plans import run_plan
 from tautolog.campaign.run import Result, RunFailed
@@ -19,25 +20,45 @@ from tautolog.sim.shrinking import shrink
 from tautolog_checkers.guarantees import broken_guarantee
 
 SHRINK_SECONDS: Final = 110
-"""No run begins later than this after the shrinking began."""
+SILENT_SECONDS: Final = 10
+_CLOCK_STEP_SECONDS: Final = 0.01
+"""The clock that stops a run is this coarse, and must not stop one whose result still counts."""
 AHEAD: Final = 8
 """How many runs for each worker may wait or be finished behind the next result. Then one long run leaves no worker idle."""
 
 Map: TypeAlias = Callable[[Callable[[Any], Any], Iterable[Any]], Iterator[Any]]
 
 
+class Interrupted(KeyboardInterrupt):
+    """Ctrl-C came while the workers had the items in `running`."""
+
+    def __init__(self, running: list[Any]) -> None:
+        super().__init__()
+        self.running = running
+
+
 def _in_order(pool: Executor, workers: int, function: Callable[[Any], Any], items: Iterable[Any]) -> Iterator[Any]:
     """Like `pool.map`, but it takes the items as it needs them, because a campaign with a time limit has no last seed."""
-    futures: deque[Future[Any]] = deque()
+    futures: deque[tuple[Any, Future[Any]]] = deque()
+
+    def take() -> Any:
+        result = futures[0][1].result()
+        futures.popleft()
+        return result
+
     try:
         for item in items:
-            futures.append(pool.submit(function, item))
+            futures.append((item, pool.submit(function, item)))
             if len(futures) > AHEAD * workers:
-                yield futures.popleft().result()
+                yield take()
         while futures:
-            yield futures.popleft().result()
+            yield take()
+    except KeyboardInterrupt:
+        # Workers take the items in their order. Ctrl-C also ends the workers, so their futures may have failed already.
+        unfinished = [item for item, one in futures if not one.done() or one.cancelled() or one.exception()]
+        raise Interrupted(unfinished[:workers]) from None
     finally:
-        for future in futures:
+        for _, future in futures:
             future.cancel()
 
 
@@ -82,12 +103,19 @@ def run_seeds_twice(seeds: Sequence[int], run: Callable[[int], Result], jobs: in
             yield result
 
 
-def _try_plan(plan: Plan) -> Result | None:
-    """Run a smaller plan. None if it cannot run: with fewer features or constant decisions, the workload may lack a client that has a fault."""
+def _try_plan(end: float, plan: Plan) -> Result | None:
+    """Run a smaller plan. None if it cannot run: with fewer features or constant decisions, the workload may lack a client that has a fault.
+
+    None also if it has not ended at the time `end`. It is stopped then, and a drill would report that as its failure.
+    """
+    if time.monotonic() > end:
+        return None
     try:
-        return run_plan(plan)
+        with endless_steps.watched(end - time.monotonic() + _CLOCK_STEP_SECONDS):
+            result = run_plan(plan)
     except Exception:  # noqa: BLE001  # no seed draws this plan, so even a crash of the simulator must not end the campaign
         return None
+    return None if time.monotonic() > end else result
 
 
 def _fails_alike(failure: Result, result: Result) -> bool:
@@ -103,23 +131,28 @@ def smaller(
 ) -> Result:
     """Find the same violation with a smaller plan (`tautolog.sim.shrinking`). This takes at most about two minutes.
 
-    `progress` gets each failure that is smaller than the one before. No run begins after `seconds`.
+    `progress` gets each failure that is smaller than the one before, and the same one again if `SILENT_SECONDS` have given none.
+    After `seconds`, the running plans are stopped.
     """
     last, end = failure, time.monotonic() + (SHRINK_SECONDS if seconds is None else seconds)
+    reported = time.monotonic()
 
     with _workers(jobs) as run_all:
 
         def first_failing(plans: Sequence[Plan]) -> int | None:
-            nonlocal last
+            nonlocal last, reported
             if time.monotonic() > end:
                 return None
-            for number, result in enumerate(run_all(_try_plan, plans)):
+            for number, result in enumerate(run_all(partial(_try_plan, end), plans)):
                 if result is not None and _fails_alike(failure, result):
-                    last = result
+                    last, reported = result, time.monotonic()
                     progress(result)
                     return number
                 if time.monotonic() > end:
                     return None
+                if time.monotonic() >= reported + SILENT_SECONDS:
+                    reported = time.monotonic()
+                    progress(last)
             return None
 
         shrink(failure.plan, first_failing)

@@ -118,7 +118,7 @@ def test_ctrl_c_ends_a_campaign_with_its_workers_and_prints_its_totals(tmp_path)
             assert process.stderr.readline().startswith("after ")
         os.killpg(process.pid, signal.SIGINT)
         out, err = process.communicate()
-    assert (process.returncode, re.sub(r"(?m)^after .*\n", "", err)) == (130, "")
+    assert (process.returncode, re.sub(r"(?m)^(after|interrupted while running) .*\n", "", err)) == (130, "")
     entries = json.loads(out)["seeds"]
     assert [entry["digest"] for entry in entries[:count]] == [swarm(seed).digest for seed in range(count)]
 

@@ -72,3 +72,12 @@ def test_smaller_plan_must_break_the_same_guarantee(monkeypatch):
     monkeypatch.setattr(executor, "run_plan", results.__getitem__)
     monkeypatch.setattr(executor, "shrink", lambda _, first_failing: first_failing([0, 1]))
     assert executor.smaller(failure("no id is given twice")) is results[1]
+
+
+def test_shrinking_that_finds_nothing_still_shows_progress(monkeypatch):
+    failure, found = SimpleNamespace(plan=None), []
+    monkeypatch.setattr(executor, "SILENT_SECONDS", 0)
+    monkeypatch.setattr(executor, "run_plan", lambda _: None)
+    monkeypatch.setattr(executor, "shrink", lambda _, first_failing: first_failing([0, 1]))
+    executor.smaller(failure, 1, found.append)
+    assert found == [failure, failure]

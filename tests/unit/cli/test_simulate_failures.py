@@ -7,7 +7,7 @@ import math
 import re
 import signal
 import sys
-from concurrent.futures import BrokenExecutor
+from concurrent.futures import BrokenExecutor, Future
 from contextlib import nullcontext
 from types import SimpleNamespace
 
@@ -99,7 +99,7 @@ def test_violated_run_saves_its_history_and_a_picture(out, tmp_path, run):
     assert f"  replay: tautolog replay {folder.name}/7.json\n" in said
     assert plans.read(folder / "7.json") == failed.plan
     assert f"  picture: {folder.name}/7.html\n" in said
-    (entry,) = json.loads(run(failed, "--json")[1])["seeds"]
+    (entry,) = json.loads(run(failed, "--json")[1].splitlines()[-1])["seeds"]
     assert entry["picture"] == "tautolog-simulation/7.html"
 
 
@@ -330,6 +330,35 @@ def test_shrinking_shows_progress_and_belongs_to_the_time_of_the_campaign(timed,
     assert ("1 seed: 1 violated; 0 simulated seconds in 50.0 s" in ended.stdout) == (minutes == "0.5")
 
 
+def test_short_campaign_shows_its_shrinking_in_a_pipe(timed):
+    assert "; shrinking it for up to " in timed(lambda seed: result(lost=True, seed=seed), "--seeds 5").stderr
+
+
+def test_interrupted_campaign_names_the_running_seed(timed):
+    ended = timed(ending_with(KeyboardInterrupt()), "--json")
+    assert (ended.stderr, json.loads(ended.stdout)["running"]) == ("interrupted while running seed 2\n", [2])
+
+
+def test_interrupted_campaign_names_the_seed_of_each_process(monkeypatch):
+    futures = [Future() for _ in range(10)]
+    futures[0].result = interrupt
+    futures[1].set_result(holding(1))
+    futures[2].set_exception(BrokenExecutor())  # Ctrl-C has reached its process first
+    pool = SimpleNamespace(submit=lambda _, seed: futures[seed], shutdown=lambda **_: None)
+    monkeypatch.setattr(executor, "process_pool", lambda _: pool)
+    assert CliRunner().invoke(simulate, ["--jobs", "2"]).stderr == "interrupted while running seeds 0, 2\n"
+
+
+def test_coverage_counts_the_missed_checks_of_each_file(timed, monkeypatch):
+    checks = [f"{file}.py:{line}" for file in range(30) for line in range(file)]
+    monkeypatch.setattr("tautolog.campaign.preconditions.all_checks", lambda: checks)
+    ran = attrs.evolve(holding(0), preconditions={"28.py:0": 5})
+    said = timed(lambda _: ran, "--profile swarm --seeds 0 --coverage").stdout
+    assert "the files that miss the most:\n    29.py: 0 of 29\n" in said
+    assert "\n    28.py: 1 of 28\n" in said
+    assert said.count(".py: ") == campaigns.LEAST_COVERED
+
+
 def test_sigterm_prints_the_totals(timed):
     before = signal.signal(signal.SIGTERM, signal.SIG_IGN)
     try:
@@ -355,7 +384,7 @@ def test_killed_worker_ends_the_campaign_with_its_totals(lost, code, verdict, ti
     document = json.loads(ended.stdout)
     assert (ended.return_value, document["verdict"], len(document["seeds"])) == (code, verdict, 2)
     assert document["error"].endswith("seed 2 is the first without a result")
-    assert ended.stderr == f"tautolog: {document['error']}\n"
+    assert ended.stderr.splitlines()[lost:] == [f"tautolog: {document['error']}"]
 
 
 def test_crash_in_one_seed_keeps_the_results_of_the_others(monkeypatch, capsys):

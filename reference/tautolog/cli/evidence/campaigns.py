@@ -154,6 +154,7 @@ class Report:
         self._totals = Totals()
         self._entries: list[dict[str, Any]] = []
         self._interrupted = False
+        self._running: list[int] = []
         self._error: str | None = None
 
     def follow(self, results: Generator[Result, None, None]) -> int:
@@ -167,6 +168,9 @@ class Report:
                         break
         except KeyboardInterrupt:
             self._interrupted = True
+            if running := self._running:
+                seeds = f"{'seeds' if running[1:] else 'seed'} {', '.join(map(str, running))}"
+                printing.line(f"interrupted while running {seeds}", err=True)
         except BrokenExecutor:
             self._error = "a worker process was killed, perhaps because it needed too much memory"
             if rest := self._campaign.seeds[totals.seeds :]:
@@ -200,12 +204,20 @@ class Report:
                 printed = totals.seconds
                 printing.line(f"after {totals.seconds:.0f} s, {totals.outcomes}", err=True)
             with bar if shown else nullcontext():  # the bar is erased before the caller prints
-                result = next(results, None)
+                result = self._next(results)
             if result is None:
                 return
             totals.add(result)
             bar.update(task, completed=totals.seeds if minutes is None else totals.seconds, description=totals.outcomes)
             yield result
+
+    def _next(self, results: Iterator[Result]) -> Result | None:
+        try:
+            return next(results, None)
+        except KeyboardInterrupt as error:
+            awaited = list(self._campaign.seeds[self._totals.seeds :][:1])
+            self._running = error.running if isinstance(error, executor.Interrupted) else awaited
+            raise
 
     def _take(self, result: Result, results: Generator[Result, None, None]) -> None:
         if self._coverage is not None:
@@ -240,16 +252,18 @@ class Report:
             seconds = min(seconds, max(60 * minutes - self._totals.seconds, LEAST_SHRINK_SECONDS))
 
         def found(smaller: Result) -> None:
+            nonlocal result
+            if smaller is result:
+                printing.line("  still looking for a smaller plan", err=True)
+                return
+            result = smaller
             progress(smaller)
-            self._say(f"  smaller: {_size(smaller)}")
+            printing.line(f"  smaller: {_size(smaller)}", err=True)
 
-        self._say(f"seed {result.seed} is violated with {_size(result)}; shrinking it for up to {seconds:.0f} s")
+        printing.line(
+            f"seed {result.seed} is violated with {_size(result)}; shrinking it for up to {seconds:.0f} s", err=True
+        )
         executor.smaller(result, self._jobs, found, seconds)
-
-    def _say(self, progress: str) -> None:
-        """A log of CI gets progress only in a long campaign, as with the seeds."""
-        if sys.stderr.isatty() or self._campaign.is_long:
-            printing.line(progress, err=True)
 
     def _failures(self) -> int:
         return self._totals.seeds - self._totals.verdicts[Outcome.HOLDS]
@@ -271,6 +285,7 @@ class Report:
             **self._totals.as_json(),
             **({"verdict": "unknown"} if self._error is not None and not self._totals.worst else {}),
             "interrupted": self._interrupted,
+            "running": self._running,
             "error": self._error,
             "repeat": self._campaign.command(self._totals.seeds),
             **({} if self._coverage is None else {"coverage": _coverage_as_json(self._coverage)}),
@@ -313,9 +328,21 @@ def _coverage_as_json(coverage: Coverage) -> dict[str, Any]:
     return {"not_reached": coverage.missed(), "preconditions": dict(coverage.preconditions), "statements": statements}
 
 
+def _print_checks(checks: list[str], missed: list[str]) -> None:
+    """There are hundreds of checks, and their names are only places."""
+    total, missing = (Counter(name.partition(":")[0] for name in names) for names in (checks, missed))
+    reached = f"{len(checks) - len(missed)} of {len(checks)}"
+    printing.line(f"  checks: {reached} (--json lists the others); the files that miss the most:")
+    for file, number in missing.most_common(LEAST_COVERED):
+        printing.line(f"    {file}: {total[file] - number} of {total[file]}")
+
+
 def _print_coverage(coverage: Coverage) -> None:
     printing.line("coverage:")
     for kind, missed in coverage.missed().items():
+        if kind == "checks" and len(missed) > LEAST_COVERED:
+            _print_checks(coverage.all[kind], missed)
+            continue
         total = len(coverage.all[kind])
         names = f"; not reached: {', '.join(missed)}" if missed else ""
         printing.line(f"  {kind}: {total - len(missed)} of {total}{names}")
