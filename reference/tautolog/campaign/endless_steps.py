@@ -54,7 +54,7 @@ class _WaitWatch:
         import resource  # noqa: PLC0415  # Windows lacks it
 
         who = getattr(resource, "RUSAGE_THREAD", resource.RUSAGE_SELF)
-        self._count_sleeps = lambda: resource.getrusage(who).ru_nvcsw
+        self._count_sleeps: Callable[[], int] = lambda: resource.getrusage(who).ru_nvcsw
         self._place: object = None
         self._sleeps = self._ticks = 0
 
