@@ -22,7 +22,6 @@ from tautolog.campaign.swarm.drills.workers.hosts import SOURCE
 from tautolog.campaign.swarm.drills.workers.kafka import GROUP, Kafka
 from tautolog.campaign.swarm.drills.workers.model_cluster import SIZE
 from tautolog.campaign.swarm.drills.workers.model_store import ModelStore
-from tautolog.client.protocol import name_of_code
 from tautolog.protocol.errors import ErrorCode
 from tautolog.protocol.messages import api_keys
 from tautolog.sim.choices import Stream
@@ -260,7 +259,7 @@ class RelayDrill(PartDrill):
                     await asyncio.wait_for(answered.wait(), _REFUSED_MS / 1000)
                 if not answered.is_set():
                     self.broken(f"a relay does not write its rows within {_REFUSED_MS} ms after {last}")
-                last = f"the error {name_of_code(code)}"
+                last = f"the error {code.name if isinstance(code, ErrorCode) else code}"
                 await asyncio.sleep(0.1)
                 if not self._waiting().issuperset(places):
                     self.broken(f"a relay deletes a row after {last}, but Kafka does not have its record")
