@@ -1,9 +1,13 @@
 """The last phase of `swarm` accepts that a cluster waits for an operator only where a broker cannot decide."""
 
+from types import SimpleNamespace
+
 import pytest
 
+from support.damaged_cluster import DamagedCluster
 from tautolog.campaign.profiles import PROFILES
 from tautolog.campaign.run import Run, run_seed
+from tautolog.campaign.swarm import repairs
 from tautolog.campaign.swarm.ending import SwarmEnding, set_far_clocks
 from tautolog.campaign.swarm.undecidable import Past, Tail, leaves_doubt
 from tautolog.core.metadata.doubts import DoubtfulElection
@@ -60,6 +64,21 @@ def test_clocks_are_set_only_if_a_broker_may_report_them(behind_ms, left_ms):
     clocks = [Clock(), Clock(offset_ms=-behind_ms)]
     set_far_clocks(clocks, 0, 30_000)
     assert [Clock().instant(0).wall_ms - one.instant(0).wall_ms for one in clocks] == [0, left_ms]
+
+
+@pytest.mark.parametrize(("batches", "start", "restored"), [(1, 3, True), (2, 4, True), (1, 4, False)])
+def test_only_copy_is_restored_if_its_damage_reaches_beyond_the_start_of_the_log(batches, start, restored):
+    world = DamagedCluster(brokers=1, min_insync_replicas=1)
+    world.fill()
+    process = world.processes[1]
+    path, position, size = world.place(1, 2)
+    process.disk.spoil(path, position, bytes(batches * size), 2)
+    world.fetch(2)
+    assert world.run(100, lambda: world.problems(1))
+    world.act(1, lambda broker: broker.replicas.get("t", 0).delete_records(start))
+    repairs.restore_lost([SimpleNamespace(is_serving=True, disk=process.disk, node=process.broker)])
+    assert bool(process.disk.unrepaired) != restored
+    assert world.run(1000, lambda: not world.problems(1))
 
 
 @pytest.mark.slow

@@ -5,6 +5,7 @@ from __future__ import annotations
 from collections.abc import Iterator, Sequence
 
 from tautolog.campaign.swarm.features import Feature, Mix
+from tautolog.core.log.log import Log
 from tautolog.core.partition.partition import Partition
 from tautolog.sim.choices import Stream
 from tautolog.sim.disk import Spoiled
@@ -58,5 +59,12 @@ def _spoiled(brokers: Sequence[ServerProcess]) -> Iterator[tuple[ServerProcess, 
         for spoiled in process.disk.unrepaired if process.is_serving else ():
             for partition in process.node.replicas.partitions.values():
                 in_log = any(segment.log_path == spoiled.path for segment in partition.log.segments)
-                if in_log and spoiled.offset >= partition.log.start_offset:
+                if in_log and _affects_reads(spoiled, partition.log):
                     yield process, partition, spoiled
+
+
+def _affects_reads(spoiled: Spoiled, log: Log) -> bool:
+    """Damage that begins below the start of a log can reach beyond it: the start may be inside its batches, or in a gap after them."""
+    return spoiled.offset >= log.start_offset or any(
+        damage.start.offset <= spoiled.offset < log.start_offset < damage.end.offset for damage in log.integrity.damages
+    )
