@@ -58,6 +58,7 @@ from tautolog.protocol.topic_partition import TopicPartition
 from tautolog.sim.choices import Stream
 from tautolog.sim.clients.admin import Admin
 from tautolog.sim.clients.consumer import Consumer
+from tautolog.sim.clients.link import Failure, Outcome
 from tautolog.sim.clients.process import ClientProcess
 from tautolog.sim.clients.producer import Producer
 from tautolog.sim.process import State
@@ -173,19 +174,28 @@ class SwarmEnding(Ending):
         return {node_id for node_id, one in enumerate(self.participants.brokers, 1) if one.name in names}
 
     def _has_lost_only_replica(self) -> bool:
-        """The operator `tiers` may leave its topic one replica. With a new disk, that must not lead by itself: offsets would repeat."""
-        wiped = self._replaced | self._struck_by("wipe")
+        """The operator `tiers` may leave its topic one replica.
+
+        With a new disk, or after damage has taken its last batch, that must not lead by itself: offsets would repeat.
+        """
+        struck = self._replaced | self._struck_by("wipe") | self._undecidable.damaged
         for partition, state in self._partitions() if self._brokers() else ():
             if partition == (Tiers.name, 0) and state.leader < 0:
                 holders = [node_id for node_id in state.replicas if node_id not in state.adding]
-                return len(holders) == 1 and holders[0] in wiped and state.doubts.has_lost(holders[0])
+                return len(holders) == 1 and holders[0] in struck and state.doubts.has_lost(holders[0])
         return False
 
     def _give_up(self, now: Any) -> None:
+        """Ask until a broker responds, because a client notices only at its next request that a power cut has ended its connection."""
         admin: Admin = self._admin.node.client
         admin.now = now
+
+        def ended(outcome: Outcome) -> None:
+            if isinstance(outcome, Failure):
+                admin.after(_ASK_AGAIN_MS, lambda: self._give_up(admin.now))
+
         body = ElectLeadersRequest(UNCLEAN, [TopicPartitions(Tiers.name, [0])])
-        admin.call(admin.any_broker(), api_keys.ELECT_LEADERS, lambda _: body, lambda _: None)
+        admin.call(admin.any_broker(), api_keys.ELECT_LEADERS, lambda _: body, ended)
 
     def _remove_obstacles(self) -> None:
         """Remove throttles and cordons. Ask during each wait, because a request may get lost, and one that sets them may be late."""
