@@ -45,6 +45,8 @@ class Turns:
         self._line: OrderedDict[int, deque[_Turn]] = OrderedDict()
         """The requests of each connection. The first one of the first connection runs."""
         self._paused: dict[int, deque[_Turn]] = {}
+        self._done: deque[tuple[Peer, Action | None]] = deque()
+        """Each has a timer, which ends the oldest. Timers alone keep no order: one that a timer has set waits a millisecond longer."""
         self._job: Job | None = None
 
     def now_or_later(self, peer: Peer, begin: Callable[[], Work], then: Action | None) -> bool:
@@ -97,10 +99,12 @@ class Turns:
                 self._line.move_to_end(peer.connection)
             else:
                 del self._line[peer.connection]
-            self._runtime.after(0, partial(self._end, peer, then))  # outside of this job, so that it may begin others
+            self._done.append((peer, then))
+            self._runtime.after(0, self._end)  # outside of this job, so that it may begin others
             yield FILE
 
-    def _end(self, peer: Peer, then: Action | None) -> None:
+    def _end(self) -> None:
+        peer, then = self._done.popleft()
         self.waiting[peer.connection] -= 1
         if not self.waiting[peer.connection]:
             del self.waiting[peer.connection]
