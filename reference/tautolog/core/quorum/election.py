@@ -12,6 +12,7 @@ A vote must survive a crash, so it is sent after a sync. A pre-vote and a refusa
 
 from __future__ import annotations
 
+from collections.abc import Callable
 from functools import partial
 from typing import Final, cast
 
@@ -73,10 +74,13 @@ class Election:
         self._timer.cancel()
 
     def _ask(self, voter: int) -> None:
+        if (known := self._member.voters.get(voter)) is not None:
+            self._send(voter, known.voter_directory_id, partial(self._answered, voter))
+
+    def _send(self, voter: int, directory_id: bytes, then: Callable[[Outcome], None]) -> None:
         member = self._member
         address = member.address(voter)
-        known = member.voters.get(voter)
-        if self._left or address is None or known is None:
+        if self._left or address is None:
             return
         log = member.log
         data = VoteRequestPartitionData(
@@ -84,7 +88,7 @@ class Election:
             member.epoch,
             member.node_id,
             member.directory_id,
-            known.voter_directory_id,
+            directory_id,
             log.last_epoch,
             log.end_offset,
             self._pre_vote,
@@ -94,7 +98,7 @@ class Election:
             VOTES,
             *VOTE,
             VoteRequest(member.cluster_id, voter, [VoteRequestTopicData(TOPIC, [data])]),
-            partial(self._answered, voter),
+            then,
             timeout_ms=member.timing.request_timeout_ms,
             after=Durable.NOTHING if self._pre_vote else Durable.METADATA,
         )
@@ -120,7 +124,26 @@ class Election:
         if self._over():  # `learn_epoch` may have ended this round
             return
         (self._granted if data.vote_granted else self._refused)[voter] = None
-        self._count()
+        not_asked = data.leader_id not in {NOBODY, self._member.node_id, *self._member.voters.ids}
+        if self._pre_vote and not data.vote_granted and not_asked:
+            # A node returns to a leader that it has lost only on that leader's own word. If neither is a voter in the log of
+            # the other, no other request would ever pass between them.
+            self._send(data.leader_id, ZERO_UUID, partial(self._leader_answered, data.leader_id))
+        else:
+            self._count()
+
+    def _leader_answered(self, leader_id: int, outcome: Outcome) -> None:
+        """Follow this node if it still leads. Its pre-vote does not count, because it is no voter in this log."""
+        given_up.check_answer(self._runtime, outcome)
+        if self._left:
+            return
+        if isinstance(outcome, Failure):
+            self._member.not_reached(leader_id)
+        elif topics := cast("VoteResponse", outcome.message).topics:
+            data = topics[0].partitions[0]
+            self._member.learn_epoch(data.leader_epoch, data.leader_id, leader_id)
+        if not self._over():
+            self._count()
 
     def _count(self) -> None:
         member = self._member

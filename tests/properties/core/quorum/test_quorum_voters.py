@@ -235,3 +235,33 @@ def test_node_with_a_new_disk_does_not_count_as_the_voter_that_it_was():
     replaced.directory_id = b"a replaced disk."
     replaced.start()  # with the log that it would have fetched
     assert not world.run(20_000, lambda: replaced.quorum.leader_id == replaced.node_id)
+
+
+def test_removed_voter_returns_to_a_leader_that_is_no_voter_in_its_own_log():
+    """Each has removed the other one, and only the second removal is committed. So the leader never calls this node."""
+    world = QuorumWorld(1)
+    for member in world.members.values():
+        member.start()
+    world.run(3000)
+    old = world.leader()
+    new, third = (member for member in world.members.values() if member is not old)
+
+    def cut_from(*others):
+        world.cut = {pair for one in others for pair in ((old.node_id, one.node_id), (one.node_id, old.node_id))}
+
+    def remove(leader, voter):
+        leader.step(lambda _: leader.quorum.leader.change_voters(leader.quorum.voters.minus(voter.node_id)))
+
+    cut_from(third)
+    old.step(lambda _: old.quorum.append([b"the longer log wins"]))
+    world.run(100)
+    cut_from(new, third)
+    remove(old, new)
+    assert world.run(20_000, lambda: world.leader() is new)
+    remove(new, old)
+    cut_from(new)
+    assert world.run(20_000, lambda: old.quorum.leader_id == new.node_id)
+    assert world.run(20_000, lambda: old.quorum.leader_id < 0)
+    world.run(5000)
+    cut_from()
+    assert world.run(10_000, lambda: old.quorum.voters.ids == new.quorum.voters.ids)
