@@ -14,6 +14,7 @@ from tautolog.net.disk import inventory
 from tautolog.net.disk.directory import LAST_RUN, claim, joined, kept_data, stopped_cleanly
 from tautolog.net.disk.storage import FileStorage
 from tautolog.net.disk.system import REAL
+from tautolog.sim.disk import ROOT, SimDisk
 
 FOLDER = folder_of("orders", bytes(16), 0)
 POINT = Checkpoint(recovery_point=30, segment=20, position=700)
@@ -97,6 +98,19 @@ def test_folder_that_the_broker_deletes_is_not_missed(tmp_path, monkeypatch, ful
             patch.setattr(inventory, "write_all", Mock(side_effect=OSError(errno.ENOSPC, "full")))
         delete(storage)
     assert kept_data(tmp_path)
+
+
+@pytest.mark.parametrize("renames", [False, True])
+def test_folder_that_the_broker_deletes_is_not_missed_after_a_power_cut(renames):
+    disk, path = SimDisk(), file_name(FOLDER, 0, LOG)
+    disk.append(path, b"records")
+    disk.sync_all()
+    inventory.sync(ROOT, disk.system)
+    assert inventory.listed(ROOT, disk.system) == {FOLDER}
+    disk.rename(FOLDER, FOLDER + DELETED) if renames else disk.remove(path)
+    disk.sync_all()
+    disk.power_cut()
+    assert not inventory.listed(ROOT, disk.system)
 
 
 def test_list_does_not_grow_with_deleted_topics(tmp_path, monkeypatch):

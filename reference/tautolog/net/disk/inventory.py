@@ -3,8 +3,8 @@
 A partition without records has no folder. So without this list, a broker that has lost a folder would say that it has all its data.
 If it became the leader, it would serve an empty log.
 
-Each line has a sign and a name, and the last line of a name counts. The file is synced only at a clean stop. So after a power cut, a start
-misses only a folder that the list knows to be durable.
+Each line has a sign and a name, and the last line of a name counts. The file is synced only at a clean stop, and together with the removal of a
+folder. So after a power cut, a start misses only a folder that the list knows to be durable.
 """
 
 from __future__ import annotations

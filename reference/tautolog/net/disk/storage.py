@@ -630,6 +630,8 @@ class FileStorage:
             self._used_folders.discard(folder)
         sign = inventory.REMADE if folder in self._used_folders else inventory.NEW if exists else inventory.REMOVED
         inventory.note(Path(self._root), self._system, sign, [folder])
+        if not exists and inventory.PARTITION.fullmatch(folder):
+            self._unsynced.add_file(inventory.FILE)  # or a start after a power cut would report the folder as lost
         self._new_folders.pop(folder, None)
         if sign == inventory.NEW and inventory.PARTITION.fullmatch(folder):
             self._new_folders[folder] = None
