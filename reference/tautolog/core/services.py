@@ -44,6 +44,7 @@ from tautolog.core.remote.place import DirectoryPlace
 from tautolog.core.remote.port import ObjectStore
 from tautolog.core.remote.reading import RemoteReads
 from tautolog.core.remote.tiering import Tiering
+from tautolog.core.repair.confirming import Confirmations
 from tautolog.core.repair.repairs import Repairs
 from tautolog.core.repair.scrubber import Scrubber
 from tautolog.core.runtime.limits import SHIPPED, NodeLimits
@@ -180,6 +181,7 @@ class Services(Runtime):
         self.claims = Claims(self.controller, self.metadata, self.object_store, self.tiering.claim, cluster_id)
         self.repairs = Repairs(self, self.metadata, config, self.replicas.partitions, self.replicas.watch)
         self.repairs.stored_below = self.tiering.evidence.permitted
+        self.confirmations = Confirmations(self)
         self.scrubber = Scrubber(self, self.metadata, config, self.replicas, self.quorum)
         self.disk = DiskState(self, self.quorum, self.lifecycle, self.replicas, self.tiering)
         self.quotas = Quotas(self, self.metadata, config)

@@ -2,7 +2,7 @@
 
 * The metadata remembers that its topic was deleted. That it does not know the topic proves nothing: it may be from an old copy.
 * The leader of the partition says that it has these records. The end of a move does not prove that: the new replicas may have copied a
-  leader that had lost records, or may have lost records themselves since.
+  leader that had lost records, or may have lost records themselves since. A leader with a damaged log does not say it (`repair/confirming.py`).
 
 Any other folder with records stays where it is, and counts as set aside. It is not renamed, so it is used again if the mistake is corrected.
 So does one whose checkpoint counts records that are gone: if the metadata is gone with them, nothing else would name the loss.

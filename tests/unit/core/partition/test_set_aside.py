@@ -390,6 +390,29 @@ class TestMove:
         world.run(500)
         assert (folders(world, world.third), world.problems(world.third)) == ([], [])
 
+    def test_folders_stay_until_the_only_replica_has_read_its_log_without_damage(self, world):
+        intact = world.stored(world.first)
+        world.flip(world.first, 10)
+        move(world, world.first)
+        world.run(1000)
+        assert folders(world, world.second) == folders(world, world.third) != []
+        assert "has a damaged log" in world.problems(world.first)[0]
+        move(world, world.first, world.second)
+        assert world.run(5000, lambda: not folders(world, world.third))
+        assert world.stored(world.first) == intact
+        move(world, world.first)
+        assert world.run(1000, lambda: not folders(world, world.second))
+
+    def test_folder_stays_while_the_leader_cannot_repair_its_log(self, world):
+        world.flip(world.first, 10)
+        world.flip(world.second, 10)
+        world.processes[world.third].stop()
+        world.fetch(10)
+        move(world, world.first, world.second)
+        world.processes[world.third].start()
+        world.run(2000)
+        assert folders(world, world.third)
+
     @pytest.mark.parametrize("written_again", [0, 12])
     def test_folder_stays_if_the_target_is_short(self, world, written_again):
         def moving():

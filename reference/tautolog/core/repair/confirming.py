@@ -1,0 +1,80 @@
+"""Decides whether a leader may tell a former replica that it has its records. That one then deletes its folder (`partition/leftovers.py`).
+
+The epochs and the end of a log say nothing about its bytes. If a move only removes replicas, nobody reads the log that stays, and the
+deleted folders may have had the last intact copy. So a leader with known damage confirms nothing, and a leader without an in-sync follower
+first reads its whole log. The former replica asks again until then.
+"""
+
+from __future__ import annotations
+
+from contextlib import suppress
+from typing import Final
+
+from tautolog.common.steps import ENTRY, Steps
+from tautolog.core.log.log import Log
+from tautolog.core.log.survey import surveying
+from tautolog.core.partition.partition import Partition
+from tautolog.core.runtime.ports import StorageError
+from tautolog.core.runtime.runtime import Runtime
+from tautolog.core.runtime.slices import Job, Work
+
+VALID_MS: Final = 60_000
+"""How long a check counts. A broker with very many former replicas needs seconds until it asks about the same one again."""
+_PIECE: Final = 1 << 20
+
+
+class Confirmations:
+    """The checks of one broker. It reads one log at a time."""
+
+    def __init__(self, runtime: Runtime) -> None:
+        self._runtime = runtime
+        self._waiting: dict[tuple[Log, int], None] = {}
+        """With the leader epoch, as in `_checked`, so that each move has its own check."""
+        self._checked: set[tuple[Log, int]] = set()
+        self._job: Job | None = None
+
+    def may_confirm(self, partition: Partition) -> bool:
+        """Whether other copies of this log may go. If that needs a check, this call begins it."""
+        log, key = partition.log, (partition.log, partition.leader_epoch)
+        if _is_suspect(log):
+            return False
+        if len(partition.isr) > 1 or key in self._checked:
+            return True
+        self._waiting[key] = None
+        if self._job is None or not self._job.running:
+            self._job = self._runtime.slices.start("the check of logs after a move", self._work(), self._waiting.clear)
+        return key in self._checked
+
+    def _work(self) -> Work:
+        while self._waiting:
+            key = next(iter(self._waiting))
+            yield ENTRY
+            with suppress(StorageError):  # the next request tries again
+                if (yield from _checking(key[0])):
+                    self._remember(key)
+            del self._waiting[key]
+
+    def _remember(self, key: tuple[Log, int]) -> None:
+        self._checked.add(key)
+        self._runtime.after(VALID_MS, lambda: self._checked.discard(key))
+
+
+def _is_suspect(log: Log) -> bool:
+    return bool(log.integrity.unrepaired or log.integrity.suspicions or log.repairing)
+
+
+def _checking(log: Log) -> Steps[bool]:
+    """Return whether the log is intact up to its present end. Damage begins a repair."""
+    offset, end_offset = 0, log.end_offset
+    while (offset := max(offset, log.start_offset)) < min(end_offset, log.end_offset):
+        if not log.segments or _is_suspect(log):  # a log that was closed has no segments
+            return False
+        version, steps = log.version, surveying(log.integrity, offset, _PIECE)
+        try:
+            while log.version == version and not log.repairing:
+                yield next(steps)
+        except StopIteration as end:
+            offset = end.value.next_offset
+        if log.integrity.unrepaired:
+            log.integrity.watch.suspected(log.folder)
+    return not _is_suspect(log)
