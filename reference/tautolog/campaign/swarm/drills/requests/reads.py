@@ -119,6 +119,9 @@ class ReadDrill(KnownCluster):
             log.start = stream.between(log.start, (log.start + log.end(committed=True) + 1) // 2)
             self._never_waited()
             self.ask_leader(log.topic, log.index, requests.delete_records(log.topic, log.start, log.index), 2)
+            # The request may time out: a follower that joins just after it learns the start only at the end of its fetch.
+            replicas = self.replicas(log.topic, log.index)
+            self.wait(lambda: [f"{log} keeps deleted records" for one in replicas if one.log_start_offset < log.start])
             self.run(20)
             self._waits()  # a deletion of records waits for the disk, as a recovery does
 
