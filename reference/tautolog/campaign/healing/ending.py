@@ -1,5 +1,7 @@
 """The last phase of a seed with the focus `healing`. The faults end, no operator helps, and the cluster must account for its records.
 
+Only the replication throttles of the workload are removed (`swarm/obstacles.py`).
+
 * Each batch that the ledger asks for is on some disk.
 * It is readable, or set aside, or its partition waits for an operator, or its broker refuses to run.
 * The cluster is healthy only if each of them is readable, from each replica that may lead. There is one exception: a file that is lost or
@@ -13,19 +15,24 @@ from __future__ import annotations
 
 from collections.abc import Iterator, Sequence
 from contextlib import suppress
+from functools import cache
 from typing import Final
 
+from tautolog.campaign.applications import Application
 from tautolog.campaign.faults import Nemesis
 from tautolog.campaign.healing.faults import OUTAGES
 from tautolog.campaign.healing.ledger import Kept
 from tautolog.campaign.healing.workload import Healing
 from tautolog.campaign.swarm.health import errors
+from tautolog.campaign.swarm.obstacles import Obstacles
 from tautolog.campaign.swarm.undecidable import Undecidable
 from tautolog.core.log import aside
 from tautolog.core.partition.partition import Partition
 from tautolog.core.runtime.ports import StorageError
 from tautolog.net.monitor import health
 from tautolog.net.server.node import Fsync
+from tautolog.sim.clients.admin import Admin
+from tautolog.sim.clients.process import ClientProcess
 from tautolog.sim.guarantees import CheckFailed, Guarantee
 from tautolog.sim.server_process import ServerProcess
 from tautolog.sim.world import World
@@ -48,6 +55,13 @@ class HealingEnding:
         self._nemesis = nemesis
         self._undecidable = undecidable
         self._ledger = participants.ledger
+        self._obstacles = Obstacles(participants, cache(self._start_admin))
+
+    def _start_admin(self) -> ClientProcess:
+        make = self._participants.client(Admin, Application, request_timeout_ms=3 * self._participants.mix.timeout_ms)
+        process = self._participants.world.add_client("last-admin", make)
+        process.start()
+        return process
 
     def run(self) -> None:
         """End the faults, and wait until the cluster is healthy or does nothing more. Raises `CheckFailed`."""
@@ -73,6 +87,7 @@ class HealingEnding:
         for _ in range(_LONGEST_MS // _LOOK_MS):
             if world.now_ms - since_ms >= (_SETTLED if problems else 1) * timeout_ms:
                 break
+            self._obstacles.remove([one.node for one in self._brokers if one.is_serving])
             world.run_for(_LOOK_MS)
             if problems != (problems := errors(self._brokers)):
                 since_ms = world.now_ms

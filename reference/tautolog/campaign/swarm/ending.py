@@ -33,17 +33,16 @@ from tautolog.campaign.swarm import repairs, tiering
 from tautolog.campaign.swarm.clients import GROUPS, Swarm
 from tautolog.campaign.swarm.features import Feature
 from tautolog.campaign.swarm.health import errors
+from tautolog.campaign.swarm.obstacles import Obstacles
 from tautolog.campaign.swarm.operators.tiers import Tiers
 from tautolog.campaign.swarm.tolerance import has_vote
 from tautolog.campaign.swarm.undecidable import Undecidable
 from tautolog.campaign.transactional import COPIED
 from tautolog.core import peers
 from tautolog.core.broker import Broker
-from tautolog.core.configs.definitions import Resource
-from tautolog.core.configs.throttles import RATES
 from tautolog.core.controller.partitions import UNCLEAN
 from tautolog.core.groups.group import Group
-from tautolog.core.metadata import cordons, displaced
+from tautolog.core.metadata import displaced
 from tautolog.core.metadata.disks import is_offline
 from tautolog.core.metadata.image import PartitionImage
 from tautolog.core.runtime.clock import MAX_DIFFERENCE
@@ -119,7 +118,8 @@ class SwarmEnding(Ending):
         self._prober = self._start("last-producer", Producer, _Prober, **timeouts)
         self._admin = self._start("last-admin", Admin, Application, **timeouts)
         self._stream = self.world.choices.stream("workload/ending")
-        self._ask_again_ns = self._restore_ns = 0
+        self._obstacles = Obstacles(participants, lambda: self._admin)
+        self._restore_ns = 0
         self._replaced: set[int] = set()
         self._undecidable = undecidable
 
@@ -156,7 +156,7 @@ class SwarmEnding(Ending):
         """Wait until nothing is open. A condition is asked only when those before it hold."""
 
         def waiting() -> list[str]:
-            self._remove_obstacles()
+            self._obstacles.remove(self._brokers())
             if Feature.DAMAGE in self._mix and self.world.now_ns > self._restore_ns:
                 repairs.restore_lost([one for one in self.participants.brokers if one.name not in self._gone])
             return next(filter(None, (condition() for condition in conditions)), [])
@@ -196,17 +196,6 @@ class SwarmEnding(Ending):
 
         body = ElectLeadersRequest(UNCLEAN, [TopicPartitions(Tiers.name, [0])])
         admin.call(admin.any_broker(), api_keys.ELECT_LEADERS, lambda _: body, ended)
-
-    def _remove_obstacles(self) -> None:
-        """Remove throttles and cordons. Ask during each wait, because a request may get lost, and one that sets them may be late."""
-        if self.world.now_ns < self._ask_again_ns:
-            return
-        obstacles = {"": RATES, **{str(node_id): [cordons.CONFIG] for node_id in range(1, self._mix.brokers + 1)}}
-        for resource, names in obstacles.items():
-            stored = (broker.image.configs.get((Resource.BROKER, resource), {}) for broker in self._brokers())
-            if any(name in one for one in stored for name in names):
-                self._ask_again_ns = self.world.now_ns + _ASK_AGAIN_MS * MILLISECOND
-                self._admin.act(self._admin.node.client.alter_config, resource, dict.fromkeys(names), Resource.BROKER)
 
     # the steps
 
