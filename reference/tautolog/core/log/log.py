@@ -269,11 +269,16 @@ class Log:
         """Write such a checkpoint if its data is committed now."""
         if self._uncommitted is not None:
             waiting, self._uncommitted = self._uncommitted, None
+            before = self._written
             self._complete(*waiting)
-            yield 2 * steps.FILE
+            yield steps.ENTRY if self._written is before else 2 * steps.FILE
 
     def checkpointing(self) -> Work:
         """`checkpoint`, with most of its work in slices."""
+        if self._planned is not None and self._planned.recovery_point > self.high_watermark:
+            # No other one can begin before the commit. That may take a whole outage, so each round until then must be cheap.
+            yield from self.completing_checkpoint()
+            return
         yield from self._preparing_checkpoint()
         self.checkpoint()
         yield 6 * steps.FILE + (len(self.producers.producers) + len(self.producers.aborted)) // 4

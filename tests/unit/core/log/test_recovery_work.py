@@ -4,6 +4,7 @@ import pytest
 
 from support.cluster_world import ClusterWorld
 from support.logs import START, TryLog, everything
+from tautolog.common.steps import FILE
 from tautolog.core.log import log as log_module
 from tautolog.core.log import work as work_module
 from tautolog.core.log.config import LogConfig
@@ -122,3 +123,11 @@ def test_replicas_under_a_steady_load_get_checkpoints(monkeypatch):
         world.produce(world.leader("orders", 0), "orders", 0, b"%d" % number)
         world.run(1)
     assert [log.recovery_point > 200 for log in logs] == [True] * 3, [log.recovery_point for log in logs]
+
+
+def test_a_checkpoint_that_awaits_its_commit_is_charged_only_for_files_that_it_writes():
+    log = with_a_checkpoint_that_awaits_its_commit().log
+    assert sum(log.completing_checkpoint()) + sum(log.checkpointing()) < FILE
+    log.high_watermark = 10
+    assert sum(log.completing_checkpoint()) >= FILE
+    assert log.recovery_point == 10
