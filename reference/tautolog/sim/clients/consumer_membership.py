@@ -108,7 +108,8 @@ class ConsumerMembership(Membership):
             self.find_coordinator()
             self._beat_later()
             return
-        self.client.call(self.coordinator, self.key, self._request, lambda outcome: self._answered(epoch, outcome))
+        body = self._request()  # now, because the member may leave while the request waits for its connection
+        self.client.call(self.coordinator, self.key, lambda _: body, lambda outcome: self._answered(epoch, outcome))
 
     def _heartbeat(self, member_id: str, epoch: int) -> Any:
         """A request that has only the identity of the member."""
@@ -118,7 +119,7 @@ class ConsumerMembership(Membership):
         """The new assignment in an answer, or None."""
         return answer.assignment
 
-    def _request(self, version: int) -> Message:  # noqa: ARG002  # there is only one version
+    def _request(self) -> Message:
         owned: dict[bytes, list[int]] = {}
         for topic, index in self._owned:
             owned.setdefault(self.client.topics[topic].topic_id, []).append(index)

@@ -259,13 +259,14 @@ class Membership:
 
     def _sync(self, coordinator: Destination, assignments: list[SyncGroupRequestAssignment]) -> None:
         self.phase = Phase.SYNCING
-        epoch = self._epoch
+        # The member may leave, and forget its id, while the request waits for its connection.
+        epoch, generation, member_id = self._epoch, self.generation, self.member_id
 
         def request(version: int) -> Message:
             return SyncGroupRequest(
                 self.group_id,
-                self.generation,
-                self.member_id,
+                generation,
+                member_id,
                 self.joined_as if version >= 3 else None,
                 "consumer" if version >= 5 else None,
                 self.protocol if version >= 5 else None,
@@ -342,13 +343,12 @@ class Membership:
             self.find_coordinator()
             self._beat_later()
             return
-        self.client.call(
-            self.coordinator, HEARTBEAT, self._heartbeat_request, lambda outcome: self._beaten(epoch, outcome)
-        )
+        generation, member_id = self.generation, self.member_id  # as in `_sync`
 
-    def _heartbeat_request(self, version: int) -> Message:
-        instance = self.joined_as if version >= 3 else None
-        return HeartbeatRequest(self.group_id, self.generation, self.member_id, instance)
+        def request(version: int) -> Message:
+            return HeartbeatRequest(self.group_id, generation, member_id, self.joined_as if version >= 3 else None)
+
+        self.client.call(self.coordinator, HEARTBEAT, request, lambda outcome: self._beaten(epoch, outcome))
 
     def _beaten(self, epoch: int, outcome: Outcome) -> None:
         if epoch != self._epoch or self.phase is not Phase.STABLE:

@@ -41,7 +41,7 @@ class StreamsMembership(ConsumerMembership):
     def _heartbeat(self, member_id: str, epoch: int) -> Any:
         return StreamsGroupHeartbeatRequest(self.group_id, member_id, epoch, instance_id=self.instance_id)
 
-    def _request(self, version: int) -> Message:  # noqa: ARG002  # the versions have the same fields
+    def _request(self) -> Message:
         request: StreamsGroupHeartbeatRequest = self._heartbeat(self.member_id, self.generation)
         request.active_tasks, request.standby_tasks, request.warmup_tasks = _ids(self._owned), _ids(self._standby), []
         if self.generation == 0:
