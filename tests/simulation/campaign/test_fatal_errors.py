@@ -57,3 +57,11 @@ def test_producer_that_was_replaced_or_too_slow_may_get_a_fatal_error(monkeypatc
 )
 def test_what_is_fatal_depends_on_the_api_and_its_version(key, version, error, fatal):
     assert is_fatal(key, version, error) is fatal
+
+
+def test_only_a_confirmed_batch_postpones_the_expiry_of_its_producer_on_each_leader():
+    numbers = fatal_errors._Numbers(confirmed_below=1, appended={0: 800, 1: 1700})
+    assert not numbers.may_not_fit(1, 799)
+    assert numbers.may_not_fit(1, 1000)
+    numbers.confirmed_below = 2
+    assert not numbers.may_not_fit(2, 1000)

@@ -64,17 +64,18 @@ class _Numbers:
 
     confirmed_below: int = 0
     """The client knows that the lower ones are written."""
-    appended: set[int] = attrs.field(factory=set)
-    """The first one of each batch that a leader has appended."""
+    appended: dict[int, int] = attrs.field(factory=dict)
+    """The first one of each batch that a leader has appended, and the time of day at which a partition without a later batch may forget the
+    producer. A later marker or a remembered refusal then hides this."""
     forgotten: bool = False
     """Whether a leader has taken a batch out of order, because it did not know the producer."""
-    expires_ms: int | None = None
-    """The time of day at which a partition may forget the producer. A later marker or a remembered refusal then hides this."""
 
     def may_not_fit(self, sequence: int, wall_ms: int) -> bool:
         """Whether a leader may refuse a batch that begins here."""
         too_old = sum(other > sequence for other in self.appended) >= _REMEMBERED_BATCHES
-        expired = self.expires_ms is not None and self.expires_ms <= wall_ms
+        # A new leader may lack the batches that are not confirmed, so each since the last confirmed one may be its latest.
+        kept = max((first for first in self.appended if first < self.confirmed_below), default=0)
+        expired = any(first >= kept and expires_ms <= wall_ms for first, expires_ms in self.appended.items())
         return sequence > self.confirmed_below or self.forgotten or too_old or expired
 
 
@@ -124,8 +125,8 @@ class FatalErrors(Rule):
         earlier = (one.batch for one in reversed(replica.entries) if not one.batch.is_control)
         last = next((one for one in earlier if (one.producer_id, one.producer_epoch) == who), None)
         numbers = self._numbers[*who, replica.committed.topic, replica.committed.partition]
-        numbers.appended.add(batch.base_sequence)
-        numbers.expires_ms = batch.max_timestamp + replica.node.broker.config.get_int("producer.id.expiration.ms")
+        expiration_ms = replica.node.broker.config.get_int("producer.id.expiration.ms")
+        numbers.appended[batch.base_sequence] = batch.max_timestamp + expiration_ms
         numbers.forgotten |= batch.base_sequence != (last.base_sequence + last.last_offset_delta + 1 if last else 0)
 
     def _changed(self, node: Node, record: Record) -> None:
