@@ -245,9 +245,12 @@ class Progress(Rule):
             for index, state in enumerate(topic.partitions):
                 if state.leader < 0 and (live := [one for one in active if one in (*state.isr, *state.elr)]):
                     # A report may have to be sent again, and then the election waits for the replicas that are away.
-                    by_logs = not state.isr and needs_reports(node, state)
+                    # An in-sync replica whose broker stops is one of those.
+                    by_logs = set(live).isdisjoint(state.isr) and needs_reports(node, state)
                     limit_ms = TRY_MS + config("broker.session.timeout.ms") + LOOK_MS if by_logs else 0
                     epochs = f"epoch {state.leader_epoch}, with the broker epochs {[image.brokers[one].epoch for one in live]}"
+                    if by_logs:  # a controller that is elected again has forgotten the reports
+                        epochs += f" and the quorum epoch {quorum.epoch}"
                     yield f"{topic.name}-{index} has an eligible replica and no leader in {epochs}", limit_ms
 
     def _balance(self, node: Node, balance: Callable[[], None]) -> None:

@@ -310,7 +310,8 @@ def _trusted(partition: PartitionImage) -> list[int]:
 
 
 def _once_complete(partition: PartitionImage) -> list[int]:
-    return [*partition.elr, *partition.doubts.crashed, *partition.last_known_elr]
+    """A partition without a leader can have in-sync replicas: their brokers stop, and are not fenced yet."""
+    return [*partition.isr, *partition.elr, *partition.doubts.crashed, *partition.last_known_elr]
 
 
 def _has_lost_only_replica(partition: PartitionImage) -> bool:

@@ -65,10 +65,13 @@ def elect(
     targets = list(partition.replicas if replicas is None else replicas)
     # Even the last member leaves the ISR. Otherwise it would lead again after a crash, with whatever its disk has kept.
     members = [node for node in (partition.isr if isr is None else isr) if node in targets]
+    stays_in_sync = partition.leader in members
     if not members and Protection.KIP_966_LAST_REPLICA_STANDING in rules.without:
         members = partition.isr[:1]
     elr = _eligible(partition, members, targets, rules, lost)
     leader = _from(members, partition, targets, rules)
+    if leader == NO_LEADER and stays_in_sync:  # its broker stops, but the others can still catch up with it
+        leader = partition.leader
     if leader != NO_LEADER:
         return Outcome(leader, members, elr, partition.recovering)
     if needs_logs(partition, rules, targets):

@@ -328,6 +328,8 @@ class Decisions(Rule):
         if old.recovering and not new.recovering and self._proposal is None:
             fail("the leader of an unclean election need not recover any more")
         if old.leader != NO_LEADER and new.leader == NO_LEADER:
+            if old.leader in new.isr and not image.brokers[old.leader].fenced:
+                fail("a leader that stays in sync is deposed without a successor", Guarantee.PROGRESS)
             if not new.isr and old.leader in new.replicas and new.last_known_elr != [old.leader] and not replaced:
                 fail("the last leader is forgotten")
             live = [one for one in new.replicas if one != self._lost and _is_active(image, one)]

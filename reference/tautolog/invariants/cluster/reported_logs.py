@@ -21,6 +21,10 @@ def needs_reports(node: Node, state: PartitionImage) -> bool:
     return possible and ((compares and len(state.replicas) > 1) or bool(state.doubts.lost))
 
 
+def _once_complete(state: PartitionImage) -> set[int]:
+    return {*state.isr, *state.elr, *state.doubts.crashed, *state.last_known_elr}
+
+
 class ReportedLogs:
     """The last report of each replica to each controller, and when the first one of that leader epoch has come."""
 
@@ -57,7 +61,7 @@ class ReportedLogs:
         }
         if state.leader != NO_LEADER or not usable:
             return False
-        old = {*state.replicas}.difference(state.adding).union(state.elr, state.doubts.crashed, state.last_known_elr)
+        old = {*state.replicas}.difference(state.adding).union(_once_complete(state))
         if len(old) == 1 and state.doubts.has_lost(min(old)) and not (unclean and usable.keys() - old):
             return False  # an only replica has lost its log, and a move does not end that wait
         if not state.doubts.disputed and any(log.was_in_sync and one in state.elr for one, log in usable.items()):
@@ -85,7 +89,7 @@ class ReportedLogs:
         waited_ms = node.now_ms - self._first_ms[epoch, topic.topic_id, index, old.leader_epoch]
         if waited_ms < min(config.get_int(TIMEOUT), config.get_int("broker.session.timeout.ms")):
             return "the election does not wait for the replicas that are away"
-        trusted = {one for one in (*old.elr, *old.doubts.crashed, *old.last_known_elr) if not old.doubts.has_lost(one)}
+        trusted = {one for one in _once_complete(old) if not old.doubts.has_lost(one)}
         if trusted - set(logs) and not set(old.elr) & set(logs):
             early = waited_ms < config.get_int(TIMEOUT) or not trusted & set(logs)
             return "the election does not wait for a replica that should be complete" if early else None

@@ -14,6 +14,7 @@ from tautolog.core.metadata.doubts import NO_DOUBTS
 from tautolog.core.partition.commit_notes import FILE, PAUSE_MS
 from tautolog.core.runtime.protections import Protection
 from tautolog.protocol.errors import ErrorCode
+from tautolog.protocol.messages.broker_heartbeat import BrokerHeartbeatRequest
 from tautolog.protocol.messages.elect_leaders import ElectLeadersRequest
 from tautolog.protocol.messages.unregister_broker import UnregisterBrokerRequest
 from tautolog.protocol.records.record import records
@@ -752,3 +753,39 @@ def test_tail_of_a_follower_may_be_acknowledged_in_an_epoch_without_records():
     world.restart(2, 3)
     world.in_sync(2, 3)
     assert (world.values(2), world.set_aside(2), world.problems(2)) == ([1, 2, 99], [(2, 3)], ["records-set-aside"])
+
+
+def ask_to_stop(world, node_id):
+    """The broker goes on with its heartbeats, like one that still waits for the hand-over of another partition."""
+    epoch = world.processes[node_id].broker.lifecycle.epoch
+    body = BrokerHeartbeatRequest(node_id, epoch, epoch, want_shut_down=True)
+    world.act(OTHER, lambda broker: broker.brokers.heartbeat(body, None))
+    world.run(100)
+
+
+def test_last_in_sync_replica_that_stops_leads_until_an_eligible_one_has_caught_up():
+    world = World()
+    world.write(2)
+    world.stop(3, 2)
+    ask_to_stop(world, 1)
+    world.restart(2)
+    assert world.run(1000, lambda: world.state.leader == 2), world.state
+
+
+def test_election_waits_for_an_in_sync_replica_that_stops():
+    world = World(min_insync_replicas=1)
+    world.write(2)
+    world.stop(3, 2)
+    world.write(3)
+    ask_to_stop(world, 1)
+    world.restart(2)
+    assert world.run(1000, lambda: world.state.leader == 2)
+    world.kill(2)
+    assert (world.state.leader, world.state.isr) == (-1, [1])
+    world.restart(3)
+    world.run(SESSION_MS + 1000)
+    assert world.state.leader == -1, f"the leader has only {world.values(3)}"
+    world.stop(1)
+    world.restart(1, 2)
+    world.in_sync(1, 2, 3)
+    assert world.values(3) == numbers(5)
