@@ -12,13 +12,14 @@ import trustme
 import uvloop
 
 from support.small_server import API_VERSIONS, ENVELOPE, FETCH, HEARTBEAT, KNOWN, SmallServer, until
+from tautolog.core.quorum.discovery import OFFERED
 from tautolog.core.runtime.node import CONTROLLERS, ITSELF, Answer, Call, FailureKind, Peer
 from tautolog.net.run import listen
 from tautolog.net.server.calls import Calls, Secured
 from tautolog.net.server.listener import Limits
 from tautolog.protocol.codec import encode_response
 from tautolog.protocol.errors import ErrorCode
-from tautolog.protocol.messages.api_versions import ApiVersionsResponse
+from tautolog.protocol.messages.api_versions import ApiVersion, ApiVersionsResponse
 from tautolog.protocol.messages.envelope import EnvelopeRequest
 from tautolog.protocol.messages.fetch import FetchableTopicResponse, FetchRequest, FetchResponse, PartitionData
 from tautolog.protocol.messages.heartbeat import HeartbeatRequest, HeartbeatResponse
@@ -110,6 +111,19 @@ def test_highest_common_version_is_used(run, spoken, agreed):
                 assert "API key 12 in versions 5-6" in outcome.text
             else:
                 assert outcome.version == again.version == agreed
+            caller.calls.close()
+
+    run(scenario())
+
+
+def test_node_that_looks_for_its_cluster_is_not_taken_for_an_old_release(run, monkeypatch):
+    offered = [ApiVersion(key, *versions) for key, versions in OFFERED.items()]
+    monkeypatch.setattr("support.small_server.KNOWN", offered)
+
+    async def scenario():
+        async with SmallServer() as server:
+            caller = Caller(server.addresses["PLAINTEXT"])
+            assert (await caller.outcome(caller.heartbeat(1))).kind is FailureKind.UNREACHABLE
             caller.calls.close()
 
     run(scenario())

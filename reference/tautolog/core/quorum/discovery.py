@@ -48,6 +48,8 @@ WARN_MS: Final = 5000
 WARN_AGAIN_MS: Final = 30_000
 
 _DESCRIBE: Final = api_keys.DESCRIBE_CLUSTER, (1, 2)
+OFFERED: Final = {api_keys.API_VERSIONS: (0, 0), _DESCRIBE[0]: _DESCRIBE[1]}
+"""The APIs of a node that still looks for its cluster, with their versions."""
 _FETCH: Final = api_keys.FETCH, (17, 18)
 _WAITING: Final = ErrorCode.LEADER_NOT_AVAILABLE
 """With this error, `controller_id` is the id of the node that answers, and `brokers` are its bootstrap servers."""
@@ -119,7 +121,7 @@ class Discovery(Runtime):
         """Tell another node that this one has no cluster yet. It gets no votes and no fetches, because it does not offer them."""
         self.now = now
         if message.key == api_keys.API_VERSIONS:
-            keys = [ApiVersion(api_keys.API_VERSIONS, 0, 0), ApiVersion(_DESCRIBE[0], *_DESCRIBE[1])]
+            keys = [ApiVersion(key, *versions) for key, versions in OFFERED.items()]
             self.reply(message.token, ApiVersionsResponse(ErrorCode.NONE, keys), Durable.NOTHING)
         elif message.key == api_keys.DESCRIBE_CLUSTER and self._controller:
             servers = [DescribeClusterBroker(-1, *address) for address in self._servers]

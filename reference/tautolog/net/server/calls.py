@@ -20,6 +20,7 @@ from collections.abc import Callable
 from functools import partial
 from typing import Any, Final, NamedTuple, cast
 
+from tautolog.core.quorum import discovery
 from tautolog.core.runtime.node import Address, Answer, Call, Failure, FailureKind, Outcome
 from tautolog.core.runtime.queues import LINK_BYTES
 from tautolog.net.security.client import ClientSecurity
@@ -268,7 +269,11 @@ class _Channel(asyncio.BufferedProtocol):
         """Send a request in the highest version that both sides support."""
         call = pending.call
         version = _common(call.versions, known.get(call.key))
-        if version is None:
+        if version is None and known.keys() == discovery.OFFERED.keys():
+            # It may be the last controller with a new disk. UNSUPPORTED would keep the caller from trying the next one.
+            text = f"{call.to[0]}:{call.to[1]} has not found its cluster yet"
+            self._calls.loop.call_soon(pending.end, Failure(FailureKind.UNREACHABLE, text))
+        elif version is None:
             text = f"{call.to[0]}:{call.to[1]} does not know API key {call.key} in versions {call.versions[0]}-{call.versions[1]}"
             self._calls.loop.call_soon(pending.end, Failure(FailureKind.UNSUPPORTED, text))
         elif self._sent and self._written - self._taken() > LINK_BYTES:
