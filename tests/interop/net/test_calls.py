@@ -129,6 +129,25 @@ def test_node_that_looks_for_its_cluster_is_not_taken_for_an_old_release(run, mo
     run(scenario())
 
 
+def test_old_connection_that_only_refuses_calls_is_replaced(run, monkeypatch):
+    """It sends nothing, so it would never notice that the other side has lost its power, and now offers more."""
+    monkeypatch.setattr("tautolog.net.server.calls.VERSIONS_S", -1)
+
+    async def scenario():
+        async with SmallServer() as server:
+            caller = Caller(server.addresses["PLAINTEXT"])
+            await caller.outcome(caller.heartbeat(1))
+            under_way = caller.heartbeat(2)
+            caller.heartbeat(3, versions=(5, 6))
+            assert isinstance(await caller.outcome(under_way), Answer)
+            assert (await caller.outcome(caller.heartbeat(4, versions=(5, 6)))).kind is FailureKind.UNSUPPORTED
+            await until(lambda: server.node.gone)
+            assert isinstance(await caller.outcome(caller.heartbeat(5)), Answer)
+            caller.calls.close()
+
+    run(scenario())
+
+
 def test_unknown_api_key_is_unsupported(run):
     async def scenario():
         async with SmallServer() as server:

@@ -50,6 +50,11 @@ MOST_REFUSALS: Final = 10
 """So many connections to an address may end without an answered call. A crash ends a few, and the next call must notice it at once."""
 REFUSED_PAUSE_S: Final = 1.0
 """After each further refusal, calls fail for this time without a new connection. Handshakes and logins cost much CPU time."""
+VERSIONS_S: Final = 1.0
+"""After this time without a byte from the other side, a call that it does not support ends an idle connection.
+
+Such a call sends nothing. So nothing else would show that the other side has lost its power, and has returned with more APIs.
+"""
 
 Versions = tuple[int, int]
 Destination = tuple[str, int, str]
@@ -141,7 +146,7 @@ class _Channel(asyncio.BufferedProtocol):
         self._unsent: list[_Pending] = []
         self._sent: deque[_Pending] = deque()
         self._requests = self._written = 0
-        self._received_s = self._told_s = 0.0
+        self._known_s = self._received_s = self._told_s = 0.0
         self._closed = self._accepted = False
         self._security = None if calls.secured is None else calls.secured.client()
         self._connecting = calls.loop.create_task(self._connect())
@@ -154,6 +159,10 @@ class _Channel(asyncio.BufferedProtocol):
         else:
             self._request(pending, self._known)
         self._expect(pending, call.timeout_ms / 1000)
+        if self._known is not None and not self._sent:  # the call was refused here, and no other one is under way
+            silent_s = self._calls.loop.time() - max(self._known_s, self._received_s)
+            if silent_s > VERSIONS_S and _common(call.versions, self._known.get(call.key)) is None:
+                self._close()
 
     def end(self, failure: Failure) -> None:
         """Close the connection. All calls on it fail."""
@@ -333,6 +342,7 @@ class _Channel(asyncio.BufferedProtocol):
             yield from self._security.login()
         self._calls.problems.pop(self._destination[:2], None)
         self._known = known = {api.api_key: (api.min_version, api.max_version) for api in versions.api_keys}
+        self._known_s = self._calls.loop.time()
         unsent, self._unsent = self._unsent, []
         for pending in unsent:
             self._request(pending, known)
