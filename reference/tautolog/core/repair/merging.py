@@ -4,7 +4,8 @@ Its batches cannot simply take the place of the damaged ones:
 
 * It may have removed a tombstone or a marker in the range, while this log still has the older records. A deleted key would return. So
   this log first drops all earlier records that the other replica has dropped, segment by segment from the start, as the cleaner does.
-* It may still have a record in the range whose tombstone or marker this log has removed. Such a record is left out.
+* It may still have a record in the range whose tombstone or marker this log has removed. Such a record is left out. If it is a
+  committed tombstone, the older values of its key are left out, too.
 
 Each segment is replaced in the cleaner's way, so each state in between is a valid compaction, also after a crash.
 """
@@ -144,6 +145,12 @@ class Merge:
                 keys.update(key for _, key, _ in _keys(copy.data, batch))
                 yield batch.record_count * SPAN
         deleted, unmarked = yield from self._removed_ends(wanted, keys)
+        for batch, data, aborted in wanted:
+            if batch.base_offset in unmarked and not aborted:  # it is left out, but its tombstones were committed
+                for offset, key, is_tombstone in _keys(data, batch):
+                    if is_tombstone:
+                        deleted[key] = max(offset, deleted.get(key, -1))
+                yield batch.record_count * SPAN
         kept: dict[int, memoryview] = {}
         for batch, data, _ in wanted:
             if batch.base_offset not in unmarked:
@@ -186,7 +193,8 @@ class Merge:
         if any(damage.start.offset <= offset < damage.end.offset for damage in self._log.integrity.damages):
             return False
         batch = self._log.batch_at(offset)
-        return batch is None or batch.base_offset != offset
+        # An earlier repair may have left an empty batch in its place.
+        return batch is None or batch.base_offset != offset or not batch.is_control
 
     def _has(self, offset: int) -> bool:
         """Whether this log has an intact record at an offset."""

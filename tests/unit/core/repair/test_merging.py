@@ -6,6 +6,7 @@ import pytest
 
 from support.damaged_cluster import DamagedCluster
 from support.sizes import seeds
+from tautolog.core.repair.repairs import Repairs
 from tautolog.protocol.records.control import ControlType, EndMarker
 from tautolog.protocol.records.record import batch_records
 
@@ -250,3 +251,39 @@ def test_second_damage_before_the_empty_batch_of_an_earlier_repair():
         assert repaired(world, world.first), world.problems(world.first)
         assert world.log(world.first).batch_at(2).base_offset == 3
     assert table(world, world.first) == {b"a": b"stays"}
+
+
+def test_tombstone_counts_although_its_transaction_is_left_out():
+    world = DamagedCluster(**COMPACTED)
+
+    def append(broker):
+        partition = broker.replicas.get("t", 0)
+        partition.append_internal([(b"a", b"old")], broker.now)
+        partition.append_internal([(b"a", None)], broker.now, (1, 0))
+        for key in (b"b", b"c"):  # the second one separates the marker from the damage
+            partition.append_internal([(key, b"stays")], broker.now)
+
+    world.act(world.leader("t", 0), append)
+    for _ in range(6):
+        transaction(world, 1, [(b"d", b"3")], ControlType.COMMIT)
+        clean(world, world.first)
+    assert world.log(world.first).batch_at(4).base_offset > 5
+    destroy(world, world.first, 2)
+    assert repaired(world, world.first)
+    assert table(world, world.first) == {b"b": b"stays", b"c": b"stays", b"d": b"3"}
+
+
+def test_empty_batch_of_an_earlier_repair_is_not_a_marker(monkeypatch):
+    world = DamagedCluster(**COMPACTED | {"brokers": 3})
+    own, cleaned, whole = world.processes
+    world.write((b"a", b"stays"))
+    transaction(world, 1, [(b"b", b"old")], ControlType.COMMIT)  # its marker has offset 2
+    world.roll(own)
+    for _ in range(6):
+        transaction(world, 1, [(b"b", b"new")], ControlType.COMMIT)
+        clean(world, cleaned)
+    for offset, source in ((2, cleaned), (0, whole)):
+        monkeypatch.setattr(Repairs, "_others", lambda *_, source=source: [source])
+        destroy(world, own, offset)
+        assert repaired(world, own)
+        assert [record.offset for record in world.log(own).records(0)][:2] == [0, 3], offset
