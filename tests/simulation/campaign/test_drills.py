@@ -83,6 +83,7 @@ def test_plan_repeats_the_drill_of_a_feature_that_has_failed(monkeypatch):
 
 
 RARE_DRAWS = {
+    "a power cut takes back the empty batch of a repair": ("repair", 6203006),
     "a follower deletes records after the request has timed out": ("reads", 6202868),
     "a new replica lacks the deleted begin of an aborted transaction": ("reads", 6200252),
 }

@@ -342,6 +342,8 @@ class Recovery(Rule):
         super().__init__(observer)
         self._last: dict[tuple[SimDisk, int, str], Replica] = {}
         """The last copy of each folder on each disk."""
+        self._merged: dict[Replica, tuple[Segment, int, list[Entry]]] = {}
+        """The last segment that a repair has written for a log, its end offset, and the batches of the log before that."""
 
     def watch(self, node: Node) -> None:
         """A replica can move away before this process has opened it. If it returns, it begins with an empty log."""
@@ -367,15 +369,29 @@ class Recovery(Rule):
         """The log has all durable batches of the last process."""
         key = replica.disk, replica.node.disk_number, replica.log.folder
         last, self._last[key] = self._last.get(key), replica
+        probes.LOG_REPLACE.before(replica.log, partial(self._replacing, replica))
         if last is None or last.closed or replica.disk.lost_records:
             return
-        for entry in last.between(last.start, last.durable_end):
+        for entry in self._durable(last, replica):
             own = replica.at(entry.end - 1)
             # A power cut can undo a round of the cleaner, so the batch may have more records again.
             same = own is not None and (own.data == entry.data or (replica.committed.compacted and replica.has(entry)))
             if not same or replica.start > max(entry.base, last.start):
                 text = f"the batch at offset {entry.base} was durable, but the recovered log has the offsets"
                 replica.fail(f"{text} {replica.start} to {replica.end} without it", Guarantee.DURABLE)
+
+    def _replacing(self, replica: Replica, _old: list[Segment], new: Segment) -> None:
+        if replica.log.repairing:
+            self._merged[replica] = new, replica.log.integrity.end_of(new), replica.entries.copy()
+
+    def _durable(self, last: Replica, recovered: Replica) -> list[Entry]:
+        """A repair also adds batches: copies, and an empty last one. If a power cut has undone its swap, the old batches count instead."""
+        entries = last.between(last.start, last.durable_end)
+        new, end, before = self._merged.pop(last, (None, 0, []))
+        if new is None or not new.log_path.endswith(compaction.SWAP) or all(map(recovered.has, entries)):
+            return entries
+        old = [one for one in before if max(new.base_offset, last.start) < one.end <= min(end, last.durable_end)]
+        return old + [one for one in entries if not new.base_offset < one.end <= end]
 
 
 def _newest_remote_start(replica: Replica) -> int:
