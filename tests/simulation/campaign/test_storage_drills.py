@@ -30,3 +30,22 @@ def test_failure_of_a_drill_fails_its_seed(monkeypatch):
     mix = draw_mix(Seeded(0), features=[], brokers=1, seconds=1)
     verdict = Run(Seeded(0), PROFILES["swarm"], None, mix=mix).execute().verdict
     assert re.search(r"in a drill of the storage: ZeroDivisionError.*\(after ", verdict.reason)
+
+
+class GoingBack(LogDrill):
+    """A log deletes all its records, begins again at a drawn offset, and loses its power."""
+
+    def begin(self):
+        weights = super().begin()
+        self.do(self._append)
+        self.do(self._catch_up)
+        self._log.delete_before(self._history.end)
+        self._history.start = self._losses.committed = self._history.end
+        for action in (self._restart_at, self._append, self._power_cut):
+            self.do(action)
+        return weights
+
+
+@pytest.mark.parametrize("seed", [11, 36])
+def test_power_cut_may_undo_a_restart_at_a_lower_offset(seed):
+    GoingBack(Seeded(seed).stream("d")).run(0)

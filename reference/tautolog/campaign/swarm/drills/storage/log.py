@@ -76,7 +76,7 @@ class LogDrill(StorageDrill):
         self._shape: object = None
         self._loaded_to = self._cut_to = 0
         self._truncating_from = 0
-        """The committed offset before a truncation. A crash may bring it back, until the next append."""
+        """The committed offset before a truncation or a `restart_at`. A crash may bring it back, until the next append."""
         self._damaged = self._forgetful = self._cutting = self._changed = False
         self._half_appended = False
         self._emptied = False
@@ -322,14 +322,14 @@ class LogDrill(StorageDrill):
         with self.attempt("replace"), suppress(StillThere):
             log.restart_at(offset, partial(self._truncated, self._log, offset, self.refusals) if waits else None)
             self._cutting = waits
-            self._restarted(offset)
+            self._histories.append(History(offset, offset))
+            self._truncating_from = max(self._truncating_from, self._losses.committed)
+            self._losses.committed = self._loaded_to = offset
             return
-        if had_files and not log.segments:  # it has given them up, to go back later
-            self._restarted(log.end_offset)
-
-    def _restarted(self, offset: int) -> None:
-        self._histories.append(History(offset, offset))
-        self._losses.committed = self._loaded_to = offset
+        if had_files and not log.segments:
+            # It has given up deleted records and their producers, to go back later. Its offsets stay, so its history continues:
+            # as after any deletion, a power cut can bring these records back, and keep the next ones.
+            self._history.known_from = self._loaded_to = log.end_offset
 
     # deletions and the cleaner
 
