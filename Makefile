@@ -25,7 +25,7 @@ PARALLEL := -n4 --dist=worksteal
 
 # These tests hardly wait, and each process needs many seconds to collect them. So there is only one for each core.
 test: $(READY)
-	@$(PYTEST) -n logical --maxprocesses=4 --dist=worksteal -m "not slow and not apache_kafka"
+	@$(PYTEST) -nlogical --maxprocesses=4 --dist=worksteal -m "not slow and not apache_kafka"
 
 test-slow: $(SLOW_READY)
 	@$(PYTEST) $(PARALLEL) -m "slow and not apache_kafka"

@@ -26,7 +26,8 @@ def selection(target):
     (line,) = (line for line in make(target).splitlines() if "-m pytest" in line)
     *options, flag, expression = shlex.split(line.partition("-m pytest")[2])
     assert flag == "-m"
-    assert [one for one in options if not re.match(r"-n\w+|-r\w+|--(dist|durations|timeout|failures|rerun)", one)] == []
+    harmless = r"-n\w+|-r\w+|--(maxprocesses|dist|durations|timeout|failures|rerun)"
+    assert [one for one in options if not re.match(harmless, one)] == []
     return expression
 
 

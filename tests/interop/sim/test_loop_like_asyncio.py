@@ -94,12 +94,14 @@ def a_moment():
 @program
 async def callbacks_run_in_the_order_in_which_they_are_ready(send):
     loop, seen = asyncio.get_running_loop(), []
-    loop.call_later(0.004, seen.append, "later")
-    loop.call_later(0.002, seen.append, "sooner")
     for number in range(3):
         loop.call_soon(seen.append, number)
     loop.call_soon(lambda: loop.call_soon(seen.append, "next turn"))
     loop.call_soon(seen.append, "cancelled").cancel()
+    await asyncio.sleep(0)  # or on a busy machine, the timers are due before the next turn
+    now = loop.time()
+    loop.call_at(now + 0.004, seen.append, "later")
+    loop.call_at(now + 0.002, seen.append, "sooner")
     loop.call_later(0.001, seen.append, "cancelled").cancel()
     await a_moment()
     return seen
