@@ -83,6 +83,7 @@ def test_plan_repeats_the_drill_of_a_feature_that_has_failed(monkeypatch):
 
 
 RARE_DRAWS = {
+    "a repeated batch waits for an earlier sync than the batch before it": ("acknowledgements", 6203919),
     "a power cut takes back the empty batch of a repair": ("repair", 6203006),
     "a follower deletes records after the request has timed out": ("reads", 6202868),
     "a new replica lacks the deleted begin of an aborted transaction": ("reads", 6200252),
@@ -90,6 +91,6 @@ RARE_DRAWS = {
 
 
 @pytest.mark.parametrize(("name", "seed"), RARE_DRAWS.values(), ids=RARE_DRAWS)
-def test_rare_draw_raises_no_false_alarm(name, seed):
+def test_rare_draw_holds(name, seed):
     """The drill raises `CheckFailed` otherwise."""
     choice.run_feature_drill(name, Seeded(seed), seed)

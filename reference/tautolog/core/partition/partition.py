@@ -394,8 +394,8 @@ class Partition:
         """Call `then` when no record below `end_offset` waits for a sync, or with an error if the leader changes first."""
         if end_offset <= self.flushed_offset:
             then(ErrorCode.NONE)
-        else:
-            self._flushed.append((end_offset, then))
+        else:  # a repeated batch waits only for the sync of its first copy
+            insort(self._flushed, (end_offset, then), key=lambda waiting: waiting[0])
 
     def flushed(self) -> None:
         """A sync has ended: answer those who waited for it."""
