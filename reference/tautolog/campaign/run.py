@@ -34,6 +34,7 @@ from tautolog.campaign.swarm.drills.turns import FEATURE_DRILLS
 from tautolog.campaign.swarm.ending import SwarmEnding
 from tautolog.campaign.swarm.faults import prepare_world
 from tautolog.campaign.swarm.features import Focus, Mix, draw_mix
+from tautolog.campaign.swarm.operators.topics import NO_BROKERS
 from tautolog.campaign.swarm.pairs import planned_mix
 from tautolog.campaign.swarm.tolerance import Tolerance
 from tautolog.campaign.swarm.undecidable import Undecidable
@@ -42,6 +43,7 @@ from tautolog.core.broker import Broker
 from tautolog.core.configs.definitions import Resource
 from tautolog.core.runtime.limits import SHIPPED
 from tautolog.core.runtime.node import Request
+from tautolog.core.runtime.ports import Instant
 from tautolog.core.runtime.protections import Protection
 from tautolog.core.runtime.situations import Situation
 from tautolog.history.recorder import Recorder
@@ -323,8 +325,13 @@ class Run:
         process = self.world.add_client("setup", make)
         process.start()
         topics, groups = self.participants.topics(), self.participants.groups()
-        for topic, (partitions, configs) in topics.items():
-            process.act(process.node.create_topic, topic, partitions, configs)
+        asked: dict[int, str] = {}
+
+        def create(now: Instant, topic: str) -> None:
+            asked[process.node.create_topic(now, topic, *topics[topic])] = topic
+
+        for topic in topics:
+            process.act(create, topic)
         for group, configs in groups.items():
             process.act(process.node.alter_config, group, configs, Resource.GROUP)
         made: list[Any] = []
@@ -333,7 +340,15 @@ class Run:
             made.extend(process.node.take())
             return len(made) == len(topics) + len(groups)
 
-        if not self.world.run_for(60_000, ready) or any(result.error for result in made):
+        self.world.run_for(60_000, ready)
+        if early := [result for result in made if result.error in NO_BROKERS]:
+            # A broker can serve before the last one has registered. After that, a refusal is a failure.
+            self.world.run_for(60_000, lambda: all(broker.is_serving for broker in self.participants.brokers))
+            for result in early:
+                made.remove(result)
+                process.act(create, asked[result.ticket])
+            self.world.run_for(60_000, ready)
+        if not ready() or any(result.error for result in made):
             raise NodeFailed(self.brokers[0], RuntimeError(f"the workload's topics were not made: {made}"))
         process.kill()
 
