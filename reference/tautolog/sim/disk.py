@@ -35,6 +35,7 @@ from tautolog.net.disk.directory import OWN
 from tautolog.net.disk.reserve import ReservingStorage
 from tautolog.net.disk.unsynced import SYNC_THREADS
 from tautolog.protocol.messages._base import Buffer
+from tautolog.protocol.records.batch import batches
 from tautolog.sim.disk_faults import ROOT, DiskFault, DiskFaults, path_of
 from tautolog.sim.file_system import FileSystem, Fsync
 from tautolog.sim.inodes import SECTOR, File, Folder, RandomNumbers, bytes_of
@@ -125,6 +126,11 @@ class Spoiled(NamedTuple):
         part = slice(self.position, self.position + len(self.original))
         return self.file.folder is not None and not self.file.content[part] == self.file.durable[part] == self.original
 
+    def overlaps(self, file: File | None, position: int, length: int) -> bool:
+        """Whether one of its bytes is in this part of a file."""
+        end = min(self.position + len(self.original), position + length)
+        return file is self.file and max(self.position, position) < end
+
     def up_to(self, length: int) -> Spoiled:
         """The part that a truncation of the file leaves."""
         return self._replace(original=self.original[: max(length - self.position, 0)])
@@ -157,6 +163,7 @@ class SimDisk:
         """Whether `rot` has changed stored bytes, so that a start may cut off records that were durable."""
         self._damaged = False
         self._spoiled: list[Spoiled] = []
+        self._repairs: list[Spoiled] = []  # the batches that were written over spoiled bytes
         self.observers: list[Callable[[Event, str], None]] = []
         """They get each event with its path, in the middle of a step. So they may only schedule a fault, not inject it."""
         self._chance: RandomNumbers = _LoseEverything() if chance is None else chance
@@ -194,6 +201,7 @@ class SimDisk:
 
     def overwrite(self, path: str, position: int, data: Buffer) -> None:
         """Write over damaged bytes of an appended file, or add its lost end."""
+        self._repairs += self._repaired_by(path, position, bytes(data))
         (self.storage or self.open()).overwrite(path, position, data)
         if self.checks:
             self.checks.wrote(path)
@@ -237,6 +245,7 @@ class SimDisk:
                 self.checks.wrote(path)
             cut = self._find(path)
             self._spoiled = [one.up_to(length) if one.file is cut else one for one in self._spoiled]
+            self._repairs = [one.up_to(length) if one.file is cut else one for one in self._repairs]
             self.tell("truncate", path)
 
     def replace(self, path: str, data: Buffer) -> None:
@@ -367,7 +376,23 @@ class SimDisk:
         `chance`, or else the chance of the disk, decides which ones. Without both, all are lost.
         """
         self.close()
+        repairs = [one for one in self._repairs if self._checks_read(one.file, one.position, one.original)]
+        self._repairs.clear()
         self.system.power_cut(self._chance if chance is None else chance)
+        self._spoiled += [one for one in repairs if not self._checks_read(one.file, one.position, one.original)]
+
+    def _repaired_by(self, path: str, position: int, data: bytes) -> Iterator[Spoiled]:
+        """The batches of a write that puts spoiled bytes right. A power cut that tears it spoils their other bytes, too."""
+        file = self._find(path)
+        covers_damage = any(one.overlaps(file, position, len(data)) for one in self._spoiled)
+        if file is not None and covers_damage and self._checks_read(file, position, data):
+            for batch in batches(data):
+                original = data[batch.position : batch.position + batch.size]
+                yield Spoiled(file, position + batch.position, original, batch.base_offset)
+
+    def _checks_read(self, file: File, position: int, data: bytes) -> bool:
+        """Whether checks read these durable bytes there. They do not see the known damage."""
+        return self._intact(file, file.durable, position, len(data)) == data
 
     def fail(
         self, operation: Operation, pattern: str = "*", *, after: int = 0, times: int = 1, full: bool = False
@@ -382,7 +407,7 @@ class SimDisk:
 
     @property
     def unrepaired(self) -> Sequence[Spoiled]:
-        """The bytes that `spoil` has changed, and that are still wrong."""
+        """The bytes that `spoil` or a torn repair has changed, and that are still wrong."""
         return [one for one in self._spoiled if one.unrepaired]
 
     def spoil(self, path: str, position: int, data: bytes, offset: int) -> None:
@@ -438,6 +463,7 @@ class SimDisk:
         self.system.reserved = 0
         self._damaged = self.damaged_anywhere = self.lost_records = False
         self._spoiled.clear()
+        self._repairs.clear()
         self.system.mount(Folder())
 
     def directory(self, *, durable: bool = False) -> Directory:
@@ -455,6 +481,7 @@ class SimDisk:
         self.number = directory.number
         self.exchanged = self.lost_records = True
         self._spoiled.clear()
+        self._repairs.clear()
         self.system.mount(_with_root(directory.files.copy(durable=False)), boot=False)
 
     # for checks: they look at the files themselves, so they do not depend on the storage's memory, and do not change it

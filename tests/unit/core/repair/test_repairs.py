@@ -315,3 +315,31 @@ def test_repair_of_a_killed_process_becomes_durable():
     assert spoiled.unrepaired
     world.restart(world.second, cleanly=False)
     assert world.run(1000, lambda: not spoiled.unrepaired)
+
+
+class ZeroedSectors:
+    """A power cut that leaves zeros for each unsynced write."""
+
+    def below(self, bound):
+        return 3 if bound == 4 else 0
+
+
+@pytest.mark.parametrize("byte", [0, 100])  # the first byte was a zero, so the power cut makes it right
+def test_repair_that_a_power_cut_tears_is_known_as_damage_and_done_again(byte):
+    world, intact = filled(**SCRUB)
+    process = world.processes[world.second]
+    disk = process.disk
+    path, position, size = world.place(world.second, 2)
+    world.restart(world.second)  # for a checkpoint behind the damage
+    original = disk.durable_read(path, position, size)
+    disk.spoil(path, position + byte, b"?", 2)
+    disk.system.short_every = 2  # so a system call writes only a part of the batch
+    assert world.run(1000, lambda: world.log(world.second).overwritten)
+    process.kill()
+    disk.power_cut(ZeroedSectors())
+    assert disk.files()[path][position : position + size] == bytes(size)
+    assert disk.durable_read(path, position, size) == original
+    assert {one.offset for one in disk.unrepaired} == {2}
+    process.start()
+    assert world.run(9000, lambda: not disk.unrepaired)
+    assert world.stored(world.second) == intact
