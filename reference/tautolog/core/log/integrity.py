@@ -412,11 +412,23 @@ class Integrity:
             if error.place.offset >= offset:  # no other replica may have a copy of a diverging batch
                 return segment, error.place.position, offset
             found = next(segment.walk(offset), None)
-            if found is None or found[1].base_offset != offset or not check(found[2], found[1].position, found[1]):
+            if found is None or not self._begins_at(segment, found, offset):
                 raise
         if found is None:
             return segment, segment.size, offset
         return segment, found[0], max(min(found[1].base_offset, offset), self.log.start_offset)
+
+    def _begins_at(self, segment: Segment, found: Found, offset: int) -> bool:
+        """Whether a batch of an unchecked walk is intact and begins at `offset`.
+
+        Damage may have given this offset to an earlier batch, whose checksum is still right. A cut there would remove committed records.
+        """
+        _, batch, chunk = found
+        try:
+            self._check_offset(segment, found, offset, self.end_of(segment))
+        except RecordsError:
+            return False
+        return batch.base_offset == offset and check(chunk, batch.position, batch)
 
 
 def _may_fit(chunk: Buffer, position: int, room: int) -> bool:

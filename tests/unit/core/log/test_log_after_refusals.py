@@ -133,6 +133,18 @@ class TestWrongChecksum:
         tried.truncate(2)
         assert list(tried.log.producers.producers) == [7]
 
+    @pytest.mark.parametrize("policy", ["delete", "compact"])
+    def test_truncation_does_not_cut_at_an_earlier_batch_that_damage_has_given_its_offset(self, policy):
+        tried, batches = with_producer(7, cleanup_policy=(policy,))
+        size = batches[0].size
+        tried.disk.rot(tried.path(0), size + 7, 4)  # offset 1 becomes 5
+        with pytest.raises(StorageError, match=f"damaged at position {size}"):
+            tried.truncate(5)
+        assert tried.log.integrity.suspicions
+        tried.disk.rot(tried.path(0), size + 7, 4)  # the repair
+        tried.truncate(5)
+        assert [record.offset for record in tried.log.records(0)] == [0, 1, 2, 3, 4]
+
     def test_flipped_key_does_not_replace_another_one(self):
         tried = TryLog(cleanup_policy=("compact",), segment_bytes=100)
         for key in (b"key-a", b"key-c", b"last"):
