@@ -423,8 +423,11 @@ class Segment:
         """`walk` for work in slices."""
         return DiskIterator(self._storage, partial(self.walk, offset))
 
-    def walk(self, offset: int, after: Found | None = None) -> Iterator[Found]:
-        """Yield all batches from the one that contains `offset`, or the next one. `after` is where an earlier walk has ended."""
+    def walk(self, offset: int, after: Found | None = None, *, corrected: bool = False) -> Iterator[Found]:
+        """Yield all batches from the one that contains `offset`, or the next one. `after` is where an earlier walk has ended.
+
+        With `corrected`, the headers pass through `_with_true_offsets`.
+        """
         self.load()
         if after is None:
             start, upper, known = self.index.around(offset - self.base_offset)
@@ -434,12 +437,30 @@ class Segment:
             self.rebuild("damaged")
             start, upper, known = self.index.around(offset - self.base_offset)
         piece = max(upper - start, 0) + (1 << 16)
+        batches = scan(self._storage, self.log_path, start, self.size, verify=False, piece=piece)
         try:
-            for found in scan(self._storage, self.log_path, start, self.size, verify=False, piece=piece):
+            for found in self._with_true_offsets(batches) if corrected else batches:
                 if found[1].last_offset >= offset:
                     yield found
         except RecordsError as error:
             raise LostBoundary(f"{self.log_path} is damaged after position {start}: {error}") from None
+
+    def _with_true_offsets(self, batches: Iterator[Found]) -> Iterator[Found]:
+        """Correct a base offset that damage has raised, if the batch exactly fills the room between its neighbours.
+
+        No checksum covers this field. A replay would take such a batch for its end, and miss the later ones.
+        """
+        end = self.base_offset
+        for position, batch, chunk in batches:
+            if batch.base_offset > end and position + batch.size + HEADER_SIZE <= self.size:
+                at = batch.position + batch.size
+                following = chunk[at : at + 8]
+                if at + 8 > len(chunk):
+                    following = self._storage.read(self.log_path, position + batch.size, 8)
+                if int.from_bytes(following, "big") == end + batch.last_offset_delta + 1:
+                    batch.base_offset = end
+            end = batch.next_offset
+            yield position, batch, chunk
 
     def verified(self, offset: int, *, skip_damaged: bool) -> Iterator[tuple[Batch, Buffer]]:
         """`walk` for a caller that builds state from the batches, so their checksums must be right.
@@ -447,7 +468,7 @@ class Segment:
         A batch with a wrong one is read again. If the disk returns the same bytes, it is damaged for good, and may be skipped.
         Otherwise this raises `StorageError`.
         """
-        for position, batch, chunk in self.walk(offset):
+        for position, batch, chunk in self.walk(offset, corrected=True):
             if check(chunk, batch.position, batch):
                 yield batch, chunk
                 continue
@@ -475,10 +496,13 @@ class Segment:
         start, tip = self.index.position_before(position - 1, MAX_RELATIVE_OFFSET)
         timestamp, relative = self.times.last_up_to(tip)
         offset = self.base_offset + relative
-        for _, batch, chunk in scan(self._storage, self.log_path, start, position, verify=False):
-            mend(chunk, batch)
-            if batch.max_timestamp > timestamp:
-                timestamp, offset = batch.max_timestamp, batch.last_offset
+        try:
+            for _, batch, chunk in scan(self._storage, self.log_path, start, position, verify=False):
+                mend(chunk, batch)
+                if batch.max_timestamp > timestamp:
+                    timestamp, offset = batch.max_timestamp, batch.last_offset
+        except RecordsError as error:
+            raise LostBoundary(f"{self.log_path} is damaged after position {start}: {error}") from None
         return timestamp, offset
 
     def cut(self, position: int, offset: int, largest: tuple[int, int]) -> None:

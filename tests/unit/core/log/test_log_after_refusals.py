@@ -3,7 +3,9 @@
 import pytest
 
 from support.logs import FOLDER, TryLog, at
+from tautolog.common.steps import finish
 from tautolog.core.log.checkpoint import FILE
+from tautolog.core.log.survey import surveying
 from tautolog.core.runtime.ports import StorageError
 from tautolog.protocol.errors import ErrorCode
 from tautolog.protocol.records.batch import HEADER_SIZE
@@ -144,6 +146,21 @@ class TestWrongChecksum:
         tried.disk.rot(tried.path(0), size + 7, 4)  # the repair
         tried.truncate(5)
         assert [record.offset for record in tried.log.records(0)] == [0, 1, 2, 3, 4]
+
+    def test_truncation_keeps_the_sequence_numbers_behind_a_raised_offset(self):
+        tried, batches = with_producer(7, index_interval_bytes=1)
+        tried.disk.rot(tried.path(0), batches[0].size + 7, 8)  # offset 1 becomes 9
+        tried.truncate(5)
+        assert tried.log.producers.check(batches[5]) is ErrorCode.NONE
+        assert [tried.log.producers.check(batch).base_offset for batch in batches[:5]] == [0, 1, 2, 3, 4]
+
+    def test_truncation_behind_a_damaged_length_fails_as_an_error_of_the_disk(self):
+        tried, batches = with_producer(7)
+        tried.disk.rot(tried.path(0), batches[0].size + 11)
+        finish(surveying(tried.log.integrity, 0, 1 << 20))
+        with pytest.raises(StorageError, match="is damaged"):
+            tried.truncate(5)
+        assert tried.log.end_offset == 7
 
     def test_flipped_key_does_not_replace_another_one(self):
         tried = TryLog(cleanup_policy=("compact",), segment_bytes=100)
