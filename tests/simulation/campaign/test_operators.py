@@ -6,6 +6,7 @@ from tautolog.campaign.profiles import PROFILES
 from tautolog.campaign.run import Run
 from tautolog.campaign.swarm.features import Feature, draw_mix
 from tautolog.campaign.swarm.operators import choice
+from tautolog.campaign.swarm.operators.operator import Asker
 from tautolog.core.api import describe_client_quotas, describe_log_dirs, produce, update_features
 from tautolog.core.broker import Broker
 from tautolog.core.controller import config_changes, creation
@@ -21,7 +22,9 @@ from tautolog.core.quotas import Quotas
 from tautolog.invariants import loading, steps
 from tautolog.protocol import scram
 from tautolog.protocol.errors import ErrorCode
+from tautolog.protocol.messages.delete_topics import DeleteTopicsRequest
 from tautolog.sim.choices import Seeded
+from tautolog.sim.clients.link import Failure
 from tautolog.sim.guarantees import Guarantee
 
 KINDS = {kind.name: kind for kind, *_ in choice.KINDS}
@@ -40,6 +43,22 @@ def test_all_operators_accept_a_correct_broker_and_repeat_their_run(monkeypatch)
     assert not first.outcome, first.verdict.reason
     assert b"denied principal=User:guest" in first.history
     assert first.digest == second.digest
+
+
+@pytest.mark.parametrize("name", ["topics", "offsets"])
+def test_an_operator_knows_that_a_topic_stays_if_its_deletion_was_not_sent(monkeypatch, name):
+    ask, unsent = Asker.ask, []
+
+    def never_deletes_a_topic(operator, broker, body, *versions, **options):
+        if isinstance(body, DeleteTopicsRequest):
+            unsent.append(body)
+            return Failure("closed", sent=False)
+        return (yield from ask(operator, broker, body, *versions, **options))
+
+    monkeypatch.setattr(Asker, "ask", never_deletes_a_topic)
+    result = run(monkeypatch, [name])
+    assert unsent
+    assert not result.outcome, result.verdict.reason
 
 
 def writes_what_it_should_validate(original):
