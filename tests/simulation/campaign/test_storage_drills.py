@@ -11,6 +11,8 @@ from tautolog.campaign.swarm.drills.storage.files import FileDrill
 from tautolog.campaign.swarm.drills.storage.log import LogDrill
 from tautolog.campaign.swarm.features import draw_mix
 from tautolog.sim.choices import Seeded
+from tautolog.sim.disk import ROOT
+from tautolog.sim.guarantees import CheckFailed
 
 
 @pytest.mark.slow
@@ -49,3 +51,65 @@ class GoingBack(LogDrill):
 @pytest.mark.parametrize("seed", [11, 36])
 def test_power_cut_may_undo_a_restart_at_a_lower_offset(seed):
     GoingBack(Seeded(seed).stream("d")).run(0)
+
+
+class TornIndex(LogDrill):
+    """A log saves the index of its first segment again, and `steps` follow. `tear` cuts this file as a power cut may."""
+
+    INDEX = f"drill/{0:020d}.index"
+
+    def __init__(self, steps):
+        super().__init__(Seeded(0).stream("d"))
+        self._steps, self._faults_ppm, self.lines = steps, 0, []
+        self._config = self._config._replace(cleanup_policy=("delete",), segment_bytes=900, index_interval_bytes=0)
+
+    def begin(self):
+        self._open()
+        while len(self._log.segments) < 3:
+            self._append()
+        self._compare()
+        self._catch_up()
+        self.disk.remove(self.INDEX)
+        self._kill()
+        self._log.segments[0].load()
+        self._sync(whole=True)
+        self._sync(whole=True)
+        for step in self._steps.split():
+            getattr(self, f"_{step}")()
+        self._log.segments[0].load()
+        return {}
+
+    def _tear(self):
+        file = self.disk.system.find(f"{ROOT}/{self.INDEX}")
+        file.flush(self.disk.system.changes)
+        file.durable.pop()
+        file.folder.flush(self.disk.system.changes)
+        self.disk.power_cut()
+        self._open()
+
+    def _fsync(self):
+        self.disk.mark_dirty(self.INDEX)
+        self.disk.sync_all()
+
+    def _save_both(self):
+        segment = self._log.segments[0]
+        segment.rebuild("missing")
+        segment.save()
+        self.disk.system.find(f"{ROOT}/{segment.path('.timeindex')}").flush(self.disk.system.changes)
+
+    def _report(self, level, text):
+        self.lines.append(text)
+        super()._report(level, text)
+
+
+@pytest.mark.parametrize("steps", ["tear", "kill tear", "tear fsync"])
+def test_power_cut_may_tear_an_index_that_was_built_again(steps):
+    drill = TornIndex(steps)
+    drill.run(0)
+    assert drill.lines[-1].endswith("index damaged, built again")
+
+
+@pytest.mark.parametrize("steps", ["fsync tear", "save_both tear"])
+def test_index_that_was_synced_or_saved_too_early_must_not_be_torn(steps):
+    with pytest.raises(CheckFailed, match="index damaged, built again"):
+        TornIndex(steps).run(0)

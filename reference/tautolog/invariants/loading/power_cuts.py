@@ -8,17 +8,16 @@ as a recovery from the batches that it has found.
 from __future__ import annotations
 
 from functools import partial
-from itertools import pairwise
 from typing import Final
 from zlib import crc32
 
 from tautolog.core.broker import Broker
 from tautolog.core.log.log import Log
 from tautolog.core.log.scan import scan
-from tautolog.core.log.segment import INDEX, LOG, TIMEINDEX
 from tautolog.core.partition.partition import Partition
 from tautolog.core.runtime.node import METADATA_FOLDER
 from tautolog.invariants import Check, Running
+from tautolog.invariants.loading.rebuilt_indexes import RebuiltIndexes
 from tautolog.invariants.loading.recoveries import (
     Recoveries,
     cost_of,
@@ -51,8 +50,7 @@ class PowerCutsAreSurvived(Check):
         self._changed: dict[int, dict[str, int]] = {}
         """For each node, the folders with events since the last sync, each with its lowest reserve."""
         self._brokers: dict[SimDisk, Broker] = {}
-        self._rebuilt: dict[tuple[int, str], str] = {}
-        """The unsynced index files of segments that were complete and synced before, each with the path of its segment."""
+        self._rebuilt: dict[SimDisk, RebuiltIndexes] = {}
         self._broken: CheckFailed | None = None
 
     def below(self, bound: int) -> int:
@@ -63,6 +61,7 @@ class PowerCutsAreSurvived(Check):
     def watch(self, broker: Broker, disk: SimDisk) -> None:
         """See `Check.watch`."""
         if disk not in self._brokers:
+            self._rebuilt[disk] = RebuiltIndexes(disk, partial(self._logs, disk))
             disk.observers.append(partial(self._observe, disk))
         self._brokers[disk], self._changed[broker.node_id] = broker, {}
 
@@ -74,11 +73,12 @@ class PowerCutsAreSurvived(Check):
 
     finish = look
 
+    def _logs(self, disk: SimDisk) -> list[Log]:
+        return [one.log for one in self._brokers[disk].replicas.partitions.values()]
+
     def _observe(self, disk: SimDisk, event: Event, path: str) -> None:
         broker = self._brokers[disk]
         changed = self._changed[broker.node_id]
-        if path.endswith((INDEX, TIMEINDEX)):
-            self._observe_index(broker, event, path)
         if event in _RESERVE and "/" in path:
             folder = path.partition("/")[0]
             changed[folder] = min(_RESERVE[event], changed.get(folder, _RESERVE[event]))
@@ -91,17 +91,6 @@ class PowerCutsAreSurvived(Check):
                         self._credit -= self._check(broker, disk, folder)
             except CheckFailed as error:
                 self._broken = error
-
-    def _observe_index(self, broker: Broker, event: Event, path: str) -> None:
-        """A log builds a missing index again when it needs it. A power cut may tear such a file, and the log must only notice that."""
-        if event == "fsync":
-            self._rebuilt.pop((broker.node_id, path), None)
-        elif event in {"create", "truncate"}:
-            log_path = path.rpartition(".")[0] + LOG
-            for log in (one.log for one in broker.replicas.partitions.values() if path.startswith(one.log.folder)):
-                for segment, following in pairwise(log.segments):
-                    if segment.log_path == log_path and following.base_offset <= log.recovery_point:
-                        self._rebuilt[broker.node_id, path] = log_path
 
     def _check(self, broker: Broker, disk: SimDisk, folder: str) -> int:
         if folder == METADATA_FOLDER:
@@ -116,10 +105,8 @@ class PowerCutsAreSurvived(Check):
         live, copy = partition.log, disk.after_power_cut(partition.log.folder, self)
         what = f"after a power cut, {name_of(live)}"
 
-        rebuilt = [path for (node_id, _), path in self._rebuilt.items() if node_id == broker.node_id]
-
         def report(level: str, text: str) -> None:
-            if text.endswith(": index damaged, built again") and text.partition(":")[0] in rebuilt:
+            if self._rebuilt[disk].explains(text):
                 return
             # A truncation to the start of a log removes the files of its deleted records at once.
             if (

@@ -27,6 +27,7 @@ from tautolog.core.log.work import RecoveryWork
 from tautolog.core.runtime.limits import NodeLimits
 from tautolog.core.runtime.ports import Instant
 from tautolog.core.runtime.timers import Action
+from tautolog.invariants.loading.rebuilt_indexes import RebuiltIndexes
 from tautolog.invariants.logs import Entries, Entry
 from tautolog.net.disk.directory import sync_folder
 from tautolog.protocol.messages._base import Buffer
@@ -82,6 +83,7 @@ class LogDrill(StorageDrill):
         self._emptied = False
         """Whether a truncation has removed all files. Then a recovery may miss deleted records, and says so."""
         self.disk.observers.append(self._note)
+        self._rebuilt = RebuiltIndexes(self.disk, lambda: [self._log])
         self._waiting: list[Action] = []
         self._running: tuple[Sync, list[Action]] | None = None
         self._jobs: dict[str, Iterator[object]] = {}
@@ -132,7 +134,7 @@ class LogDrill(StorageDrill):
         expected = level == "info" or text.endswith(("removed", "later segments")) or _IO_ERROR in text
         # A truncation writes and removes snapshots while the checkpoint is not synced. A recovery then reads the batches.
         excused = self._damaged or self.refusals or (SNAPSHOT in text and (self._forgetful or self._histories[1:]))
-        if not (expected or self._emptied or (excused and level != "error")):
+        if not (expected or self._emptied or self._rebuilt.explains(text) or (excused and level != "error")):
             fail(f"the log reports: {text}", Guarantee.DURABLE)
         self._forgetful |= "producers" in text
 
