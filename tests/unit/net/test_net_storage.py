@@ -368,6 +368,20 @@ def test_marked_files_of_an_earlier_process_are_synced(storage, synced, tmp_path
     later.close()
 
 
+def test_names_of_an_earlier_process_are_synced_once_with_the_first_write(storage, synced, tmp_path):
+    storage.append("a/0.log", b"x")
+    storage.close()
+    later = FileStorage(tmp_path)
+    later.read("a/0.log", 0, 1)
+    assert not later.dirty
+    for names in (("", "a", "a/0.log"), ("a/0.log",)):
+        synced.clear()
+        later.append("a/0.log", b"y")
+        later.sync_all()
+        assert set(synced) == {str(tmp_path / name) for name in names}
+    later.close()
+
+
 def test_file_removed_during_a_sync_is_closed_after_the_sync(storage, tmp_path):
     storage.append("a/0.log", b"x")
     sync = storage.begin_sync()

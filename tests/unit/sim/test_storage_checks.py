@@ -40,6 +40,26 @@ def test_shipped_storage_passes():
 
 
 @pytest.mark.parametrize(
+    ("change", "left"),
+    [
+        (lambda disk: disk.append("a/0", b"3"), b"123"),
+        (lambda disk: disk.truncate("a/0", 1), b"1"),
+        (lambda disk: disk.overwrite("a/0", 0, b"3"), b"32"),
+    ],
+    ids=["append", "truncate", "overwrite"],
+)
+def test_synced_change_survives_in_a_file_that_a_killed_process_has_created(change, left):
+    disk = SimDisk()
+    disk.check_storage()
+    disk.append("a/0", b"12")
+    disk.close()
+    change(disk)
+    disk.sync_all()
+    disk.power_cut()
+    assert disk.files() == {"a/0": left}
+
+
+@pytest.mark.parametrize(
     ("owner", "name", "bug", "text"),
     [
         (Unsynced, "add_file", nothing, "the bytes of a/0 are not durable"),

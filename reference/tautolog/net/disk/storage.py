@@ -6,6 +6,9 @@ survives a power cut. It also decides which files stay open.
 The storage tracks the size of every file. If an append fails, the file is truncated to its tracked size. If that fails too, the
 bytes after the tracked size are never read, and the next append overwrites them.
 
+A killed process may leave names that are not durable, and synced bytes are lost with the name of their file. So the sync of the first
+write in a folder also covers the names in it, and its own.
+
 `replace` writes the new content of `NAME` to another file, `NAME~NUMBER~CHECKSUM`, which is renamed to `NAME` after a sync. If the
 process ends before that, the next process finds both files. It uses the new one if its checksum is right, and else the old one.
 If such a file cannot be renamed or deleted, the later contents of `NAME` keep their numbers, so that the next process finds the newest.
@@ -145,6 +148,7 @@ class FileStorage:
         self._running: list[Sync] = []
         self._new_folders: dict[str, Sync | None] = {}  # with the sync that makes each one durable
         self._used_folders: set[str] = set()  # this process has opened a file in each, and has not removed it
+        self._own_folders: set[str] = set()  # the names that an earlier process has left in them need no further sync
         self._reads: dict[ColdRead, _File] = {}  # those of threads
         self._kept = KeptReads()
         self._attempt: list[str] | None = None  # inside `without_waiting`: the files whose kept results it has used
@@ -194,7 +198,7 @@ class FileStorage:
         file.used = True
         if not file.dirty:
             file.dirty, file.new = True, False
-            self._unsynced.add_file(path)
+            self._wrote(path)
         return position
 
     def overwrite(self, path: str, position: int, data: Buffer) -> None:
@@ -204,7 +208,7 @@ class FileStorage:
             raise StorageError(f"{path}: ends at {file.size}, before position {position}")
         file.new = False
         self._changed(path)
-        self._unsynced.add_file(path)
+        self._wrote(path)
         try:
             write_all(self._system, file.descriptor, memoryview(data), position)
         except OSError as error:
@@ -339,7 +343,7 @@ class FileStorage:
         except OSError as error:
             raise _refusal(path, error) from error
         file.size = length
-        self._unsynced.add_file(path)
+        self._wrote(path)
 
     def replace(self, path: str, data: Buffer) -> None:
         """Replace the content of a file. After a power cut the file has its whole old or its whole new content."""
@@ -490,6 +494,13 @@ class FileStorage:
         for path in list(self._files):
             self._close(path)
 
+    def _wrote(self, path: str) -> None:
+        """Let the next sync cover the bytes of a file, and its name if an earlier process may have created it."""
+        self._unsynced.add_file(path)
+        if (folder := parent(path)) not in self._own_folders:
+            self._own_folders.add(folder)
+            self._unsynced.add_name(path, levels=1 + path.count("/"))
+
     def _place(self, path: str) -> str:
         """Return the path of the newest content of a file."""
         return f"{self._root}/{path}{self._replacements.get(path, '')}"
@@ -626,7 +637,10 @@ class FileStorage:
             self._note(parent(path), exists=True)
 
     def _note(self, folder: str, *, exists: bool) -> None:
-        if not exists:
+        if exists:
+            self._own_folders.add(folder)
+        else:
+            self._own_folders.discard(folder)
             self._used_folders.discard(folder)
         sign = inventory.REMADE if folder in self._used_folders else inventory.NEW if exists else inventory.REMOVED
         inventory.note(Path(self._root), self._system, sign, [folder])
