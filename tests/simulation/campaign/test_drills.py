@@ -87,6 +87,7 @@ RARE_DRAWS = {
     "a power cut takes back the empty batch of a repair": ("repair", 6203006),
     "a follower deletes records after the request has timed out": ("reads", 6202868),
     "a new replica lacks the deleted begin of an aborted transaction": ("reads", 6200252),
+    "a restored log still knows the first batch of its producer": ("bucket", 6206099),
 }
 
 

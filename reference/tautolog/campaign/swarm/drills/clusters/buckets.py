@@ -197,13 +197,15 @@ class BucketDrill(ObservedCluster):
         expected = [(0, False), (0, True), (0, True), (ErrorCode.INCONSISTENT_TOPIC_ID, False)]
         expect("a validation, a restore, a retry and a used id", found, expected, Guarantee.ADMIN_CHANGES)
         self._refuse_restores(old.topic_id)
-        before, self._writer = self._writer, Writer(self, "new")
-        self._writer.acknowledged = {offset: one for offset, one in before.acknowledged.items() if offset < end}
+        # The restored log knows the producer, so one that began again with its id would seem to repeat old batches.
+        writer, has_gap = self._writer, max(self._writer.acknowledged) >= end
+        writer.topic, writer.acknowledged = "new", {at: one for at, one in writer.acknowledged.items() if at < end}
         self.wait(self.unsettled)
         new = self._partition
         offsets = new.log_start_offset, new.log_end_offset, new.leader_epoch > old.leader_epoch
         expect("the restored offsets, and whether the epoch is new", offsets, (start, end, True), Guarantee.RESTORED)
-        self._writer.write()
+        error = ErrorCode.OUT_OF_ORDER_SEQUENCE_NUMBER if has_gap else ErrorCode.NONE
+        expect("the error of the first write after a restore", writer.write(), error, Guarantee.RESTORED)
 
     def _refuse_restores(self, removed: bytes) -> None:
         """The removal of a deleted topic would take the restored objects, and a topic without tiered storage could not read them."""
