@@ -5,7 +5,7 @@ random decision, so the same calls with the same chance leave the same bytes.
 
 | fault | how | what it does |
 |---|---|---|
-| power cut | `power_cut()` | Each file keeps none, all or some of its unsynced writes. A write can be lost, cut off in the middle, or have 512-byte sectors of zeros. An unsynced create, remove or rename can be undone. Each file and each name is decided separately, so a later change can survive when an earlier one is lost. |
+| power cut | `power_cut()` | Each file keeps none, all or some of its unsynced writes. A write can be lost, cut off in the middle, or have 512-byte sectors of zeros. A hole in the first part of a short write reaches the end of its sector. An unsynced create, remove or rename can be undone. Each file and each name is decided separately, so a later change can survive when an earlier one is lost. |
 | no room | `capacity` | a write that would exceed it is short, and the next one fails with ENOSPC: the storage raises `StorageFull` |
 | I/O error | `fail(operation, pattern)` | the next matching system calls fail, a write after half of its bytes: the storage raises `StorageError` |
 | failed sync | `fail("sync", pattern)` | raises `SyncFailed`, and the unsynced writes never become durable: later syncs succeed without them, as on Linux |

@@ -20,7 +20,7 @@ from typing import Any, Final, NamedTuple, TypeVar
 from tautolog.core.errors import InvariantBroken
 from tautolog.protocol.messages._base import Buffer
 from tautolog.sim.disk_faults import DiskFault, DiskFaults, path_of
-from tautolog.sim.inodes import File, Folder, Move, RandomNumbers, power_cut
+from tautolog.sim.inodes import File, Folder, Move, RandomNumbers, ShortWrite, power_cut
 from tautolog.sim.page_cache import PageCache
 
 T = TypeVar("T")
@@ -129,8 +129,8 @@ class FileSystem:
                 self._change(file, position, bytes(len(written)))
                 self._change(file, self._chance.below(position + 1), written)
                 return len(written)
-        if self.short_every and not self._next_error:
-            written = self._shortened(written)
+        if self.short_every and not self._next_error and len(part := self._shortened(written)) < len(written):
+            written = ShortWrite(part)
         self._change(file, position, written)
         return len(written)
 

@@ -18,6 +18,12 @@ class RandomNumbers(Protocol):
         """An integer from 0 to `bound - 1`."""
 
 
+class ShortWrite(bytes):
+    """The part of its bytes that a write has taken. The next write brings the rest."""
+
+    __slots__ = ()
+
+
 class File:
     """The bytes of a file. `pending` has the writes (number, position, data) and cuts (number, length, None) that are not durable.
 
@@ -52,8 +58,7 @@ class File:
         """Keep none, all or some of the pending changes. A write can be cut off, or have sectors of zeros."""
         luck = chance.below(4) if self.pending else 0
         if luck == 3:
-            for _, position, data in self.pending:
-                self._tear(position, data, chance.below(4), chance)
+            self._tear_each(chance)
         elif luck:
             kept = len(self.pending) if luck == 1 else chance.below(len(self.pending))
             for _, position, data in self.pending[:kept]:
@@ -63,8 +68,20 @@ class File:
         self.pending.clear()
         self.content = bytearray(self.durable)
 
-    def _tear(self, position: int, data: bytes | None, fate: int, chance: RandomNumbers) -> None:
-        """A change is lost (0), survives (1), is cut off (2), or loses sectors (3)."""
+    def _tear_each(self, chance: RandomNumbers) -> None:
+        """A disk writes whole sectors. So the rest of a short write survives a lost end of its first part only from the next sector on."""
+        lost = range(0)
+        for _, position, data in self.pending:
+            zeros = min(lost.stop - position, len(data)) if data and position in lost else 0
+            kept = self._tear(position, data and bytes(zeros) + data[zeros:], chance.below(4), chance)
+            if not isinstance(data, ShortWrite):
+                lost = range(0)
+            elif len(kept.rstrip(b"\0")) < len(data.rstrip(b"\0")):
+                end = position + len(data)
+                lost = range(end, end + -end % SECTOR)
+
+    def _tear(self, position: int, data: bytes | None, fate: int, chance: RandomNumbers) -> bytes:
+        """A change is lost (0), survives (1), is cut off (2), or loses sectors (3). Return the bytes that reach the disk."""
         if fate == 2 and data:
             data = data[: chance.below(len(data) + 1)]
         elif fate == 3 and data:
@@ -72,6 +89,7 @@ class File:
             data = b"".join(sector if chance.below(2) else bytes(len(sector)) for sector in sectors)
         if fate:
             _apply(self.durable, position, data)
+        return data if fate and data else b""
 
 
 class Folder:

@@ -139,6 +139,16 @@ class TestPowerCut:
         found = outcomes(write)
         assert b"x" * (3 * SECTOR) + bytes(SECTOR) + b"2" * SECTOR + b"3" * SECTOR in found
 
+    def test_hole_within_a_short_write_reaches_the_end_of_its_sector(self):
+        disk = SimDisk()
+        disk.append("a", b"x" * (SECTOR - 6))
+        disk.sync_all()
+        disk.system.short_every = 1
+        disk.append("a", b"12345678")
+        disk.system.short_every = 0
+        disk.power_cut(FixedChoices(3, 2, 3, 1, 1, 1))  # the first part keeps three of its four bytes
+        assert content(disk, "a")[SECTOR - 6 :] == b"123" + bytes(3) + b"78"
+
     def test_loses_writes_in_any_order_across_files(self):
         found = set()
         for seed in range(60):
