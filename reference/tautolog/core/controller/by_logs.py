@@ -185,7 +185,7 @@ class ByLogs:
         long_ms = config.get_int(TIMEOUT)
         short_ms = min(long_ms, config.get_int("broker.session.timeout.ms"))
         away = [node for node in partition.replicas if node not in heard]
-        eligible, trusted = any(node in logs for node in partition.elr), _trusted(partition)
+        eligible, trusted = any(node in logs for node in _eligible(partition)), _trusted(partition)
         if not away:
             return 0
         if rules.unclean or (eligible and partition.doubts.disputed):
@@ -221,13 +221,12 @@ class ByLogs:
         if not rules.asked and (wait_ms is None or not self._has_waited((topic.topic_id, index), partition, wait_ms)):
             return []
         commit = comparing.newest_commit(logs.values(), partition.doubts)
-        eligible = [node for node in logs if node in partition.elr]
+        eligible = [node for node in logs if node in _eligible(partition)]
         leader = comparing.most_complete(logs, eligible or _trusted(partition), commit)
         short = [node for node, log in logs.items() if not comparing.has(log, commit)]
         outcome = elections.with_leader(partition, rules, leader, lost=short)
-        if (
-            not eligible
-        ):  # the next leader commits other records, and nobody knows whether those that are away have the same
+        if not eligible:
+            # The next leader commits other records, and nobody knows whether those that are away have the same.
             outcome = outcome._replace(elr=[])
         whole = [node for node in _trusted(partition) if node in logs and node not in short]
         return self._in_doubt(
@@ -302,6 +301,11 @@ class ByLogs:
             text = f"{topic.name}-{index}: broker {outcome.leader} leads{doubt}{logs}"
             self._runtime.report("warning" if blind else "info", text)
         return [PartitionDoubtsRecord(topic.topic_id, index, doubts, used), *self._changed(topic, index, outcome)]
+
+
+def _eligible(partition: PartitionImage) -> list[int]:
+    """A broker registers before it opens its logs. So a replica stays in `elr` if only that start finds damage, and cuts its log."""
+    return [node for node in partition.elr if not partition.doubts.has_lost(node)]
 
 
 def _trusted(partition: PartitionImage) -> list[int]:

@@ -100,10 +100,14 @@ def needs_logs(partition: PartitionImage, rules: Rules, replicas: Sequence[int] 
 
 
 def with_leader(partition: PartitionImage, rules: Rules, leader: int, *, lost: Collection[int] = ()) -> Outcome:
-    """Return the state in which `leader` is the only in-sync replica, or in which none is."""
+    """Return the state in which `leader` is the only in-sync replica, or in which none is.
+
+    A replica that has reported a loss is no longer eligible beside a leader. Until then it stays in `elr`, so that an election can name that loss.
+    """
     members = [] if leader == NO_LEADER else [leader]
-    elr = _eligible(partition, members, partition.replicas, rules, lost)
-    return Outcome(leader, members, elr, partition.recovering or not {*members} <= {*partition.elr})
+    cut = [one.node_id for one in partition.doubts.lost]
+    elr = _eligible(partition, members, partition.replicas, rules, [*lost, *cut] if members else lost)
+    return Outcome(leader, members, elr, partition.recovering or not {*members} <= {*partition.elr} - {*cut})
 
 
 def heir(partition: PartitionImage, emptied: int, active: Callable[[int], bool]) -> int | None:

@@ -199,7 +199,7 @@ class Recovery:
             self.lost_end.note(self.checkpoint.recovery_point)
         if self.end_offset < self.start_offset or not self.segments:
             self._remove_all()
-        if self.end_offset >= self.lost_end.offset:
+        if self.end_offset >= self.lost_end.former_end:
             self.lost_end.forget()
         first_offset = self.segments[0].base_offset if self.segments else self.end_offset
         if self.end_offset < self._states_from or (self._states_from < first_offset and self.producers.producers):
@@ -476,7 +476,7 @@ class Recovery:
             if segment.size > position:
                 self._storage.mark_dirty(segment.log_path)  # answers about this data must wait for a sync
             if not segment.size:
-                self._storage.mark_dirty(segment.log_path)  # the next append does not sync the name of an old file
+                self._storage.mark_dirty(segment.log_path)  # a checkpoint may name it before any append syncs it
             if why:
                 yield from self._truncate(index, size, why)
                 return
@@ -574,10 +574,11 @@ class Recovery:
             if rest:
                 storage.rename(target + aside.COPYING, target)
                 storage.sync_all()
+            if certain and self._restorable:
+                self.lost_end.note(set_aside_to=end_offset)
         except StorageError:  # the log stays closed and uncut, until the disk has room
             aside.tidy(storage, into)
             raise
-        self.lost_end.set_aside_to = end_offset if certain else 0
         self._watch.set_aside(into)
         return into
 

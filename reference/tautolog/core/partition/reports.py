@@ -78,7 +78,8 @@ class LogReports:
         log = partition.log
         if self._node_id in partition.isr:
             self._missing.discard(log.folder)
-            if log.lost_end.offset:
+            # Until the metadata has the new end of an only replica, the records that are set aside explain its former one.
+            if log.lost_end.offset or self._synced_end(partition) <= log.end_offset:
                 with suppress(StorageError):  # the next state tries again
                     log.lost_end.forget()
         matters = len(partition.replicas) > 1 or self._lost_end(partition) or partition.doubts.lost
@@ -91,11 +92,19 @@ class LogReports:
             self._with_losses[partition] = None
 
     def _lost_end(self, partition: Partition) -> int:
-        """The log has had the records below this offset. A folder exists only if it has had one."""
-        log, doubts = partition.log, partition.doubts
-        synced_end = doubts.synced_end if doubts.synced_by == self._node_id else 0
+        """The log has had the records below this offset. A folder exists only if it has had one.
+
+        An only replica goes on without the records that its start has set aside. Any other reports them, because another replica may
+        have them. It names only the first, because the others need not have been committed.
+        """
+        log, synced_end = partition.log, self._synced_end(partition)
         has_synced = synced_end <= max(log.end_offset, log.lost_end.set_aside_to, partition.remote.end_offset)
-        return max(log.lost_end.offset, int(log.folder in self._missing), 0 if has_synced else synced_end)
+        is_cut = len(partition.replicas) > 1 and log.lost_end.set_aside_to > log.end_offset
+        ends = log.lost_end.offset, 0 if has_synced else synced_end, log.end_offset + 1 if is_cut else 0
+        return max(*ends, int(log.folder in self._missing))
+
+    def _synced_end(self, partition: Partition) -> int:
+        return partition.doubts.synced_end if partition.doubts.synced_by == self._node_id else 0
 
     def removed(self, partition: Partition) -> None:
         """The controller no longer needs this log."""

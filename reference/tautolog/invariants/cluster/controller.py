@@ -336,6 +336,8 @@ class Decisions(Rule):
             if live and allowed and not by_logs:
                 fail("no leader is elected, although an unclean election is allowed", Guarantee.PROGRESS)
         complete = [one for one in (*old.isr, *old.elr) if one != self._lost]
+        if compared:
+            complete = [one for one in complete if not old.doubts.has_lost(one)]
         joined = [one for one in new.isr if one not in old.isr]
         for node_id in joined if new.leader in {old.leader, NO_LEADER} else [*joined, new.leader]:
             if node_id not in image.brokers or not image.brokers[node_id].active:
@@ -357,7 +359,10 @@ class Decisions(Rule):
         if not configures:
             enough = len(new.isr) >= min(int(_setting(node, topic, "min.insync.replicas")), len(new.replicas))
             eligible = set() if enough else set(complete) & set(new.replicas) - set(new.isr)
-            if set(new.elr) != eligible:
+            cut = (
+                {one.node_id for one in old.doubts.lost} if self._unclean else set()
+            )  # an operator may elect without reports
+            if set(new.elr) - cut != eligible - cut:
                 fail(f"the eligible replicas should be {sorted(eligible)}")
 
 

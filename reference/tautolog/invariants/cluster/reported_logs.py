@@ -90,7 +90,7 @@ class ReportedLogs:
         if waited_ms < min(config.get_int(TIMEOUT), config.get_int("broker.session.timeout.ms")):
             return "the election does not wait for the replicas that are away"
         trusted = {one for one in _once_complete(old) if not old.doubts.has_lost(one)}
-        if trusted - set(logs) and not set(old.elr) & set(logs):
+        if trusted - set(logs) and not trusted & set(old.elr) & set(logs):
             early = waited_ms < config.get_int(TIMEOUT) or not trusted & set(logs)
             return "the election does not wait for a replica that should be complete" if early else None
         return None

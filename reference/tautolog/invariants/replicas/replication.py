@@ -174,7 +174,9 @@ class Replication(Rule):
         if topic is None or committed.in_doubt or committed.partition >= len(topic.partitions):
             return []
         state = topic.partitions[committed.partition]
-        return [*state.isr, *state.elr]
+        # A replica whose start has cut its log says so in its report, and no election takes it before that (`reported_logs.py`).
+        knows_loss = replica.log.lost_end.former_end > replica.log.end_offset
+        return [*state.isr, *(() if knows_loss else state.elr)]
 
     def _electable_have_records(self, key: tuple[bytes, int], leader: Replica | None = None) -> None:
         """`leader` has just committed. Its own records may still wait for their sync, because its answers wait, too."""

@@ -687,6 +687,52 @@ def test_only_replica_goes_on_if_its_start_has_set_the_synced_records_aside():
         world.kill(1)
 
 
+def flip_third_value(disk, path):
+    disk.rot(path, disk.size(path) * 3 // 4 - 2, 1)
+
+
+def with_damaged_eligible_replica(change):
+    """Broker 1 has two of four committed records, and broker 3 is away. Broker 2 is eligible, and only its start finds the damage."""
+    world = World(min_insync_replicas=2)
+    world.write(2)
+    world.stop(1)
+    world.write(2)
+    world.kill(2, 3)
+    change_files(world, 2, change)
+    world.processes[2].kept_data = True
+    return world
+
+
+@pytest.mark.parametrize("starts", [1, 2])
+@pytest.mark.parametrize("change", [flip_last_value, flip_third_value])
+def test_eligible_replica_that_its_start_has_cut_waits_for_a_complete_one(change, starts):
+    world = with_damaged_eligible_replica(change)
+    for _ in range(starts - 1):  # the next start no longer finds the damage, and the controller has not heard of it
+        process = world.processes[2]
+        process.start()
+        process.broker.replicas.replication.reports.send = lambda _: None
+        assert world.run(5000, lambda process=process: process.broker.replicas.get("t", 0))
+        world.kill(2)
+    world.restart(2, 1)
+    world.run(SESSION_MS + 1500)
+    assert (world.state.leader, 2 in world.state.elr, "replica-lost" in world.problems(2)) == (-1, True, True)
+    world.restart(3)
+    world.in_sync(1, 2, 3)
+    assert world.run(10_000, lambda: not world.problems(2))
+    assert [(world.values(node), world.problems(node)) for node in (1, 2, 3)] == [(numbers(4), [])] * 3
+
+
+def test_operator_gives_up_the_records_that_an_eligible_replica_has_set_aside():
+    world = with_damaged_eligible_replica(flip_third_value)
+    world.restart(2, 1)
+    world.give_up()
+    world.in_sync(1, 2)
+    world.stop(1, 2)
+    world.restart(2, 1)
+    world.in_sync(1, 2)
+    assert (world.values(2), world.set_aside(2), world.problems(2)) == (numbers(2), [(2, 4)], ["records-set-aside"])
+
+
 def with_last_replica_ahead(least=1):
     world = World(min_insync_replicas=least)
     world.write(2)

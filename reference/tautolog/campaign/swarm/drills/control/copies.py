@@ -87,6 +87,9 @@ class Copies:
     def _trusted(self) -> set[int]:
         return {*self.before.elr, *self.crashed, *self.before.last_known_elr} - self.lost.keys()
 
+    def _eligible(self) -> set[int]:
+        return {*self.before.elr} - self.lost.keys()
+
     def _candidates(self, live: Mapping[int, int]) -> dict[int, Copy]:
         logs = self.reported.items()
         return {node: log for node, log in logs if node in live and (log.epochs or node not in self.lost)}
@@ -104,9 +107,9 @@ class Copies:
             return None
         if not away or self._proven(live):
             return 0
-        if self.waits.unclean or (candidates & set(state.elr) and state.doubts.disputed):
+        if self.waits.unclean or (candidates & self._eligible() and state.doubts.disputed):
             return self.waits.short_ms if away & live.keys() else 0
-        if candidates & set(state.elr) or not away & trusted:
+        if candidates & self._eligible() or not away & trusted:
             return self.waits.short_ms
         return self.waits.long_ms if candidates & trusted else None
 
@@ -186,7 +189,7 @@ class Copies:
         state, winner, trusted = self.state, candidates[self.state.leader], self._trusted()
         commits = (log.epochs[: log.high_watermark] for log in candidates.values())
         known = max((one for one in commits if one and self._is_surely_kept(one)), key=len, default=())
-        best = candidates.keys() & set(self.before.elr) or candidates.keys() & trusted
+        best = candidates.keys() & self._eligible() or candidates.keys() & trusted
         needed = self.committed if best and all(candidates[node].has(self.committed) for node in best) else known
         if not winner.has(needed) or any(
             log.has(winner.epochs) and log.end != winner.end for log in candidates.values()
@@ -207,7 +210,7 @@ class Copies:
     def _check_notes(self, live: Mapping[int, int], *, asked: bool) -> None:
         before, state, doubts = self.before, self.state, self.state.doubts
         heard, end = [node for node in self.reported if node in live], self.reported[state.leader].end
-        eligible = self._candidates(live).keys() & set(before.elr)
+        eligible = self._candidates(live).keys() & self._eligible()
         found = [(*one[:3], set(one.trusted)) for one in doubts.elections[-1:]], sorted(doubts.heard)
         expected = [(state.leader_epoch, *end, self._trusted())], sorted(live[node] for node in heard)
         expect("the note of an election that is not provably clean", found, expected, Guarantee.LAST_COPY)

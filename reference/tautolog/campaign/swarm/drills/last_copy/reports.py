@@ -251,7 +251,7 @@ class ReportDrill:
         _same("the loss of a replica that has had a leader, but has not caught up", reported(alone), 3)
         self._elect(alone, 1)
         reports.placed(alone)
-        alone.log.lost_end.set_aside_to = 3
+        alone.log.lost_end.note(set_aside_to=3)
         _same(
             "the loss of an only replica whose end is set aside",
             reported(alone, Doubts(synced_by=1, synced_end=3)),
