@@ -78,7 +78,17 @@ class DamagedData(StorageError):  # noqa: N818  # it is a state of the disk
 class Watch:
     """What the logs of a node share with the parts that repair and upload them."""
 
-    __slots__ = ("kept_data", "period", "rolled", "set_aside", "sets_aside", "suspected", "syncs_always")
+    __slots__ = (
+        "kept_data",
+        "period",
+        "recovered",
+        "rolled",
+        "set_aside",
+        "sets_aside",
+        "suspected",
+        "syncs_always",
+        "unrecovered",
+    )
 
     def __init__(self) -> None:
         self.period = 0
@@ -90,11 +100,19 @@ class Watch:
         self.sets_aside = False
         """Whether a recovery keeps the intact batches that it cuts."""
         self.kept_data = False
-        """Whether it is certain that no power cut has come before this process. Then no write is torn in the middle of a log."""
+        """Whether it is certain that no power cut has come between the last process and this one."""
+        self.unrecovered: set[str] = set()
+        """The folders that no recovery has read since a power cut, which may have come before the last process."""
+        self.recovered: Callable[[str], None] = lambda _folder: None
+        """Called when the log in this folder needs no more recovery: it has had one, or it is deleted."""
         self.syncs_always = False
         """Whether each answer waits for a sync. Then a power cut takes no record that this node has confirmed."""
         self.set_aside: Callable[[str], None] = lambda _folder: None
         """Called when this folder may have got records that a log has given up (`aside`)."""
+
+    def rules_out_power_cut(self, folder: str) -> bool:
+        """Whether no power cut has come since the last recovery of a log. Then no write is torn in the middle of it."""
+        return self.kept_data and folder not in self.unrecovered
 
 
 class Checked(Protocol):

@@ -145,6 +145,7 @@ class Recovery:
         self._report = report
         self._now = now
         self._watch = watch or Watch()
+        self._kept_data = self._watch.rules_out_power_cut(folder)
         self._cut = self._settled = self._lost_checkpoint = self._restorable = False
         self._states_from = 0  # the producer states contain all batches below this offset
 
@@ -218,6 +219,7 @@ class Recovery:
             self._storage.sync_all()
         if CUTTING_FILE in names:
             self._storage.remove(f"{self._folder}/{CUTTING_FILE}")
+        self._watch.recovered(self._folder)
 
     def _settle(self) -> None:
         """Call this before the checkpoint causes a removal. If this process has written it, a power cut could still undo it."""
@@ -266,7 +268,7 @@ class Recovery:
             self._storage.replace(
                 f"{self._folder}/{FILE}", Checkpoint().encode()
             )  # or each start would find this loss again
-        if not bases or (self._start_without_checkpoint(bases[0], names) < bases[0] and not self._watch.kept_data):
+        if not bases or (self._start_without_checkpoint(bases[0], names) < bases[0] and not self._kept_data):
             return None  # a power cut may have taken first segments that were never synced
         start = self._start_of_epochs(names) or 0
         if start >= bases[0]:
@@ -559,7 +561,7 @@ class Recovery:
         first_offset = max(offset, self.start_offset)
         if end_offset <= first_offset:
             return None
-        certain = self._watch.kept_data or self._lost_checkpoint or offset < self.checkpoint.recovery_point
+        certain = self._kept_data or self._lost_checkpoint or offset < self.checkpoint.recovery_point
         certain = certain or (rest is not None and not _may_be_torn(storage, *rest))
         reason = aside.Reason(f"at a start{'' if certain else ' after a power cut'}, {cause}", certain, differs=False)
         into = aside.new_folder(storage, self._folder, self._now.wall_ms)

@@ -132,6 +132,7 @@ class Leftovers:
         self._lacked.pop(folder, None)
         self.remove(folder)
         self._notes.forget(folder)
+        self._watch.recovered(folder)
         self._deleter.delete(folder)
 
     def _is_deleted(self, folder: str) -> bool:

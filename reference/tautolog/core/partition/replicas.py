@@ -41,6 +41,7 @@ from tautolog.core.partition.partition import Partition
 from tautolog.core.partition.replication import Replication
 from tautolog.core.partition.synced_ends import SyncedEnds
 from tautolog.core.partition.turns import Turns
+from tautolog.core.partition.unrecovered import UnrecoveredLogs
 from tautolog.core.remote.reading import RemoteReads
 from tautolog.core.remote.restarting import Restarts
 from tautolog.core.remote.searching import Searches
@@ -93,6 +94,7 @@ class Replicas:
         self._maintenance = Maintenance(runtime, config, self.partitions, self._work, self.set_aside, self.reload)
         self.aside = AsideRecords(runtime, metadata, self._folders, self.partitions)
         self._commit_notes = CommitNotes(runtime)
+        self._unrecovered = UnrecoveredLogs(runtime, self.watch)
         self.leftovers = Leftovers(
             runtime, metadata, self._folders, self.aside, self.watch, self.log_config, self._commit_notes, node_id
         )
@@ -159,6 +161,9 @@ class Replicas:
         self._configure(changes)
         for node_id in changes.brokers:
             self.replication.broker_changed(node_id)
+        own = self._metadata.image.brokers.get(self._node_id)
+        if self._node_id in changes.brokers and own is not None and own.active:  # it becomes ready in this step
+            self._unrecovered.store()
 
     def _start(self) -> None:
         self._started = True
@@ -172,6 +177,7 @@ class Replicas:
             self.aside.start([folder for folder in others if is_entry(folder)])
             for folder in filterfalse(is_entry, others):
                 self.leftovers.add(folder)
+        self._unrecovered.load([*owned.values(), *filterfalse(is_entry, others)])
         self._commit_notes.load({*owned.values(), *others}, complete=self.watch.kept_data or self.watch.syncs_always)
         self._maintenance.start()
         self.replication.start()
@@ -419,6 +425,7 @@ class Replicas:
         self._folders.close()
         for name, index in self._unopened:  # so that the sync covers what a killed process has left in them
             finish(self._recovering(self._metadata.image.topics[name], index))
+        self._unrecovered.store()
         prepared = [one.log for one in self.partitions.values() if self._closes(one.log, one.log.prepare_close)]
         self._runtime.storage.sync_all()
         for log in prepared:

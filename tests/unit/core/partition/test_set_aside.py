@@ -225,6 +225,43 @@ class TestStart:
         alone.run(100)
         assert "replica-lost" in kinds(alone.processes[1].broker)
 
+    def closed_after_a_power_cut(self, alone, tear):
+        """The start after the power cut cannot open the log, and becomes ready without it."""
+        process, folder = alone.processes[1], alone.log(1).folder
+        process.disk.sync_all()
+        process.power_off()
+        tear(process.disk)
+        process.disk.fail("read", f"{folder}/*", times=10**6)
+        alone.restart(1, cleanly=False)
+        assert list(process.broker.replicas.set_aside) == [("t", 0)]
+        return process.disk
+
+    @pytest.mark.parametrize("cleanly", [True, False])
+    def test_power_cut_explains_a_torn_log_that_only_a_later_start_opens(self, alone, cleanly):
+        path, position = alone.place(1, 4)[:2]
+        disk = self.closed_after_a_power_cut(alone, lambda disk: disk.truncate(path, position + 12))
+        alone.restart(1, cleanly=cleanly)
+        alone.restart(1, cleanly=cleanly, meanwhile=disk.heal)
+        alone.run(100)
+        assert entries(alone, 1) == [(4, 24, False)]
+
+    def test_power_cut_explains_a_missing_first_segment_that_only_a_later_start_finds(self, alone):
+        path = alone.place(1, 0)[0]
+        disk = self.closed_after_a_power_cut(alone, lambda disk: disk.remove(path))
+        alone.restart(1, meanwhile=disk.heal)
+        alone.run(100)
+        assert (alone.log(1).end_offset, entries(alone, 1)) == (0, [(0, 24, False)])
+
+    def test_power_cut_explains_no_damage_after_the_log_was_open_again(self, alone):
+        path, position = alone.place(1, 4)[:2]
+        disk = self.closed_after_a_power_cut(alone, lambda _disk: None)
+        disk.heal()
+        assert alone.run(10_000, lambda: not alone.processes[1].broker.replicas.set_aside)
+        alone.run(300)
+        alone.restart(1, cleanly=False, meanwhile=lambda: disk.truncate(path, position + 12))
+        alone.run(100)
+        assert entries(alone, 1) == [(4, 24, True)]
+
     def test_uncommitted_records_behind_damage_are_only_a_warning(self):
         world = DamagedCluster()
         world.fill()
