@@ -7,7 +7,7 @@ and indexes then match the end of the log.
 
 Usually the rest is a write that a power cut has torn. But the recovery point lags, so a damaged byte or a missing file looks the same, and
 may have acknowledged records behind it. So a rest with an intact batch is set aside (`aside`), and any other is removed.
-If the log has lost records that no power cut can have taken, it remembers that (`lost_end`).
+If the log has lost records that no power cut can have taken (`torn`), it remembers that (`lost_end`).
 """
 
 from __future__ import annotations
@@ -15,7 +15,6 @@ from __future__ import annotations
 from bisect import bisect_right
 from collections.abc import Iterator
 from contextlib import suppress
-from typing import Final
 
 from tautolog.common import steps
 from tautolog.common.steps import RECORD, Steps, bytes_cost
@@ -32,7 +31,7 @@ from tautolog.core.log.integrity import Watch
 from tautolog.core.log.lost_end import FILE as LOST_END_FILE
 from tautolog.core.log.lost_end import LostEnd
 from tautolog.core.log.producers import ProducerStates
-from tautolog.core.log.scan import PIECE, scan
+from tautolog.core.log.scan import scan
 from tautolog.core.log.segment import (
     INDEX,
     LOG,
@@ -45,14 +44,13 @@ from tautolog.core.log.segment import (
     file_name,
     offsets_of,
 )
+from tautolog.core.log.torn import has_torn_offset, may_be_torn
 from tautolog.core.runtime.ports import Instant, Storage, StorageError
 from tautolog.core.runtime.slices import Work
 from tautolog.protocol.messages._base import Buffer
-from tautolog.protocol.records.batch import HEADER, HEADER_SIZE, OVERHEAD, Batch
+from tautolog.protocol.records.batch import HEADER_SIZE, Batch
 from tautolog.protocol.records.errors import RecordsError
 from tautolog.protocol.records.timestamps import mend
-
-_SECTOR: Final = 512
 
 
 def _past_damage(
@@ -528,7 +526,7 @@ class Recovery:
         rest = (segment.log_path, kept, size) if size > kept else None
         cause = "a batch before them was damaged" if rest else "a segment before them was missing or too short"
         into = yield from self._setting_aside(rest, [one.log_path for one in later], self.end_offset, cause)
-        if self._restorable and into is None and rest and _is_surely_damaged(self._storage, *rest):
+        if self._restorable and into is None and rest and not (yield from self._may_be_torn(rest)):
             self.lost_end.note(self.end_offset + 1)  # it was written whole, so it may have been acknowledged
         line = f"{segment.log_path}: truncated at position {kept}, offset {self.end_offset}: {why}; {size - kept} bytes removed"
         if later:
@@ -541,6 +539,9 @@ class Recovery:
         if size > kept:
             self._storage.truncate(segment.log_path, kept)
 
+    def _may_be_torn(self, rest: tuple[str, int, int]) -> Steps[bool]:
+        return may_be_torn(self._storage, *rest, self.end_offset, kept_data=self._kept_data)
+
     def _setting_aside(
         self, rest: tuple[str, int, int] | None, paths: list[str], offset: int, cause: str
     ) -> Steps[str | None]:
@@ -552,8 +553,9 @@ class Recovery:
         if not self._watch.sets_aside:
             return None
         for path, position in [*([rest[:2]] if rest else []), *((path, 0) for path in paths)]:
-            for _, batch, _ in aside.intact(storage, path, position):
-                if batch is not None and batch.base_offset < 0:  # no checksum covers it, so that may be the damage
+            for at, batch, _ in aside.intact(storage, path, position):
+                # No checksum covers the offset, so that may be the damage.
+                if batch is not None and (batch.base_offset < 0 or has_torn_offset(batch, at, offset)):
                     end_offset = max(end_offset, offset + batch.last_offset_delta + 1)
                 elif batch is not None:
                     offset, end_offset = min(offset, batch.base_offset), max(end_offset, batch.next_offset)
@@ -562,7 +564,7 @@ class Recovery:
         if end_offset <= first_offset:
             return None
         certain = self._kept_data or self._lost_checkpoint or offset < self.checkpoint.recovery_point
-        certain = certain or (rest is not None and not _may_be_torn(storage, *rest))
+        certain = certain or (rest is not None and not (yield from self._may_be_torn(rest)))
         reason = aside.Reason(f"at a start{'' if certain else ' after a power cut'}, {cause}", certain, differs=False)
         into = aside.new_folder(storage, self._folder, self._now.wall_ms)
         target = f"{into}/{rest[0].rpartition('/')[2]}" if rest else ""
@@ -605,23 +607,3 @@ class Recovery:
             self._cut = True
         self.segments.clear()
         self.start_offset = self.end_offset = end
-
-
-def _is_surely_damaged(storage: Storage, path: str, position: int, size: int) -> bool:
-    """Whether an invalid batch was not torn even in its last bytes, which may be zeros in an intact batch, too."""
-    if _may_be_torn(storage, path, position, size):
-        return False
-    end = position + OVERHEAD + int.from_bytes(storage.read(path, position + 8, 4), "big")
-    first_zero = end - 8 + len(bytes(storage.read(path, end - 8, 8)).rstrip(b"\0"))
-    return first_zero == end or (end == size and (first_zero - 1) // _SECTOR == (end - 1) // _SECTOR)
-
-
-def _may_be_torn(storage: Storage, path: str, position: int, size: int) -> bool:
-    """Whether a power cut can explain an invalid batch. It leaves too few bytes, or zeros. Other damage may be older than the last sync."""
-    length = OVERHEAD + int.from_bytes(storage.read(path, position + 8, 4), "big")
-    if not HEADER_SIZE <= length <= min(size - position, PIECE):
-        return True
-    data = bytes(storage.read(path, position, length))
-    batch = Batch(0, *HEADER.unpack_from(data))
-    most_zeros = 7 if batch.is_control else 4 if batch.compression else 1  # at the end of an intact batch
-    return bytes(32) in data or data.endswith(bytes(most_zeros + 1))

@@ -274,9 +274,8 @@ class DamagedLogDrill:
             assign(batch, parse(batch), offset, self._log.epochs.latest)
             data += batch
         whole = data[: len(data) // 2]
-        may_be_torn = (size + len(whole)) % 512 == 1  # its last byte is a zero, and alone in its sector
         for tail, position, is_lost, cuts in (
-            (whole, HEADER_SIZE, not may_be_torn, 0),
+            (whole, HEADER_SIZE, True, 0),
             (whole[:-1], 20, False, 0),
             (whole[:-4] + bytes(4), 20, False, 0),
             (whole, 6, False, 1),
