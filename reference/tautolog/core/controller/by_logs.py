@@ -92,6 +92,7 @@ class ByLogs:
         """Handle ReportLogs.
 
         A follower reports to say that its leader lacks records, and a leader to say how far it is synced (`partition/synced_ends.py`).
+        A leader reports a loss if its log has opened only after its election.
         """
         image = self._controller.image
         broker = image.brokers.get(body.broker_id)
@@ -112,7 +113,12 @@ class ByLogs:
                 first += _noted_loss(partition, broker, log)
                 reported.append(key)
             elif broker.active and broker.node_id != partition.leader:
-                first += self._deposed(topic, log, broker.node_id, rules(topic))
+                text = f"broker {broker.node_id} has records up to offset {log.end_offset - 1} that the leader {partition.leader} lacks"
+                self._runtime.report("warning", f"{topic.name}-{log.partition_index}: {text}, so the logs are compared")
+                first.append(PartitionDoubtsRecord(*key, partition.doubts._replace(disputed=True)))
+                first += self._deposed(topic, log.partition_index, rules(topic))
+            elif broker.node_id == partition.leader and log.lost_end > log.end_offset:
+                first += _noted_loss(partition, broker, log) + self._deposed(topic, log.partition_index, rules(topic))
             elif partition.replicas == [broker.node_id] and log.end_offset != partition.doubts.synced_end:
                 doubts = partition.doubts._replace(synced_by=broker.node_id, synced_end=log.end_offset)
                 first.append(PartitionDoubtsRecord(*key, doubts))
@@ -127,17 +133,8 @@ class ByLogs:
             reports = self._reports[key] = _Reports(partition.leader_epoch)
         return reports
 
-    def _deposed(self, topic: Topic, log: ReportedLog, follower: int, rules: Rules) -> list[MetadataRecord]:
-        index = log.partition_index
-        partition = topic.partitions[index]
-        text = (
-            f"broker {follower} has records up to offset {log.end_offset - 1} that the leader {partition.leader} lacks"
-        )
-        self._runtime.report("warning", f"{topic.name}-{index}: {text}, so the logs are compared")
-        outcome = elections.with_leader(partition, rules, NO_LEADER)
-        change = elections.change_record(topic.topic_id, index, partition, outcome)
-        assert change is not None
-        return [PartitionDoubtsRecord(topic.topic_id, index, partition.doubts._replace(disputed=True)), change]
+    def _deposed(self, topic: Topic, index: int, rules: Rules) -> list[MetadataRecord]:
+        return self._changed(topic, index, elections.with_leader(topic.partitions[index], rules, NO_LEADER))
 
     # waiting
 
@@ -188,6 +185,8 @@ class ByLogs:
         eligible, trusted = any(node in logs for node in _eligible(partition)), _trusted(partition)
         if not away:
             return 0
+        if all(map(partition.doubts.has_lost, logs)):
+            return None  # even a replica that was behind may have the lost records
         if rules.unclean or (eligible and partition.doubts.disputed):
             return short_ms if any(map(rules.active, away)) else 0
         if eligible or not any(node in trusted for node in away):

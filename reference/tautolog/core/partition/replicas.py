@@ -9,7 +9,7 @@ A new state of an open partition applies at once. Logs are opened in slices, or 
 from __future__ import annotations
 
 from collections import OrderedDict
-from collections.abc import Collection
+from collections.abc import Collection, Iterator
 from contextlib import suppress
 from functools import partial
 from itertools import filterfalse
@@ -46,6 +46,7 @@ from tautolog.core.remote.reading import RemoteReads
 from tautolog.core.remote.restarting import Restarts
 from tautolog.core.remote.searching import Searches
 from tautolog.core.runtime.ports import StorageError, SyncFailed
+from tautolog.core.runtime.problems import OwnProblem, named
 from tautolog.core.runtime.protections import Protection
 from tautolog.core.runtime.runtime import Runtime
 from tautolog.core.runtime.situations import Situation
@@ -109,6 +110,7 @@ class Replicas:
         self.replication = Replication(
             runtime, channel, metadata, config, self.partitions, self.restarts.begin, node_id=node_id, missing=missing
         )
+        runtime.problems.watch(self._problems)
 
     @property
     def opening(self) -> bool:
@@ -197,6 +199,7 @@ class Replicas:
     def _place(self, partition: Partition, state: image.PartitionImage) -> None:
         if not self.restarts.holds_back(partition, state):
             before = partition.leader_epoch, len(partition.replicas)
+            state = self.replication.reports.permitted(partition, state)
             partition.update(state, self._runtime.now, self._runtime.without)
             self.replication.placed(partition)
             if partition.leads and before != (partition.leader_epoch, len(partition.replicas)):
@@ -313,6 +316,11 @@ class Replicas:
         if OPENING in self.set_aside.get(key, ()):
             self._metadata.repeat(self._metadata.image.topics[key[0]].topic_id, key[1])
 
+    def _problems(self) -> Iterator[OwnProblem]:
+        if closed := [key for key, failed in self.set_aside.items() if OPENING in failed]:
+            advice = "its output has the reason, such as a wrong owner of the files; it tries again by itself"
+            yield OwnProblem("log-not-open", f"cannot open the log of {named(closed)}", advice, closed)
+
     def reload(self, partition: Partition) -> None:
         """Open the log of a partition again, because an exception may have left it half changed.
 
@@ -327,6 +335,9 @@ class Replicas:
         with suppress(StorageError):  # recovery removes what remains of a round of the cleaner
             old.abandon()
         log = finish(self._recovering(topic, partition.index))
+        if log is not None and partition.leads and log.lost_end.offset > log.end_offset:
+            log.abandon()  # the next opening reports the loss
+            log = None
         if log is None:
             for session in partition.sessions.values():
                 session.invalidate()

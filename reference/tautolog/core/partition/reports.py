@@ -16,20 +16,24 @@ from functools import partial
 from itertools import islice
 from typing import Final, cast
 
+import attrs
+
 from tautolog.core.channel import ControllerChannel
+from tautolog.core.log.log import Log
 from tautolog.core.metadata import data_version
 from tautolog.core.metadata.doubts import SINCE_VERSION
+from tautolog.core.metadata.image import PartitionImage
 from tautolog.core.metadata.publisher import Metadata
+from tautolog.core.metadata.records import NO_LEADER
 from tautolog.core.partition.partition import Partition
 from tautolog.core.runtime.node import Answer, FailureKind, Outcome
 from tautolog.core.runtime.ports import StorageError
-from tautolog.core.runtime.problems import LOST, OwnProblem
+from tautolog.core.runtime.problems import LOST, OwnProblem, named
 from tautolog.core.runtime.reloading import Part
 from tautolog.core.runtime.runtime import Runtime
 from tautolog.core.runtime.timers import Timer
 from tautolog.protocol.messages import api_keys
 from tautolog.protocol.messages.report_logs import ReportedEpoch, ReportedLog, ReportLogsRequest, ReportLogsResponse
-from tautolog.protocol.topic_partition import TopicPartition
 
 CHANGES = Part.REPLICATION
 
@@ -73,6 +77,19 @@ class LogReports:
         """Whether the controller still lacks the report of a partition without a leader."""
         return self.possible and not self._refused and any(one in self._leaderless for one in self._unsent)
 
+    def permitted(self, partition: Partition, state: PartitionImage) -> PartitionImage:
+        """Return the state that a partition may take: one without a leader if its election has not known that the log has lost records.
+
+        The metadata alone elects an only replica, also one whose log cannot be opened yet. If that log then shows a loss, the replica
+        reports it and waits, so that it does not give these offsets out again.
+        """
+        if partition.was_in_sync or state.leader != self._node_id or state.isr != [self._node_id] or not self.possible:
+            return state
+        known = any(one.leader_epoch == state.leader_epoch for one in state.doubts.elections)
+        if known or self._lost_end(partition.log, state) <= partition.log.end_offset:
+            return state
+        return attrs.evolve(state, leader=NO_LEADER, isr=[])
+
     def placed(self, partition: Partition) -> None:
         """A partition has a new state."""
         log = partition.log
@@ -82,7 +99,7 @@ class LogReports:
             if log.lost_end.offset or self._synced_end(partition) <= log.end_offset:
                 with suppress(StorageError):  # the next state tries again
                     log.lost_end.forget()
-        matters = len(partition.replicas) > 1 or self._lost_end(partition) or partition.doubts.lost
+        matters = len(partition.replicas) > 1 or self._lost_end(log, partition) or partition.doubts.lost
         if partition.leader >= 0 or not matters:
             self.removed(partition)
         elif self._leaderless.get(partition) != partition.leader_epoch:
@@ -91,19 +108,19 @@ class LogReports:
         if partition.leads and partition.doubts.losses:
             self._with_losses[partition] = None
 
-    def _lost_end(self, partition: Partition) -> int:
+    def _lost_end(self, log: Log, partition: Partition | PartitionImage) -> int:
         """The log has had the records below this offset. A folder exists only if it has had one.
 
         An only replica goes on without the records that its start has set aside. Any other reports them, because another replica may
         have them. It names only the first, because the others need not have been committed.
         """
-        log, synced_end = partition.log, self._synced_end(partition)
+        synced_end = self._synced_end(partition)
         has_synced = synced_end <= max(log.end_offset, log.lost_end.set_aside_to, partition.remote.end_offset)
         is_cut = len(partition.replicas) > 1 and log.lost_end.set_aside_to > log.end_offset
         ends = log.lost_end.offset, 0 if has_synced else synced_end, log.end_offset + 1 if is_cut else 0
         return max(*ends, int(log.folder in self._missing))
 
-    def _synced_end(self, partition: Partition) -> int:
+    def _synced_end(self, partition: Partition | PartitionImage) -> int:
         return partition.doubts.synced_end if partition.doubts.synced_by == self._node_id else 0
 
     def removed(self, partition: Partition) -> None:
@@ -152,7 +169,7 @@ class LogReports:
             log.end_offset,
             epochs if log.start_offset < log.end_offset else [],
             partition.was_in_sync,
-            self._lost_end(partition),
+            self._lost_end(log, partition),
         )
 
     def _answered(self, sent: dict[Partition, int], broker_epoch: int, outcome: Outcome) -> None:
@@ -175,7 +192,7 @@ class LogReports:
     def _problems(self) -> Iterator[OwnProblem]:
         lost = [(one.topic, one.index) for one in self._leaderless if one.doubts.has_lost(self._node_id)]
         if lost:
-            text = f"has a new disk or an older copy, or has lost files, so it does not lead {_named(lost)}"
+            text = f"has a new disk or an older copy, or has lost files, so it does not lead {named(lost)}"
             advice = (
                 "start it with its old disk or files, or start another replica; if the records are gone for ever, run: "
             )
@@ -188,14 +205,9 @@ class LogReports:
                 if one.leads and loss.certain == certain
             }
             for loss in islice(found.values(), 1):
-                text = f"leads {_named([*found])} without the log that broker {loss.node_id} has lost: acknowledged records "
+                text = f"leads {named([*found])} without the log that broker {loss.node_id} has lost: acknowledged records "
                 text += f"{'are' if certain else 'may be'} gone, in the first one from offset {loss.continued_at} on"
                 advice = f"if broker {loss.node_id} still has its old disk, start it with that; "
                 yield OwnProblem(
                     kind, text, f"{advice}to accept the loss, run: tautolog cluster give-up --reported", [*found]
                 )
-
-
-def _named(partitions: list[TopicPartition]) -> str:
-    topic, index = partitions[0]
-    return f"{topic}:{index}" + (f" and {len(partitions) - 1} more partitions" if partitions[1:] else "")

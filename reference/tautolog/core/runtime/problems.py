@@ -22,6 +22,7 @@ SEVERITIES: Final = {
     "disk-full": "error",
     "disk-stalled": "error",
     "disk-failing": "error",
+    "log-not-open": "error",
     "damaged-segment": "error",
     "records-set-aside": "error",
     "unacknowledged-set-aside": "warning",
@@ -58,6 +59,12 @@ class OwnProblem(NamedTuple):
     text: str
     advice: str
     partitions: Sequence[TopicPartition] = ()
+
+
+def named(partitions: Sequence[TopicPartition]) -> str:
+    """Return the words for these partitions in the text of a problem."""
+    topic, index = partitions[0]
+    return f"{topic}:{index}" + (f" and {len(partitions) - 1} more partitions" if partitions[1:] else "")
 
 
 class Problems:

@@ -66,6 +66,7 @@ class ReportedLogs:
             return False  # an only replica has lost its log, and a move does not end that wait
         if not state.doubts.disputed and any(log.was_in_sync and one in state.elr for one, log in usable.items()):
             return True
+        unclean = unclean and not all(map(state.doubts.has_lost, usable))
         return None not in live.values() and (unclean or len(live) == len(state.replicas))
 
     def wrong_election(self, node: Node, topic: Topic, index: int, old: PartitionImage, *, unclean: bool) -> str | None:
@@ -83,6 +84,8 @@ class ReportedLogs:
             return "the metadata does not say that the election was not provably clean"
         if any(log.epochs == own.epochs and log.end_offset > own.end_offset for log in logs.values()):
             return "another replica has the same log with more records"
+        if len(logs) < len(old.replicas) and all(map(old.doubts.has_lost, logs)):
+            return "a replica is elected that has lost records, although another one is away"
         if unclean or len(logs) == len(old.replicas) or old.doubts.disputed:
             return None
         config, epoch = node.broker.config, node.broker.quorum.epoch

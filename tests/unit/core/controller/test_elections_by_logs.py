@@ -8,10 +8,13 @@ from tautolog.core.controller.disks import handed_over
 from tautolog.core.controller.elections import Rules
 from tautolog.core.controller.partitions import UNCLEAN
 from tautolog.core.log import aside
+from tautolog.core.log.log import Log
 from tautolog.core.log.segment import LOG, file_name
 from tautolog.core.metadata import data_version, disks
 from tautolog.core.metadata.doubts import NO_DOUBTS
 from tautolog.core.partition.commit_notes import FILE, PAUSE_MS
+from tautolog.core.partition.replicas import OPEN_AGAIN_MS
+from tautolog.core.runtime.ports import StorageError
 from tautolog.core.runtime.protections import Protection
 from tautolog.protocol.errors import ErrorCode
 from tautolog.protocol.messages.broker_heartbeat import BrokerHeartbeatRequest
@@ -731,6 +734,73 @@ def test_operator_gives_up_the_records_that_an_eligible_replica_has_set_aside():
     world.restart(2, 1)
     world.in_sync(1, 2)
     assert (world.values(2), world.set_aside(2), world.problems(2)) == (numbers(2), [(2, 4)], ["records-set-aside"])
+
+
+@pytest.mark.parametrize("unclean", [False, True])
+def test_cut_replica_waits_for_those_that_are_away_although_they_were_behind(unclean):
+    world = World(min_insync_replicas=1, unclean_leader_election_enable=unclean)
+    world.write(4)
+    world.kill(2, 3, 1)
+    change_files(world, 1, flip_third_value)
+    world.processes[1].kept_data = True
+    world.restart(1)
+    world.run(SESSION_MS + 1500)
+    assert world.state.leader == -1
+    world.restart(2)
+    world.in_sync(1, 2)
+    assert (world.values(1), world.values(2)) == (numbers(4), numbers(4))
+
+
+def open_late(world, monkeypatch):
+    """Broker 1 starts, and is elected before it can open its log."""
+
+    opening = Log.opening
+
+    def refuse(log, *arguments, **options):
+        if log.folder.startswith("t-0@"):
+            raise StorageError("Permission denied")
+        return opening(log, *arguments, **options)
+
+    with monkeypatch.context() as patch:
+        patch.setattr(Log, "opening", refuse)
+        world.restart(1)
+        assert (world.state.leader, world.problems(1)) == (1, ["log-not-open"])
+    world.run(OPEN_AGAIN_MS + 500)
+
+
+@pytest.mark.parametrize("older_copy", [False, True])
+def test_only_replica_whose_log_opens_late_does_not_lead_with_a_loss(older_copy, monkeypatch):
+    world = World((1,), log_flush_offset_checkpoint_interval_ms=500 if older_copy else 60_000)
+    world.write(3)
+    older = world.copy(1)
+    world.write(1)
+    world.run(1500)
+    world.kill(1)
+    world.processes[1].replace_disk(older) if older_copy else change_files(world, 1, flip_last_value)
+    open_late(world, monkeypatch)
+    assert (world.state.leader, world.problems(1)) == (-1, ["replica-lost"])
+    world.give_up()
+    assert world.processes[1].broker.replicas.get("t", 0).leads
+    assert (world.values(1), world.problems(1)) == (numbers(3), [])
+
+
+def test_only_replica_whose_whole_log_opens_late_keeps_its_leadership(monkeypatch):
+    world = World((1,))
+    world.write(3)
+    world.kill(1)
+    open_late(world, monkeypatch)
+    world.write(1)
+    assert (world.values(1), world.problems(1), world.state.doubts.elections) == (numbers(4), [], [])
+
+
+def test_only_replica_stops_leading_if_a_reload_of_its_log_finds_a_loss():
+    world = World((1,))
+    world.write(4)
+    change_files(world, 1, flip_last_value)
+    process = world.processes[1]
+    process.run(lambda: process.broker.replicas.reload(process.broker.replicas.get("t", 0)))
+    world.run(500)
+    assert (world.state.leader, world.problems(1)) == (-1, ["replica-lost"])
 
 
 def with_last_replica_ahead(least=1):

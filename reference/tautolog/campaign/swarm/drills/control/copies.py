@@ -107,6 +107,8 @@ class Copies:
             return None
         if not away or self._proven(live):
             return 0
+        if candidates <= self.lost.keys():
+            return None
         if self.waits.unclean or (candidates & self._eligible() and state.doubts.disputed):
             return self.waits.short_ms if away & live.keys() else 0
         if candidates & self._eligible() or not away & trusted:

@@ -168,7 +168,9 @@ class ElectionDrill:
         by_logs.report(ReportLogsRequest(node_id, epoch - 1, [self._described(index, node_id)]))
         for other in self._cluster.image.brokers.values():
             if not other.active or other.node_id == leader or other.node_id not in state.replicas:
-                by_logs.report(ReportLogsRequest(other.node_id, other.epoch, [self._described(index, node_id)]))
+                log = self._described(index, node_id)
+                log.lost_end = 0  # a leader's report of a loss counts
+                by_logs.report(ReportLogsRequest(other.node_id, other.epoch, [log]))
         expect("the leader after reports that do not count", state.leader, leader, Guarantee.FENCED_BROKER)
         by_logs.report(ReportLogsRequest(node_id, epoch, [self._described(index, node_id)]))
         expect(
