@@ -15,8 +15,9 @@ from support.command import command
 from support.raw_client import produce_request
 from support.stepper import WALL_MS
 from support.whole_broker import WholeBroker
+from tautolog.core.partition import unrecovered
 from tautolog.core.runtime.ports import StorageError
-from tautolog.net.disk.directory import claim
+from tautolog.net.disk.directory import CLEAN, LAST_RUN, claim
 from tautolog.net.disk.storage import FileStorage
 from tautolog.protocol.records.record import build
 
@@ -157,6 +158,30 @@ def test_damage_is_named(root, file, how, kind, words):
     result = fsck(root)
     assert any(words in text for text in texts(result, kind)), result["findings"]
     assert words in command("fsck", root)[1]
+
+
+def predicts_a_wait(result):
+    return any("the partition waits" in text for text in texts(result, "lost"))
+
+
+@pytest.mark.parametrize(("segment", "where", "waits"), [(12, 170, False), (18, 197, False), (18, 270, True)])
+def test_prediction_says_whether_an_only_replica_waits(root, segment, where, waits):
+    damage(max(root.glob(f"open-*/*{segment}.log")), "flip", where)
+    result = fsck(root)
+    with closing(FileStorage(root)) as storage:
+        assert (WholeBroker(storage).broker.replicas.get("open", 0).leader < 0) == waits
+    assert predicts_a_wait(result) == waits
+    assert any("sets these aside" in text for text in texts(result, "lost")) != waits
+
+
+def test_prediction_knows_whether_a_power_cut_can_explain_zeros(root):
+    path = max(root.glob("open-*/*.log"))
+    path.write_bytes(path.read_bytes()[:-9] + bytes(9))
+    assert not predicts_a_wait(fsck(root))
+    (root / LAST_RUN).write_text(CLEAN)
+    assert predicts_a_wait(fsck(root))
+    (root / unrecovered.FILE).write_text(f"{path.parent.name}\n")
+    assert not predicts_a_wait(fsck(root))
 
 
 def test_metadata_log_without_its_snapshot_is_fatal(root):

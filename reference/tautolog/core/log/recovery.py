@@ -7,7 +7,7 @@ and indexes then match the end of the log.
 
 Usually the rest is a write that a power cut has torn. But the recovery point lags, so a damaged byte or a missing file looks the same, and
 may have acknowledged records behind it. So a rest with an intact batch is set aside (`aside`), and any other is removed.
-If the log has lost records that no power cut can have taken (`torn`), it remembers that (`lost_end`).
+If the log has lost records that no crash can have taken (`torn`), it remembers that (`lost_end`).
 """
 
 from __future__ import annotations
@@ -44,7 +44,7 @@ from tautolog.core.log.segment import (
     file_name,
     offsets_of,
 )
-from tautolog.core.log.torn import has_torn_offset, may_be_torn
+from tautolog.core.log.torn import OFFSET_BYTES, has_torn_offset, may_be_torn
 from tautolog.core.runtime.ports import Instant, Storage, StorageError
 from tautolog.core.runtime.slices import Work
 from tautolog.protocol.messages._base import Buffer
@@ -485,11 +485,9 @@ class Recovery:
     def _walk(self, segment: Segment, position: int, size: int) -> Steps[str]:
         """Scan one segment. Return why its next batch is invalid, or an empty text at its end."""
         epochs, producers, states_from, end = self.epochs, self.producers, self._states_from, self.end_offset
-        highest = segment.base_offset + MAX_RELATIVE_OFFSET  # no checksum covers the base offset of a batch
         try:
             for at, batch, chunk in scan(self._storage, segment.log_path, position, size, verify=True):
-                fits = end <= batch.base_offset <= batch.last_offset <= highest
-                if not fits or (batch.base_offset > end and self._is_false_gap(segment, at, size, batch, end)):
+                if self._has_wrong_offset(segment, at, size, batch, end):
                     return f"offset {batch.base_offset} follows {end - 1}"
                 mend(chunk, batch)
                 if batch.leader_epoch != epochs.latest:  # older, if the file has epochs of a log that was given up
@@ -505,6 +503,11 @@ class Recovery:
         finally:
             self.end_offset = end
         return ""
+
+    def _has_wrong_offset(self, segment: Segment, position: int, size: int, batch: Batch, end: int) -> bool:
+        """Whether an intact batch cannot follow the offsets below `end`. No checksum covers its base offset."""
+        fits = end <= batch.base_offset <= batch.last_offset <= segment.base_offset + MAX_RELATIVE_OFFSET
+        return not fits or (batch.base_offset > end and self._is_false_gap(segment, position, size, batch, end))
 
     def _is_false_gap(self, segment: Segment, position: int, size: int, batch: Batch, end: int) -> bool:
         """Whether damage has raised the offset of a batch above `end`. Such a log would pass for the most complete one.
@@ -525,7 +528,9 @@ class Recovery:
         kept = segment.size
         rest = (segment.log_path, kept, size) if size > kept else None
         cause = "a batch before them was damaged" if rest else "a segment before them was missing or too short"
-        into = yield from self._setting_aside(rest, [one.log_path for one in later], self.end_offset, cause)
+        into = yield from self._setting_aside(
+            (segment, size) if rest else None, [one.log_path for one in later], self.end_offset, cause
+        )
         if self._restorable and into is None and rest and not (yield from self._may_be_torn(rest)):
             self.lost_end.note(self.end_offset + 1)  # it was written whole, so it may have been acknowledged
         line = f"{segment.log_path}: truncated at position {kept}, offset {self.end_offset}: {why}; {size - kept} bytes removed"
@@ -543,18 +548,22 @@ class Recovery:
         return may_be_torn(self._storage, *rest, self.end_offset, kept_data=self._kept_data)
 
     def _setting_aside(
-        self, rest: tuple[str, int, int] | None, paths: list[str], offset: int, cause: str
+        self, cut: tuple[Segment, int] | None, paths: list[str], offset: int, cause: str
     ) -> Steps[str | None]:
-        """Prepare a cut at `offset`, which removes the `rest` of one file (path, position, size) and the files in `paths`.
+        """Prepare a cut at `offset`, which removes the rest of one segment (`cut`, with the size of its file) and the files in `paths`.
 
         If they have an intact batch, copy the rest, and return the folder into which the caller must move these files.
         """
-        storage, end_offset = self._storage, -1
+        storage, end_offset, real_offset = self._storage, -1, b""
+        rest = cut and (cut[0].log_path, cut[0].size, cut[1])
         if not self._watch.sets_aside:
             return None
         for path, position in [*([rest[:2]] if rest else []), *((path, 0) for path in paths)]:
             for at, batch, _ in aside.intact(storage, path, position):
-                # No checksum covers the offset, so that may be the damage.
+                # No checksum covers the offset, so that may be the damage. The place of the first batch tells its real one.
+                is_first = rest is not None and (path, at) == rest[:2]
+                if cut and batch and is_first and self._has_wrong_offset(cut[0], at, cut[1], batch, offset):
+                    batch.base_offset, real_offset = offset, offset.to_bytes(OFFSET_BYTES, "big")
                 if batch is not None and (batch.base_offset < 0 or has_torn_offset(batch, at, offset)):
                     end_offset = max(end_offset, offset + batch.last_offset_delta + 1)
                 elif batch is not None:
@@ -564,14 +573,19 @@ class Recovery:
         if end_offset <= first_offset:
             return None
         certain = self._kept_data or self._lost_checkpoint or offset < self.checkpoint.recovery_point
-        certain = certain or (rest is not None and not (yield from self._may_be_torn(rest)))
+        if rest and not (yield from self._may_be_torn(rest)):
+            # The damaged batch counts, too. The intact ones may have lower offsets, for example if they are in its values.
+            certain, end_offset = True, max(end_offset, self.end_offset + 1)
         reason = aside.Reason(f"at a start{'' if certain else ' after a power cut'}, {cause}", certain, differs=False)
         into = aside.new_folder(storage, self._folder, self._now.wall_ms)
         target = f"{into}/{rest[0].rpartition('/')[2]}" if rest else ""
         try:
             aside.describe(storage, into, first_offset, end_offset, reason)
             if rest:
-                yield from aside.copying(storage, *rest, target + aside.COPYING)
+                source, position, size = rest
+                if real_offset:  # with it, the batch can be saved, and compared with the log
+                    storage.append(target + aside.COPYING, real_offset)
+                yield from aside.copying(storage, source, position + len(real_offset), size, target + aside.COPYING)
             for path in paths:
                 storage.mark_dirty(path)
             storage.sync_all()

@@ -39,12 +39,12 @@ class SettingAside(Rule):
         probes.FOLDERS_DELETE.around(probes.folders_of(node.broker.replicas), delete)
 
     def opened(self, replica: Replica) -> None:
-        """The folders of this partition still have each batch that the log lacks."""
+        """The folders of this partition still have each batch that the log lacks. The first one may have got its real offset back."""
         folder = replica.log.folder
         cut = [one for one in self._before.get(replica.node, {}).pop(folder, ()) if one[0] >= replica.end]
         kept = b"".join(data for path, data in replica.disk.files().items() if path.startswith(folder)) if cut else b""
         for offset, data in cut:
-            if data not in kept:
+            if data not in kept and replica.end.to_bytes(8, "big") + data[8:] not in kept:
                 text = f"the start removes the intact batch at offset {offset}, and does not set it aside"
                 replica.fail(text, Guarantee.LAST_COPY)
 

@@ -196,7 +196,7 @@ def kept_data(root: Path, system: System = REAL, say: Callable[[str, str], None]
     """
     up_since = system.boot_id()
     last = _last_run(root, system)
-    kept = last == CLEAN or (last == up_since and up_since != "")
+    kept = _has_all_writes(last, up_since)
     try:
         folders, incomplete = shortened.survey(root, system)
         if kept and incomplete and say:
@@ -207,6 +207,15 @@ def kept_data(root: Path, system: System = REAL, say: Callable[[str, str], None]
         raise Refused(f"the data directory {root} cannot be written: {error.strerror}") from None
     inventory.renew(root, system, folders, complete=kept, durable=up_since != "" and last not in {up_since, LOST})
     return kept and not incomplete
+
+
+def predict_kept_data(root: Path, system: System = REAL) -> bool:
+    """What `kept_data` would return now. This writes nothing. Raises `OSError` if `root` cannot be listed."""
+    return _has_all_writes(_last_run(root, system), system.boot_id()) and not shortened.survey(root, system)[1]
+
+
+def _has_all_writes(last_run: str, up_since: str) -> bool:
+    return last_run == CLEAN or (last_run == up_since and up_since != "")
 
 
 def joined(root: Path, system: System = REAL) -> None:

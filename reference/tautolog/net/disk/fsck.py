@@ -23,11 +23,13 @@ from tautolog.core.log import aside
 from tautolog.core.log.checkpoint import FILE, Checkpoint
 from tautolog.core.log.config import LogConfig
 from tautolog.core.log.epochs import NO_EPOCH
+from tautolog.core.log.integrity import Watch
 from tautolog.core.log.log import Log
 from tautolog.core.log.segment import LOG, file_name, offsets_of
-from tautolog.core.metadata.image import Image
+from tautolog.core.metadata.image import Image, PartitionImage
 from tautolog.core.metadata.publisher import Metadata
 from tautolog.core.partition.folders import DELETED, Folders, owned_folders
+from tautolog.core.partition.unrecovered import UnrecoveredLogs
 from tautolog.core.quorum import state
 from tautolog.core.quorum.log import MetadataLog
 from tautolog.core.quorum.voters import Voters
@@ -35,7 +37,9 @@ from tautolog.core.runtime.node import METADATA_FOLDER, Report
 from tautolog.core.runtime.ports import Storage, StorageError
 from tautolog.core.runtime.runtime import Runtime
 from tautolog.net.clock import SystemChance
+from tautolog.net.disk.directory import predict_kept_data
 from tautolog.net.disk.overlay import Overlay
+from tautolog.protocol.messages._base import Buffer
 from tautolog.protocol.records.batch import Batch
 
 
@@ -74,6 +78,13 @@ class Predicted:
     other_replicas: list[int]
 
 
+class _WithoutCopies(Overlay):
+    """Forgets the copy of the records that a start sets aside. Nothing reads it, and it may be as large as a segment."""
+
+    def append(self, path: str, data: Buffer) -> int:
+        return super().append(path, b"" if path.endswith(aside.COPYING) else data)
+
+
 class Inspection:
     """The check of the directory `root`, which belongs to `node_id`. `run` fills `findings` and `partitions`.
 
@@ -85,7 +96,9 @@ class Inspection:
         self.partitions: list[Predicted] = []
         self._node_id = node_id
         self._before = Overlay(root)
-        self._runtime = Runtime(Overlay(root), SystemChance())
+        self._runtime = Runtime(_WithoutCopies(root), SystemChance())
+        self._watch = Watch()
+        self._watch.sets_aside, self._watch.kept_data = True, predict_kept_data(root)
 
     def run(self) -> None:
         """Recover the metadata and then each partition, as a start does."""
@@ -98,13 +111,15 @@ class Inspection:
         for storage in (self._before, self._runtime.storage):  # folders of the first version get new names
             Folders(Runtime(storage, SystemChance())).start(owned)
         self._strays({METADATA_FOLDER, *owned.values()})
+        UnrecoveredLogs(self._runtime, self._watch).load(owned.values())
         defaults = BrokerConfig({})
         for name, folder in sorted(owned.items()):
             topic_name, _, index = name.rpartition("-")
             topic = image.topics[topic_name]
-            others = [node for node in topic.partitions[int(index)].replicas if node != self._node_id]
+            partition = topic.partitions[int(index)]
+            others = [node for node in partition.replicas if node != self._node_id]
             try:
-                log, records = self._partition(folder, effective.log_config(defaults, topic.configs))
+                log, records = self._partition(folder, effective.log_config(defaults, topic.configs), partition)
             except StorageError as error:
                 self._add(Kind.CORRUPT, folder, f"{name} cannot be read: {error}")
             else:
@@ -147,17 +162,25 @@ class Inspection:
                     text = f"{folder} belongs to no topic; its files stay, but no client can read them"
                     self._add(Kind.LOST, folder, f"{text} (intact records: {records})")
 
-    def _partition(self, folder: str, config: LogConfig) -> tuple[Log, int]:
+    def _partition(self, folder: str, config: LogConfig, partition: PartitionImage) -> tuple[Log, int]:
         """Return the recovered log, and the number of its intact records."""
         runtime = self._runtime
-        log = Log(runtime.storage, folder, config, runtime.report, runtime.when_durable)
+        log = Log(runtime.storage, folder, config, runtime.report, runtime.when_durable, watch=self._watch)
         finish(log.opening(runtime.now, restorable=True))
         self._losses(folder, log.start_offset, log.end_offset)
-        if log.lost_end.offset:
+        if self._reports_a_loss(log, partition):
             text = f"{folder}: records from offset {log.end_offset} on are lost; without another replica, the partition waits"
             self._add(Kind.LOST, folder, text)
         complete_from = log.end_offset if config.compacts else self._checkpoint(folder).cleaned_to
         return log, self._verify(folder, log.start_offset, log.end_offset, complete_from, log)
+
+    def _reports_a_loss(self, log: Log, partition: PartitionImage) -> bool:
+        """As in `partition.reports`: an only replica goes on without the records that it has set aside, and any other does not lead."""
+        lost, doubts = log.lost_end, partition.doubts
+        synced_end = doubts.synced_end if doubts.synced_by == self._node_id else 0
+        has_synced = synced_end <= max(log.end_offset, lost.set_aside_to, partition.remote.end_offset)
+        is_cut = len(partition.replicas) > 1 and lost.set_aside_to > log.end_offset
+        return lost.offset > log.end_offset or not has_synced or is_cut
 
     def _checkpoint(self, folder: str) -> Checkpoint:
         path = f"{folder}/{FILE}"

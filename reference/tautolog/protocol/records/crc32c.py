@@ -26,12 +26,12 @@ def _make_table() -> tuple[int, ...]:
 _TABLE: list[int] = []
 
 
-def crc32c_by_table(data: Buffer) -> int:
-    """The checksum in plain Python, with about 20 MB/s."""
+def crc32c_by_table(data: Buffer, before: int = 0) -> int:
+    """The checksum in plain Python, with about 20 MB/s. `before` is that of the bytes before `data`."""
     if not _TABLE:
         _TABLE.extend(_make_table())
     table = _TABLE
-    crc = 0xFFFFFFFF
+    crc = before ^ 0xFFFFFFFF
     for byte in bytes(data):
         crc = table[(crc ^ byte) & 0xFF] ^ crc >> 8
     return crc ^ 0xFFFFFFFF
@@ -62,3 +62,8 @@ def _fastest() -> Callable[[Buffer], int]:
 
 crc32c: Final = _fastest()
 """Return the checksum of a buffer, as an unsigned 32-bit number."""
+
+
+def extended(checksum: int, data: bytes) -> int:
+    """Return the checksum of some bytes with this `checksum`, followed by `data`. That of no bytes is 0."""
+    return int(google_crc32c.extend(checksum, data)) if FAST else crc32c_by_table(data, checksum)

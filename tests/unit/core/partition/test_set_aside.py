@@ -204,7 +204,7 @@ class TestStart:
         alone.flip(1, 4, byte=7, mask=8)
         alone.restart(1, cleanly=False)
         alone.run(100)
-        assert aside_offsets(alone.processes[1].disk) == list(range(6, 24, 2))
+        assert aside_offsets(alone.processes[1].disk) == list(range(4, 24, 2))
 
     def test_last_batch_with_a_negative_offset_is_kept(self, alone):
         path, position, size = alone.place(1, 22)

@@ -35,3 +35,9 @@ def test_table_and_library_agree():
     for length in (1, 2, 3, 7, 64, 1000, 4099):
         data = chance.randbytes(length)
         assert crc32c(data) == crc32c_by_table(data)
+
+
+@pytest.mark.parametrize("fast", [False, module.FAST])
+def test_checksum_can_be_computed_in_pieces(monkeypatch, fast):
+    monkeypatch.setattr(module, "FAST", fast)
+    assert module.extended(module.extended(0, b"12"), b"3456789") == 0xE3069283

@@ -64,11 +64,11 @@ class DamagedLogDrill:
         self._log.close()
         self._script()
 
-    def _open(self) -> None:
+    def _open(self, *, kept_data: bool = True) -> None:
         self._disk.sync_all()
         self._unsynced.clear()
         watch = Watch()
-        watch.sets_aside = watch.kept_data = True
+        watch.sets_aside, watch.kept_data = True, kept_data
         self._log = Log(self._disk, _FOLDER, self._config, lambda *_: None, self._unsynced.append, watch=watch)
         finish(self._log.opening(_NOW, restorable=True))
 
@@ -274,22 +274,28 @@ class DamagedLogDrill:
             assign(batch, parse(batch), offset, self._log.epochs.latest)
             data += batch
         whole = data[: len(data) // 2]
-        for tail, position, is_lost, cuts in (
-            (whole, HEADER_SIZE, True, 0),
-            (whole[:-1], 20, False, 0),
-            (whole[:-4] + bytes(4), 20, False, 0),
-            (whole, 6, False, 1),
-            (data, 6, False, 1),
+        with_hole = whole[:-4] + bytes(4)
+        for tail, position, kept_data, is_lost, cuts in (
+            (whole, HEADER_SIZE, True, True, 0),
+            (whole, HEADER_SIZE, False, True, 0),
+            (whole, self._stream.between(8, 11), True, True, 0),
+            (whole[:-1], 20, True, False, 0),
+            (with_hole, 20, False, False, 0),
+            (with_hole, 20, True, True, 0),
+            (whole, 6, True, False, 1),
+            (whole, 7, True, False, 1),
+            (data, 6, True, False, 1),
         ):
             self._disk.files = files | {path: files[path] + tail}
-            self._disk.rot(path, size + position, 64)
-            self._open()
+            # In the last byte of the offset, the change lowers it.
+            self._disk.rot(path, size + position, end & -end & 0xFF if position == 7 else 64)
+            self._open(kept_data=kept_data)
             found = self._log.end_offset, self._log.lost_end.offset > end, len(aside.entries(self._disk))
             expect("the end, whether more is lost, and the cuts", found, (end, is_lost, cuts), Guarantee.NO_SILENT_LOSS)
             expect(
-                "whether it knows of acknowledged records aside",
-                self._log.lost_end.set_aside_to > end,
-                cuts,
+                "the end of the acknowledged records aside",
+                self._log.lost_end.set_aside_to,
+                end + len(tail) // len(whole) if cuts else 0,
                 Guarantee.LAST_COPY,
             )
 
