@@ -45,6 +45,22 @@ AGAIN_MS: Final = 250
 """While a partition has no leader, a request without logs asks so often whether the controller is still the same."""
 
 
+def lost_end_of(log: Log, partition: Partition | PartitionImage, node_id: int) -> int:
+    """Return the offset below which this log has had the records. It has lost some if that is above its end.
+
+    An only replica goes on without the records that its start has set aside. Any other reports them, because another replica may
+    have them. It names only the first, because the others need not have been committed.
+    """
+    synced_end = _synced_end(partition, node_id)
+    has_synced = synced_end <= max(log.end_offset, log.lost_end.set_aside_to, partition.remote.end_offset)
+    is_cut = len(partition.replicas) > 1 and log.lost_end.set_aside_to > log.end_offset
+    return max(log.lost_end.offset, 0 if has_synced else synced_end, log.end_offset + 1 if is_cut else 0)
+
+
+def _synced_end(partition: Partition | PartitionImage, node_id: int) -> int:
+    return partition.doubts.synced_end if partition.doubts.synced_by == node_id else 0
+
+
 class LogReports:
     """The reports of one broker. `missing` names the folders that had records before this start, and are gone."""
 
@@ -96,7 +112,7 @@ class LogReports:
         if self._node_id in partition.isr:
             self._missing.discard(log.folder)
             # Until the metadata has the new end of an only replica, the records that are set aside explain its former one.
-            if log.lost_end.offset or self._synced_end(partition) <= log.end_offset:
+            if log.lost_end.offset or _synced_end(partition, self._node_id) <= log.end_offset:
                 with suppress(StorageError):  # the next state tries again
                     log.lost_end.forget()
         matters = len(partition.replicas) > 1 or self._lost_end(log, partition) or partition.doubts.lost
@@ -109,19 +125,8 @@ class LogReports:
             self._with_losses[partition] = None
 
     def _lost_end(self, log: Log, partition: Partition | PartitionImage) -> int:
-        """The log has had the records below this offset. A folder exists only if it has had one.
-
-        An only replica goes on without the records that its start has set aside. Any other reports them, because another replica may
-        have them. It names only the first, because the others need not have been committed.
-        """
-        synced_end = self._synced_end(partition)
-        has_synced = synced_end <= max(log.end_offset, log.lost_end.set_aside_to, partition.remote.end_offset)
-        is_cut = len(partition.replicas) > 1 and log.lost_end.set_aside_to > log.end_offset
-        ends = log.lost_end.offset, 0 if has_synced else synced_end, log.end_offset + 1 if is_cut else 0
-        return max(*ends, int(log.folder in self._missing))
-
-    def _synced_end(self, partition: Partition | PartitionImage) -> int:
-        return partition.doubts.synced_end if partition.doubts.synced_by == self._node_id else 0
+        """A folder exists only if its log has had a record."""
+        return max(lost_end_of(log, partition, self._node_id), int(log.folder in self._missing))
 
     def removed(self, partition: Partition) -> None:
         """The controller no longer needs this log."""

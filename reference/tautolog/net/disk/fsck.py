@@ -29,6 +29,7 @@ from tautolog.core.log.segment import LOG, file_name, offsets_of
 from tautolog.core.metadata.image import Image, PartitionImage
 from tautolog.core.metadata.publisher import Metadata
 from tautolog.core.partition.folders import DELETED, Folders, owned_folders
+from tautolog.core.partition.reports import lost_end_of
 from tautolog.core.partition.unrecovered import UnrecoveredLogs
 from tautolog.core.quorum import state
 from tautolog.core.quorum.log import MetadataLog
@@ -168,19 +169,11 @@ class Inspection:
         log = Log(runtime.storage, folder, config, runtime.report, runtime.when_durable, watch=self._watch)
         finish(log.opening(runtime.now, restorable=True))
         self._losses(folder, log.start_offset, log.end_offset)
-        if self._reports_a_loss(log, partition):
+        if lost_end_of(log, partition, self._node_id) > log.end_offset:
             text = f"{folder}: records from offset {log.end_offset} on are lost; without another replica, the partition waits"
             self._add(Kind.LOST, folder, text)
         complete_from = log.end_offset if config.compacts else self._checkpoint(folder).cleaned_to
         return log, self._verify(folder, log.start_offset, log.end_offset, complete_from, log)
-
-    def _reports_a_loss(self, log: Log, partition: PartitionImage) -> bool:
-        """As in `partition.reports`: an only replica goes on without the records that it has set aside, and any other does not lead."""
-        lost, doubts = log.lost_end, partition.doubts
-        synced_end = doubts.synced_end if doubts.synced_by == self._node_id else 0
-        has_synced = synced_end <= max(log.end_offset, lost.set_aside_to, partition.remote.end_offset)
-        is_cut = len(partition.replicas) > 1 and lost.set_aside_to > log.end_offset
-        return lost.offset > log.end_offset or not has_synced or is_cut
 
     def _checkpoint(self, folder: str) -> Checkpoint:
         path = f"{folder}/{FILE}"
