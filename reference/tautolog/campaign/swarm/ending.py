@@ -386,7 +386,7 @@ class SwarmEnding(Ending):
         least = int(self._mix.settings["min.insync.replicas"])
         return any(
             len(ids.intersection(state.replicas)) < min(max(least, 2), len(state.replicas))
-            or ids.isdisjoint(state.isr + state.elr)
+            or ids.isdisjoint(state.isr + [node_id for node_id in state.elr if not state.doubts.has_lost(node_id)])
             for _, state in self._partitions()
         )
 

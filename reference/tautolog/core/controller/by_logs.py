@@ -92,7 +92,7 @@ class ByLogs:
         """Handle ReportLogs.
 
         A follower reports to say that its leader lacks records, and a leader to say how far it is synced (`partition/synced_ends.py`).
-        A leader reports a loss if its log has opened only after its election.
+        A leader reports a loss that its election has not known.
         """
         image = self._controller.image
         broker = image.brokers.get(body.broker_id)

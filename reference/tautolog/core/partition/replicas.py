@@ -197,9 +197,9 @@ class Replicas:
                 self.leftovers.remove(folder_of(topic.name, topic.topic_id, index))
 
     def _place(self, partition: Partition, state: image.PartitionImage) -> None:
+        state = self.replication.reports.permitted(partition, state)
         if not self.restarts.holds_back(partition, state):
             before = partition.leader_epoch, len(partition.replicas)
-            state = self.replication.reports.permitted(partition, state)
             partition.update(state, self._runtime.now, self._runtime.without)
             self.replication.placed(partition)
             if partition.leads and before != (partition.leader_epoch, len(partition.replicas)):
@@ -265,6 +265,7 @@ class Replicas:
         self._flush_as_configured(partition)
         partition.led = self._commit_notes.of(log.folder)
         self.leftovers.opened(partition, state)
+        self.replication.reports.opened(log, state)
         self._place(partition, state)
         if topic.name in INTERNAL and not self._changing:  # its coordinator has heard of it when it was not open yet
             runtime.after(0, partial(self._metadata.repeat, topic.topic_id, index))
@@ -335,7 +336,8 @@ class Replicas:
         with suppress(StorageError):  # recovery removes what remains of a round of the cleaner
             old.abandon()
         log = finish(self._recovering(topic, partition.index))
-        if log is not None and partition.leads and log.lost_end.offset > log.end_offset:
+        state = topic.partitions[partition.index]
+        if log is not None and self.replication.reports.opened(log, state) and partition.leads:
             log.abandon()  # the next opening reports the loss
             log = None
         if log is None:

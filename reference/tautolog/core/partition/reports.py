@@ -72,6 +72,8 @@ class LogReports:
         self._metadata = metadata
         self._missing = set(missing)
         self._node_id = node_id
+        self._hidden: set[str] = set()
+        """The folders of in-sync replicas with a loss that the controller does not know."""
         self._leaderless: dict[Partition, int] = {}
         """With the leader epoch, as in `_unsent`."""
         self._unsent: dict[Partition, int] = {}
@@ -93,23 +95,35 @@ class LogReports:
         """Whether the controller still lacks the report of a partition without a leader."""
         return self.possible and not self._refused and any(one in self._leaderless for one in self._unsent)
 
-    def permitted(self, partition: Partition, state: PartitionImage) -> PartitionImage:
-        """Return the state that a partition may take: one without a leader if its election has not known that the log has lost records.
+    def opened(self, log: Log, state: PartitionImage) -> bool:
+        """A recovery has ended. Return whether it has found a loss while the metadata counts this replica as in sync.
 
-        The metadata alone elects an only replica, also one whose log cannot be opened yet. If that log then shows a loss, the replica
-        reports it and waits, so that it does not give these offsets out again.
+        A start cannot, because a broker leaves the in-sync replicas when it registers. But a log can be loaded again, and the
+        metadata alone elects an only replica, also one whose log cannot be opened yet.
         """
-        if partition.was_in_sync or state.leader != self._node_id or state.isr != [self._node_id] or not self.possible:
+        if self._has_hidden_loss(log, state):
+            self._hidden.add(log.folder)
+        return log.folder in self._hidden
+
+    def permitted(self, partition: Partition, state: PartitionImage) -> PartitionImage:
+        """Return the state that a partition may take. With such a loss it reports its log, and does not give these offsets out again."""
+        log = partition.log
+        if log.folder not in self._hidden:
             return state
-        known = any(one.leader_epoch == state.leader_epoch for one in state.doubts.elections)
-        if known or self._lost_end(partition.log, state) <= partition.log.end_offset:
+        if not self._has_hidden_loss(log, state):
+            self._hidden.remove(log.folder)
             return state
-        return attrs.evolve(state, leader=NO_LEADER, isr=[])
+        return attrs.evolve(state, leader=NO_LEADER, isr=[]) if state.leader == self._node_id else state
+
+    def _has_hidden_loss(self, log: Log, state: PartitionImage) -> bool:
+        return self._node_id in state.isr and self._lost_end(log, state) > log.end_offset and self.possible
 
     def placed(self, partition: Partition) -> None:
         """A partition has a new state."""
         log = partition.log
-        if self._node_id in partition.isr:
+        if log.folder in self._hidden:
+            partition.was_in_sync = False
+        elif self._node_id in partition.isr:
             self._missing.discard(log.folder)
             # Until the metadata has the new end of an only replica, the records that are set aside explain its former one.
             if log.lost_end.offset or _synced_end(partition, self._node_id) <= log.end_offset:

@@ -336,7 +336,7 @@ class Decisions(Rule):
             if live and allowed and not by_logs:
                 fail("no leader is elected, although an unclean election is allowed", Guarantee.PROGRESS)
         complete = [one for one in (*old.isr, *old.elr) if one != self._lost]
-        if compared:
+        if compared or (self._unclean and by_logs and old.leader == NO_LEADER != new.leader):
             complete = [one for one in complete if not old.doubts.has_lost(one)]
         joined = [one for one in new.isr if one not in old.isr]
         for node_id in joined if new.leader in {old.leader, NO_LEADER} else [*joined, new.leader]:

@@ -176,7 +176,9 @@ class Replication(Rule):
         state = topic.partitions[committed.partition]
         # A replica whose start has cut its log says so in its report, and no election takes it before that (`reported_logs.py`).
         knows_loss = replica.log.lost_end.former_end > replica.log.end_offset
-        return [*state.isr, *(() if knows_loss else state.elr)]
+        if knows_loss and not replica.partition.was_in_sync and not replica.leads:
+            return [] if state.isr == [replica.node.node_id] else state.isr  # an only replica whose log has opened late
+        return [*state.isr, *state.elr]
 
     def _electable_have_records(self, key: tuple[bytes, int], leader: Replica | None = None) -> None:
         """`leader` has just committed. Its own records may still wait for their sync, because its answers wait, too."""

@@ -13,6 +13,7 @@ from tautolog.core.log.segment import LOG, file_name
 from tautolog.core.metadata import data_version, disks
 from tautolog.core.metadata.doubts import NO_DOUBTS
 from tautolog.core.partition.commit_notes import FILE, PAUSE_MS
+from tautolog.core.partition.fetcher import Fetcher
 from tautolog.core.partition.replicas import OPEN_AGAIN_MS
 from tautolog.core.runtime.ports import StorageError
 from tautolog.core.runtime.protections import Protection
@@ -793,14 +794,62 @@ def test_only_replica_whose_whole_log_opens_late_keeps_its_leadership(monkeypatc
     assert (world.values(1), world.problems(1), world.state.doubts.elections) == (numbers(4), [], [])
 
 
-def test_only_replica_stops_leading_if_a_reload_of_its_log_finds_a_loss():
-    world = World((1,))
-    world.write(4)
-    change_files(world, 1, flip_last_value)
-    process = world.processes[1]
+def reload(world, node_id):
+    process = world.processes[node_id]
     process.run(lambda: process.broker.replicas.reload(process.broker.replicas.get("t", 0)))
     world.run(500)
+
+
+def test_only_replica_stops_leading_at_each_loss_that_a_reload_finds():
+    world = World((1,))
+    for _ in range(2):
+        world.write(2)
+        change_files(world, 1, flip_last_value)
+        reload(world, 1)
+        assert (world.state.leader, world.problems(1)) == (-1, ["replica-lost"])
+        world.give_up()
+        world.acknowledged.clear()
+
+
+def test_only_replica_stops_leading_if_a_reload_ends_before_the_synced_end():
+    world = World((1,))
+    world.write(4)
+    process = world.processes[1]
+    process.run(lambda: process.broker.replicas.synced_ends.before_stop(lambda: None))
+    assert world.run(1000, lambda: process.broker.replicas.get("t", 0).doubts.synced_end == 4)
+    change_files(world, 1, shorten)
+    reload(world, 1)
     assert (world.state.leader, world.problems(1)) == (-1, ["replica-lost"])
+
+
+def test_in_sync_follower_does_not_lead_with_a_loss_that_a_reload_has_found():
+    world = World((1, 2), min_insync_replicas=1)
+    world.write(4)
+    change_files(world, 2, flip_last_value)
+    world.processes[1].kill()
+    reload(world, 2)
+    world.run(SESSION_MS + 1500)
+    assert (world.state.leader, world.problems(2)) == (-1, ["replica-lost"])
+    world.restart(1)
+    world.in_sync(1, 2)
+    assert (world.values(1), world.values(2)) == (numbers(4), numbers(4))
+
+
+def test_follower_that_has_lost_only_uncommitted_records_leads_after_a_move_to_it(monkeypatch):
+    world = World((2, 1))
+    world.write(3)
+    world.run(600)
+    process = world.processes[2]
+    process.broker.replicas.get("t", 0).append_internal([(None, b"4")], world.instant())
+    world.kill(2)
+    change_files(world, 2, flip_last_value)
+    with monkeypatch.context() as patch:  # so one change makes it in sync and the leader
+        patch.setattr(Fetcher, "follow", lambda *_, **__: None)
+        world.restart(2)
+        world.ask(OTHER, requests.reassign("t", 0, [2], timeout_ms=5000), 0)
+    process.run(process.broker.replicas.replication.reload)
+    world.run(SESSION_MS)
+    assert (world.state.replicas, world.state.leader, world.values(2), world.problems(2)) == ([2], 2, numbers(3), [])
 
 
 def with_last_replica_ahead(least=1):

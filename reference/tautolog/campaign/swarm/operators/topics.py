@@ -52,7 +52,7 @@ class Topics(ModelBasedOperator):
                 return
             yield from self.make(broker, subject, change(subject), in_earnest=True)
             subject.topic_id = None
-            if not subject.retired and subject.state is not None:
+            if subject.state is not None and not subject.retired:
                 break  # a deletion that was not sent leaves the topic, and its creation would then change nothing
         if not subject.retired:
             yield from super().work_on(subject)
