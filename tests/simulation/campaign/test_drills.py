@@ -88,6 +88,7 @@ RARE_DRAWS = {
     "a follower deletes records after the request has timed out": ("reads", 6202868),
     "a new replica lacks the deleted begin of an aborted transaction": ("reads", 6200252),
     "a restored log still knows the first batch of its producer": ("bucket", 6206099),
+    "an operator elects an eligible replica that has lost its log": ("repeated decisions", 6207872),
 }
 
 

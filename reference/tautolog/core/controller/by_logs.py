@@ -208,9 +208,13 @@ class ByLogs:
             return self._changed(topic, index, elections.with_leader(partition, rules, proven[0]))
         if rules.asked and not logs:
             blind = elections.elect(partition, rules._replace(by_logs=False))
-            return (
-                [] if blind.leader == NO_LEADER else self._in_doubt(topic, index, blind, {}, unclean=True, asked=True)
+            if blind.leader == NO_LEADER:
+                return []
+            blind = blind._replace(
+                elr=[node for node in blind.elr if not partition.doubts.has_lost(node)],
+                recovering=blind.recovering or partition.doubts.has_lost(blind.leader),
             )
+            return self._in_doubt(topic, index, blind, {}, unclean=True, asked=True)
         wait_ms = self._wait_ms(partition, rules, logs, list(reported)) if logs else None
         waits_for_disk = _has_lost_only_replica(partition)
         if Protection.ONLY_REPLICA_WAITS in rules.without:

@@ -321,8 +321,8 @@ class Decisions(Rule):
         allowed = self._unclean or _setting(node, topic, "unclean.leader.election.enable") == "true"
         if problem := _wrong_last_leader(image, old, new, self._lost, replaced=replaced, by_logs=by_logs):
             fail(problem)
-        compared = by_logs and old.leader == NO_LEADER != new.leader and new.leader not in old.isr
-        compared = compared and not self._unclean and new.replicas == old.replicas
+        from_outside = by_logs and old.leader == NO_LEADER != new.leader and new.leader not in old.isr
+        compared = from_outside and not self._unclean and new.replicas == old.replicas
         if compared and (problem := self._reported.wrong_election(node, topic, index, old, unclean=allowed)):
             fail(problem)
         if old.recovering and not new.recovering and self._proposal is None:
@@ -336,7 +336,7 @@ class Decisions(Rule):
             if live and allowed and not by_logs:
                 fail("no leader is elected, although an unclean election is allowed", Guarantee.PROGRESS)
         complete = [one for one in (*old.isr, *old.elr) if one != self._lost]
-        if compared or (self._unclean and by_logs and old.leader == NO_LEADER != new.leader):
+        if compared or (from_outside and self._unclean):
             complete = [one for one in complete if not old.doubts.has_lost(one)]
         joined = [one for one in new.isr if one not in old.isr]
         for node_id in joined if new.leader in {old.leader, NO_LEADER} else [*joined, new.leader]:
@@ -359,10 +359,7 @@ class Decisions(Rule):
         if not configures:
             enough = len(new.isr) >= min(int(_setting(node, topic, "min.insync.replicas")), len(new.replicas))
             eligible = set() if enough else set(complete) & set(new.replicas) - set(new.isr)
-            cut = (
-                {one.node_id for one in old.doubts.lost} if self._unclean else set()
-            )  # an operator may elect without reports
-            if set(new.elr) - cut != eligible - cut:
+            if set(new.elr) != eligible:
                 fail(f"the eligible replicas should be {sorted(eligible)}")
 
 
