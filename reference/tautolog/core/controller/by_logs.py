@@ -9,8 +9,8 @@ controller elects the most complete one (`comparing.py`):
     after unclean.recovery.timeout.ms  a replica that is away should be complete, and so should one that has reported, but for its crash
     never                              only replicas that are away should be complete, or the others have lost their logs
 
-An unclean election does not wait for replicas that are away. Only an operator's request elects a replica that has lost its log.
-If an election has to do without such a replica, the metadata keeps that loss until an operator accepts it.
+An unclean election does not wait for replicas that are away, unless each reporting one has lost records. Only an operator's request
+elects a replica that has lost its whole log. If an election has to do without a lost log, the metadata keeps that loss until an operator accepts it.
 
 The reports are only in the memory of the active controller. The brokers send them again to the next one.
 
