@@ -68,6 +68,7 @@ _ZSTD_SINCE: Final = 7
 _LEADER_SINCE: Final = 10
 _IDS_SINCE: Final = 13
 _NO_LEADER: Final = LeaderIdAndEpoch()
+_GAP: Final = ErrorCode.OUT_OF_ORDER_SEQUENCE_NUMBER
 _NONE: Final = ErrorCode.NONE
 _INDEX: Final[Callable[[PartitionProduceData], int]] = attrgetter("index")
 
@@ -246,6 +247,9 @@ class _Produce:
             wait_ms = self.broker.tiering.backpressure.count((partition.topic, data.index), written)
             self.wait_ms = max(self.wait_ms, wait_ms)
         self.touched[partition] = None
+        if appended.error == _GAP and len(partition.replicas) > 1 and self.broker.quorum.may_be_stale:
+            # Another broker may lead by now, and have the missing batches. The producer would stop for a gap that does not exist.
+            return Appended(ErrorCode.NOT_LEADER_OR_FOLLOWER)
         return appended
 
     def _accept(

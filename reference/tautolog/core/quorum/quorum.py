@@ -328,6 +328,11 @@ class Quorum(Member):
             f"though everything below {self.committed.position[1]} is committed"
         )
 
+    @property
+    def may_be_stale(self) -> bool:
+        """Whether this node has a reason to believe that it lacks committed values: it is behind, or hears no leader."""
+        return self.leader is None and (self.behind or not (isinstance(self.role, Follower) and self.role.has_leader))
+
     def caught_up(self) -> None:
         """This follower has all committed records, so it may ask for a vote."""
         self._joining.caught_up()

@@ -1,0 +1,32 @@
+"""A leader with old metadata gives no fatal error for a gap, because the next leader may have the missing batches."""
+
+import pytest
+
+from support.cluster_world import ClusterWorld
+from tautolog.protocol.errors import ErrorCode
+from tautolog.protocol.records.record import build
+from tautolog.sim import requests
+
+
+def produce(world, node_id, sequence):
+    records = build(
+        [(None, b"v")], timestamp=world.instant().wall_ms, producer_id=1, producer_epoch=0, base_sequence=sequence
+    )
+    return world.ask(node_id, requests.produce("t", records), 9).responses[0].partition_responses[0].error_code
+
+
+@pytest.mark.parametrize("is_cut_off", [True, False])
+def test_gap_at_a_former_leader_is_no_fatal_error(is_cut_off):
+    world = ClusterWorld(1).start()
+    controller = world.controller().node_id
+    former, other = sorted({1, 2, 3} - {controller})
+    world.ask(controller, requests.place_topic("t", [(former, other, controller)], timeout_ms=5000), 7)
+    world.run(100)
+    assert (produce(world, former, 0), produce(world, former, 2)) == (0, ErrorCode.OUT_OF_ORDER_SEQUENCE_NUMBER)
+    if is_cut_off:
+        world.separate(former)
+        assert world.run(10_000, lambda: world.processes[other].broker.replicas.get("t", 0).leads)
+        assert produce(world, other, 1) == 0
+    else:
+        world.processes[former].broker.quorum.behind = True  # as while it fetches a snapshot
+    assert produce(world, former, 2) == ErrorCode.NOT_LEADER_OR_FOLLOWER
