@@ -337,7 +337,7 @@ class Replicas:
             old.abandon()
         log = finish(self._recovering(topic, partition.index))
         state = topic.partitions[partition.index]
-        if log is not None and self.replication.reports.opened(log, state) and partition.leads:
+        if log is not None and self.replication.reports.opened(log, state, again=True) and partition.leads:
             log.abandon()  # the next opening reports the loss
             log = None
         if log is None:

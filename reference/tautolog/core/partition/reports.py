@@ -72,8 +72,8 @@ class LogReports:
         self._metadata = metadata
         self._missing = set(missing)
         self._node_id = node_id
-        self._hidden: set[str] = set()
-        """The folders of in-sync replicas with a loss that the controller does not know."""
+        self._hidden: dict[str, int] = {}
+        """The folders with a loss that an election may not know, each with the leader epoch at its recovery."""
         self._leaderless: dict[Partition, int] = {}
         """With the leader epoch, as in `_unsent`."""
         self._unsent: dict[Partition, int] = {}
@@ -95,14 +95,17 @@ class LogReports:
         """Whether the controller still lacks the report of a partition without a leader."""
         return self.possible and not self._refused and any(one in self._leaderless for one in self._unsent)
 
-    def opened(self, log: Log, state: PartitionImage) -> bool:
-        """A recovery has ended. Return whether it has found a loss while the metadata counts this replica as in sync.
+    def opened(self, log: Log, state: PartitionImage, *, again: bool = False) -> bool:
+        """A recovery has ended. Return whether it has found a loss although this replica may be elected without a report.
 
-        A start cannot, because a broker leaves the in-sync replicas when it registers. But a log can be loaded again, and the
-        metadata alone elects an only replica, also one whose log cannot be opened yet.
+        A broker leaves the in-sync replicas when it registers. But a log can be loaded `again`, and the metadata alone elects an
+        only replica. In both cases the controller may count the replica as in sync before `state` shows it.
         """
-        if self._has_hidden_loss(log, state):
-            self._hidden.add(log.folder)
+        electable = again or self._node_id in state.isr or state.replicas == [self._node_id]
+        if electable and self._has_loss(log, state):
+            self._hidden[log.folder] = state.leader_epoch
+        else:
+            self._hidden.pop(log.folder, None)
         return log.folder in self._hidden
 
     def permitted(self, partition: Partition, state: PartitionImage) -> PartitionImage:
@@ -110,13 +113,14 @@ class LogReports:
         log = partition.log
         if log.folder not in self._hidden:
             return state
-        if not self._has_hidden_loss(log, state):
-            self._hidden.remove(log.folder)
+        compared = any(one.leader_epoch > self._hidden[log.folder] for one in state.doubts.elections)
+        if compared or not self._has_loss(log, state):
+            del self._hidden[log.folder]
             return state
         return attrs.evolve(state, leader=NO_LEADER, isr=[]) if state.leader == self._node_id else state
 
-    def _has_hidden_loss(self, log: Log, state: PartitionImage) -> bool:
-        return self._node_id in state.isr and self._lost_end(log, state) > log.end_offset and self.possible
+    def _has_loss(self, log: Log, state: PartitionImage) -> bool:
+        return self._lost_end(log, state) > log.end_offset and self.possible
 
     def placed(self, partition: Partition) -> None:
         """A partition has a new state."""
@@ -195,6 +199,9 @@ class LogReports:
         self._busy = False
         # A node that is only a controller may have an earlier release. It elects without reports.
         self._refused = not isinstance(outcome, Answer) and outcome.kind is FailureKind.UNSUPPORTED
+        if self._refused:
+            for partition in sent:
+                self._hidden.pop(partition.log.folder, None)
         answer = cast("ReportLogsResponse", outcome.message) if isinstance(outcome, Answer) else None
         if answer is None or answer.error_code:
             self._send_after(AGAIN_MS)

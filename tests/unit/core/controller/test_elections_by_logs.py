@@ -3,6 +3,7 @@
 import pytest
 
 from support.cluster_world import ClusterWorld
+from tautolog.core.channel import ControllerChannel
 from tautolog.core.controller.by_logs import ByLogs
 from tautolog.core.controller.disks import handed_over
 from tautolog.core.controller.elections import Rules
@@ -15,9 +16,11 @@ from tautolog.core.metadata.doubts import NO_DOUBTS
 from tautolog.core.partition.commit_notes import FILE, PAUSE_MS
 from tautolog.core.partition.fetcher import Fetcher
 from tautolog.core.partition.replicas import OPEN_AGAIN_MS
+from tautolog.core.runtime.node import Failure, FailureKind
 from tautolog.core.runtime.ports import StorageError
 from tautolog.core.runtime.protections import Protection
 from tautolog.protocol.errors import ErrorCode
+from tautolog.protocol.messages import api_keys
 from tautolog.protocol.messages.broker_heartbeat import BrokerHeartbeatRequest
 from tautolog.protocol.messages.elect_leaders import ElectLeadersRequest
 from tautolog.protocol.messages.unregister_broker import UnregisterBrokerRequest
@@ -752,9 +755,7 @@ def test_cut_replica_waits_for_those_that_are_away_although_they_were_behind(unc
     assert (world.values(1), world.values(2)) == (numbers(4), numbers(4))
 
 
-def open_late(world, monkeypatch):
-    """Broker 1 starts, and is elected before it can open its log."""
-
+def refuse_opening(patch):
     opening = Log.opening
 
     def refuse(log, *arguments, **options):
@@ -762,8 +763,13 @@ def open_late(world, monkeypatch):
             raise StorageError("Permission denied")
         return opening(log, *arguments, **options)
 
+    patch.setattr(Log, "opening", refuse)
+
+
+def open_late(world, monkeypatch):
+    """Broker 1 starts, and is elected before it can open its log."""
     with monkeypatch.context() as patch:
-        patch.setattr(Log, "opening", refuse)
+        refuse_opening(patch)
         world.restart(1)
         assert (world.state.leader, world.problems(1)) == (1, ["log-not-open"])
     world.run(OPEN_AGAIN_MS + 500)
@@ -783,6 +789,40 @@ def test_only_replica_whose_log_opens_late_does_not_lead_with_a_loss(older_copy,
     world.give_up()
     assert world.processes[1].broker.replicas.get("t", 0).leads
     assert (world.values(1), world.problems(1)) == (numbers(3), [])
+
+
+def test_only_replica_whose_log_opens_before_it_hears_of_its_election_does_not_lead_with_a_loss(monkeypatch):
+    world = World((1,))
+    world.write(4)
+    world.kill(1)
+    change_files(world, 1, flip_last_value)
+    with monkeypatch.context() as patch:
+        refuse_opening(patch)
+        world.processes[1].start()
+        assert world.run(10_000, lambda: world.state.leader == 1)
+        world.separate(1)
+    world.run(OPEN_AGAIN_MS + 500)
+    world.cut.clear()
+    world.run(2 * SESSION_MS)
+    assert (world.state.leader, world.problems(1)) == (-1, ["replica-lost"])
+
+
+def test_only_replica_with_a_loss_leads_if_the_controller_takes_no_reports(monkeypatch):
+    world = World((1,))
+    world.write(4)
+    world.kill(1)
+    change_files(world, 1, flip_last_value)
+    send = ControllerChannel.send
+
+    def refuse(self, key, versions, body, then, **options):
+        if key == api_keys.REPORT_LOGS:
+            world.processes[1].broker.after(1, lambda: then(Failure(FailureKind.UNSUPPORTED, "an earlier release")))
+        else:
+            send(self, key, versions, body, then, **options)
+
+    monkeypatch.setattr(ControllerChannel, "send", refuse)
+    world.restart(1)
+    assert world.processes[1].broker.replicas.get("t", 0).leads
 
 
 def test_only_replica_whose_whole_log_opens_late_keeps_its_leadership(monkeypatch):
@@ -827,6 +867,38 @@ def test_in_sync_follower_does_not_lead_with_a_loss_that_a_reload_has_found():
     world.write(4)
     change_files(world, 2, flip_last_value)
     world.processes[1].kill()
+    reload(world, 2)
+    world.run(SESSION_MS + 1500)
+    assert (world.state.leader, world.problems(2)) == (-1, ["replica-lost"])
+    world.restart(1)
+    world.in_sync(1, 2)
+    assert (world.values(1), world.values(2)) == (numbers(4), numbers(4))
+
+
+def test_only_replica_remembers_the_loss_of_a_reload_while_it_is_fenced():
+    world = World((1,))
+    world.write(4)
+    world.separate(1)
+    change_files(world, 1, flip_last_value)
+    reload(world, 1)
+    assert world.run(2 * SESSION_MS, lambda: world.state.leader == -1)
+    world.cut.clear()
+    world.run(2 * SESSION_MS)
+    assert (world.state.leader, world.problems(1)) == (-1, ["replica-lost"])
+    world.give_up()
+    assert world.processes[1].broker.replicas.get("t", 0).leads
+
+
+def test_follower_that_has_not_heard_that_it_is_in_sync_remembers_the_loss_of_a_reload():
+    world = World((1, 2), min_insync_replicas=1)
+    world.kill(2)
+    world.in_sync(1)
+    world.write(4)
+    world.processes[2].start()
+    assert world.run(10_000, lambda: 2 in world.state.isr)
+    assert 2 not in world.processes[2].broker.replicas.get("t", 0).isr
+    world.processes[1].kill()
+    change_files(world, 2, flip_last_value)
     reload(world, 2)
     world.run(SESSION_MS + 1500)
     assert (world.state.leader, world.problems(2)) == (-1, ["replica-lost"])
