@@ -192,8 +192,11 @@ class _Produce:
                     joined = [waiting.popleft()[0] for _ in appended.joined] if appended.joined else ()
                     answers += self._accept(partition, appended, data, joined)
                     continue
-            answers.append(_answer(index, appended))
             self._remember_refusal(name, topic, data, appended.error)
+            if appended.error == _GAP and partition and len(partition.replicas) > 1 and self.broker.quorum.may_be_stale:
+                # Another broker may lead by now, and have the missing batches. The producer would stop for a gap that does not exist.
+                appended = Appended(ErrorCode.NOT_LEADER_OR_FOLLOWER)
+            answers.append(_answer(index, appended))
         return answers
 
     def _neighbours(self, waiting: Following, first: PartitionProduceData) -> Following:
@@ -247,9 +250,6 @@ class _Produce:
             wait_ms = self.broker.tiering.backpressure.count((partition.topic, data.index), written)
             self.wait_ms = max(self.wait_ms, wait_ms)
         self.touched[partition] = None
-        if appended.error == _GAP and len(partition.replicas) > 1 and self.broker.quorum.may_be_stale:
-            # Another broker may lead by now, and have the missing batches. The producer would stop for a gap that does not exist.
-            return Appended(ErrorCode.NOT_LEADER_OR_FOLLOWER)
         return appended
 
     def _accept(

@@ -30,3 +30,16 @@ def test_gap_at_a_former_leader_is_no_fatal_error(is_cut_off):
     else:
         world.processes[former].broker.quorum.behind = True  # as while it fetches a snapshot
     assert produce(world, former, 2) == ErrorCode.NOT_LEADER_OR_FOLLOWER
+
+
+def test_former_leader_that_has_refused_the_first_batch_gives_no_fatal_error_for_the_second():
+    world = ClusterWorld(1).start()
+    controller = world.controller().node_id
+    former, other = sorted({1, 2, 3} - {controller})
+    assert produce(world, former, 0) == ErrorCode.UNKNOWN_TOPIC_OR_PARTITION
+    world.ask(controller, requests.place_topic("t", [(former, other, controller)], timeout_ms=5000), 7)
+    world.run(100)
+    assert produce(world, former, 1) == ErrorCode.OUT_OF_ORDER_SEQUENCE_NUMBER
+    world.separate(former)
+    assert world.run(10_000, lambda: world.processes[other].broker.replicas.get("t", 0).leads)
+    assert (produce(world, other, 0), produce(world, former, 1)) == (0, ErrorCode.NOT_LEADER_OR_FOLLOWER)
