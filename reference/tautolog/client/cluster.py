@@ -9,7 +9,7 @@ from __future__ import annotations
 import select
 import socket
 import ssl
-from collections.abc import Iterator
+from collections.abc import Iterator, Sequence
 from contextlib import ExitStack, contextmanager, suppress
 from typing import TYPE_CHECKING, Any, Final
 
@@ -142,11 +142,10 @@ class Cluster:
     def first_connection(self, answer_ms: int) -> tuple[tuple[str, int], Connection]:
         """Return a bootstrap address that answers, and a connection to it."""
         self._check_names()
-        address = self._first_to_answer()
-        try:
-            return address, self.connection(address, answer_ms)
-        except BROKEN:
-            raise Failed(self.why_silent()) from None
+        for address in self._answering():
+            with suppress(*BROKEN):
+                return address, self.connection(address, answer_ms)
+        raise Failed(self.why_silent())
 
     def connection(self, address: tuple[str, int], answer_ms: int) -> Connection:
         """Connect to a broker and log in. `answer_ms` is the default of `request.timeout.ms`. Raises one of `BROKEN`."""
@@ -219,14 +218,15 @@ class Cluster:
             **({} if self.security is None else client_config.for_kafka_python(self.security)),
         }
         self._unused = [name for name in self._unused if name.replace(".", "_") not in options]
-        if self._proxy is None:
-            options["bootstrap_servers"] = "{}:{}".format(*self._first_to_answer())
-        try:
-            return client(**options)
-        except (KafkaConfigurationError, AssertionError, ValueError) as error:
-            raise InvalidInput(f"the client refuses its configuration: {error}") from None
-        except (KafkaError, OSError):
-            raise Failed(self.why_silent()) from None
+        one_by_one = ({"bootstrap_servers": f"{host}:{port}"} for host, port in self._answering())
+        for servers in one_by_one if self._proxy is None else [{}]:
+            try:
+                return client(**options | servers)
+            except (KafkaConfigurationError, AssertionError, ValueError) as error:
+                raise InvalidInput(f"the client refuses its configuration: {error}") from None
+            except (KafkaError, OSError):
+                continue
+        raise Failed(self.why_silent())
 
     def _check_names(self) -> None:
         """Refuse a name after `-X` that no client has, and name those of the file. Either may be a typing error."""
@@ -244,7 +244,20 @@ class Cluster:
                 self._unused.append(name)
         client_config.unused(unknown, self.warn)
 
-    def _first_to_answer(self) -> tuple[str, int]:
+    def _answering(self) -> Iterator[tuple[str, int]]:
+        """Yield each address that answers, when the one before it has failed.
+
+        Its broker may have stopped since. A connection that is closed at once counts as an answer, too.
+        """
+        address = self._first_to_answer(self.addresses)
+        yield address
+        others = self.addresses
+        with suppress(Failed):  # that the first one has failed says more than that the others are down
+            while others := [one for one in others if one != address]:
+                address = self._first_to_answer(others)
+                yield address
+
+    def _first_to_answer(self, addresses: Sequence[tuple[str, int]]) -> tuple[str, int]:
         """Return the first address that answers. The client library waits for a random one, which may hang.
 
         Fails at once, with the reason, if no address accepts a connection. It logs in, because the library does not say why that fails.
@@ -252,7 +265,7 @@ class Cluster:
         reason = refusal = ""
         with ExitStack() as stack:
             asked: dict[socket.socket, tuple[str, int]] = {}
-            for host, port in self.addresses:
+            for host, port in addresses:
                 try:
                     connection = stack.enter_context(self._socket(host, port, CONNECT_SECONDS))
                     if self.security is not None:

@@ -4,6 +4,7 @@ import json
 import os
 import signal
 import socket
+import socketserver
 import subprocess
 import sys
 import threading
@@ -333,6 +334,21 @@ class TestProcesses:
             addresses = [f"127.0.0.1:{listener.getsockname()[1]}" for listener in hanging]
             everyone = ",".join([*addresses, shell.bootstrap, addresses[0]])
             assert orders in shell.ok("topic", "list", "--bootstrap", everyone)
+
+    def test_address_that_closes_each_connection_does_not_stop_a_command(self, shell, orders):
+        """A broker does so while it stops, and a proxy while its broker is away."""
+
+        class Closing(socketserver.BaseRequestHandler):
+            def handle(self):
+                self.request.recv(1000)
+
+        with socketserver.TCPServer(("127.0.0.1", 0), Closing) as server, ExitStack() as stack:
+            threading.Thread(target=server.serve_forever).start()
+            stack.callback(server.shutdown)
+            both = f"127.0.0.1:{server.server_address[1]},{shell.bootstrap}"
+            assert orders in shell.ok("topic", "list", "--bootstrap", both)
+            assert shell("produce", orders, "--bootstrap", both, stdin=b"late\n")[0] == 0
+        assert shell.ok("consume", orders).splitlines().count("late") == 1
 
     def test_wrong_usage_of_the_program_gives_exit_code_64(self, shell):
         process = start(shell, "topic", "create")
