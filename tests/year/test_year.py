@@ -215,7 +215,8 @@ def check_usage(site, operator):
         memory = [min(sample.resident_mb for sample in part) for part in (early, late)]
         files = [median(sample.open_files for sample in part) for part in (early, late)]
         operator.say(f"broker {node}: {memory[0]:.1f} then {memory[1]:.1f} MB, {files[0]:g} then {files[1]:g} files")
-        assert memory[1] < 1.05 * memory[0]
+        course = " ".join(f"{one.at - operator.diary[0][0]:.0f}s:{one.resident_mb:.1f}" for one in samples[::3])
+        assert memory[1] < 1.05 * memory[0], f"broker {node} grows (MB): {course}"
         assert files[1] < files[0] + 10  # it has connections to more brokers now
 
 

@@ -1,4 +1,9 @@
-"""Sets up Python's garbage collector for a broker."""
+"""Sets up Python's garbage collector for a broker.
+
+The collector counts objects, not bytes, so minutes can pass between two collections. Therefore no buffer may hang on a reference cycle.
+An exception makes one if a variable of a function that it has passed still holds it, and its traceback keeps the records of all callers.
+So keep the text of an exception, and raise a new one later.
+"""
 
 from __future__ import annotations
 

@@ -11,6 +11,7 @@ import pytest
 import trustme
 import uvloop
 
+from support.cycles import no_exception_in_a_cycle
 from support.small_server import API_VERSIONS, ENVELOPE, FETCH, HEARTBEAT, KNOWN, SmallServer, until
 from tautolog.core.quorum.discovery import OFFERED
 from tautolog.core.runtime.node import CONTROLLERS, ITSELF, Answer, Call, FailureKind, Peer
@@ -290,7 +291,8 @@ def test_refused_connection_and_unknown_host(run):
         assert outcome.kind is FailureKind.UNREACHABLE
         assert "no..host:9092" in outcome.text
 
-    run(scenario())
+    with no_exception_in_a_cycle():
+        run(scenario())
 
 
 def test_connection_that_the_kernel_accepts_for_an_ending_process(run):

@@ -7,6 +7,7 @@ import pytest
 from benchmarks.bugs.sets import bugs_of
 
 from support.bugs import each_bug, find, findings
+from support.cycles import no_exception_in_a_cycle
 from support.sizes import seeds
 from tautolog.campaign import run as runs
 from tautolog.campaign.plans import run_plan
@@ -20,7 +21,8 @@ pytestmark = pytest.mark.slow
 
 
 def drill(name, seed):
-    choice.run_drill(name, Seeded(seed).stream("drill"))
+    with no_exception_in_a_cycle():
+        choice.run_drill(name, Seeded(seed).stream("drill"))
 
 
 @pytest.mark.parametrize("name", choice.DRILLS)

@@ -10,6 +10,7 @@ librdkafka would ask again up to one second later.
 from __future__ import annotations
 
 from collections.abc import Sequence
+from functools import partial
 from typing import Final
 
 from tautolog.core.api._nodes import controller_id, nodes, offline
@@ -50,19 +51,20 @@ def handle(broker: Services, peer: Peer, request: Request) -> MetadataResponse |
     topics = _known_topics(broker, request)
     if not _other_leaders(broker, topics):
         return _answer(broker, peer, request)
-    deadline_ms = broker.now.monotonic_ms + ELECTION_MS
-
-    def look() -> None:
-        ended = not broker.replicas.replication.gone.isdisjoint(_other_leaders(broker, topics))
-        if ended and broker.now.monotonic_ms < deadline_ms:
-            broker.after(LOOK_AGAIN_MS, look)
-            return
-        answer = _answer(broker, peer, request)
-        if answer is not None:
-            broker.answer(request, answer)
-
-    broker.after(0, look)  # the end of a leader's connection may have arrived together with this request
+    # The end of a leader's connection may have arrived together with this request.
+    broker.after(0, partial(_look, broker, peer, request, topics, broker.now.monotonic_ms + ELECTION_MS))
     return None
+
+
+def _look(broker: Services, peer: Peer, request: Request, topics: list[Topic], deadline_ms: int) -> None:
+    """Answer, unless a leader of these topics has ended and there is time to wait for the next one."""
+    ended = not broker.replicas.replication.gone.isdisjoint(_other_leaders(broker, topics))
+    if ended and broker.now.monotonic_ms < deadline_ms:
+        broker.after(LOOK_AGAIN_MS, partial(_look, broker, peer, request, topics, deadline_ms))
+        return
+    answer = _answer(broker, peer, request)
+    if answer is not None:
+        broker.answer(request, answer)
 
 
 def _known_topics(broker: Services, request: Request) -> list[Topic]:

@@ -389,9 +389,9 @@ class Segment:
                     new.note(batch, position)
                     yield cost + RECORD + bytes_cost(batch.size)
         except RecordsError as error:  # the batches before the damage stay readable
-            damage = StorageError(f"{self.log_path} is damaged at position {new.size}: {error}")
+            damage = f"{self.log_path} is damaged at position {new.size}: {error}"
             if self._loaded:  # the old entries still find the batches behind the damage
-                raise damage from None
+                raise StorageError(damage) from None
         self._report("warning" if why == "damaged" else "info", f"{self.log_path}: index {why}, built again")
         self._files_in_doubt, self._has_files = True, False
         for suffix in (INDEX, TIMEINDEX):
@@ -402,7 +402,7 @@ class Segment:
         self._loaded = self._times_checked = True
         self.lacks_entries = damage is not None
         if damage is not None:
-            raise damage
+            raise StorageError(damage)
         if self.complete:
             self.finish()
             self.rebuilds += 1

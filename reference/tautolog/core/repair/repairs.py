@@ -257,21 +257,21 @@ class Repairs:
             raise NoCopy("is not registered")
         log, integrity = case.log, case.log.integrity
         source = RepairSource(self._runtime, case.partition, address)
-        obstacle, different = None, False
+        obstacle, different = "", False
         for damage in integrity.unrepaired:
             written = log.overwritten
             try:
                 different |= not (yield from overwriting(log, damage, source))
             except NoCopy as error:  # it may still have the other ranges
-                obstacle = error
+                obstacle = str(error)
             yield from self._confirming(case, damage, log.overwritten - written)
-            if obstacle is not None and not source.reachable:
-                raise obstacle
+            if obstacle and not source.reachable:
+                raise NoCopy(obstacle)
 
         while different and integrity.unrepaired:
             yield from Merge(self._runtime, log, source, self._replacement(case)).run()
         if integrity.unrepaired:
-            raise obstacle or NoCopy("has a copy, but the disk does not keep it")
+            raise NoCopy(obstacle or "has a copy, but the disk does not keep it")
 
     def _confirming(self, case: _Case, damage: Damage, size: int) -> Repairing[None]:
         if size:

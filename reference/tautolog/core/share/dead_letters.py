@@ -62,7 +62,6 @@ class _Pause(NamedTuple):
     """The batch at `offset` is on its way from the object store or the disk."""
 
     offset: int
-    missing: NotLoaded | NotCached
 
 
 class DeadLetters:
@@ -164,7 +163,7 @@ class DeadLetters:
                 # Also after batches without a letter, such as markers: the cache may not hold all batches at once.
                 if found.offset > runs[0].first_offset:
                     return letters, found.offset - 1
-                raise found.missing
+                continue  # `_records` raises what is missing
             run, record = found
             about = {
                 "topic": source.topic,
@@ -211,9 +210,9 @@ def _records(
         offset = max(read_to, runs[at].first_offset)
         try:
             found = _batch_at(source, offset, remote)
-        except (NotLoaded, NotCached) as missing:
-            yield _Pause(offset, missing)
-            return
+        except (NotLoaded, NotCached):
+            yield _Pause(offset)
+            raise
         if found is None:
             return
         batch, chunk = found

@@ -12,10 +12,8 @@ from __future__ import annotations
 
 import contextlib
 import errno
-from collections.abc import Callable
-from functools import partial
 from pathlib import Path
-from typing import Final, TypeVar
+from typing import Final
 
 from tautolog.core.runtime.limits import SHIPPED, NodeLimits
 from tautolog.core.runtime.node import METADATA_FOLDER
@@ -30,8 +28,6 @@ MOST_OF_DISK: Final = 16
 _OF_GROUPS: Final = ("__consumer_offsets-", "__share_group_state-")
 _INDEXES: Final = (".index", ".timeindex")
 
-Result = TypeVar("Result")
-
 
 class ReservingStorage(FileStorage):
     """A `FileStorage` with a reserve, from `keep` on."""
@@ -43,8 +39,8 @@ class ReservingStorage(FileStorage):
         self._wanted = 0
         self.missing_bytes = 0
         """How much of the reserve is used."""
-        self.refusal: StorageFull | None = None
-        """The last write for which the disk had no room. The probe resets it."""
+        self.refusal: str | None = None
+        """The error of the last write for which the disk had no room. The probe resets it."""
 
     def keep(self, size_bytes: int) -> None:
         """Hold back this much space from now on."""
@@ -76,26 +72,32 @@ class ReservingStorage(FileStorage):
     def append(self, path: str, data: Buffer) -> int:
         """See `FileStorage.append`."""
         if self.missing_bytes and self._floor(path, len(data)) is None and not self.refill():
-            self.refusal = StorageFull(f"{path}: No space left on device, except for the reserve")
-            raise self.refusal
+            self.refusal = f"{path}: No space left on device, except for the reserve"
+            raise StorageFull(self.refusal)
         try:
             return FileStorage.append(self, path, data)
         except StorageFull as error:
-            return self._again(partial(super().append, path, data), error, len(data), self._floor(path, len(data)))
+            if not self._make_room(error, len(data), self._floor(path, len(data))):
+                raise
+            return super().append(path, data)
 
     def replace(self, path: str, data: Buffer) -> None:
         """See `FileStorage.replace`."""
         try:
             super().replace(path, data)
         except StorageFull as error:
-            self._again(partial(super().replace, path, data), error, len(data), 0)
+            if not self._make_room(error, len(data), 0):
+                raise
+            super().replace(path, data)
 
     def rename(self, path: str, target: str) -> None:
         """See `FileStorage.rename`. A longer name can need another block of its folder."""
         try:
             super().rename(path, target)
         except StorageFull as error:
-            self._again(partial(super().rename, path, target), error, 0, 0)
+            if not self._make_room(error, 0, 0):
+                raise
+            super().rename(path, target)
 
     def _floor(self, path: str, length: int) -> int | None:
         """How much of the reserve this append must leave. None means that it gets nothing."""
@@ -103,14 +105,14 @@ class ReservingStorage(FileStorage):
             return 0
         return self._wanted // 2 if path.startswith(_OF_GROUPS) and path.endswith(".log") else None
 
-    def _again(self, write: Callable[[], Result], error: StorageFull, length: int, floor: int | None) -> Result:
-        """Repeat a refused write with space of the reserve."""
-        self.refusal = error
+    def _make_room(self, error: StorageFull, length: int, floor: int | None) -> bool:
+        """Give a refused write space of the reserve. Return whether it has got some."""
+        self.refusal = str(error)
         cause = error.__cause__
         left = None
         if floor is not None and isinstance(cause, OSError):
             left = release(Path(self._root), cause, length, self._system, floor=floor)
         if left is None:
-            raise error
+            return False
         self.missing_bytes = max(self._wanted - left, 0)
-        return write()
+        return True

@@ -212,7 +212,7 @@ class _Channel(asyncio.BufferedProtocol):
         """Try the addresses of the host in turn."""
         host, port, _ = self._destination
         loop = self._calls.loop
-        error: Exception = OSError("the host has no address")
+        kind, reason = FailureKind.UNREACHABLE, "the host has no address"
         tls: dict[str, Any] = {}
         if self._security is not None and self._security.tls is not None:
             tls = {"ssl": self._security.tls, "server_hostname": host}
@@ -225,17 +225,12 @@ class _Channel(asyncio.BufferedProtocol):
                     self._not_accepted(explain(failure))
                     return
                 except OSError as refusal:
-                    error = refusal
+                    kind, reason = _kind_of(refusal), str(refusal)
                 else:
                     return
         except (OSError, ValueError) as unknown:
-            error = unknown
-        kind = FailureKind.UNREACHABLE
-        if isinstance(error, ConnectionRefusedError):
-            kind = FailureKind.REFUSED
-        elif isinstance(error, ConnectionResetError):  # the process ended before it could accept the connection
-            kind = FailureKind.RESET
-        self.end(Failure(kind, f"{host}:{port}: {error}"))
+            kind, reason = _kind_of(unknown), str(unknown)
+        self.end(Failure(kind, f"{host}:{port}: {reason}"))
 
     def connection_made(self, transport: asyncio.BaseTransport) -> None:
         """The connection is open: request the versions of the other side."""
@@ -384,6 +379,14 @@ def _common(spoken: Versions, known: Versions | None) -> int | None:
         return None
     highest = min(spoken[1], known[1])
     return highest if highest >= max(spoken[0], known[0]) else None
+
+
+def _kind_of(error: Exception) -> FailureKind:
+    """Return what an error of connecting says about the other node."""
+    if isinstance(error, ConnectionRefusedError):
+        return FailureKind.REFUSED
+    # After a reset, the process has ended before it could accept the connection.
+    return FailureKind.RESET if isinstance(error, ConnectionResetError) else FailureKind.UNREACHABLE
 
 
 class _Frames:

@@ -4,8 +4,10 @@ import struct
 
 import pytest
 
+from support.cycles import no_exception_in_a_cycle
 from support.logs import TryLog, everything, offsets
 from tautolog.core.log.index import OffsetIndex, TimeIndex
+from tautolog.core.runtime.ports import StorageError
 
 
 def filled(**settings):
@@ -96,6 +98,12 @@ class TestDamage:
         tried.reports.clear()
         tried.reopen()
         assert (entries(tried), tried.reports) == (known, [])
+
+    def test_damage_that_ends_the_building_keeps_no_records_in_memory(self):
+        tried = filled()
+        tried.disk.rot(tried.path(10), 8, 0x40)  # the length of the first batch
+        with no_exception_in_a_cycle(), pytest.raises(StorageError, match="damaged at position 0"):
+            tried.log.segments[1].rebuild("missing")
 
     def test_wrong_entry_is_found(self):
         tried = filled()
