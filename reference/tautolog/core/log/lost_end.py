@@ -1,7 +1,8 @@
-"""Remembers that a log has lost its end, which was synced, or that a recovery has set it aside.
+"""Remembers that a log has lost its end, which was synced or committed, or that a recovery has set it aside.
 
-The evidence is in the checkpoint or in a damaged batch, and a recovery changes both. So this file keeps it until the log has these offsets
-again, or its replica is in sync without them. Until then the broker reports the loss to the controller (`partition/reports.py`).
+The evidence is in the checkpoint, in a damaged batch, or in the high watermark before a reload, and a recovery changes all of them. So this
+file keeps it until the log has these offsets again, or its replica is in sync without them. Until then the broker reports the loss to the
+controller (`partition/reports.py`).
 """
 
 from __future__ import annotations

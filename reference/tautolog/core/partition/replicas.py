@@ -89,6 +89,7 @@ class Replicas:
         self._led_to: dict[
             TopicPartition, tuple[int, int]
         ] = {}  # leader epoch and end offset of a leader that has lost its log
+        self._committed_to: dict[TopicPartition, int] = {}  # the high watermark before a reload, until the log is open
         self.partitions: dict[TopicPartition, Partition] = {}
         self.set_aside: dict[TopicPartition, set[str]] = {}
         """The partitions that are set aside, each with the work that has failed: `OPENING`, or a task of `maintenance`."""
@@ -258,6 +259,7 @@ class Replicas:
         runtime, key, state = self._runtime, (topic.name, index), topic.partitions[index]
         log.config = self.log_config(topic)
         self._led_to.pop(key, None)
+        self._committed_to.pop(key, None)
         partition = Partition(topic.name, topic.topic_id, index, log, node_id=self._node_id, report=runtime.report)
         self.partitions[key] = partition
         if self.set_aside.pop(key, None) is not None:
@@ -289,6 +291,10 @@ class Replicas:
             self._folders.make_room(folder)
             restorable = len(topic.partitions[index].replicas) > 1 or self.replication.reports.possible
             yield from log.opening(runtime.now, restorable=restorable)
+            # The files show a loss only below the recovery point. Records that the recovery has set aside are not lost.
+            committed = self._committed_to.get(key, 0)
+            if restorable and committed > max(log.end_offset, log.lost_end.set_aside_to):
+                log.lost_end.note(committed)
         except Exception as error:  # a failure stays in its partition
             why = str(error)
             if OPENING not in self.set_aside.get(key, ()) and not isinstance(error, StorageError):
@@ -326,6 +332,7 @@ class Replicas:
         """Open the log of a partition again, because an exception may have left it half changed.
 
         The partition keeps its followers and its waiting requests. If the log cannot be opened, the partition is set aside.
+        A log that ends below its former high watermark has lost its end (`reports`).
         """
         key, old = (partition.topic, partition.index), partition.log
         topic = self._metadata.image.by_id.get(partition.topic_id)
@@ -333,6 +340,8 @@ class Replicas:
             return
         if partition.leads and len(partition.replicas) > 1:
             self._led_to[key] = partition.leader_epoch, old.end_offset
+        # An interrupted truncation may have lowered only the end.
+        self._committed_to[key] = min(old.high_watermark, old.end_offset)
         with suppress(StorageError):  # recovery removes what remains of a round of the cleaner
             old.abandon()
         log = finish(self._recovering(topic, partition.index))
@@ -347,6 +356,7 @@ class Replicas:
             self._runtime.after(0, partial(self._metadata.repeat, partition.topic_id, partition.index))
             return
         self._led_to.pop(key, None)
+        del self._committed_to[key]
         log.high_watermark = max(log.high_watermark, min(old.high_watermark, log.end_offset))
         partition.log = log
         partition.was_in_sync = partition.was_in_sync and log.end_offset >= old.end_offset
@@ -417,7 +427,7 @@ class Replicas:
         key = topic.name, index
         partition = self.partitions.pop(key, None)
         had_files = key in self._unopened or key in self.set_aside
-        for known in (self._unopened, self.set_aside, self._led_to):
+        for known in (self._unopened, self.set_aside, self._led_to, self._committed_to):
             known.pop(key, None)
         if partition is not None:
             self._close(partition)

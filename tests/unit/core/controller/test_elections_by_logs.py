@@ -862,10 +862,59 @@ def test_only_replica_stops_leading_if_a_reload_ends_before_the_synced_end():
     assert (world.state.leader, world.problems(1)) == (-1, ["replica-lost"])
 
 
-def test_in_sync_follower_does_not_lead_with_a_loss_that_a_reload_has_found():
+@pytest.mark.parametrize("late", [False, True])
+def test_only_replica_stops_leading_if_a_reload_ends_before_the_high_watermark(late, monkeypatch):
+    world = World((1,))
+    world.write(4)
+    put_back = change_files(world, 1, shorten)
+    with monkeypatch.context() as patch:
+        if late:
+            refuse_opening(patch)
+        reload(world, 1)
+    world.run(OPEN_AGAIN_MS)
+    assert (world.state.leader, world.problems(1)) == (-1, ["replica-lost"])
+    world.kill(1)
+    put_back()
+    world.restart(1)
+    world.in_sync(1)
+    assert (world.values(1), world.problems(1)) == (numbers(4), [])
+
+
+def test_only_replica_goes_on_without_the_records_that_a_reload_sets_aside():
+    world = World((1,))
+    world.write(4)
+    change_files(world, 1, flip_third_value)
+    world.acknowledged.clear()
+    reload(world, 1)
+    assert (world.state.leader, world.set_aside(1), world.state.doubts.lost) == (1, [(2, 4)], [])
+
+
+def test_interrupted_truncation_of_committed_records_is_no_loss(monkeypatch):
+    world = World((1, 2))
+    world.write(4)
+    world.run(600)
+    world.separate(2)
+    process = world.processes[2]
+    partition = process.broker.replicas.get("t", 0)
+
+    def interrupt():
+        with monkeypatch.context() as patch:
+            patch.setattr(Log, "_shortened", lambda *_: 1 / 0)
+            with pytest.raises(ZeroDivisionError):
+                partition.log.truncate(2)
+        assert (partition.high_watermark, partition.log_end_offset) == (4, 2)
+        process.broker.replicas.reload(partition)
+
+    process.run(interrupt)
+    assert (partition.log_end_offset, partition.log.lost_end.former_end) == (2, 0)
+
+
+@pytest.mark.parametrize("change", [flip_last_value, shorten])
+def test_in_sync_follower_does_not_lead_with_a_loss_that_a_reload_has_found(change):
     world = World((1, 2), min_insync_replicas=1)
     world.write(4)
-    change_files(world, 2, flip_last_value)
+    world.run(600)  # the follower learns the high watermark
+    change_files(world, 2, change)
     world.processes[1].kill()
     reload(world, 2)
     world.run(SESSION_MS + 1500)
