@@ -15,6 +15,8 @@ from functools import partial
 from itertools import filterfalse
 from typing import Final
 
+import attrs
+
 from tautolog.common.steps import ENTRY, FILE, RECORD, Steps, finish
 from tautolog.core.channel import ControllerChannel
 from tautolog.core.configs import effective
@@ -31,6 +33,7 @@ from tautolog.core.metadata import image
 from tautolog.core.metadata.image import Topic
 from tautolog.core.metadata.names import INTERNAL
 from tautolog.core.metadata.publisher import Changes, Metadata
+from tautolog.core.metadata.records import NO_LEADER
 from tautolog.core.partition.aside_records import AsideRecords
 from tautolog.core.partition.commit_notes import CommitNotes
 from tautolog.core.partition.flushes import Flushes, wants_flushes
@@ -86,9 +89,7 @@ class Replicas:
         self._opener: Job | None = None
         self._changing = False
         self._retried: set[TopicPartition] = set()
-        self._led_to: dict[
-            TopicPartition, tuple[int, int]
-        ] = {}  # leader epoch and end offset of a leader that has lost its log
+        self._led_to: dict[TopicPartition, tuple[int, int]] = {}  # a leader's epoch and end offset before a reload
         self._committed_to: dict[TopicPartition, int] = {}  # the high watermark before a reload, until the log is open
         self.partitions: dict[TopicPartition, Partition] = {}
         self.set_aside: dict[TopicPartition, set[str]] = {}
@@ -199,6 +200,8 @@ class Replicas:
 
     def _place(self, partition: Partition, state: image.PartitionImage) -> None:
         state = self.replication.reports.permitted(partition, state)
+        if self._led_to and self._would_repeat_offsets((partition.topic, partition.index), partition.log, state):
+            state = attrs.evolve(state, leader=NO_LEADER, isr=[])  # also if the controller refuses the report
         if not self.restarts.holds_back(partition, state):
             before = partition.leader_epoch, len(partition.replicas)
             partition.update(state, self._runtime.now, self._runtime.without)
@@ -206,6 +209,11 @@ class Replicas:
             if partition.leads and before != (partition.leader_epoch, len(partition.replicas)):
                 self._commit_notes.note(partition)
                 self.synced_ends.leads(partition)
+
+    def _would_repeat_offsets(self, key: TopicPartition, log: Log, state: image.PartitionImage) -> bool:
+        """The followers would not notice it if other records got the same offsets in the same epoch."""
+        epoch, end_offset = self._led_to.get(key, (NO_EPOCH, 0))
+        return epoch == state.leader_epoch and log.end_offset < end_offset
 
     def _state_of(self, partition: Partition) -> image.PartitionImage | None:
         topic = self._metadata.image.by_id.get(partition.topic_id)
@@ -258,7 +266,6 @@ class Replicas:
         topic = self._metadata.image.by_id[topic.topic_id]  # it may have changed meanwhile
         runtime, key, state = self._runtime, (topic.name, index), topic.partitions[index]
         log.config = self.log_config(topic)
-        self._led_to.pop(key, None)
         self._committed_to.pop(key, None)
         partition = Partition(topic.name, topic.topic_id, index, log, node_id=self._node_id, report=runtime.report)
         self.partitions[key] = partition
@@ -295,6 +302,10 @@ class Replicas:
             committed = self._committed_to.get(key, 0)
             if restorable and committed > max(log.end_offset, log.lost_end.set_aside_to):
                 log.lost_end.note(committed)
+            log.high_watermark = max(log.high_watermark, min(committed, log.end_offset))
+            state = self._metadata.image.by_id[topic.topic_id].partitions[index]
+            if repeats := self._would_repeat_offsets(key, log, state):
+                log.lost_end.note(log.end_offset + 1)  # only the first, because the others need not have been committed
         except Exception as error:  # a failure stays in its partition
             why = str(error)
             if OPENING not in self.set_aside.get(key, ()) and not isinstance(error, StorageError):
@@ -302,12 +313,12 @@ class Replicas:
             elif isinstance(error, (SyncFailed, InvariantBroken)):
                 raise
         else:
-            state = self._metadata.image.by_id[topic.topic_id].partitions[index]
-            epoch, end_offset = self._led_to.get(key, (NO_EPOCH, 0))
-            if log.end_offset >= end_offset or epoch != state.leader_epoch:
+            if not repeats:
                 return log
-            # The followers would not notice it if other records got the same offsets in the same epoch.
-            why = f"its log ends at offset {log.end_offset}, but this leader has written up to {end_offset}"
+            why = f"its log ends at offset {log.end_offset}, but this leader has written up to {self._led_to[key][1]}"
+            if self.replication.reports.possible:  # the report of the loss ends this epoch
+                runtime.report("error", f"{topic.name}-{index} needs another leader: {why}")
+                return log
         log.abandon()
         if OPENING not in self.set_aside.get(key, ()):
             runtime.reached.add(Situation.UNOPENED_LOG)
@@ -332,7 +343,7 @@ class Replicas:
         """Open the log of a partition again, because an exception may have left it half changed.
 
         The partition keeps its followers and its waiting requests. If the log cannot be opened, the partition is set aside.
-        A log that ends below its former high watermark has lost its end (`reports`).
+        A log that ends below its former high watermark has lost its end (`reports`). So has a shorter log of a leader with followers.
         """
         key, old = (partition.topic, partition.index), partition.log
         topic = self._metadata.image.by_id.get(partition.topic_id)
@@ -355,9 +366,7 @@ class Replicas:
             self._close(self.partitions.pop(key))
             self._runtime.after(0, partial(self._metadata.repeat, partition.topic_id, partition.index))
             return
-        self._led_to.pop(key, None)
         del self._committed_to[key]
-        log.high_watermark = max(log.high_watermark, min(old.high_watermark, log.end_offset))
         partition.log = log
         partition.was_in_sync = partition.was_in_sync and log.end_offset >= old.end_offset
         if partition.flushes is not None:

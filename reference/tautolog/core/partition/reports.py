@@ -114,7 +114,14 @@ class LogReports:
         if log.folder not in self._hidden:
             return state
         compared = any(one.leader_epoch > self._hidden[log.folder] for one in state.doubts.elections)
-        if compared or not self._has_loss(log, state):
+        # A later leader was elected in spite of the known loss, and takes this replica in sync only with all committed records.
+        replaced = (
+            state.leader_epoch > self._hidden[log.folder]
+            and state.leader not in {NO_LEADER, self._node_id}
+            and state.doubts.has_lost(self._node_id)
+            and self._node_id not in state.isr
+        )
+        if compared or replaced or not self._has_loss(log, state):
             del self._hidden[log.folder]
             return state
         return attrs.evolve(state, leader=NO_LEADER, isr=[]) if state.leader == self._node_id else state

@@ -807,11 +807,7 @@ def test_only_replica_whose_log_opens_before_it_hears_of_its_election_does_not_l
     assert (world.state.leader, world.problems(1)) == (-1, ["replica-lost"])
 
 
-def test_only_replica_with_a_loss_leads_if_the_controller_takes_no_reports(monkeypatch):
-    world = World((1,))
-    world.write(4)
-    world.kill(1)
-    change_files(world, 1, flip_last_value)
+def refuse_reports(world, monkeypatch):
     send = ControllerChannel.send
 
     def refuse(self, key, versions, body, then, **options):
@@ -821,6 +817,14 @@ def test_only_replica_with_a_loss_leads_if_the_controller_takes_no_reports(monke
             send(self, key, versions, body, then, **options)
 
     monkeypatch.setattr(ControllerChannel, "send", refuse)
+
+
+def test_only_replica_with_a_loss_leads_if_the_controller_takes_no_reports(monkeypatch):
+    world = World((1,))
+    world.write(4)
+    world.kill(1)
+    change_files(world, 1, flip_last_value)
+    refuse_reports(world, monkeypatch)
     world.restart(1)
     assert world.processes[1].broker.replicas.get("t", 0).leads
 
@@ -922,6 +926,60 @@ def test_in_sync_follower_does_not_lead_with_a_loss_that_a_reload_has_found(chan
     world.restart(1)
     world.in_sync(1, 2)
     assert (world.values(1), world.values(2)) == (numbers(4), numbers(4))
+
+
+@pytest.mark.parametrize("change", [flip_last_value, flip_third_value, shorten])
+def test_follower_takes_over_from_a_leader_that_loses_its_end_in_a_reload(change):
+    world = World()
+    world.write(4)
+    change_files(world, 1, change)
+    reload(world, 1)
+    assert world.state.leader in {2, 3}
+    world.write(1)
+    world.in_sync(1, 2, 3)
+    assert [world.values(node) for node in (1, 2, 3)] == [numbers(5)] * 3
+    assert world.state.doubts == NO_DOUBTS
+
+
+def lose_uncommitted_record(world):
+    """Leader 1 appends a record that no follower gets, and a reload does not find it."""
+    process = world.processes[1]
+    partition = process.broker.replicas.get("t", 0)
+
+    def lose():
+        size = partition.log.size_bytes
+        with pytest.MonkeyPatch.context() as patch:
+            patch.setattr(type(partition), "announce", lambda _: None)
+            partition.append_internal([(None, b"0")], world.instant())
+        change_files(world, 1, lambda disk, path: disk.truncate(path, size))
+        process.broker.replicas.reload(partition)
+
+    process.run(lose)
+    world.run(500)
+
+
+def test_leader_that_has_lost_only_uncommitted_records_leads_again_in_a_later_epoch():
+    world = World((1, 2), min_insync_replicas=1)
+    world.write(3)
+    lose_uncommitted_record(world)
+    assert world.state.leader == 2
+    world.in_sync(1, 2)
+    world.kill(2)
+    world.in_sync(1)
+    world.write(1)
+    assert (world.state.leader, world.values(1), world.problems(1)) == (1, numbers(4), [])
+
+
+def test_leader_with_a_shorter_log_does_not_go_on_in_its_epoch_if_the_controller_takes_no_reports(monkeypatch):
+    world = World()
+    world.write(3)
+    refuse_reports(world, monkeypatch)
+    lose_uncommitted_record(world)
+    epoch = world.state.leader_epoch
+    world.kill(3)
+    world.in_sync(1, 2)
+    assert (world.state.leader, world.state.leader_epoch) == (1, epoch)
+    assert not world.processes[1].broker.replicas.get("t", 0).leads
 
 
 def test_only_replica_remembers_the_loss_of_a_reload_while_it_is_fenced():

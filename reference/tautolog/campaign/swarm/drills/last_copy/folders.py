@@ -2,7 +2,8 @@
 
 * A folder stays until its topic is deleted or its leader has its records. Then it goes, also after a restart, and leaves nothing behind.
 * If the metadata does not know a folder, or the leader lacks its records, the problems name it. It is used again when its replica returns.
-* A log that cannot be opened is tried again, each time. A leader does not go on in its epoch with a log that has become shorter.
+* A log that cannot be opened is tried again, each time. A leader does not go on in its epoch with a log that has become shorter,
+  but reports the loss.
 """
 
 from __future__ import annotations
@@ -17,6 +18,7 @@ from tautolog.campaign.swarm.drills.expecting import expect
 from tautolog.campaign.swarm.drills.parts.connected import Connected
 from tautolog.core.log import aside
 from tautolog.core.metadata import data_version, records
+from tautolog.core.metadata.doubts import DoubtfulElection
 from tautolog.core.metadata.image import Image
 from tautolog.core.partition.folders import folder_of
 from tautolog.core.partition.replicas import OPEN_AGAIN_MS, Replicas
@@ -231,8 +233,14 @@ class FolderDrill:
         expect_log("after a reload", _REST_MS, (1, 2))
         self._disk.truncate(path, size)
         self._replicas.reload(partition)
-        expect_log("that has lost records of its leader's epoch", _REST_MS, None)
+        expect_log("that has lost records of its leader's epoch", _REST_MS, (1, 1))
+        partition = self._replicas.partitions[key]
+        _same("whether its broker goes on leading in that epoch", partition.leads, expected=False)
+        logs = [log for body in self._sent if isinstance(body, ReportLogsRequest) for log in body.logs]
+        _same("the lost end that it reports", {log.lost_end for log in logs if log.lost_end}, {2})
         self._sent.clear()
+        election = DoubtfulElection(partition.leader_epoch + 1, 0, 1)
+        self._apply(records.PartitionDoubtsRecord(topic.topic_id, 0, partition.doubts.after(election, [])))
         self._place(topic, 1)
         expect_log("in the next epoch", _REST_MS, (1, 1))
         logs = [log for body in self._sent if isinstance(body, ReportLogsRequest) for log in body.logs]
