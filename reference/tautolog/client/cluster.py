@@ -9,8 +9,9 @@ from __future__ import annotations
 import select
 import socket
 import ssl
-from collections.abc import Iterator, Sequence
-from contextlib import ExitStack, contextmanager, suppress
+from collections.abc import Collection, Iterator, Sequence
+from contextlib import ExitStack, closing, contextmanager, suppress
+from itertools import chain
 from typing import TYPE_CHECKING, Any, Final
 
 from tautolog.client import config_names, tunnel
@@ -18,15 +19,18 @@ from tautolog.client import configs as client_config
 from tautolog.client import library as client_library
 from tautolog.client.connection import Connection
 from tautolog.client.errors import LOG_WARNING, Failed, InvalidInput, Warn
-from tautolog.client.protocol import Session, name_of_code
+from tautolog.client.protocol import METADATA, Session, name_of_code
 from tautolog.common import values
 from tautolog.net.security import tls
 from tautolog.net.security.settings import SettingsError
 from tautolog.protocol.errors import ErrorCode, ProtocolError
+from tautolog.protocol.messages.metadata import MetadataRequest
 from tautolog.protocol.scram import LoginError
 
 if TYPE_CHECKING:
     from kafka import KafkaConsumer, KafkaProducer
+
+Address = tuple[str, int]
 
 CONNECT_SECONDS: Final = 3.0
 """The timeout for a connection to one bootstrap address."""
@@ -139,15 +143,15 @@ class Cluster:
         except KafkaError as error:
             raise Failed(f"{self} cannot be used: {error}") from None
 
-    def first_connection(self, answer_ms: int) -> tuple[tuple[str, int], Connection]:
-        """Return a bootstrap address that answers, and a connection to it."""
+    def first_connection(self, answer_ms: int, without: Collection[Address] = ()) -> tuple[Address, Connection]:
+        """Return a bootstrap address that answers, and a connection to it. The addresses in `without` have failed."""
         self._check_names()
-        for address in self._answering():
+        for address in self._answering(without):
             with suppress(*BROKEN):
                 return address, self.connection(address, answer_ms)
         raise Failed(self.why_silent())
 
-    def connection(self, address: tuple[str, int], answer_ms: int) -> Connection:
+    def connection(self, address: Address, answer_ms: int) -> Connection:
         """Connect to a broker and log in. `answer_ms` is the default of `request.timeout.ms`. Raises one of `BROKEN`."""
         connected = self._socket(*address, self.timeout_ms(answer_ms) / 1000)
         return Connection(connected, address[0], self.security, self.config("client.id") or "tautolog")
@@ -218,7 +222,7 @@ class Cluster:
             **({} if self.security is None else client_config.for_kafka_python(self.security)),
         }
         self._unused = [name for name in self._unused if name.replace(".", "_") not in options]
-        one_by_one = ({"bootstrap_servers": f"{host}:{port}"} for host, port in self._answering())
+        one_by_one = ({"bootstrap_servers": f"{host}:{port}"} for host, port in self._for_the_library())
         for servers in one_by_one if self._proxy is None else [{}]:
             try:
                 return client(**options | servers)
@@ -244,27 +248,48 @@ class Cluster:
                 self._unused.append(name)
         client_config.unused(unknown, self.warn)
 
-    def _answering(self) -> Iterator[tuple[str, int]]:
+    def _for_the_library(self) -> Iterator[Address]:
+        """Yield the addresses that return metadata, or else the first one that answers at all.
+
+        The library needs `ANSWER_SECONDS` to give an address up, and its consumer then leaves a thread behind.
+        """
+        answering = self._answering()
+        first = next(answering)
+        serving = filter(self._has_metadata, chain([first], answering) if len(self.addresses) > 1 else ())
+        yield next(serving, first)
+        yield from serving
+
+    def _has_metadata(self, address: Address) -> bool:
+        with suppress(*BROKEN), closing(self.connection(address, int(1000 * ANSWER_SECONDS))) as connection:
+            if (version := connection.version(METADATA)) is not None:
+                connection.ask(METADATA.key, version, MetadataRequest([], allow_auto_topic_creation=False))
+            return True
+        return False
+
+    def _answering(self, without: Collection[Address] = ()) -> Iterator[Address]:
         """Yield each address that answers, when the one before it has failed.
 
         Its broker may have stopped since. A connection that is closed at once counts as an answer, too.
         """
-        address = self._first_to_answer(self.addresses)
-        yield address
-        others = self.addresses
-        with suppress(Failed):  # that the first one has failed says more than that the others are down
-            while others := [one for one in others if one != address]:
+        failed = {*without}
+        while others := [one for one in self.addresses if one not in failed]:
+            try:
                 address = self._first_to_answer(others)
-                yield address
+            except Failed:
+                if failed:  # that one has failed says more than that the others are down
+                    return
+                raise
+            yield address
+            failed.add(address)
 
-    def _first_to_answer(self, addresses: Sequence[tuple[str, int]]) -> tuple[str, int]:
+    def _first_to_answer(self, addresses: Sequence[Address]) -> Address:
         """Return the first address that answers. The client library waits for a random one, which may hang.
 
         Fails at once, with the reason, if no address accepts a connection. It logs in, because the library does not say why that fails.
         """
         reason = refusal = ""
         with ExitStack() as stack:
-            asked: dict[socket.socket, tuple[str, int]] = {}
+            asked: dict[socket.socket, Address] = {}
             for host, port in addresses:
                 try:
                     connection = stack.enter_context(self._socket(host, port, CONNECT_SECONDS))

@@ -77,6 +77,8 @@ class Link:
         address, connection = cluster.first_connection(answer_ms)
         self._addresses = {FIRST: address}
         self._connections = {FIRST: connection}
+        self._given_up: list[tuple[str, int]] = []
+        """The bootstrap addresses that have failed before the first metadata."""
         self._brokers: list[int] = []
         """The brokers in the last metadata. The one that it calls the controller comes first."""
 
@@ -100,7 +102,20 @@ class Link:
                 if found.controller_id in self._brokers:
                     self._brokers.insert(0, found.controller_id)
                 return found
+        if not self._brokers and FIRST in self._addresses and self._bootstrap_again():
+            return self.metadata(topics)
         raise Unanswered(f"no broker of {self.cluster} answers" if self._brokers else self.cluster.why_silent())
+
+    def _bootstrap_again(self) -> bool:
+        """Connect to another bootstrap address, because the other brokers are not known yet. Return whether one answers."""
+        self._given_up.append(self._addresses[FIRST])
+        try:
+            address, connection = self.cluster.first_connection(self._answer_ms, self._given_up)
+        except Failed:
+            return False
+        self._drop(FIRST)
+        self._addresses[FIRST], self._connections[FIRST] = address, connection
+        return True
 
     def any_broker(self) -> int:
         """Return a broker for a request that each of them answers."""

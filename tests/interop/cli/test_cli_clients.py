@@ -8,7 +8,7 @@ import socketserver
 import subprocess
 import sys
 import threading
-from contextlib import ExitStack
+from contextlib import ExitStack, suppress
 
 import pytest
 from click.testing import CliRunner
@@ -17,6 +17,8 @@ from support.raw_client import RawClient
 from support.served import TIMEOUT_S, wait_for
 from support.streams_members import StreamsMember, word_count
 from tautolog.cli.main import tautolog
+from tautolog.client.cluster import Cluster
+from tautolog.client.connection import receive
 from tautolog.protocol.messages.consumer_group_heartbeat import ConsumerGroupHeartbeatRequest
 from tautolog.protocol.messages.find_coordinator import FindCoordinatorRequest
 from tautolog.protocol.messages.share_group_heartbeat import ShareGroupHeartbeatRequest
@@ -335,20 +337,33 @@ class TestProcesses:
             everyone = ",".join([*addresses, shell.bootstrap, addresses[0]])
             assert orders in shell.ok("topic", "list", "--bootstrap", everyone)
 
-    def test_address_that_closes_each_connection_does_not_stop_a_command(self, shell, orders):
+    @pytest.mark.parametrize("answers", [0, 1], ids=["at once", "after ApiVersions"])
+    def test_address_that_closes_each_connection_does_not_stop_a_command(self, shell, orders, answers):
         """A broker does so while it stops, and a proxy while its broker is away."""
+
+        def frame(connection):
+            size = receive(connection, 4)
+            return size + receive(connection, int.from_bytes(size))
 
         class Closing(socketserver.BaseRequestHandler):
             def handle(self):
-                self.request.recv(1000)
+                with suppress(OSError), socket.create_connection(shell.bootstrap.split(":")) as broker:
+                    for _ in range(answers):
+                        broker.sendall(frame(self.request))
+                        self.request.sendall(frame(broker))
+                    frame(self.request)
 
-        with socketserver.TCPServer(("127.0.0.1", 0), Closing) as server, ExitStack() as stack:
+        threads = set(threading.enumerate())
+        with socketserver.ThreadingTCPServer(("127.0.0.1", 0), Closing) as server, ExitStack() as stack:
             threading.Thread(target=server.serve_forever).start()
             stack.callback(server.shutdown)
             both = f"127.0.0.1:{server.server_address[1]},{shell.bootstrap}"
             assert orders in shell.ok("topic", "list", "--bootstrap", both)
             assert shell("produce", orders, "--bootstrap", both, stdin=b"late\n")[0] == 0
-        assert shell.ok("consume", orders).splitlines().count("late") == 1
+            assert shell.ok("consume", orders, "--bootstrap", both).splitlines().count("late") == 1
+            with Cluster(both, {}).consumer() as consumer:
+                assert orders in consumer.topics()
+        assert wait_for(lambda: set(threading.enumerate()) <= threads)
 
     def test_wrong_usage_of_the_program_gives_exit_code_64(self, shell):
         process = start(shell, "topic", "create")
