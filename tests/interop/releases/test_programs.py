@@ -69,6 +69,7 @@ def test_program_of_a_released_guide_has_its_effect(name, serve, tmp_path, reque
     schema = request.getfixturevalue("postgresql").schema() if group == "bank" else None
     if schema:
         schema.ask("CREATE TABLE entries (id serial PRIMARY KEY, source text, amount integer)")
+    sender = Worker("test", bootstrap=bootstrap)
 
     async def scenario():
         async with Admin(bootstrap) as admin:
@@ -80,7 +81,7 @@ def test_program_of_a_released_guide_has_its_effect(name, serve, tmp_path, reque
             await admin.create_topic("invoices", 1)
             for topic in topics.split():
                 await admin.create_topic(topic, 1)
-                await Worker("test", bootstrap=bootstrap).send(topic, 20 if schema else ORDER, key="ada")
+                await sender.send(topic, 20 if schema else ORDER, key="ada")
             with working(tmp_path, PROGRAMS[name], bootstrap, DATABASE_URL=schema.url if schema else "") as process:
                 await until(lambda: process.poll() is not None or is_finished())
         assert process.returncode == 0, (tmp_path / "output").read_text()

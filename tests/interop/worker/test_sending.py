@@ -218,7 +218,8 @@ def test_burst_is_written_in_groups_and_each_call_gets_its_own_answer(broker, mo
 def test_delay_replaces_a_copied_time(broker):
     async def scenario():
         shop, out = await created(broker.bootstrap)
-        await shop.worker().send(out, "x", headers={"tautolog.deliver_at": "5"}, delay=timedelta(hours=1))
+        worker = shop.worker()
+        await worker.send(out, "x", headers={"tautolog.deliver_at": "5"}, delay=timedelta(hours=1))
         return await shop.read(out, 1)
 
     before = time.time()
