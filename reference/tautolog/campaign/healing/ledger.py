@@ -65,6 +65,8 @@ class Ledger(Rule):
         self._taken: set[Kept] = set()
         self._torn: dict[SimDisk, set[Kept]] = {}
         """For each disk, the batches that were not synced when its power failed. They count again when a log has them."""
+        self._left_out: defaultdict[SimDisk, set[Kept]] = defaultdict(set)
+        """Those of them that a recovery has not taken into its log. It may have set them aside."""
         self._confirmed: dict[tuple[int, str], tuple[SimDisk, set[Kept]]] = {}
         """For the folder of a former replica: the disk of the leader that it has asked last, and what faults have taken there since."""
         self._unheard: set[Kept] = set()
@@ -88,12 +90,16 @@ class Ledger(Rule):
         """Whether a partition has ever had committed records."""
         return (*key, 0) in self._first_at
 
-    def on(self, disk: SimDisk, batches: Iterable[Kept], *, durable: bool = False, deleted: bool = True) -> set[Kept]:
-        """Those of the batches that a disk has. With `deleted`, folders that await their removal count."""
+    def on(
+        self, disk: SimDisk, batches: Iterable[Kept], *, durable: bool = False, deleted: bool = True, aside: bool = True
+    ) -> set[Kept]:
+        """Those of the batches that a disk has. With `deleted`, folders that await their removal count; without `aside`, only logs."""
         contents: defaultdict[str, bytearray] = defaultdict(bytearray)
         for path, content in disk.files(durable=durable).items():
-            if (match := _PARTITION.match(path)) and (deleted or DELETED not in path[match.end() :].partition("/")[0]):
-                contents[match[0]] += content
+            if match := _PARTITION.match(path):
+                suffix = path[match.end() :].partition("/")[0]
+                if (deleted or DELETED not in suffix) and (aside or not suffix):
+                    contents[match[0]] += content
         return {one for one in batches if one.data in contents[one.folder]}
 
     def on_any_disk(self, batches: Iterable[Kept]) -> set[Kept]:
@@ -143,6 +149,7 @@ class Ledger(Rule):
         own = {one for one in torn if (one.topic_id, one.partition) == (partition.topic_id, partition.index)}
         torn -= own
         found = {one for one in own if (entry := replica.at(one.offset)) and entry.data == one.data}
+        self._left_out[replica.disk] = (self._left_out[replica.disk] | own) - found
         self._taken -= found
         self._unheard -= found
 
@@ -217,5 +224,8 @@ class Ledger(Rule):
     def _take(self, batches: set[Kept]) -> None:
         """A folder that was deleted before the fault is no copy: when its broker decided, another one existed."""
         for disk, torn in self._torn.items():
-            batches = batches - (self.on(disk, batches, deleted=False) - torn) if batches else batches
+            copies = self.on(disk, batches, deleted=False) - torn if batches else batches
+            if left_out := copies & self._left_out[disk]:  # they count only if the replica has fetched them again
+                copies -= left_out - self.on(disk, left_out, aside=False)
+            batches = batches - copies
         self._taken |= batches
