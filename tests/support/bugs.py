@@ -1,4 +1,8 @@
-"""The bugs of `benchmarks/bug_sets/` in tests. `benchmarks.bugs.sets` has their format."""
+"""The few bugs of `benchmarks/bug_sets/` that tests inject. `benchmarks.bugs.sets` has their format.
+
+The sets are a benchmark (`make nightly-bugs`). Tests only show that each kind of check can still fail, because a search for a bug takes
+seconds, and each bug must be written again when its line of the source changes.
+"""
 
 import re
 
@@ -6,11 +10,32 @@ import pytest
 from benchmarks.bugs import edits, runs
 from benchmarks.bugs.sets import bugs_of
 
+TESTED = {
+    "coordinators": ["replaced_producer_takes_its_id_back"],
+    "fatal-errors": ["unanswered_question_ends_the_transaction"],
+    "histories": [
+        "answers_before_the_sync",
+        "accepts_every_producer_sequence",
+        "appends_refused_records",
+        "skips_a_batch_in_fetches",
+        "loses_committed_offsets_at_a_restart",
+    ],
+    "loading": ["classic_group_forgets_its_generation"],
+    "steps": ["follower_is_not_waited_for", "cleaner_drops_the_newest_value"],
+    "tiered": ["orphans_stay"],
+    "workers": ["missing_id_is_an_id"],
+}
 
-def each_bug(name, *, slow=True):
-    """Runs a test for each `bug` of a set, or only for those that are not slow."""
-    chosen = [bug for bug in bugs_of(name).values() if slow or not bug.slow]
-    return pytest.mark.parametrize("bug", chosen, ids=lambda bug: bug.name)
+
+def chosen_bugs(name):
+    """The bugs of a set that tests inject."""
+    bugs = bugs_of(name)
+    return [bugs[one] for one in TESTED.get(name, bugs)]
+
+
+def each_bug(name):
+    """Runs a test for each chosen `bug` of a set."""
+    return pytest.mark.parametrize("bug", chosen_bugs(name), ids=lambda bug: bug.name)
 
 
 def findings(bug, monkeypatch, seeds):

@@ -3,7 +3,6 @@
 import pytest
 
 from support.bugs import each_bug, findings
-from support.sizes import size
 from tautolog.campaign.profiles import PROFILES
 from tautolog.campaign.run import Run, run_seed
 from tautolog.core.broker import Broker
@@ -15,7 +14,7 @@ from tautolog_checkers import Outcome
 
 
 @pytest.mark.slow
-@each_bug("histories", slow=size(False, True))
+@each_bug("histories")
 def test_injected_bug_is_found(monkeypatch, contained, bug):
     found = set()
     for _, _, result in findings(

@@ -10,7 +10,6 @@ from benchmarks.bugs import edits
 from benchmarks.bugs.runs import prepare
 
 from support.bugs import each_bug
-from support.sizes import size
 from tautolog.campaign.profiles import PROFILES
 from tautolog.campaign.run import Run
 from tautolog.campaign.swarm.features import Feature, draw_mix
@@ -33,7 +32,7 @@ def failure(result):
 
 
 @pytest.mark.slow
-@each_bug("loading", slow=size(False, True))
+@each_bug("loading")
 def test_lost_state_is_found_and_named(monkeypatch, bug):
     edits.inject(bug, monkeypatch.setattr)
     texts = (failure(run_with_checks(bug.run, seed)) for seed in range(1, 61))

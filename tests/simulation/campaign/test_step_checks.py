@@ -27,7 +27,7 @@ def only_these_checks(monkeypatch):
     monkeypatch.setattr(loading, "checks", list)
 
 
-@each_bug("steps", slow=size(False, True))
+@each_bug("steps")
 def test_wrong_step_is_found_and_names_its_guarantee(monkeypatch, bug):
     found = find(bug, monkeypatch, seeds=100).result.verdict
     assert broken_guarantee(found) != GUARANTEES["broker-failed"]

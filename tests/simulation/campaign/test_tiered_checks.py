@@ -30,7 +30,7 @@ def cheaper(monkeypatch):
     monkeypatch.setattr(SwarmEnding, "finish_ms", 10_000)
 
 
-@each_bug("tiered", slow=size(False, True))
+@each_bug("tiered")
 def test_injected_bug_is_found(monkeypatch, bug):
     assert find(bug, monkeypatch, seeds=20)
 

@@ -5,12 +5,12 @@ from benchmarks.bugs.runs import prepare
 from benchmarks.bugs.sets import Runs
 
 from support.bugs import each_bug, find
-from support.sizes import every, size
+from support.sizes import every
 
 pytestmark = pytest.mark.slow
 
 
-@each_bug("coordinators", slow=size(False, True))
+@each_bug("coordinators")
 def test_a_bug_is_found(monkeypatch, bug):
     assert find(bug, monkeypatch, seeds=120)
 

@@ -1,28 +1,25 @@
-"""The bugs of `benchmarks/bug_sets/` still fit the source. One that does not would silently leave the measurement."""
+"""The sets of `benchmarks/bug_sets/`, and their edits. The benchmark itself reports a bug that no longer fits the source."""
 
 import pytest
 from benchmarks.bugs import edits
 from benchmarks.bugs.sets import SETS, Bug, Edit, bugs_of, read_set
 
+from support.bugs import TESTED, chosen_bugs
 from tautolog.sim.stepped import cluster
 
 EDIT = "name = 'a'\nfile = 'f'\nold = 'x'\nnew = 'y'\n"
 
 
-@pytest.mark.slow
 @pytest.mark.parametrize("name", sorted(path.stem for path in SETS.glob("*.toml")))
-def test_each_bug_applies(name):
-    outdated = []
-    for bug in bugs_of(name).values():
-        try:
-            if bug.message or bug.anomalies or all(edit.function for edit in bug.edits):
-                edits.inject(bug, lambda *_: None)
-            else:
-                for file, source in edits.edited(bug).items():
-                    compile(source, file, "exec")
-        except (edits.DoesNotApply, SyntaxError) as error:
-            outdated.append(f"{bug.name}: {error}")
-    assert not outdated, "write the same bugs for today's source"
+def test_set_can_be_read(name):
+    assert bugs_of(name)
+
+
+@pytest.mark.parametrize("name", TESTED)
+def test_bug_that_a_test_injects_fits_the_source(name):
+    """If this raises `DoesNotApply`, write the same bug for today's source."""
+    for bug in chosen_bugs(name):
+        edits.inject(bug, lambda *_: None)
 
 
 def test_edit_changes_only_its_function_and_only_for_one_test():
