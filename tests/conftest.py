@@ -6,7 +6,7 @@ import os
 import re
 
 import pytest
-from hypothesis import HealthCheck, settings
+from hypothesis import HealthCheck, Phase, settings
 
 from support import early_failures, reports
 from support.sizes import FIRST_SEED, size
@@ -27,6 +27,9 @@ settings.register_profile(
     "nightly", max_examples=1000, deadline=None, database=None, suppress_health_check=list(HealthCheck)
 )
 settings.load_profile(size("default", "nightly"))
+settings.register_profile(
+    "unshrunk", settings.default, phases=[Phase.explicit, Phase.generate]
+)  # for `benchmarks.bugs`
 
 
 def pytest_addoption(parser):

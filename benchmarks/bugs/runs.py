@@ -3,22 +3,23 @@
 from __future__ import annotations
 
 import json
+import os
+import re
+import subprocess
+import sys
 from collections.abc import Sequence
 from pathlib import Path
 from tempfile import TemporaryDirectory
 from typing import Any, NamedTuple
 
-from benchmarks.bugs.sets import Runs
+from benchmarks.bugs.sets import ROOT, Runs
 from tautolog.campaign.profiles import PROFILES
 from tautolog.campaign.run import Result, Run
-from tautolog.campaign.swarm.drills import choice, storage
 from tautolog.campaign.swarm.features import Feature, Focus, draw_mix
-from tautolog.core.runtime.protections import Protection
 from tautolog.invariants.choice import Checks
 from tautolog.net.server.node import Fsync
 from tautolog.sim.choices import Seeded
 from tautolog.sim.faults import Fault
-from tautolog.sim.guarantees import CheckFailed
 from tautolog_checkers import Outcome
 
 
@@ -47,24 +48,25 @@ def prepare(runs: Runs, seed: int, **options: Any) -> Run:
 
 def run(runs: Runs, seed: int, without: Sequence[str] = ()) -> Finding:
     """Run a seed of any kind, without some protections."""
-    if runs.drill is not None:
-        return _drill(runs.drill, seed, frozenset(map(Protection, without)))
+    if runs.test is not None:
+        return _test(runs.test, seed)
     if runs.workers:
         return _workers(seed)
     result = prepare(runs, seed, without=without).execute()
     return Finding(result.outcome, result.verdict.reason, result)
 
 
-def _drill(name: str, seed: int, without: frozenset[Protection]) -> Finding:
-    stream, of_storage = Seeded(seed).stream("drill"), {kind.subject: kind for kind in storage.DRILLS}
-    try:
-        if (kind := of_storage.get(name)) is not None:
-            kind(stream).run(storage.DRILLS[kind][1])
-        else:
-            choice.run_drill(name, stream, without)
-    except CheckFailed as error:
-        return Finding(Outcome.VIOLATED, str(error))
-    return Finding(Outcome.HOLDS)
+def _test(name: str, seed: int) -> Finding:
+    """The process of pytest inherits the path of the source. It does not shrink a failure, because that can take minutes."""
+    done = subprocess.run(  # the command is a constant
+        [sys.executable, "-m", "pytest", "-x", "--tb=no", "-rfE", "--hypothesis-profile=unshrunk", f"tests/{name}"],
+        cwd=ROOT, env=os.environ | {"COLUMNS": "300"} | ({"TAUTOLOG_TEST_SEED": str(seed)} if seed else {}),
+        capture_output=True, text=True, check=False,
+    )  # fmt: skip
+    if done.returncode not in {0, 1}:
+        raise RuntimeError(f"pytest ends with code {done.returncode}: {(done.stdout + done.stderr)[-300:]}")
+    failed = re.search(r"^(?:FAILED|ERROR) (.*)", done.stdout, re.MULTILINE)
+    return Finding(Outcome.VIOLATED, failed[1] if failed else "timeout") if done.returncode else Finding(Outcome.HOLDS)
 
 
 def _workers(seed: int) -> Finding:

@@ -50,8 +50,8 @@ class Runs(NamedTuple):
     configs: Mapping[str, str] | None = None
     checks: str | None = None
     """With `damage`, the run does not end at the first wrong step, so the checkers of its history must find the bug."""
-    drill: str | None = None
-    """Only this drill runs, instead of a profile."""
+    test: str | None = None
+    """Only these tests run, instead of a profile: a file or an id below `tests/`. Seed 0 runs them as CI does, and others as at night."""
     workers: bool = False
     """Only workers with bad handlers run (`support.unruly`), instead of a profile."""
 

@@ -84,7 +84,7 @@ def _fail(verb: str, calls: list[FrameType]) -> NoReturn:
 
 
 def _calls_of_step(frame: FrameType | None) -> list[FrameType]:
-    """A step begins where the scheduler calls out. A drill has no scheduler, and calls the core itself."""
+    """A step begins where the scheduler calls out. A stepped cluster has no scheduler, and calls the core itself."""
     stack = [one for one, _ in walk_stack(frame)][::-1] if frame else []
     if any(_package(one) in _DEBUGGERS for one in stack):
         return []
@@ -115,7 +115,7 @@ def watched(seconds: float = math.inf) -> Iterator[None]:
     if not hasattr(signal, "setitimer") or threading.current_thread() is not threading.main_thread():
         yield
         return
-    waits, end = _WaitWatch(), os.times().elapsed + seconds  # in a drill of the worker, `time` has virtual clocks
+    waits, end = _WaitWatch(), os.times().elapsed + seconds  # in a simulated program, `time` has virtual clocks
 
     def real_tick(_: int, frame: FrameType | None) -> None:
         if os.times().elapsed > end:

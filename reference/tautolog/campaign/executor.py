@@ -106,7 +106,7 @@ def run_seeds_twice(seeds: Sequence[int], run: Callable[[int], Result], jobs: in
 def _try_plan(end: float, plan: Plan) -> Result | None:
     """Run a smaller plan. None if it cannot run: with fewer features or constant decisions, the workload may lack a client that has a fault.
 
-    None also if it has not ended at the time `end`. It is stopped then, and a drill would report that as its failure.
+    None also if it has not ended at the time `end`.
     """
     if time.monotonic() > end:
         return None

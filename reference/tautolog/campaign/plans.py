@@ -1,7 +1,7 @@
 """Runs the plan of a campaign again. Has the plans that show known bugs.
 
-The `workload` of such a plan names the profile, the number of brokers, the clients and the duration, and for `swarm` the focus, the features
-and the `drill` of a feature that has failed. Its `settings` are `fsync`, the random decisions that are `constant`, and the version of
+The `workload` of such a plan names the profile, the number of brokers, the clients and the duration, and for `swarm` the focus and the features.
+A plan of release 0.4 may also name a `drill`, which is a test now and does not run. Its `settings` are `fsync`, the random decisions that are `constant`, and the version of
 Tautolog that made the plan. They can also have `configs`, which replace configs of the brokers, `models`: the steps of the brokers must be
 steps of these models, and `members`: consumer options of members of a group.
 `checksums` do not change the run. They show which entry of a saved plan was edited.
@@ -16,9 +16,9 @@ from typing import Any, Final
 import attrs
 
 from tautolog import __version__
+from tautolog.campaign.old_names import TESTS_OF_DRILLS
 from tautolog.campaign.profiles import PROFILES
 from tautolog.campaign.run import Result, Run
-from tautolog.campaign.swarm.drills.turns import FEATURE_DRILLS
 from tautolog.campaign.swarm.features import Feature, Focus, Mix, draw_mix
 from tautolog.core.broker import Broker
 from tautolog.core.configs.broker import BrokerConfig
@@ -88,7 +88,7 @@ def run_plan(plan: Plan, watch: Watch | None = None, *, all_clients: bool = Fals
         raise PlanError(f"has a workload with {work['brokers']} brokers, but the limit is {MOST_BROKERS}")
     if not isinstance(work.get("clients"), list) or any(type(name) is not str for name in work["clients"]):
         raise PlanError("has a workload without a list of 'clients'")
-    if "drill" in work and (work["drill"] not in list(FEATURE_DRILLS) or not PROFILES[work["profile"]].swarm):
+    if "drill" in work and (work["drill"] not in list(TESTS_OF_DRILLS) or not PROFILES[work["profile"]].swarm):
         raise PlanError(f"has a workload with a wrong 'drill': {work['drill']}")
     for fault in plan.faults:
         needs_broker = fault.kind == "wipe" or FAULTS[fault.kind].layer in _OF_BROKERS
@@ -108,7 +108,6 @@ def run_plan(plan: Plan, watch: Watch | None = None, *, all_clients: bool = Fals
         models=models,
         members=members,
         mix=_mix(plan, choices),
-        drill=work.get("drill"),
         make_broker=Broker if watch is None else watch.make_broker,
     )
     if watch is not None:

@@ -10,7 +10,7 @@ import ast
 import inspect
 from collections import Counter
 from collections.abc import Iterator
-from contextlib import contextmanager, suppress
+from contextlib import contextmanager
 from functools import cache
 from importlib import import_module
 from pathlib import Path
@@ -105,13 +105,12 @@ def _copies() -> tuple[list[str], list[tuple[FunctionType, CodeType]]]:
         names += counters.names
         if not counters.names:
             continue
-        with suppress(ImportError):  # a drill that needs an extra
-            module = import_module("tautolog." + file.removesuffix(".py").replace("/", "."))
-            vars(module)[_COUNT] = _count
-            compiled = compile(ast.fix_missing_locations(tree), str(module.__file__), "exec", dont_inherit=True)
-            codes = {_key(code): code for code in _nested(compiled) if code.co_name != "<lambda>"}
-            functions = _functions(module, module.__name__)
-            copies += [(one, codes[_key(one.__code__)]) for one in functions if _key(one.__code__) in codes]
+        module = import_module("tautolog." + file.removesuffix(".py").replace("/", "."))
+        vars(module)[_COUNT] = _count
+        compiled = compile(ast.fix_missing_locations(tree), str(module.__file__), "exec", dont_inherit=True)
+        codes = {_key(code): code for code in _nested(compiled) if code.co_name != "<lambda>"}
+        functions = _functions(module, module.__name__)
+        copies += [(one, codes[_key(one.__code__)]) for one in functions if _key(one.__code__) in codes]
     return list(dict.fromkeys(names)), copies
 
 

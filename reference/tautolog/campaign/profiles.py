@@ -61,7 +61,7 @@ class Profile:
     healing_ppm: int = 0
     """How many of a million seeds of `swarm` have faults beyond the guarantees (`tautolog.campaign.healing`)."""
     all_features: bool = False
-    """Whether some seeds have planned pairs of features (`swarm.pairs`), and each has the drills of the features (`swarm.drills.turns`)."""
+    """Whether some seeds have planned pairs of features (`swarm.pairs`)."""
 
 
 _ALL = NETWORK + PROCESS + CLIENT + DISK + CLOCK

@@ -28,9 +28,6 @@ from tautolog.campaign.participants import Participants
 from tautolog.campaign.profiles import POWER, Profile
 from tautolog.campaign.swarm import settings
 from tautolog.campaign.swarm.clients import Swarm, rules_of
-from tautolog.campaign.swarm.drills.choice import run_drills, run_feature_drill
-from tautolog.campaign.swarm.drills.expecting import DrillFailed
-from tautolog.campaign.swarm.drills.turns import FEATURE_DRILLS
 from tautolog.campaign.swarm.ending import SwarmEnding
 from tautolog.campaign.swarm.faults import prepare_world
 from tautolog.campaign.swarm.features import Focus, Mix, draw_mix
@@ -146,7 +143,6 @@ class Run:
     that run. `configs` replace configs of the brokers, and the traces must conform to `models`. Tests can pass another
     `make_broker` for a broker with a defect. The profile `swarm` draws its `mix`, unless it gets one, and also `fsync` if that is None.
     `checks` replaces the usual choice of `Checks`.
-    Only a seed that draws its mix and its faults, and has all protections, runs the drills of the features. Any other runs at most `drill`.
     """
 
     def __init__(
@@ -166,13 +162,8 @@ class Run:
         members: Mapping[str, Mapping[str, Any]] | None = None,
         mix: Mix | None = None,
         checks: Checks | None = None,
-        drill: str | None = None,
     ) -> None:
         self.without = tuple(sorted(without))
-        self._feature_drills = [] if drill is None else [drill]
-        if profile.all_features and mix is None and plan is None and not self.without:
-            self._feature_drills = list(FEATURE_DRILLS)
-        self._failed_drill: dict[str, str] = {}
         if profile.swarm:
             healing = choices.stream("mix/healing").happens(profile.healing_ppm)
             if mix is None and profile.all_features:
@@ -300,8 +291,6 @@ class Run:
             self._check_records()
             for model in self._models:
                 self._conform(model)
-            if self.mix is not None:
-                self._drill()
         except NodeFailed as failure:
             if not isinstance(self.world.processes.get(failure.process), ServerProcess):
                 raise
@@ -405,18 +394,6 @@ class Run:
             text = f"model {model}: {found.reason}"
             raise NodeFailed(node, CheckFailed(self.brokers.index(node) + 1, text, OF_MODELS[model]))
 
-    def _drill(self) -> None:
-        """The nodes of a drill are not in the history, so the first broker stands for them."""
-        try:
-            if not self._healing:
-                run_drills(self.world.choices, frozenset(map(Protection, self.without)))
-            for name in self._feature_drills:
-                self._failed_drill = {"drill": name}
-                run_feature_drill(name, self.world.choices, self.seed)
-            self._failed_drill = {}
-        except (CheckFailed, DrillFailed) as error:
-            raise NodeFailed(self.brokers[0], error) from error
-
     def _quiet_phase(self) -> None:
         began_ns = self.world.now_ns
         waiting: list[str] = []
@@ -469,7 +446,6 @@ class Run:
                     "seconds": self.profile.seconds,
                     "clients": [process.host for process in self.participants.clients],
                     **({} if self.mix is None else self.mix.as_json()),
-                    **self._failed_drill,
                 },
                 digest=digest,
             ).with_checksums(),

@@ -52,7 +52,7 @@ def _nothing() -> None:
 
 @contextmanager
 def as_running_loop(loop: Any) -> Iterator[None]:
-    """Within the block, `asyncio.get_running_loop` returns `loop`. So a drill can play the loop for one part of the server."""
+    """Within the block, `asyncio.get_running_loop` returns `loop`. So a test can play the loop for one part of the server."""
     before = asyncio._get_running_loop()  # noqa: SLF001  # as `_set_running_loop`
     _set_running_loop(loop)
     try:

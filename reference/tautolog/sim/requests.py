@@ -1,4 +1,4 @@
-"""Builds the requests that drills, operators and tests send most often, each for one topic or one partition.
+"""Builds the requests that operators and tests send most often, each for one topic or one partition.
 
 A request names its topic in both ways, so it fits each version if the caller gives the `topic_id`. `fields` are more fields of the request.
 """

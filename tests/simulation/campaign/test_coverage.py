@@ -10,10 +10,9 @@ from click.testing import CliRunner
 from tautolog.campaign import coverage, preconditions
 from tautolog.campaign.profiles import PROFILES
 from tautolog.campaign.run import run_seed
-from tautolog.campaign.swarm.drills.parts import backlogs
 from tautolog.cli.evidence.simulate import simulate
 from tautolog.core import api
-from tautolog.sim.choices import Seeded
+from tautolog.invariants.cluster.quorum import Elections
 
 
 @pytest.fixture
@@ -52,10 +51,10 @@ def test_statements_are_counted_in_the_same_run(short):
 
 @pytest.mark.slow
 def test_preconditions_are_counted_for_the_checks_that_run():
-    shipped = backlogs.drill_outages.__code__
+    shipped = Elections.answered.__code__
     with preconditions.counting() as counts:
-        backlogs.drill_outages(Seeded(1).stream("drill"))
-    assert sorted(counts.values()) == [1, 1, 2, 40, 40]
-    assert all(name.startswith("campaign/swarm/drills/parts/backlogs.py:") for name in counts)
-    assert len(set(preconditions.all_checks()) - counts.keys()) > 500
-    assert backlogs.drill_outages.__code__ is shipped
+        assert Elections.answered.__code__ is not shipped
+        run_seed(1, attrs.evolve(PROFILES["calm"], seconds=1, small=True))
+    assert any(name.startswith("invariants/log/") and count > 10 for name, count in counts.items())
+    assert any(name.startswith("campaign/healing/") for name in set(preconditions.all_checks()) - counts.keys())
+    assert Elections.answered.__code__ is shipped

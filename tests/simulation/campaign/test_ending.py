@@ -6,7 +6,7 @@ import pytest
 
 from support.damaged_cluster import DamagedCluster
 from tautolog.campaign.profiles import PROFILES
-from tautolog.campaign.run import Run, run_seed
+from tautolog.campaign.run import run_seed
 from tautolog.campaign.swarm import repairs
 from tautolog.campaign.swarm.ending import SwarmEnding, set_far_clocks
 from tautolog.campaign.swarm.undecidable import Past, Tail, leaves_doubt
@@ -93,7 +93,6 @@ def test_only_copy_is_restored_if_its_damage_reaches_beyond_the_start_of_the_log
 )
 def test_seed_that_needs_an_operator_holds(monkeypatch, seed, report):
     monkeypatch.setattr(loading, "checks", list)
-    monkeypatch.setattr(Run, "_drill", lambda _: None)
     monkeypatch.setattr(SwarmEnding, "finish_ms", 10_000)
     result = run_seed(seed, PROFILES["swarm"])
     assert not result.outcome, result.verdict.reason

@@ -5,7 +5,6 @@ from benchmarks.bugs.runs import prepare
 from benchmarks.bugs.sets import Runs
 
 from support.bugs import each_bug, find
-from tautolog.campaign.run import Run
 from tautolog.invariants import loading, steps
 from tautolog.invariants.coordinators.fences import ProducerFences
 from tautolog.invariants.requests import fatal_errors
@@ -22,7 +21,6 @@ def without_other_checks_of_errors(monkeypatch):
     """`ProducerFences` knows the state of the coordinator, and would report some bugs one step earlier."""
     monkeypatch.setattr(loading, "checks", list)
     monkeypatch.setattr(steps, "RULES", [rule for rule in steps.RULES if rule is not ProducerFences])
-    monkeypatch.setattr(Run, "_drill", lambda run: None)
 
 
 @pytest.mark.slow

@@ -22,7 +22,7 @@ def test_run_reports_the_situations_that_its_faults_cause():
 @needs_minutes(30)
 def test_campaign_reaches_every_situation():
     missing = size({Situation.TRUNCATION}, set(Situation))
-    swarm = attrs.evolve(PROFILES["swarm"], all_features=False)  # the situations of drills do not count
+    swarm = attrs.evolve(PROFILES["swarm"], all_features=False)
     for seed in range(1000):
         missing -= set(run_seed(seed, swarm).reached)
         if not missing:

@@ -4,15 +4,12 @@ from contextlib import closing
 
 import pytest
 
-from support.sizes import every
-from tautolog.campaign.swarm.drills.choice import run_drill
-from tautolog.campaign.swarm.drills.sites import INTERVAL_MS, Sites
+from support.drills.sites import INTERVAL_MS, Sites
 from tautolog.core.controller.claims import WATCHED_INTERVALS
 from tautolog.core.remote import keys
 from tautolog.core.remote.claims import READ_ONLY
 from tautolog.core.runtime.store_calls import Delete, ListObjects, Put, Swap
 from tautolog.sim import requests
-from tautolog.sim.choices import Seeded
 from tautolog.sim.object_store import Objects, StoreTrouble
 
 WATCH_MS = WATCHED_INTERVALS * INTERVAL_MS
@@ -256,9 +253,3 @@ def test_idle_cluster_writes_one_record_in_an_interval_and_none_without_tiered_t
     before = metadata.end_offset
     sites.run(10 * INTERVAL_MS)
     assert 7 <= metadata.end_offset - before <= 10
-
-
-@pytest.mark.slow
-@pytest.mark.parametrize("seed", every(4, range(4)))
-def test_drill_of_the_store_holds(seed):
-    run_drill("store", Seeded(seed).stream("drill/store"))

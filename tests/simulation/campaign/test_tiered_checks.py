@@ -26,7 +26,6 @@ pytestmark = pytest.mark.slow
 @pytest.fixture(autouse=True)
 def cheaper(monkeypatch):
     monkeypatch.setattr(loading, "checks", list)
-    monkeypatch.setattr(runs, "run_drills", lambda *_: None)
     monkeypatch.setattr(SwarmEnding, "finish_ms", 10_000)
 
 

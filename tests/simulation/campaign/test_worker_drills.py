@@ -6,9 +6,9 @@ from unittest.mock import AsyncMock, MagicMock
 import pytest
 from aiokafka.errors import KafkaError
 
-from tautolog.campaign.swarm.drills.workers.crashes import CrashDrill
-from tautolog.campaign.swarm.drills.workers.delays import DUE, DelayDrill
-from tautolog.campaign.swarm.drills.workers.wait_topic import WaitTopicDrill
+from support.drills.workers.crashes import CrashDrill
+from support.drills.workers.delays import DUE, DelayDrill
+from support.drills.workers.wait_topic import WaitTopicDrill
 from tautolog.sim.choices import Seeded
 from tautolog.worker.delay.mover import Mover
 from tautolog.worker.delay.topics import names_of

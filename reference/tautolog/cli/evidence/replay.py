@@ -34,6 +34,7 @@ def replay(path: Path, *, fixes: tuple[str, ...], page: Path | None, as_json: bo
 
     Exit codes: 0 the run holds, 1 the violation comes again, 2 the result is unknown.
     """
+    from tautolog.campaign.old_names import TESTS_OF_DRILLS
     from tautolog.campaign.plans import differences, known_bug, run_plan
     from tautolog.cli.evidence.models import write
     from tautolog.cli.evidence.runs import fields, print_result
@@ -63,6 +64,11 @@ def replay(path: Path, *, fixes: tuple[str, ...], page: Path | None, as_json: bo
     for kind in ("features", "clients"):
         if absent := [name for name in plan.workload.get(kind, []) if name not in result.plan.workload[kind]]:
             printing.problem(f"the plan names {kind} that this run does not have: {', '.join(absent)}")
+    if (drill := plan.workload.get("drill")) is not None:
+        printing.problem(
+            f"the plan has failed in the drill {drill!r}, which this run does not have. That is a test now: "
+            f"run `pytest tests/properties/{TESTS_OF_DRILLS[drill]}` in a clone of Tautolog"
+        )
     if page is not None and watch is not None:
         write(page, render_page(watch, result, f"{path.stem}: {result.outcome}"))
     changes = differences(plan, result.plan)

@@ -5,9 +5,9 @@ import random
 
 import pytest
 
+from support.drills.storage.memory import MemoryDisk
 from support.logs import FOLDER, START, Seeded, TryLog, compressed, sealed
 from support.sizes import seeds, size
-from tautolog.campaign.swarm.drills.storage.memory import MemoryDisk
 from tautolog.common.steps import bytes_cost, finish
 from tautolog.core.log import aside
 from tautolog.core.log.integrity import Watch

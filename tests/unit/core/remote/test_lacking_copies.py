@@ -2,7 +2,7 @@
 
 import pytest
 
-from tautolog.campaign.swarm.drills.remote.broker import TieredBroker
+from support.drills.remote.broker import TieredBroker
 from tautolog.core.metadata.records import RemoveTopicRecord
 from tautolog.core.remote import keys
 from tautolog.sim.choices import Seeded

@@ -3,8 +3,8 @@
 `TieredBroker` checks each put and each local deletion.
 """
 
-from tautolog.campaign.swarm.drills.remote.broker import KEY, TieredBroker
-from tautolog.campaign.swarm.drills.remote.node import Fate
+from support.drills.remote.broker import KEY, TieredBroker
+from support.drills.remote.node import Fate
 from tautolog.core.runtime.store_calls import Put, Swap
 from tautolog.sim.choices import Seeded
 

@@ -1,0 +1,138 @@
+"""Stands for aiokafka's consumer and its classic group: in a rebalance, each member gives up all partitions before any gets new ones."""
+
+from __future__ import annotations
+
+import asyncio
+import re
+import socket
+from collections.abc import Mapping
+from typing import Any
+
+from aiokafka import TopicPartition
+from aiokafka.errors import CommitFailedError, KafkaConnectionError
+from aiokafka.structs import OffsetAndMetadata
+
+from support.drills.workers.model_cluster import TRIP_SECONDS, ModelCluster
+
+SESSION_MS = 600
+
+
+class ModelGroup:
+    """`waiting` has the members that have joined the rebalance that is under way."""
+
+    def __init__(self, cluster: ModelCluster) -> None:
+        self.cluster = cluster
+        self.members: list[ModelConsumer] = []
+        self.waiting: list[ModelConsumer] = []
+        self.generation = 0
+        self.is_stable = True
+
+    def rebalance(self) -> None:
+        """Let all members join again. When the last one has, assign the partitions."""
+        self.is_stable = all(member in self.waiting for member in self.members)
+        if self.is_stable and self.members:
+            leader, self.waiting = self.members[0], []
+            self.generation += 1
+            named = {f"member-{at}": member for at, member in enumerate(self.members)}
+            subscriptions = {name: one.assignor.metadata(one.subscription()) for name, one in named.items()}
+            for name, assignment in leader.assignor.assign(leader, subscriptions).items():
+                named[name].generation, named[name].assignment = self.generation, assignment
+        for member in self.members:
+            member.news.set()
+
+    def remove(self, member: ModelConsumer) -> None:
+        """Go on without a member."""
+        if member in self.members:
+            self.members.remove(member)
+            self.waiting = [one for one in self.waiting if one is not member]
+            member.news.set()
+            self.rebalance()
+
+    def expire(self, host: str) -> None:
+        """The present members on this host send no heartbeats for longer than their sessions."""
+        silent = [member for member in self.members if member.host == host]
+        self.cluster.after(SESSION_MS, lambda: list(map(self.remove, silent)))
+
+
+class ModelConsumer:
+    """The arguments after `group` are those of `kafka.consumer`. The methods are those of aiokafka."""
+
+    def __init__(self, group: ModelGroup, _bootstrap: str, _name: str, settings: Mapping[str, Any]) -> None:
+        self.host = socket.gethostname()
+        self.assignor = settings["partition_assignment_strategy"][0]
+        self.news = asyncio.Event()
+        self.generation = -1
+        self.assignment: Any = None
+        self._group = group
+        self._sizes: dict[str, int] = {}
+        self._task: asyncio.Task[None] | None = None
+
+    async def start(self) -> None:
+        """Connect."""
+        await self._trip()
+
+    async def stop(self) -> None:
+        """Leave the group."""
+        if self._task:
+            self._task.cancel()
+        self._group.remove(self)
+
+    def subscribe(self, pattern: str, listener: Any) -> None:
+        """Get metadata. If they differ from the last ones, the group has a rebalance."""
+        before, topics = self._sizes, self._group.cluster.topics
+        self._sizes = {name: len(topic.logs) for name, topic in topics.items() if re.match(pattern, name)}
+        if self._task is None:
+            self._task = asyncio.create_task(self._stay(listener))
+        elif self._sizes != before:
+            self._group.rebalance()
+
+    def subscription(self) -> list[str]:
+        """The topics that existed at the last `subscribe`."""
+        return list(self._sizes)
+
+    def partitions_for_topic(self, topic: str) -> set[int] | None:
+        """The partitions at the last `subscribe`."""
+        return set(range(self._sizes[topic])) if topic in self._sizes else None
+
+    def pause(self, *_: object) -> None:
+        """Do nothing, because this consumer never fetches."""
+
+    seek = pause
+
+    async def getmany(self, *_: object, **__: object) -> None:
+        """Raise no error, because this group refuses nobody."""
+
+    async def commit(self, offsets: Mapping[TopicPartition, OffsetAndMetadata]) -> None:
+        """Commit as a member of the present generation."""
+        generation = self.generation
+        await self._trip()
+        if self not in self._group.members or generation != self._group.generation:
+            raise CommitFailedError
+        self._group.cluster.commit(offsets)
+
+    async def _trip(self) -> None:
+        await asyncio.sleep(TRIP_SECONDS)
+        if self._group.cluster.is_down:
+            raise KafkaConnectionError("the coordinator cannot be reached")
+
+    async def _stay(self, listener: Any) -> None:
+        group = self._group
+        while True:
+            await listener.on_partitions_revoked([])
+            await asyncio.sleep(TRIP_SECONDS)
+            self.assignment = None
+            while self.assignment is None:
+                if self not in group.waiting:
+                    group.members += [self] * (self not in group.members)
+                    group.waiting.append(self)
+                    group.rebalance()
+                await self._next_news()
+            self.assignor.on_assignment(self.assignment)
+            listener.on_partitions_assigned(self.assignment.partitions())
+            while group.is_stable and self in group.members:
+                await self._next_news()
+            await asyncio.sleep(group.cluster.stream.pick([0, 0.01, 0.1]))  # a member learns it from a heartbeat
+
+    async def _next_news(self) -> None:
+        await self.news.wait()
+        self.news.clear()
