@@ -15,7 +15,7 @@ from typing import Any, Final
 
 import attrs
 
-from support.drills.nodes import DrillCluster
+from support.checked_nodes import CheckedNodes
 from tautolog.core.configs.definitions import Resource
 from tautolog.core.metadata import data_version
 from tautolog.core.metadata.features import SUPPORTED
@@ -70,7 +70,7 @@ class ControllerDrill:
             "leader.imbalance.check.interval.seconds": "2",
             "metadata.log.max.record.bytes.between.snapshots": stream.pick(["100000", "5000"]),
         }
-        self._nodes = DrillCluster(stream, [CONTROLLER_ID], settings, without, limits=limits)
+        self._nodes = CheckedNodes(stream, [CONTROLLER_ID], settings, without, limits=limits)
         self._ids = list(range(1, stream.between(3, 4) + 1))
         self._racks = stream.pick([1, 2, 3])
         self._features = [Feature(data_version.FEATURE, data_version.FIRST, data_version.CURRENT)] * stream.below(2)

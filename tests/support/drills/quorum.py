@@ -10,7 +10,7 @@ from collections.abc import Callable
 from functools import partial
 from typing import Any, Final
 
-from support.drills.nodes import DrillCluster
+from support.checked_nodes import CheckedNodes
 from tautolog.core.configs.definitions import Resource
 from tautolog.core.quorum.leader import Leader
 from tautolog.core.runtime.limits import SHIPPED, NodeLimits
@@ -59,7 +59,7 @@ class QuorumDrill:
             "metadata.log.max.record.bytes.between.snapshots": stream.pick([100_000, 1000, 400, 400]),
         }
         ids = list(range(1, (size or stream.pick([3, 3, 3, 3, 4, 5, 2])) + 1))
-        self._nodes = DrillCluster(
+        self._nodes = CheckedNodes(
             stream, ids, {name: str(value) for name, value in settings.items()}, without, limits=limits
         )
         self._nodes.on_step = self._stepped

@@ -11,7 +11,7 @@ from __future__ import annotations
 from collections.abc import Callable, Iterator
 from typing import Any, Final
 
-from support.drills.clusters.observed import ObservedCluster
+from support.checked_cluster import CheckedCluster
 from support.drills.clusters.writer import Writer
 from support.drills.expecting import expect, fail
 from tautolog.core.configs.definitions import Resource
@@ -41,7 +41,7 @@ _INTERVAL_MS: Final = 1000
 _DELAY_MS: Final = 6000
 
 
-class BucketDrill(ObservedCluster):
+class BucketDrill(CheckedCluster):
     """One drill. It has none of the costly checks of `swarm`, so that a seed can have several."""
 
     def __init__(self, stream: Stream) -> None:

@@ -11,7 +11,7 @@ from __future__ import annotations
 
 from typing import Any, Final
 
-from support.drills.clusters.observed import ObservedCluster
+from support.checked_cluster import CheckedCluster
 from support.drills.clusters.writer import Writer
 from support.drills.expecting import expect, fail
 from tautolog.core.log import aside
@@ -27,7 +27,7 @@ _BROKERS: Final = (1, 2, 3)
 _SESSION_MS, _RECOVERY_MS = 3000, 9000
 
 
-class HealingDrill(ObservedCluster):
+class HealingDrill(CheckedCluster):
     """One drill. The checks of the steps are off, because these faults go beyond their guarantees."""
 
     def __init__(self, stream: Stream) -> None:

@@ -9,7 +9,7 @@ import re
 from collections.abc import Iterator
 from typing import Final
 
-from support.drills.clusters.observed import ObservedCluster
+from support.checked_cluster import CheckedCluster
 from support.drills.clusters.writer import Writer
 from support.drills.expecting import expect, fail
 from tautolog.core.configs.definitions import Resource
@@ -25,7 +25,7 @@ _CHECKPOINT_MS, _SCRUB_MS, _CLEANER_MS = 500, 2000, 300
 _FOUND_MS: Final = _SCRUB_MS + 2000
 
 
-class RepairDrill(ObservedCluster):
+class RepairDrill(CheckedCluster):
     """One drill. Without a background check, only a read finds the damage, and only the repair's own timer tries again."""
 
     def __init__(self, stream: Stream) -> None:

@@ -5,7 +5,7 @@ from __future__ import annotations
 from collections.abc import Iterator
 from typing import Final
 
-from support.drills.clusters.observed import ObservedCluster
+from support.checked_cluster import CheckedCluster
 from support.drills.expecting import fail
 from tautolog.core.configs import throttles
 from tautolog.core.configs.definitions import Resource
@@ -21,7 +21,7 @@ _PROMPT_MS: Final = 100
 _SOON_MS: Final = 1200
 
 
-class ThrottleDrill(ObservedCluster):
+class ThrottleDrill(CheckedCluster):
     """The topics `slow` and `free` get replicas on broker 3, and `live` has one there. Only `free` is in no list."""
 
     def __init__(self, stream: Stream) -> None:

@@ -10,7 +10,7 @@ from collections.abc import Callable, Iterator
 from functools import partial
 from typing import Any, Final
 
-from support.drills.clusters.observed import ObservedCluster
+from support.checked_cluster import CheckedCluster
 from support.drills.clusters.writer import Writer
 from support.drills.expecting import expect, fail
 from tautolog.campaign.swarm import tiering
@@ -61,7 +61,7 @@ def _path(request: StoreRequest) -> str:
     return request.key if isinstance(request, Put | Get | Swap) else request.folder
 
 
-class TieringDrill(ObservedCluster):
+class TieringDrill(CheckedCluster):
     """One drill. The troubles of the store strike all topics, or only `sick`."""
 
     def __init__(self, stream: Stream) -> None:
@@ -156,7 +156,7 @@ class TieringDrill(ObservedCluster):
             )
 
     def effect_left(self, process: SteppedProcess, effect: Effect) -> None:
-        """See `ObservedCluster.effect_left`."""
+        """See `CheckedCluster.effect_left`."""
         super().effect_left(process, effect)
         if type(effect) is Mute and not self._is_short:
             fail("a producer is throttled, although the backlog is small and the disk has room", Guarantee.LIMITS)

@@ -4,7 +4,7 @@ from __future__ import annotations
 
 from typing import Any
 
-from support.drills.clusters.observed import ObservedCluster
+from support.checked_cluster import CheckedCluster
 from support.drills.expecting import expect, fail
 from tautolog.protocol.messages.end_txn import EndTxnRequest
 from tautolog.protocol.messages.find_coordinator import FindCoordinatorRequest
@@ -19,7 +19,7 @@ TRANSACTION_MS = 2000
 class Writer:
     """Writes to one partition. `acknowledged` has the records by their offsets. With `keys`, they replace and delete each other."""
 
-    def __init__(self, cluster: ObservedCluster, topic: str, index: int = 0, keys: int = 0) -> None:
+    def __init__(self, cluster: CheckedCluster, topic: str, index: int = 0, keys: int = 0) -> None:
         self.topic, self.index = topic, index
         self.acknowledged: dict[int, Record] = {}
         self._cluster = cluster

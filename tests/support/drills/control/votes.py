@@ -11,8 +11,8 @@ from __future__ import annotations
 from copy import copy
 from typing import Final
 
+from support.checked_nodes import CheckedNodes
 from support.drills.expecting import expect, fail
-from support.drills.nodes import DrillCluster
 from tautolog.core.configs.definitions import Resource
 from tautolog.core.controller.recovery import ClusterRecovery
 from tautolog.core.quorum.records import Voter
@@ -42,7 +42,7 @@ class VoteDrill:
             "controller.quorum.election.timeout.ms": "200",
             "controller.quorum.retry.backoff.ms": "150",
         }
-        self._nodes = DrillCluster(stream, [1, 2, 3], settings, frozenset(), rules=(), synced=True)
+        self._nodes = CheckedNodes(stream, [1, 2, 3], settings, frozenset(), rules=(), synced=True)
 
     def run(self) -> None:
         """Raises `CheckFailed`, or the error that stops a node."""

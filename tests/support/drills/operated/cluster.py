@@ -11,7 +11,7 @@ from typing import Any, Final, cast
 
 import attrs
 
-from support.drills.clusters.observed import ObservedCluster
+from support.checked_cluster import CheckedCluster
 from tautolog.campaign.swarm.operators.operator import ClusterUnderTest
 from tautolog.core.runtime.node import CONTROLLERS, Peer
 from tautolog.invariants import Check
@@ -90,7 +90,7 @@ def _frame(chunks: list[Buffer]) -> bytearray:
     return bytearray().join(chunks)[4:]
 
 
-class OperatedCluster(ObservedCluster):
+class OperatedCluster(CheckedCluster):
     """One broker is its own controller. Several have a controller beside them, so that a slow link between them stops no election."""
 
     def __init__(self, stream: Stream, brokers: int, settings: Mapping[str, object], *, synced: bool = True) -> None:

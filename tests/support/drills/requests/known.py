@@ -8,7 +8,7 @@ from typing import Any, Final, NamedTuple
 
 import attrs
 
-from support.drills.clusters.observed import ObservedCluster
+from support.checked_cluster import CheckedCluster
 from support.drills.expecting import expect, fail
 from tautolog.core.runtime.node import Peer
 from tautolog.protocol.errors import ErrorCode
@@ -135,7 +135,7 @@ def _content(batch: tuple[Any, ...]) -> tuple[Any, ...]:
     return batch[0], [one[:4] for one in batch[1]]
 
 
-class KnownCluster(ObservedCluster):
+class KnownCluster(CheckedCluster):
     """Broker 1 has all partitions at first. The checks of the steps are off, because the answers say enough, and cost much less."""
 
     def __init__(self, stream: Stream, settings: Mapping[str, object], brokers: int = 1) -> None:

@@ -1,28 +1,15 @@
-"""A stepped cluster under the checks of `swarm`, with the operator and the clients that the drills of whole brokers share."""
+"""Whole brokers in a stepped cluster, under the checks of `swarm`, with an operator and simple clients."""
 
-from __future__ import annotations
-
-from abc import ABC, abstractmethod
-from collections.abc import Callable, Iterable, Mapping, Sequence
-from typing import Any, Final
-
-from support.drills.expecting import fail
-from support.drills.nodes import DrillCluster
-from tautolog.core.partition.partition import Partition
-from tautolog.invariants import Check
+from support.checked_nodes import CheckedNodes
 from tautolog.invariants.loading.timers import TimersAreSet
 from tautolog.invariants.steps import RULES
-from tautolog.protocol.messages._base import Message
 from tautolog.protocol.messages.elect_leaders import ElectLeadersRequest
-from tautolog.protocol.records.record import Record, build, records
+from tautolog.protocol.records.record import build, records
 from tautolog.sim import requests
-from tautolog.sim.choices import Stream
 from tautolog.sim.cluster import CONTROLLER_ID
-from tautolog.sim.guarantees import CheckFailed, Guarantee
-from tautolog.sim.stepped.cluster import SteppedProcess
 
-PATIENCE_MS: Final = 20_000
-_QUIET: Final = {
+PATIENCE_MS = 20_000
+_QUIET = {
     "controller.quorum.election.timeout.ms": "200",
     "controller.quorum.fetch.timeout.ms": "4000",
     "replica.fetch.wait.max.ms": "2000",
@@ -33,55 +20,48 @@ _QUIET: Final = {
 """The first election comes soon, and an idle cluster takes few steps."""
 
 
-class ObservedCluster(DrillCluster, ABC):
-    """Brokers that sync always. The checks look at them each `look_ms`. Without `checked`, only the drill itself does."""
+class CheckedCluster(CheckedNodes):
+    """Brokers that sync always. The checks look at them each `look_ms`. Without `checked`, only the test does."""
 
     def __init__(
         self,
-        stream: Stream,
-        ids: Iterable[int],
-        settings: Mapping[str, object],
+        stream,
+        ids,
+        settings,
         *,
-        checked: bool = True,
-        look_ms: int = 250,
-    ) -> None:
-        texts = _QUIET | {name: str(value) for name, value in settings.items()}
-        super().__init__(stream, ids, texts, frozenset(), rules=RULES if checked else (), synced=True)
-        self.checks: list[Check] = [TimersAreSet()] if checked else []
+        checked=True,
+        look_ms=250,
+    ):
+        super().__init__(stream, ids, _QUIET | settings, rules=RULES if checked else (), synced=True)
+        self.checks = [TimersAreSet()] if checked else []
         self._look_ms = look_ms
         self.after(look_ms, self._look)
 
-    @abstractmethod
-    def drill(self) -> None:
-        """Raises `CheckFailed`, or the error that stops a broker."""
-
-    def make_node(self, process: SteppedProcess, **options: Any) -> Any:
-        """See `SteppedCluster.make_node`."""
+    def make_node(self, process, **options):
         broker = super().make_node(process, **options)
         for check in self.checks:
             check.watch(broker, process.disk)
         return broker
 
-    def stepped(self, process: SteppedProcess) -> None:
+    def stepped(self, process):
         """Do not look after each step, because all rules together are too slow for that."""
 
-    def _look(self) -> None:
+    def _look(self):
         for check in (self.observer, *self.checks):
             check.look(self.running)
         self.after(self._look_ms, self._look)
 
     # waiting
 
-    def wait(self, unfinished: Callable[[], Iterable[str]], within_ms: int = PATIENCE_MS) -> None:
+    def wait(self, unfinished, within_ms=PATIENCE_MS):
         """Run until no work is `unfinished`, or report the first that is left."""
         end_ms, pause_ms = self.now_ms + within_ms, 5
         while (text := next(iter(unfinished()), None)) is not None:
-            if self.now_ms >= end_ms:
-                fail(f"after {within_ms} ms, {text}", Guarantee.PROGRESS)
+            assert self.now_ms < end_ms, f"after {within_ms} ms, {text}"
             self.run(min(pause_ms, end_ms - self.now_ms))
             pause_ms = min(pause_ms * 3 // 2, 1000)
 
-    def unsettled(self) -> Iterable[str]:
+    def unsettled(self):
         """What keeps the cluster from resting with all its brokers."""
         yield from (f"broker {one.node_id} does not serve" for one in self.processes.values() if not one.ready)
         for topic in self.image.topics.values():
@@ -94,65 +74,64 @@ class ObservedCluster(DrillCluster, ABC):
 
     # state
 
-    def leading(self, topic: str, index: int = 0) -> Partition | None:
+    def leading(self, topic, index=0):
         """The partition on its leader, if that runs and leads in the newest epoch."""
         state = self.image.partition(topic, index) if self.up else None
         process = None if state is None else self.up.get(state.leader)
-        partition: Partition | None = None if process is None else process.node.replicas.get(topic, index)
+        partition = None if process is None else process.node.replicas.get(topic, index)
         return (
             partition
             if partition and state and partition.leads and partition.leader_epoch == state.leader_epoch
             else None
         )
 
-    def replicas(self, topic: str, index: int = 0) -> list[Partition]:
+    def replicas(self, topic, index=0):
         """The open replicas of a partition."""
         return [found for one in self.up.values() if (found := one.node.replicas.get(topic, index)) is not None]
 
-    def problems(self) -> set[str]:
+    def problems(self):
         """The kinds that the running brokers report."""
         return {problem.kind for one in self.up.values() for problem in one.node.problems.now()}
 
     # requests
 
-    def _serving(self) -> list[int]:
+    def _serving(self):
         return [one.node_id for one in self.up.values() if one.ready and one.node_id != CONTROLLER_ID]
 
-    def admin(self, body: Message) -> Any:
+    def admin(self, body):
         """Send a request to any broker, until one answers."""
         for _ in range(5):
             self.wait(lambda: [] if self._serving() else ["no broker serves"])
             if (answer := self.ask(self.stream.pick(self._serving()), body)) is not None:
                 return answer
-        raise CheckFailed(1, f"a {type(body).__name__} gets no answer", Guarantee.ANSWERED)
+        raise AssertionError(f"a {type(body).__name__} gets no answer")
 
-    def create(self, name: str, replicas: Sequence[Sequence[int]], configs: Mapping[str, object] | None = None) -> None:
+    def create(self, name, replicas, configs=None):
         """Create a topic, and wait until each partition has its leader."""
         texts = {key: str(value) for key, value in (configs or {}).items()}
         (result,) = self.admin(requests.place_topic(name, replicas, texts, timeout_ms=5000)).topics
-        if result.error_code:
-            fail(f"topic {name} is refused: {result.error_message}", Guarantee.ADMIN_CHANGES)
+        assert not result.error_code, f"topic {name} is refused: {result.error_message}"
         self.wait(lambda: [f"{name}-{at} has no leader" for at in range(len(replicas)) if not self.leading(name, at)])
 
-    def elect(self, topic: str, index: int, node_id: int) -> None:
+    def elect(self, topic, index, node_id):
         """Ask for another leader."""
         replicas = self.image.topics[topic].partitions[index].replicas
         self.admin(requests.reassign(topic, index, sorted(replicas, key=lambda one: one != node_id)))
         self.admin(ElectLeadersRequest(0, None))
 
-    def ask_leader(self, topic: str, index: int, body: Message, version: int, milliseconds: int = 2000) -> Any:
+    def ask_leader(self, topic, index, body, version, milliseconds=2000):
         """Send a request to the leader. None if there is none, or if it does not answer in time."""
         partition = self.leading(topic, index)
         return None if partition is None else self.ask(partition.node_id, body, version, milliseconds)
 
-    def write(self, topic: str, index: int, entries: Sequence[Record], version: int = 9, **producer: Any) -> Any:
+    def write(self, topic, index, entries, version=9, **producer):
         """Produce one batch with `acks=all`. Return its part of the answer, or None. `producer` has arguments of `build`."""
         name = topic if producer.get("transactional") else None
         body = requests.produce(topic, build(entries, **producer), index, transactional_id=name, timeout_ms=300)
         answer = self.ask_leader(topic, index, body, version)
         return answer and answer.responses[0].partition_responses[0]
 
-    def read(self, topic: str, index: int, offset: int, **fields: Any) -> tuple[Any, list[Record]]:
+    def read(self, topic, index, offset, **fields):
         """Fetch once. Return the part of the answer, or None, and the records from this offset on."""
         body = requests.fetch(
             topic, offset, index, **{"max_wait_ms": 500, "min_bytes": 1, "max_bytes": 1 << 20} | fields
@@ -161,7 +140,7 @@ class ObservedCluster(DrillCluster, ABC):
         part = answer and answer.responses[0].partitions[0]
         return part, [one for one in records(part.records or b"") if one.offset >= offset] if part else []
 
-    def restart(self, node_id: int, away_ms: int = 0) -> None:
+    def restart(self, node_id, away_ms=0):
         """End a process in any way, and start it again."""
         process = self.processes[node_id]
         self.stream.pick([process.kill, process.power_off, process.stop])()
