@@ -44,7 +44,7 @@ OTHERS: dict[str, list[Other]] = {
         ),
         Other(
             "The cleaner removes all records of the last batch of a segment",
-            "the empty batch stays, so that a start can tell compaction from a lost file",
+            "the empty batch stays, so that a start can tell compaction from a lost file; a fetch passes it, and gets the next records",
             "keeps such a batch only at the end of the cleaned part or of the log (KAFKA-20452)",
         ),
         Other(

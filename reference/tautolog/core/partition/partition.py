@@ -123,6 +123,7 @@ class Partition:
         "node_id",
         "on_commit",
         "partition_epoch",
+        "passed",
         "remote",
         "replicas",
         "report",
@@ -169,6 +170,8 @@ class Partition:
         self.waiting: dict[WaitingConsumer, None] = {}
         self.at_end: list[PartitionData | None] = [None, None]
         """The last answer without records, for each isolation level (`reads.at_end`)."""
+        self.passed: tuple[tuple[int, int], int, int] | None = None
+        """The leader epoch and the log's version, and the offsets between which a read has then found no record (`reads`)."""
         self.report = report
         self._storage_failing = False
         self._unannounced = 0

@@ -2,30 +2,42 @@
 
 Records below the local log come from the object store, and those that are not in the page cache from a thread. Until they have arrived,
 the answer has no records, and the caller may wait.
+
+The cleaner leaves a batch without records at the end of each segment, where Kafka's leaves none. If an answer has only such batches,
+KafkaJS asks for them for ever, and kafka-go goes back to offset 1. So a read passes them, unless they are the last ones that the consumer
+may read: then they move its position to the end, as in Kafka.
 """
 
 from __future__ import annotations
 
+from collections.abc import Sequence
 from typing import Final
 
+from tautolog.core.log.aborted import Aborted
 from tautolog.core.log.integrity import DamagedData
 from tautolog.core.partition.partition import Partition
 from tautolog.core.partition.results import NO_DIVERGENCE, NO_LEADER, NO_SNAPSHOT, failed
 from tautolog.core.partition.sessions import Wanted
 from tautolog.core.partition.waiting import Watched
 from tautolog.core.remote.cache import NotLoaded, Unreadable
-from tautolog.core.remote.reading import Read, RemoteReads
+from tautolog.core.remote.reading import RemoteReads
 from tautolog.core.remote.turns import RemoteTurns
 from tautolog.core.runtime.disk_reads import PendingRead
 from tautolog.core.runtime.ports import NotCached, StorageError
 from tautolog.protocol.errors import ErrorCode
 from tautolog.protocol.messages._base import Buffer
 from tautolog.protocol.messages.fetch import AbortedTransaction, EpochEndOffset, FetchPartition, PartitionData
-from tautolog.protocol.records.batch import HEADER_SIZE, parse
+from tautolog.protocol.records.batch import HEADER_SIZE, has_records, parse
 from tautolog.protocol.shared_parts import SharedPartitionData
 
 MOST_LOADING: Final = 32
 """The partitions of one fetch that wait for the store, and as many for the disk. The others come later, because each arrival lets the fetch read all again."""
+MOST_PASSED: Final = 1000
+"""The reads without records in one step. The next step continues after them."""
+
+
+class _NotKnownError(Exception):
+    """A follower has passed empty batches, and does not know what comes after them (`_may_serve`)."""
 
 
 def with_news(positions: dict[Partition, Wanted]) -> list[Wanted]:
@@ -98,17 +110,19 @@ def read_partition(
     stable = partition.last_stable_offset
     records: Buffer = b""
     aborted: list[AbortedTransaction] | None = [] if committed else None
-    old: Read | None = None
     end = stable if committed else high_watermark
     has_room = (at_least_one or max_bytes >= HEADER_SIZE) and (
         offset >= log.start_offset or len(loading) - from_disk(loading) < MOST_LOADING
     )
     if offset < end and diverging is NO_DIVERGENCE and has_room:
         try:
-            if offset < log.start_offset:
-                old = remote.read(partition, offset, max_bytes, end, at_least_one=at_least_one)
-            if old is None:
-                records = log.read_cached(max(offset, log.start_offset), max_bytes, end, at_least_one=at_least_one)
+            records, ended = _next_records(
+                partition, remote, offset, max_bytes, end, at_least_one=at_least_one, committed=committed
+            )
+            if committed and ended:
+                aborted = [AbortedTransaction(one.producer_id, one.first_offset) for one in ended]
+        except _NotKnownError:
+            return failed(partition.index, ErrorCode.NOT_LEADER_OR_FOLLOWER)
         except NotLoaded as missing:
             loading.append(missing.entry)
         except NotCached as missing:
@@ -121,13 +135,6 @@ def read_partition(
                 "error", f"{partition.topic}-{partition.index} cannot be read at offset {offset}: {failure}"
             )
             return failed(partition.index, ErrorCode.KAFKA_STORAGE_ERROR)
-        if aborted is not None and records and log.producers.aborted:
-            ended = log.producers.aborted_between(parse(records).base_offset, log.read_end)
-            aborted = [AbortedTransaction(one.producer_id, one.first_offset) for one in ended]
-        elif old is not None:
-            records = old.records
-            if aborted is not None:
-                aborted = [AbortedTransaction(one.producer_id, one.first_offset) for one in old.aborted]
     return PartitionData(
         partition.index,
         0,
@@ -141,6 +148,42 @@ def read_partition(
         -1,
         records,
     )
+
+
+def _next_records(
+    partition: Partition,
+    remote: RemoteReads | RemoteTurns,
+    start: int,
+    max_bytes: int,
+    end: int,
+    *,
+    at_least_one: bool,
+    committed: bool,
+) -> tuple[Buffer, Sequence[Aborted]]:
+    """Return the first batches from `start` on that have a record or reach `end`, and the aborted transactions among them."""
+    log, offset = partition.log, start
+    if partition.passed is not None:
+        state, first, after = partition.passed
+        if state == (partition.leader_epoch, log.version) and first <= start < after < end:
+            start, offset = first, after
+    for _ in range(MOST_PASSED):
+        if offset != start and not partition.leads and not _may_serve(partition, offset):
+            raise _NotKnownError
+        old = None
+        if offset < log.start_offset:
+            old = remote.read(partition, offset, max_bytes, end, at_least_one=at_least_one)
+        if old is not None:
+            records, offset, ended = old
+        else:
+            records = log.read_cached(max(offset, log.start_offset), max_bytes, end, at_least_one=at_least_one)
+            offset, ended = log.read_end, []
+            if committed and records and log.producers.aborted:
+                ended = log.producers.aborted_between(parse(records).base_offset, log.read_end)
+        if not records or offset >= end or has_records(records):
+            return records, ended
+        # The next read may have to wait, and the cache may lose these batches meanwhile.
+        partition.passed = (partition.leader_epoch, log.version), start, offset
+    return b"", ()
 
 
 def from_disk(loading: list[Watched]) -> int:

@@ -1,6 +1,7 @@
 """Each answer to a consumer is the one that the log gives.
 
 * A fetch gets the next batches without a gap, and none above the high watermark or, with `read_committed`, the last stable offset.
+  Only batches without records may be left out, and an answer has only such batches only at the end.
 * It gets the aborted transactions that let it skip exactly the aborted batches.
 * A fetch that could get a record gets one, and does not go on waiting.
 * A session takes each epoch once, tells each new offset, and gives each partition its turn.
@@ -171,14 +172,20 @@ def _stable_offsets(replica: Replica) -> tuple[int, int]:
 def _readable(replica: Replica, offset: int, *, committed: bool) -> bool:
     """Whether a fetch must get records at once. Those in the object store or on the disk may still be on their way."""
     end = _stable_offsets(replica)[0] if committed else replica.high_watermark
-    return (
-        offset >= replica.start and replica.index(offset) < replica.index(end) and not _waits_for_disk(replica, offset)
-    )
+    if offset < replica.start or _waits_for_disk(replica, offset):
+        return False
+    entries = map(replica.entries.__getitem__, range(replica.index(offset), replica.index(end)))
+    return any(entry.batch.record_count or entry.end == end for entry in entries)
 
 
 def _waits_for_disk(replica: Replica, offset: int) -> bool:
+    """Whether the next records are on their way. Their read may begin after some batches without records."""
     log = replica.partition.log
-    return any((log.folder, offset) in read.readers for read in probes.pending_reads_of(log.disk_reads).values())
+    return any(
+        folder == log.folder and offset <= at and not any(one.batch.record_count for one in replica.between(offset, at))
+        for read in probes.pending_reads_of(log.disk_reads).values()
+        for folder, at in read.readers
+    )
 
 
 def _check_sizes(
@@ -259,14 +266,20 @@ def _check_records(replica: Replica, offset: int, data: PartitionData, *, commit
     ):
         return  # a read of recent data is not checked, and the consumer notices the wrong checksum
     sent: list[Entry] = []
-    for entry in replica.history(offset, data.last_stable_offset if committed else data.high_watermark):
-        if not records.startswith(entry.data, position):
+    end = data.last_stable_offset if committed else data.high_watermark
+    for entry in replica.history(offset, end):
+        if records.startswith(entry.data, position):
+            sent.append(entry)
+            position += len(entry.data)
+        elif sent or entry.batch.record_count:
             break
-        sent.append(entry)
-        position += len(entry.data)
     if position < len(records):
         text = f"a fetch at offset {offset} gets bytes after {len(sent)} batches that are not the next committed batch"
         replica.fail(text, Guarantee.READS)
+    if sent and sent[-1].end < end and not any(entry.batch.record_count for entry in sent):
+        replica.fail(
+            f"a fetch at offset {offset} gets only batches without records, which traps clients", Guarantee.READS
+        )
     if not committed:
         return
     # This is what a consumer does with the list of aborted transactions.

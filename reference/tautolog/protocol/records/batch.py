@@ -189,6 +189,14 @@ def batches(buffer: Buffer, position: int = 0) -> Iterator[Batch]:
         position += batch.size
 
 
+def has_records(buffer: Buffer) -> bool:
+    """Whether any of these whole batches has a record. A batch without one is only a header."""
+    end = HEADER_SIZE
+    while buffer[end - 4 : end] == b"\0\0\0\0":  # the count is the last field
+        end += HEADER_SIZE
+    return end - HEADER_SIZE < len(buffer)
+
+
 def check(buffer: Buffer, position: int, batch: Batch) -> bool:
     """Whether the checksum of the batch at `position` is right."""
     # A slice of `bytes` is a copy. Only for a small batch is that cheaper than a view.

@@ -5,7 +5,7 @@ from types import SimpleNamespace
 
 from support.share_members import GROUP, ShareMember, ShareWorld
 from support.stepper import WALL_MS
-from support.tiered_cluster import TieredCluster, value_of
+from support.tiered_cluster import TIERED, TieredCluster, value_of
 from tautolog.core.configs.definitions import Resource
 from tautolog.core.share.in_flight import AcknowledgeType
 from tautolog.protocol.messages.find_coordinator import FindCoordinatorRequest
@@ -92,3 +92,14 @@ def test_dead_letters_go_on_behind_a_marker_although_the_cache_holds_one_range()
         assert acquired
     assert member.answer((0, 0, AcknowledgeType.ACCEPT), (1, 9, AcknowledgeType.REJECT)) == 0
     assert world.run(30_000, lambda: world.broker.replicas.get("dlq.events", 0).log.end_offset == 8)
+
+
+def test_members_pass_the_empty_batches_of_a_topic_that_was_compacted():
+    world = TieredCluster(share_coordinator_state_topic_num_partitions=1, log_cleaner_backoff_ms=2000)
+    world.try_create({"cleanup.policy": "compact", "internal.segment.bytes": "1024", "min.cleanable.dirty.ratio": "0"})
+    for offset, key in enumerate(b"abzzzzzzzzzze"):
+        world.append([(bytes([key]), value_of(offset))])
+    assert world.run(5000, lambda: world.partition.log.cleaned_to == 12)
+    assert world.alter(TIERED | {"cleanup.policy": "delete"})[0] == 0
+    member = member_of(world.claimed().only_remote(12), {"share.auto.offset.reset": "earliest"})
+    assert [offset for offset, _, _ in take_all(member)] == [0, 1, 11, 12]
