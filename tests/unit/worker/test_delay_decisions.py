@@ -3,7 +3,9 @@
 from __future__ import annotations
 
 import json
+from contextlib import nullcontext
 from datetime import timedelta
+from types import SimpleNamespace
 
 import pytest
 from hypothesis import given
@@ -14,6 +16,7 @@ from tautolog.worker import Message, UsageError, Worker, running
 from tautolog.worker.delay import envelope, schedule
 from tautolog.worker.delay.topics import names_of
 from tautolog.worker.handling import times
+from tautolog.worker.handling.steps import NotNow, Unfit
 from tautolog.worker.message import is_topic_name
 from tautolog.worker.monitoring.metrics import Metrics
 from tautolog.worker.store import WorkerStatus
@@ -75,6 +78,39 @@ def test_envelope_gives_the_message_back(key, value, raw, timestamp):
     assert (back.topic, back.partition, back.original_offset, back.id) == ("orders", 2, 7, message.id)
     assert (back.key, back.value, back.headers, back.timestamp) == (key, value, headers, timestamp)
     assert envelope.unwrap(Message("due", 0, 99, wrapped[:-1], value), "orders") is None
+
+
+PLACES = st.tuples(st.integers(NOW, NOW + 1), st.sampled_from([0, 1, 300]), st.sampled_from([0, 255, 1 << 40]))
+
+
+@given(PLACES, PLACES)
+def test_envelopes_sort_by_time_partition_and_offset(first, second):
+    def order(due_ms, partition, offset):
+        return envelope.wrap(Message("orders", partition, offset), "id", due_ms)[envelope.ORDER]
+
+    assert (order(*first) < order(*second)) == (first < second)
+
+
+@pytest.mark.parametrize(
+    ("due_in_ms", "expires_in_ms", "age_ms", "error"),
+    [
+        (0, 1, 999, None),
+        (1, 2, 1000, NotNow),
+        (times.LONGEST_DELAY_MS, None, 0, NotNow),
+        (times.LONGEST_DELAY_MS + 1, None, 0, Unfit),
+        (None, 0, 0, Unfit),
+        (1, 1, 0, Unfit),
+        (None, None, 1000, Unfit),
+        (-999, None, 1000, None),
+        (-1000, None, 1000, Unfit),
+    ],
+)
+def test_message_runs_from_its_time_until_the_millisecond_before_its_expiry(due_in_ms, expires_in_ms, age_ms, error):
+    given_times = (times.DELIVER_AT, due_in_ms), (times.EXPIRES_AT, expires_in_ms)
+    headers = tuple((name, b"%d" % (NOW + ahead_ms)) for name, ahead_ms in given_times if ahead_ms is not None)
+    message = Message("orders", headers=headers, timestamp=NOW - age_ms)
+    with pytest.raises(error) if error else nullcontext():
+        times.Times(lambda: NOW).check(SimpleNamespace(delayed=True, expires_after=1), [message])
 
 
 def test_groups_and_topics_never_share_a_name():

@@ -5,6 +5,9 @@ from __future__ import annotations
 from collections import Counter, namedtuple
 from types import SimpleNamespace
 
+from hypothesis import given
+from hypothesis import strategies as st
+
 from tautolog.worker.handling.queues import queue_for
 
 Topic = namedtuple("Topic", "topic priority processes", defaults=[0, None])  # noqa: PYI024  # a stand-in
@@ -47,3 +50,14 @@ def test_jobs_that_wait_for_a_process_occupy_no_task():
     assert Counter(map(name, jobs)) == {"images": 2, "mails": 4}
     queue.ended(jobs[0])
     assert [(name(job), job.number) for job in [queue.popleft() for _ in range(len(queue))]] == [("images", 2)]
+
+
+@given(processes=st.integers(1, 3), priority=st.integers(0, 1), data=st.data())
+def test_pool_has_neither_more_jobs_than_processes_nor_an_idle_process(processes, priority, data):
+    queue, running = filled([Topic("images", priority, processes), Topic("mails")], tasks=60, jobs=12), []
+    for left in range(12, 0, -1):
+        while queue:
+            job = queue.popleft()
+            (running.append if name(job) == "images" else queue.ended)(job)
+        assert len(running) == min(processes, left)
+        queue.ended(running.pop(data.draw(st.integers(0, len(running) - 1), "the job that ends")))

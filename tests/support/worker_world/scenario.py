@@ -1,4 +1,4 @@
-"""Workers beside a Kafka whose logs the drill reads, so it can check each transaction and each commit when it happens.
+"""Workers beside a Kafka whose logs the test reads, so it can check each transaction and each commit when it happens.
 
 The faults are aimed: a worker ends, or Kafka fails, at the moment at which a topic has new records.
 """
@@ -12,24 +12,21 @@ import signal
 import sqlite3
 import sys
 import tempfile
+import traceback
 import warnings
 from abc import ABC, abstractmethod
 from collections.abc import Awaitable, Callable, Iterator, Sequence
 from contextlib import ExitStack, contextmanager, suppress
 from functools import partial
 from importlib import import_module
-from importlib.util import find_spec
 from types import ModuleType
-from typing import Any, ClassVar, Final
+from typing import Any, Final
 
-from support.drills.expecting import DrillFailed
-from support.drills.workers import model_store
-from support.drills.workers.kafka import GROUP, PARTITIONS, Kafka
-from support.drills.workers.model_kafka import ModelKafka
-from support.drills.workers.served import ServedKafka
+from support.worker_world import model_store
+from support.worker_world.kafka import GROUP, PARTITIONS
+from support.worker_world.model_kafka import ModelKafka
+from support.worker_world.served import ServedKafka
 from tautolog.protocol.records.record import Record
-from tautolog.sim.choices import Stream
-from tautolog.sim.guarantees import CheckFailed, guarantee_of
 from tautolog.sim.programs.pinning import pinned
 from tautolog.sim.programs.program import Program
 from tautolog.sim.scheduler import EPOCH_WALL_MS
@@ -38,9 +35,9 @@ from tautolog.worker.errors import first_of
 from tautolog.worker.store.sqlite import SqliteStore
 
 SOURCE: Final = "orders"
-DEAD: Final = f"{SOURCE}.dead"
+DEAD, WAIT, DUE = f"{SOURCE}.dead", f"{SOURCE}.wait.{GROUP}", f"{SOURCE}.due.{GROUP}"
+DELIVER_AT: Final = "tautolog.deliver_at"
 PATIENCE_MS: Final = 90_000
-HAS_REDIS: Final = all(map(find_spec, ("redis", "fakeredis", "lupa")))
 _SESSION_MS: Final = 1500
 _LOOK_MS: Final = 100
 _LONGEST_VALUE: Final = 300
@@ -48,16 +45,24 @@ _LONGEST_VALUE: Final = 300
 Headers = list[tuple[str, bytes | None]]
 
 
-class WorkerDrill(ABC):
+class _BrokenRuleError(AssertionError):
+    """A rule of the test does not hold."""
+
+
+def named(variant):
+    """The id of a variant in the name of a test."""
+    return "-".join(map(named, variant)) or "no fault" if isinstance(variant, tuple) else str(variant)
+
+
+class Scenario(ABC):
     """A subclass has `worker`, `script` and `look`. `sent` has the records of `SOURCE` by their numbers, each with its partition."""
 
-    guarantee: ClassVar[str]
-    """What a user loses if a check fails."""
     has_faults: bool
 
-    def __init__(self, stream: Stream, kafka: Callable[[int], Kafka]) -> None:
-        self.stream = stream
-        self.kafka = kafka(stream.below(1 << 30))
+    def __init__(self, draws, variant, kafka):
+        self.draws = draws
+        self.variant = variant
+        self.kafka = kafka(draws.noise.below(1 << 30))
         self.world = self.kafka.world
         self.hosts: list[Program] = []
         self.sent: dict[int, tuple[int, Record]] = {}
@@ -81,32 +86,22 @@ class WorkerDrill(ABC):
 
     @abstractmethod
     def script(self) -> None:
-        """Run the drill."""
+        """Take the steps."""
 
-    def look(self) -> None:  # noqa: B027  # some drills check only in their script
+    def look(self) -> None:  # noqa: B027  # some tests check only in their script
         """Check the committed records. No transaction is between its markers now."""
 
     @classmethod
-    def drill(cls, stream: Stream, kafka: Callable[[int], Kafka] = ModelKafka) -> None:
-        """Run one drill, and free its workers. Raises `CheckFailed`, or `DrillFailed` if the broker or a worker stops."""
+    def check(cls, draws, variant, kafka=ModelKafka):
+        """Run one example, and free its workers. With `ServedKafka`, aiokafka and a simulated broker take the place of the model."""
         failure = None
         with _quiet():
             try:
-                cls(stream, kafka).run()
+                cls(draws, variant, kafka).run()
             except Exception as error:  # noqa: BLE001  # its traceback would keep the killed workers
-                guarantee = guarantee_of(error)
-                failure = (
-                    DrillFailed(f"{type(error).__name__}: {error}")
-                    if guarantee is None
-                    else CheckFailed(1, str(error), guarantee)
-                )
+                failure = str(error) if type(error) is _BrokenRuleError else "".join(traceback.format_exception(error))
         if failure is not None:
-            raise failure
-
-    @classmethod
-    def drill_beside_broker(cls, stream: Stream) -> None:
-        """The same with aiokafka and a simulated broker in the place of the model."""
-        cls.drill(stream, ServedKafka)
+            raise AssertionError(failure)
 
     def run(self) -> None:
         """Run the script in a world of its own."""
@@ -145,7 +140,7 @@ class WorkerDrill(ABC):
 
     @property
     def model(self) -> ModelKafka:
-        """The Kafka of a drill that runs only on the model."""
+        """The Kafka of a test that runs only on the model."""
         assert isinstance(self.kafka, ModelKafka)
         return self.kafka
 
@@ -153,10 +148,10 @@ class WorkerDrill(ABC):
 
     def broken(self, text: str) -> None:
         """Report a broken guarantee at the next look. In a handler, an exception would only be a failed run."""
-        self._errors.append(CheckFailed(1, text, self.guarantee))
+        self._errors.append(_BrokenRuleError(text))
 
     def expect(self, what: str, found: object, expected: object) -> None:
-        """Report a result that differs from the one that the drill has computed."""
+        """Report a result that differs from the one that the test has computed."""
         if found != expected:
             self.broken(f"{what} is {repr(found)[:_LONGEST_VALUE]}, and not {repr(expected)[:_LONGEST_VALUE]}")
 
@@ -181,6 +176,11 @@ class WorkerDrill(ABC):
 
     def pass_time(self, duration_ms: int) -> None:
         """Run, and look from time to time."""
+        if duration_ms:
+            self.draws.step(f"{duration_ms} ms pass")
+        self._run_for(duration_ms)
+
+    def _run_for(self, duration_ms: int) -> None:
         end_ms = self.world.now_ms + duration_ms
         while self.world.now_ms < end_ms:
             self.world.run_for(min(_LOOK_MS, end_ms - self.world.now_ms))
@@ -193,10 +193,11 @@ class WorkerDrill(ABC):
         while left := unfinished():
             if self.world.now_ms >= end_ms:
                 self.broken(f"{left[0]}, {'long after the last fault' if self.has_faults else f'after {limit_ms} ms'}")
-            self.pass_time(_LOOK_MS)
+            self._run_for(_LOOK_MS)
 
     def set_clocks_ahead(self, by_ms: int) -> None:
         """Let the time of day of all workers jump."""
+        self.draws.step(f"the clocks of the workers jump by {by_ms} ms")
         self.ahead_ms += by_ms
         for host in self.hosts:
             host.machine.clock.step(by_ms)
@@ -209,8 +210,9 @@ class WorkerDrill(ABC):
 
     def produce(self, partition: int, record: Record) -> int:
         """Produce any record, and return its number."""
+        self.draws.step(f"message {len(self.sent)} goes to partition {partition}, {_described(record)}")
         while (offset := self.kafka.produce(SOURCE, partition, record)) is None:
-            self.pass_time(_LOOK_MS)
+            self._run_for(_LOOK_MS)
         self.sent[len(self.sent)] = partition, record._replace(offset=offset)
         return len(self.sent) - 1
 
@@ -233,11 +235,16 @@ class WorkerDrill(ABC):
         if host is None:
             self.hosts.append(host := Program(self.world.machine(name), name, self._work))
             self.world.add(host)
+        options = {
+            key: value for key, value in self.settings.items() if type(value) in {int, float} or key == "guarantee"
+        }
+        self.draws.step(f"{host.name} starts with the store {self.store!r} and {options}")
         host.start()
         self.wait(lambda: ["a worker has not joined its group"] * (self._joined == joined), 10_000)
 
     def stop(self, host: Program) -> None:
         """Stop a host cleanly, and wait until it has ended."""
+        self.draws.step(f"{host.name} stops")
         host.signal(signal.SIGTERM)
         self.wait(lambda: ["a worker has not stopped"] * host.is_alive, 10_000)
 
@@ -271,15 +278,17 @@ class WorkerDrill(ABC):
 
     def strike(self, topics: Sequence[str], faults: Sequence[str] = ("kill", "kill", "pause", "stop", "kafka")) -> None:
         """Let one of the `faults` happen right after the next write to one of these topics. The model fails before it."""
-        stream, host, how = self.stream, self.stream.pick(self.hosts), self.stream.pick(faults)
+        draws, host, how = self.draws, self.draws.pick(self.hosts), self.draws.pick(faults)
+        subject = {"kafka": "Kafka fails", "store": "the store fails"}.get(how, f"{how} {host.name}")
+        draws.step(f"{subject}, at the next write to {' or '.join(topics)}")
         if how != "kafka" or isinstance(self.kafka, ServedKafka):
             written = self.kafka.written(topics)
             self.world.run_for(800, lambda: self.kafka.written(topics) > written)
-            self.world.run_for(stream.pick([0, 0, 1, 4]))
+            self.world.run_for(draws.pick([0, 0, 1, 4]))
         if how == "kafka":
-            self.kafka.disturb(stream, topics)
+            self.kafka.disturb(draws, topics)
         elif how == "store":
-            self.model.disturb_store(stream)
+            self.model.disturb_store(draws)
         elif how == "pause":  # longer than its session, so it wakes up as a zombie
             host.pause()
             self.kafka.silence(host.name)
@@ -294,17 +303,25 @@ class WorkerDrill(ABC):
 
 @contextmanager
 def _quiet() -> Iterator[None]:
-    """Workers log each fault, and a killed one complains when Python frees it. Older objects stay out of these collections."""
+    """Workers log each fault, and a killed one complains when Python frees it."""
     level, hook = logging.root.manager.disable, sys.unraisablehook
     logging.disable()
+    gc.set_debug(0)  # `drawn` would keep all garbage, to look for the cycles of a broker
     sys.unraisablehook = lambda _: None
-    gc.freeze()
     with warnings.catch_warnings():
         warnings.simplefilter("ignore")
         try:
             yield
         finally:
-            gc.collect()
-            gc.unfreeze()
+            while gc.collect():  # a closed coroutine frees more objects
+                pass
             sys.unraisablehook = hook
             logging.disable(level)
+
+
+def _described(record: Record) -> str:
+    def text(data: bytes | None) -> str:
+        return "null" if data is None else f"{len(data)} bytes" if len(data) > 40 else repr(data)[1:]
+
+    headers = "".join(f", header {name} = {text(value)}" for name, value in record.headers)
+    return f"key {text(record.key)}, value {text(record.value)}{headers}"

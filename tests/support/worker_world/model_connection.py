@@ -8,7 +8,7 @@ from typing import Any
 
 from aiokafka import TopicPartition
 
-from support.drills.workers.model_cluster import BROKERS, TRIP_SECONDS, ModelCluster
+from support.worker_world.model_cluster import BROKERS, TRIP_SECONDS, ModelCluster
 from tautolog.protocol.errors import ErrorCode
 from tautolog.protocol.messages import api_keys
 from tautolog.protocol.messages.fetch import PartitionData

@@ -1,4 +1,4 @@
-"""The drill of the jobs of one partition, without Kafka: each way in which a run, its commit or its dead letter can end, also in a batch.
+"""The jobs of one partition, without Kafka: each way in which a run, its commit or its dead letter can end, also in a batch.
 
 * Each message gets one effect or one dead letter, and a copy gets none. Only then it is finished. The store knows a letter first.
 * A handler gets its messages unchanged, in the order of their keys, and not before their time. Only a failed run counts as an attempt.
@@ -9,21 +9,23 @@
 from __future__ import annotations
 
 import asyncio
-from collections.abc import AsyncIterator, Callable, Iterable, Mapping
+from collections.abc import AsyncIterator, Iterable, Mapping
 from contextlib import asynccontextmanager, suppress
 from contextvars import copy_context
 from types import SimpleNamespace
 from typing import Any, Final
 
+import pytest
 from aiokafka import TopicPartition
 from aiokafka.errors import KafkaError
 from attrs import define, evolve
 
-from support.drills.workers.alone import PartDrill
-from support.drills.workers.hosts import SOURCE
-from support.drills.workers.kafka import GROUP, Kafka
-from support.drills.workers.model_store import Database, ModelStore, ModelTransaction
-from tautolog.sim.choices import Stream
+from support.draws import drawn
+from support.sizes import size
+from support.worker_world.kafka import GROUP
+from support.worker_world.model_store import Database, ModelStore, ModelTransaction
+from support.worker_world.part import PartScenario
+from support.worker_world.scenario import SOURCE, named
 from tautolog.worker import Message, Reject, Retry, SendError
 from tautolog.worker.group.assigned import Assigned
 from tautolog.worker.group.leases import Leases
@@ -51,6 +53,8 @@ from tautolog.worker.store import (
 from tautolog.worker.store.base import IdsTaken
 from tautolog.worker.store.retrying import RetryingStore
 from tautolog.worker.worker import options_of
+
+pytestmark = pytest.mark.slow
 
 _KINDS: Final = (
     "plain",
@@ -131,37 +135,33 @@ class _Store(ModelStore):
             raise PartlyRefused("a wrong type", refused, [at for at in range(len(cases)) if at not in refused])
 
 
-class JobDrill(PartDrill):
-    """One drill. It stands for the consumer and the producer of dead letters, too."""
+class Jobs(PartScenario):
+    """It stands for the consumer and the producer of dead letters, too."""
 
-    guarantee = "a worker finishes each message as its guarantee and its handler say"
-    variants = tuple((name, batch) for batch in (4, None, 3) for name in ("inbox", "at-least-once", "inbox", "lease"))
-
-    def __init__(self, stream: Stream, kafka: Callable[[int], Kafka]) -> None:
-        super().__init__(stream, kafka)
+    def __init__(self, draws, variant, kafka):
+        super().__init__(draws, variant, kafka)
         self._name, self._batch = self.variant
-        self._ids = stream.pick(["header", "header", "function", *["origin"] * (self._name != "at-least-once")])
-        self._expires_after = stream.pick([None, 3600])
-        self._retries = stream.between(1, 3)
+        self._ids = draws.choose("ids", ["header", "header", "function", *["origin"] * (self._name != "at-least-once")])
+        self._expires_after = draws.choose("expires_after", [None, 3600])
+        self._retries = draws.choose("retries", [1, 2, 3])
         self._database, self._counters = self.model.database, Counters()
         self._cases: list[_Case] = []
         self._log = Partition("first", 0)
         self._committed = self._hanging = self._losses = 0
 
     async def main(self) -> None:
-        """See `PartDrill.main`."""
-        stream, processor = self.stream, self._assemble()
+        draws, processor = self.draws, self._assemble()
         async with asyncio.TaskGroup() as tasks:
             self._runners.start(tasks, processor.process)
             await self._open()
             for _ in range(3):
-                kinds = stream.some(_KINDS + _IN_STORE * (self._name == "inbox"), 350_000)
+                kinds = draws.some(_KINDS + _IN_STORE * (self._name == "inbox"), 350_000)
                 for _ in range(7):
-                    self._add(stream.pick([*kinds, "plain"]))
+                    self._add(draws.pick([*kinds, "plain"]))
                 self._fetch()
-                await asyncio.sleep(stream.pick([0.01, 0.3, 3]))
+                await asyncio.sleep(draws.pick([0.01, 0.3, 3]))
                 await self._saver.save([self._partition])
-                if not stream.below(3):
+                if draws.happens(330_000):
                     await self._release(60, late=0)
                     await self._open()
             await self._rest()
@@ -178,7 +178,7 @@ class JobDrill(PartDrill):
         self.settings["guarantee"] = self._name
         worker, store = self.worker(), _Store(self._database, self._cases)
         self._store, self._worker = store, worker
-        store.claims_ids = bool(self.stream.below(2))
+        store.claims_ids = bool(self.draws.below(2))
         own_id = (lambda message: dict(message.headers).get("order")) if self._ids == "function" else None
         worker.on(
             SOURCE,
@@ -189,7 +189,7 @@ class JobDrill(PartDrill):
             delayed=True,
             expires_after=self._expires_after,
         )(self._handle)
-        self._subscription = evolve(worker.subscriptions[SOURCE], outer=(self._step,) * (self.stream.below(3) == 0))
+        self._subscription = evolve(worker.subscriptions[SOURCE], outer=(self._step,) * (self.draws.below(3) == 0))
         guarantee, retrying = options_of(worker).guarantee, RetryingStore(store)
         self._leases = Leases(retrying, "owner") if guarantee.leases else None
         self._runners = Runners(_TASKS, retrying.available)
@@ -213,14 +213,14 @@ class JobDrill(PartDrill):
         self._losses += 1
 
     def _add(self, kind: str) -> None:
-        stream, number = self.stream, len(self._cases)
+        draws, number = self.draws, len(self._cases)
         originals = [one for one in self._cases if one.kind == "plain" and one.key is not None]
         if kind == "copy" and originals:
-            self._cases.append(evolve(stream.pick(originals[-2:]), kind=kind))
+            self._cases.append(evolve(draws.pick(originals[-2:]), kind=kind))
             return
         kind, due_ms = (
             "plain" if kind == "copy" else kind,
-            self.wall_ms + stream.pick([20, 1500]) if kind == "early" else 0,
+            self.wall_ms + draws.pick([20, 1500]) if kind == "early" else 0,
         )
         headers = {
             "plain": (("tautolog.id" if self._ids == "header" else "order", b"%d" % number),),
@@ -230,10 +230,11 @@ class JobDrill(PartDrill):
         if self._expires_after:  # its timestamp says it
             del headers["expired"]
         self._cases.append(
-            _Case(kind, stream.pick([b"a", b"b", b"", None]), number, headers.get(kind, ()), due_ms, stream.below(3))
+            _Case(kind, draws.pick([b"a", b"b", b"", None]), number, headers.get(kind, ()), due_ms, draws.below(3))
         )
 
     async def _open(self) -> None:
+        self.draws.step("the worker gets the partition")
         held = await self._leases.take([str(self._log)]) if self._leases else {}
         self._partition = Assigned(
             TopicPartition(SOURCE, 0), self._log, self._subscription, self._committed, await self._known(), held
@@ -246,6 +247,9 @@ class JobDrill(PartDrill):
     def _fetch(self) -> None:
         messages, first = [], self._partition.offsets.next
         for offset, case in enumerate(self._cases[first:], first):
+            self.draws.step(
+                f"message {offset} is fetched: {case.kind}, key {case.key}, {case.obstacles} refusals to come"
+            )
             messages.append(Message(SOURCE, 0, offset, case.key, b"%d" % case.value, case.headers, self.wall_ms))
             messages[-1].timestamp -= 3_600_001 * (case.kind == "expired")
             messages[-1].origin = Origin("topic", case.value) if self._ids == "origin" else None
@@ -254,6 +258,7 @@ class JobDrill(PartDrill):
             self._runners.put(job)
 
     async def _release(self, seconds: float, *, late: int) -> None:
+        self.draws.step(f"the worker gives up the partition within {seconds} s")
         self.expect(
             "the number of cancelled handlers", len(await self._runners.drain([self._partition], seconds)), late
         )
@@ -362,7 +367,7 @@ class JobDrill(PartDrill):
             return
         if "taken over" in kinds:
             await self._database.memory.lease([str(self._log)], "other", 60, force=True)
-        await asyncio.sleep(self.stream.pick([0, 0.02]))
+        await asyncio.sleep(self.draws.noise.pick([0, 0.02]))
         if "suspect" in kinds:
             self.expect("the marks of a suspect", (await self._known()).notes, {numbers[0]: Note(0, 2, Running.ALONE)})
         error: Exception | None = None
@@ -406,7 +411,7 @@ class JobDrill(PartDrill):
         has_retries = case.kind in {"hopeless", "refused"} and case.failures <= self._retries
         if case.kind not in _DEAD or self._is_done(number) or has_retries:
             self.broken(f"message {number} becomes a dead letter: {case}")
-        await asyncio.sleep(self.stream.pick([0, 0, 0, 0.01, 1.1]))
+        await asyncio.sleep(self.draws.noise.pick([0, 0, 0, 0.01, 1.1]))
         if case.obstacles:
             case.obstacles -= 1
             raise KafkaError("the dead-letter topic has no leader")
@@ -422,3 +427,11 @@ class JobDrill(PartDrill):
             is_final = number < self._committed or self._cases[number].kind != "partly refused"
             if is_final and known.is_finished(number) and not self._is_done(number):
                 self.broken(f"message {number} is finished without an effect or a dead letter")
+
+
+@pytest.mark.parametrize(
+    "variant", [(name, batch) for name in ("inbox", "at-least-once", "lease") for batch in (None, 3, 4)], ids=named
+)
+@drawn(size(4, 100))
+def test_each_message_gets_one_effect_or_one_dead_letter(variant, draws):
+    Jobs.check(draws, variant)

@@ -1,4 +1,4 @@
-"""The drill of the records that Kafka does not take. The messages of partition 0 send to a topic with a problem, or become dead letters.
+"""Records that Kafka does not take. The messages of partition 0 send to a topic with a problem, or become dead letters.
 
 * A record that Kafka will never take makes a dead letter of its own message, and of no other.
 * A problem that passes loses nothing. Without a transaction, a missing or denied topic costs retries, and a missing leader does not.
@@ -10,15 +10,19 @@
 from __future__ import annotations
 
 from collections import Counter
-from collections.abc import Callable
 from typing import Any, Final
 
-from support.drills.workers.hosts import DEAD, SOURCE, WorkerDrill
-from support.drills.workers.kafka import GROUP, Kafka
-from support.drills.workers.model_cluster import SIZE
+import pytest
+
+from support.draws import drawn
+from support.sizes import size
+from support.worker_world.kafka import GROUP
+from support.worker_world.model_cluster import SIZE
+from support.worker_world.scenario import DEAD, SOURCE, Scenario, named
 from tautolog.protocol.errors import ErrorCode
-from tautolog.sim.choices import Stream
 from tautolog.worker import Message, Reject, Worker
+
+pytestmark = pytest.mark.slow
 
 _TARGET, _HEALTHY = "invoices", "audit"
 _MOST_BYTES: Final = 1500
@@ -26,27 +30,29 @@ _PROBLEMS: Final = ("large", "missing", "letters", "no leader", "crowded", "deni
 _BLOCKING: Final = frozenset(("missing", "no leader", "denied", "no letters"))
 
 
-class RefusalDrill(WorkerDrill):
-    """One drill. Each message sends its number to `_HEALTHY`, and in partition 0 also its value to `_TARGET`."""
+class Refusals(Scenario):
+    """Each message sends its number to `_HEALTHY`, and in partition 0 also its value to `_TARGET`."""
 
-    guarantee = "a record that Kafka does not take loses no message, and holds back only its own partition"
     has_faults = False
 
-    def __init__(self, stream: Stream, kafka: Callable[[int], Kafka]) -> None:
-        self._problem, self._is_transactional = stream.pick([(one, it) for one in _PROBLEMS for it in (True, False)])
-        super().__init__(stream, kafka)
-        self.store, self._batch, self._group = "model", stream.pick([None, None, 3]), stream.pick([GROUP, "web-shop"])
+    def __init__(self, draws, variant, kafka):
+        self._problem, self._is_transactional = variant[0], variant[1] == "transactional"
+        super().__init__(draws, variant, kafka)
+        self.store, self._batch, self._group = (
+            "model",
+            draws.choose("batch", [None, None, 3]),
+            draws.choose("group", [GROUP, "web-shop"]),
+        )
         self.settings |= {"guarantee": "transactional" if self._is_transactional else "at-least-once", "concurrency": 2}
         self.settings["kafka"]["request_timeout_ms"] = 4000
         costs_retries = not self._is_transactional and self._problem in {"missing", "denied"}
-        self._lasts = costs_retries and stream.below(3) == 0
-        self._retries = 100 if costs_retries and not self._lasts else stream.below(2)
+        self._lasts = costs_retries and draws.choose("the problem lasts", [False, False, True])
+        self._retries = 100 if costs_retries and not self._lasts else draws.below(2)
         self._dead: dict[int, bytes | None] = {}
         """The messages that must become dead letters, each with the parts that its letter lacks."""
         self._runs = Counter[int]()
 
     def worker(self) -> Worker:
-        """See `WorkerDrill.worker`."""
         worker = Worker(self._group, **self.settings)
 
         @worker.on(SOURCE, batch=self._batch, retries=self._retries, first_delay=0.2, longest_delay=0.5)
@@ -64,20 +70,19 @@ class RefusalDrill(WorkerDrill):
         return worker
 
     def script(self) -> None:
-        """See `WorkerDrill.script`."""
-        stream, cluster, problem = self.stream, self.model.cluster, self._problem
+        draws, cluster, problem = self.draws, self.model.cluster, self._problem
         self._begin_problem()
         old_id = f"{self._group}-{SOURCE}-0"
         earlier = [cluster.fence(one) for one in [old_id, *[f"{old_id}:{len(self._group)}"] * ("-" in self._group)]]
         self.start()
         self._send_affected()
         for _ in range(2):
-            self.pass_time(stream.pick([0, 300, 1200]))
+            self.pass_time(draws.pick([0, 300, 1200]))
             healthy = [self.send(1, b"z", []) for _ in range(2)]
             if problem in _BLOCKING:
-                self.wait(lambda numbers=healthy: self._waiting(numbers), 2500)  # type: ignore[misc]  # a default binds it
+                self.wait(lambda numbers=healthy: self._waiting(numbers), 2500)
         if problem in _BLOCKING and not self._lasts:
-            self.pass_time(stream.pick([1500, 5000]))
+            self.pass_time(draws.pick([1500, 5000]))
             if problem == "missing":
                 self.expect(
                     "the set of the messages with a record", {self.sent[n][0] for n in self._numbers(_HEALTHY)}, {1}
@@ -101,24 +106,25 @@ class RefusalDrill(WorkerDrill):
         if problem == "no leader":
             cluster.elect(_TARGET, 0, -1)
         if problem == "unknown":
-            cluster.errors[_TARGET] = [ErrorCode.UNKNOWN_SERVER_ERROR] * self.stream.between(1, 3)
+            cluster.errors[_TARGET] = [ErrorCode.UNKNOWN_SERVER_ERROR] * self.draws.between(1, 3)
 
     def _end_problem(self) -> None:
         cluster = self.model.cluster
+        self.draws.step("the problem ends")
         if self._problem == "missing":
             self.kafka.create(_TARGET)
         cluster.topics[DEAD].denies_writes = cluster.topics[_TARGET].denies_writes = False
         cluster.elect(_TARGET, 0)
 
     def _send_affected(self) -> None:
-        stream, problem = self.stream, self._problem
+        draws, problem = self.draws, self._problem
         count = 3 if self._lasts else 6
-        odd = {stream.below(count) for _ in range(4 if "letters" in problem else 2)}
+        odd = {draws.below(count) for _ in range(4 if "letters" in problem else 2)}
         for number in range(count):
-            key: bytes | None = stream.pick([b"a", b"b", b"c"])
-            padding, omitted = _MOST_BYTES // 2 if problem == "crowded" else stream.below(40), None
+            key: bytes | None = draws.pick([b"a", b"b", b"c"])
+            padding, omitted = _MOST_BYTES // 2 if problem == "crowded" else draws.below(40), None
             if number in odd and problem == "letters":
-                key, padding, omitted = stream.pick(
+                key, padding, omitted = draws.pick(
                     [(key, 0, None), (key, _MOST_BYTES, b"value"), (b"k" * _MOST_BYTES, 0, b"key,value,headers")]
                 )
             elif number in odd and problem in {"large", "no key"}:
@@ -134,7 +140,6 @@ class RefusalDrill(WorkerDrill):
         return [f"message {one} waits for the other partition" for one in numbers if one not in self.finished()]
 
     def look(self) -> None:
-        """See `WorkerDrill.look`."""
         numbers = {(partition, record.offset): number for number, (partition, record) in self.sent.items()}
         dead = []
         for letter in self.kafka.records(DEAD):
@@ -164,3 +169,11 @@ class RefusalDrill(WorkerDrill):
             self.expect(
                 "the list of the dead letters that run again", [n for n, runs in self._runs.items() if runs > 1], []
             )
+
+
+@pytest.mark.parametrize(
+    "variant", [(one, it) for one in _PROBLEMS for it in ("transactional", "at-least-once")], ids=named
+)
+@drawn(size(3, 30))
+def test_refused_record_loses_no_message_and_holds_back_only_its_partition(variant, draws):
+    Refusals.check(draws, variant)

@@ -1,4 +1,4 @@
-"""The drill of the stores in SQLite and Redis. Two workers call one in turn, and each answer is compared with plain sets and lists.
+"""The stores in SQLite and Redis. Two workers call one in turn, and each answer is compared with plain sets and lists.
 
 * Progress, ids and records are stored together or not at all, and only under leases that no other worker has taken.
 * A handler's records share the fate of its transaction, of its savepoints, and of the commands that Redis refuses.
@@ -11,15 +11,18 @@ from __future__ import annotations
 import asyncio
 import sqlite3
 from collections import Counter
-from collections.abc import Callable, Iterable, Sequence
+from collections.abc import Iterable, Sequence
 from contextlib import closing
 from importlib import import_module
 from typing import Any, Final
 
-from support.drills.workers.alone import PartDrill
-from support.drills.workers.hosts import HAS_REDIS
-from support.drills.workers.kafka import GROUP, Kafka
-from tautolog.sim.choices import Stream
+import pytest
+
+from support.draws import drawn
+from support.sizes import size
+from support.worker_world.kafka import GROUP
+from support.worker_world.part import PartScenario
+from support.worker_world.scenario import named
 from tautolog.worker.store import (
     DeadLetter,
     Form,
@@ -37,7 +40,8 @@ from tautolog.worker.store import (
 from tautolog.worker.store.outbox import Entry, OutboxQueue, Row, StoredOutbox, headers_of, stored_headers
 from tautolog.worker.store.retrying import RetryingStore
 
-_NAMES: Final = {"sqlite": "SQLite", "redis": "Redis"}
+pytestmark = pytest.mark.slow
+
 _PARTITION: Final = Partition("topic", 0)
 _TOPICS: Final = ("invoices", "mails")
 _LEASE: Final = "partition"
@@ -47,25 +51,17 @@ _HEADERS: Final = [("é", b"\xff a"), ("none", None), ("empty", b"")]
 _STORED_HEADERS: Final = stored_headers(_HEADERS)
 
 
-class StoreDrill(PartDrill):
-    """One drill."""
-
-    guarantee = "a store keeps exactly what the workers of its group have committed"
-    variants = ("sqlite", "redis" if HAS_REDIS else "sqlite", "sqlite")
+class Stores(PartScenario):
     longest_ms = 14_000 * _DAY_SECONDS
 
-    def __init__(self, stream: Stream, kafka: Callable[[int], Kafka]) -> None:
-        super().__init__(stream, kafka)
+    def __init__(self, draws, variant, kafka):
+        super().__init__(draws, variant, kafka)
         self.store = self.variant
         self._finished: set[int] = set()
         self._known = Known()
         """All but the finished offsets."""
         self._ids: dict[str, bool] = {}
         self._entries: list[Entry] = []
-
-    def broken(self, text: str) -> None:
-        """Each finding names the store, because the two have different code."""
-        super().broken(f"in the {_NAMES[self.store]} store, {text}")
 
     def _expect_items(self, where: str, found: Sequence[str], expected: Sequence[str]) -> None:
         """Name the kind of the difference and its first item, because two long lists hide both."""
@@ -83,7 +79,6 @@ class StoreDrill(PartDrill):
         self._expect_items(where, [*map(_described, found)], [*map(_described, expected)])
 
     async def main(self) -> None:
-        """See `PartDrill.main`."""
         try:
             await self._call_stores()
         except (StoreError, PartlyRefused) as error:
@@ -93,7 +88,7 @@ class StoreDrill(PartDrill):
         self.shorten(
             import_module(f"tautolog.worker.store.{self.store}_outbox"),
             PAGE_RECORDS=3,
-            PAGE_BYTES=self.stream.pick([1, 1000]),
+            PAGE_BYTES=self.draws.pick([1, 1000]),
         )
         await asyncio.sleep(0.01)  # Redis starts
         url = self.settings["store"]
@@ -146,22 +141,23 @@ class StoreDrill(PartDrill):
         return lost, old
 
     def _progress(self) -> Progress:
-        stream, progress = (
-            self.stream,
-            Progress(ids=[f"id {len(self._ids) + at}" for at in range(self.stream.below(3))]),
+        draws, progress = (
+            self.draws,
+            Progress(ids=[f"id {len(self._ids) + at}" for at in range(self.draws.below(3))]),
         )
         self._ids |= dict.fromkeys(progress.ids, False)
-        start = stream.below(_OFFSETS)
+        start = draws.below(_OFFSETS)
         changes = {
-            "finished": [range(start, start + stream.between(1, 2))],
-            "reopened": [stream.pick([start, *sorted(self._finished)])],
-            "attempts": {stream.below(_OFFSETS): stream.between(1, 9)},
-            "dead": {stream.below(_OFFSETS): DeadLetter("dead", 2, "é", stream.pick(list(Form)))},
-            "notes": {stream.below(3): stream.pick([Note(), Note(due=1.5), Note(crashes=2), Note(running=1)])},
+            "finished": [range(start, start + draws.between(1, 2))],
+            "reopened": [draws.pick([start, *sorted(self._finished)])],
+            "attempts": {draws.below(_OFFSETS): draws.between(1, 9)},
+            "dead": {draws.below(_OFFSETS): DeadLetter("dead", 2, "é", draws.pick(list(Form)))},
+            "notes": {draws.below(3): draws.pick([Note(), Note(due=1.5), Note(crashes=2), Note(running=1)])},
             "open": not self._known.open,
         }
-        for name in stream.some(list(changes), 500_000):
+        for name in draws.some(list(changes), 500_000):
             getattr(progress, name)[_PARTITION] = changes[name]
+            draws.step(f"save {name}: {changes[name]}")
         return progress
 
     def _apply(self, progress: Progress) -> None:
@@ -192,11 +188,12 @@ class StoreDrill(PartDrill):
         self._expect_items("the list of the finished ids", seen, sorted(filter(self._ids.get, self._ids)))
 
     def _entry(self) -> Entry:
-        key, value = self.stream.pick([None, b"", b"a", b"- "]), self.stream.pick([None, b"", b"\xff b"])
-        return Entry(self.stream.pick(_TOPICS), key, value, _STORED_HEADERS)
+        key, value = self.draws.pick([None, b"", b"a", b"- "]), self.draws.pick([None, b"", b"\xff b"])
+        return Entry(self.draws.pick(_TOPICS), key, value, _STORED_HEADERS)
 
     async def _transaction(self, store: Store, other: Store, held: dict[str, int], how: str) -> None:
         """Run a batch of two messages as the worker does."""
+        self.draws.step(f"a transaction: {how}")
         first = _OFFSETS + 2 + 2 * len(self._ids)
         progress = Progress({_PARTITION: [range(first, first + 2)]}, [f"id {len(self._ids)}"])
         self._ids[progress.ids[0]] = False
@@ -224,7 +221,7 @@ class StoreDrill(PartDrill):
                 if how == "taken":
                     await other.lease([_LEASE], "next", 10, force=True)
                 (transaction.revoke if how == "revoked" else transaction.seal)()
-                given = given if self.stream.below(3) == 0 else [transaction]  # a handler may keep the connection
+                given = given if self.draws.below(3) == 0 else [transaction]  # a handler may keep the connection
         with self.raising("a write after the end of its run", StoreError):
             given[0].execute("SELECT 1") if self.store == "sqlite" else given[0].incr("count")
         if how in {"commits", "one refused", "all refused"}:
@@ -233,9 +230,10 @@ class StoreDrill(PartDrill):
 
     async def _savepoints(self, transaction: Any, connection: sqlite3.Connection) -> list[Entry]:
         kept, savepoints = list[Entry](), list[int]()
-        for fixed in [*self.stream.pick([[], ["SAVEPOINT", "send", "ROLLBACK TO"]]), *[None] * 10]:
+        for fixed in [*self.draws.pick([[], ["SAVEPOINT", "send", "ROLLBACK TO"]]), *[None] * 10]:
             steps = ["send", "send", "send", "SAVEPOINT", *["ROLLBACK TO", "RELEASE"] * bool(savepoints)]
-            step = fixed or self.stream.pick(steps)
+            step = fixed or self.draws.pick(steps)
+            self.draws.detail(step)
             if step == "send":
                 kept.append(self._entry())
                 transaction.journal.entries.append(kept[-1])
@@ -319,7 +317,7 @@ class StoreDrill(PartDrill):
         progress = Progress({_PARTITION: [range(3, 4)]}, sent=[self._entry()._replace(topic=_TOPICS[0])])
         try:
             async with store.transaction(progress, {}):
-                self.cluster.after(self.stream.below(2), redis.kill)
+                self.cluster.after(self.draws.below(2), redis.kill)
                 self.cluster.after(200, redis.start)
         except StoreUnavailable:
             pass
@@ -345,3 +343,9 @@ async def _take(outbox: StoredOutbox, topic: str, keys: list[bytes], places: lis
         await outbox.remove(topic, page[0 if rows else keep :])
         rows += page
     return rows
+
+
+@pytest.mark.parametrize("variant", ["sqlite", "redis"], ids=named)
+@drawn(size(5, 200))
+def test_store_keeps_exactly_what_its_group_has_committed(variant, draws):
+    Stores.check(draws, variant)

@@ -12,7 +12,7 @@ from aiokafka import TopicPartition
 from aiokafka.errors import CommitFailedError, KafkaConnectionError
 from aiokafka.structs import OffsetAndMetadata
 
-from support.drills.workers.model_cluster import TRIP_SECONDS, ModelCluster
+from support.worker_world.model_cluster import TRIP_SECONDS, ModelCluster
 
 SESSION_MS = 600
 

@@ -1,4 +1,4 @@
-"""One simulated broker for a drill of workers, which reach it with aiokafka. The drill reads the logs inside of the broker."""
+"""One simulated broker for a test of workers, which reach it with aiokafka. The test reads the logs inside of the broker."""
 
 from __future__ import annotations
 
@@ -6,13 +6,13 @@ from collections.abc import Mapping, Sequence
 from contextlib import AbstractContextManager
 from typing import Any, Final
 
+from support.draws import Draws
 from support.drills.servers.served import ServedCluster
-from support.drills.workers.kafka import GROUP, PARTITIONS, Kafka
+from support.worker_world.kafka import GROUP, PARTITIONS, Kafka
 from tautolog.core.transactions.transaction import DECIDED
 from tautolog.protocol.records.record import Record, batch_records, build
 from tautolog.protocol.topic_partition import TopicPartition
 from tautolog.sim import requests
-from tautolog.sim.choices import Stream
 from tautolog.sim.cluster import PORT
 
 _COMMIT: Final = b"\0\0\0\1"
@@ -36,20 +36,16 @@ class ServedKafka(Kafka):
         self.bootstrap = f"{self._broker.host}:{PORT}"
 
     def running(self) -> AbstractContextManager[None]:
-        """See `Kafka.running`."""
         return self._cluster.running()
 
     def create(self, topic: str, configs: Mapping[str, str] | None = None) -> None:
-        """See `Kafka.create`."""
         self._cluster.ask(requests.create_topic(topic, PARTITIONS, configs, timeout_ms=5000), 7)
 
     def reset_config(self, topic: str, name: str) -> None:
-        """See `Kafka.reset_config`."""
         self._cluster.wait(self._cluster.is_ready, "the broker serves")
         self._cluster.ask(requests.alter_configs(topic, {name: None}), 1)
 
     def produce(self, topic: str, partition: int, record: Record) -> int | None:
-        """See `Kafka.produce`."""
         if not self._cluster.is_ready():
             return None
         answer = self._cluster.ask(requests.produce(topic, build([record]), partition), 9)
@@ -57,7 +53,6 @@ class ServedKafka(Kafka):
         return None if part.error_code else int(part.base_offset)
 
     def follow(self) -> bool:
-        """See `Kafka.follow`."""
         replicas, broker = self._replicas(), self._broker
         if not replicas or broker.node.groups.journal.unread or broker.node.transactions.journal.unread:
             return False
@@ -68,21 +63,17 @@ class ServedKafka(Kafka):
         return not any(one.state in DECIDED for one in broker.node.transactions.transactions.values())
 
     def records(self, topic: str, partition: int | None = None) -> list[Record]:
-        """See `Kafka.records`."""
         logs = (log for key, log in self._logs.items() if key[0] == topic and partition in {None, key[1]})
         return [record for log in logs for record in log.committed]
 
     def start_offset(self, topic: str, partition: int) -> int:
-        """See `Kafka.start_offset`."""
         replica = self._replicas().get((topic, partition))
         return 0 if replica is None else int(replica.log_start_offset)
 
     def written(self, topics: Sequence[str]) -> int:
-        """See `Kafka.written`."""
         return sum(replica.log.end_offset for key, replica in self._replicas().items() if key[0] in topics)
 
     def committed(self, topic: str, partition: int) -> int:
-        """See `Kafka.committed`."""
         group = self._broker.node.groups.groups.get(GROUP)
         found = group and group.offsets.get(topic, {}).get(partition)
         return int(found.offset) if found else 0
@@ -90,7 +81,7 @@ class ServedKafka(Kafka):
     def silence(self, host: str) -> None:
         """Do nothing, because the broker misses the heartbeats."""
 
-    def disturb(self, stream: Stream, topics: Sequence[str]) -> None:  # it has one fault
+    def disturb(self, draws: Draws, topics: Sequence[str]) -> None:  # it has one fault
         """Kill the broker, and start it again."""
         self._broker.kill()
         self._broker.start()

@@ -1,4 +1,4 @@
-"""A store that the workers of a drill share, and that outlives them. It keeps its state in the shipped `MemoryStore`.
+"""A store that the workers of a test share, and that outlives them. It keeps its state in the shipped `MemoryStore`.
 
 It adds what a database has: time for each call, outages, transactions with effects, an outbox, and commits without an answer.
 """
@@ -71,31 +71,25 @@ class ModelStore(Store):
         self._reach = database.reach
 
     async def open(self) -> None:
-        """See `Store.open`."""
         await self._reach()
 
     async def close(self) -> None:
-        """See `Store.close`."""
+        pass
 
     async def load(self, partitions: Collection[Partition]) -> dict[Partition, Known]:
-        """See `Store.load`."""
         return await (await self._reach()).load(partitions)
 
     async def forget(self, partition: Partition) -> None:
-        """See `Store.forget`."""
         await (await self._reach()).forget(partition)
 
     async def seen(self, ids: Collection[str]) -> set[str]:
-        """See `Store.seen`."""
         return await (await self._reach()).seen(ids)
 
     async def save(self, progress: Progress, held: Mapping[str, int] | None = None) -> None:
-        """See `Store.save`."""
         await (await self._reach()).save(progress, held)
 
     @asynccontextmanager
     async def transaction(self, progress: Progress, held: Mapping[str, int]) -> AsyncIterator[ModelTransaction]:
-        """See `Store.transaction`."""
         database, transaction = self._database, ModelTransaction()
         await self.save(Progress(), held)
         yield transaction
@@ -111,20 +105,16 @@ class ModelStore(Store):
             raise StoreUnavailable("the connection broke during the commit")
 
     async def lease(self, names: Iterable[str], owner: str, seconds: float, *, force: bool = False) -> dict[str, int]:
-        """See `Store.lease`."""
         return await (await self._reach()).lease(names, owner, seconds, force=force)
 
     async def release(self, held: Mapping[str, int]) -> None:
-        """See `Store.release`."""
         await (await self._reach()).release(held)
 
     async def report(self, status: WorkerStatus, seconds: float = 10.0) -> None:  # `reports` never expire
-        """See `Store.report`."""
         await self._reach()
         self._database.reports[status.worker] = status
 
     async def workers(self) -> list[WorkerStatus]:
-        """See `Store.workers`."""
         return [status for _, status in sorted(self._database.reports.items())]
 
 

@@ -1,4 +1,4 @@
-"""The drill of `Worker.send` outside of handlers.
+"""`Worker.send` outside of handlers.
 
 * A call that returns has written its record, with its key, its headers and its delay.
 * It raises `SendError` only for its own record: if Kafka refuses it, lacks the topic, or does not answer in time.
@@ -9,32 +9,34 @@
 from __future__ import annotations
 
 import asyncio
-from collections.abc import Awaitable, Callable
+from collections.abc import Awaitable
 from datetime import timedelta
 from typing import Final
 
-from support.drills.workers.hosts import SOURCE, WorkerDrill
-from support.drills.workers.kafka import PARTITIONS, Kafka
-from support.drills.workers.model_cluster import SIZE
+import pytest
+
+from support.draws import drawn
+from support.sizes import size
+from support.worker_world.kafka import PARTITIONS
+from support.worker_world.model_cluster import SIZE
+from support.worker_world.scenario import SOURCE, Scenario, named
 from tautolog.protocol.errors import ErrorCode
-from tautolog.sim.choices import Stream
 from tautolog.worker import SendError, Worker
 from tautolog.worker.sending import sending
+
+pytestmark = pytest.mark.slow
 
 _MOST_BYTES: Final = 20_000
 _TIMEOUT_MS: Final = 4000
 _DELIVER_AT: Final = "tautolog.deliver_at"
 
 
-class PublishingDrill(WorkerDrill):
-    """One drill."""
-
-    guarantee = "a record is written if its call of send returns, and the call fails only for its own record"
+class Sending(Scenario):
     has_faults = False
 
-    def __init__(self, stream: Stream, kafka: Callable[[int], Kafka]) -> None:
-        self._problem = stream.pick([None, "large", "errors", "no leader", "outage", "missing", "many"])
-        super().__init__(stream, kafka)
+    def __init__(self, draws, variant, kafka):
+        self._problem = variant
+        super().__init__(draws, variant, kafka)
         self.settings["kafka"]["request_timeout_ms"] = _TIMEOUT_MS
         self._calls: list[tuple[bytes, list[tuple[str, bytes]]]] = []
         """The key and the headers of each record."""
@@ -43,10 +45,9 @@ class PublishingDrill(WorkerDrill):
         """How often each record was written when its call returned."""
 
     def script(self) -> None:
-        """See `WorkerDrill.script`."""
         self.model.cluster.topics[SOURCE].configs[SIZE] = str(_MOST_BYTES)
         self.shorten(sending, BURST_RECORDS=10)
-        is_closed = self.stream.below(2)
+        is_closed = self.draws.choose("the program closes the worker", [True, False])
         self.run_program(self._close_after_sending if is_closed else self._end_after_sending, 30_000)
         written = self._written()
         self.expect("the list of the lost records", sorted({*range(len(self._calls))} - {*written} - self._failing), [])
@@ -75,40 +76,42 @@ class PublishingDrill(WorkerDrill):
         await asyncio.gather(*others, return_exceptions=True)
 
     async def _send_all(self, worker: Worker) -> None:
-        stream, cluster, checks = self.stream, self.model.cluster, []
+        draws, cluster, checks = self.draws, self.model.cluster, []
         for turn in range(3):
             if turn == 1 and self._problem == "errors":
                 errors = [ErrorCode.OUT_OF_ORDER_SEQUENCE_NUMBER, ErrorCode.UNKNOWN_SERVER_ERROR]
-                cluster.errors[SOURCE] = [stream.pick(errors) for _ in range(stream.pick([1, 1, 2, 3]))]
+                cluster.errors[SOURCE] = [draws.pick(errors) for _ in range(draws.pick([1, 1, 2, 3]))]
             elif turn == 1 and self._problem == "no leader":
                 cluster.elect(SOURCE, 0, -1)
-            elif turn == stream.below(2) and self._problem == "outage" and not cluster.is_down:
-                cluster.go_down(stream.between(100, 1500))
-            count = 25 if turn == 1 and self._problem == "many" else stream.between(3, 8)
+            elif turn == draws.below(2) and self._problem == "outage" and not cluster.is_down:
+                cluster.go_down(draws.between(100, 1500))
+            count = 25 if turn == 1 and self._problem == "many" else draws.between(3, 8)
             checks += [self._send(worker) for _ in range(count)]
-            await asyncio.sleep(stream.pick([0, 0.001, 0.05]))
+            await asyncio.sleep(draws.pick([0, 0.001, 0.05]))
         await asyncio.gather(*checks)
         cluster.elect(SOURCE, 0)
         if self._problem == "missing":  # an error lets the sender ask again whether the topic exists
             self.kafka.create("missing")
             cluster.errors["missing"] = [ErrorCode.OUT_OF_ORDER_SEQUENCE_NUMBER]
             await worker.send("missing", b"now it exists")
-        for _ in range(stream.between(1, 3)):
+        for _ in range(draws.between(1, 3)):
+            self.draws.step(f"send record {len(self._calls)}, which nobody awaits")
             self._calls.append((b"a", []))
-            worker.send(SOURCE, b"%d" % (len(self._calls) - 1), key=b"a")  # type: ignore[unused-coroutine]  # nobody awaits it
-        for _ in range(stream.below(3)):
+            worker.send(SOURCE, b"%d" % (len(self._calls) - 1), key=b"a")
+        for _ in range(draws.below(3)):
             await asyncio.sleep(0)
 
     def _send(self, worker: Worker) -> Awaitable[None]:
-        stream, number, called_ms = self.stream, len(self._calls), self.world.now_ms
-        key, partition = stream.pick([("a", 0), ("d", 1)])  # as in Kafka's Java client
-        is_odd, delay = stream.below(4) == 0, stream.pick([None, None, None, 2, timedelta(seconds=2)])
+        draws, number, called_ms = self.draws, len(self._calls), self.world.now_ms
+        key, partition = draws.pick([("a", 0), ("d", 1)])  # as in Kafka's Java client
+        is_odd, delay = draws.happens(250_000), draws.pick([None, None, None, 2, timedelta(seconds=2)])
         topic = "missing" if is_odd and self._problem == "missing" else SOURCE
         value = str(number) + " " * _MOST_BYTES * (is_odd and self._problem == "large")
         has_leader = self.model.cluster.log(SOURCE, partition).leader >= 0
         if topic != SOURCE or len(value) > _MOST_BYTES or not has_leader:
             self._failing.add(number)
         self._calls.append((key.encode(), [(_DELIVER_AT, b"%d" % (self.wall_ms + 2000) if delay else b"old")]))
+        self.draws.step(f"send record {number} of {len(value)} bytes to {topic}, with key {key!r} and delay {delay}")
         sent = worker.send(topic, value, key=key, headers={_DELIVER_AT: "old"}, delay=delay)
 
         async def check() -> None:
@@ -129,3 +132,9 @@ class PublishingDrill(WorkerDrill):
 
     def _written(self, partition: int | None = None) -> list[int]:
         return [int(record.value or b"") for record in self.kafka.records(SOURCE, partition)]
+
+
+@pytest.mark.parametrize("variant", [None, "large", "errors", "no leader", "outage", "missing", "many"], ids=named)
+@drawn(size(5, 100))
+def test_call_returns_with_its_record_written_and_fails_only_for_it(variant, draws):
+    Sending.check(draws, variant)

@@ -1,4 +1,4 @@
-"""What a drill of workers needs of a Kafka. `served.py` has it for a simulated broker, and `model_kafka.py` for a model."""
+"""What a test of workers needs of a Kafka. `served.py` has it for a simulated broker, and `model_kafka.py` for a model."""
 
 from __future__ import annotations
 
@@ -7,8 +7,8 @@ from collections.abc import Mapping, Sequence
 from contextlib import AbstractContextManager
 from typing import Final
 
+from support.draws import Draws
 from tautolog.protocol.records.record import Record
-from tautolog.sim.choices import Stream
 from tautolog.sim.world import World
 
 GROUP: Final = "shop"
@@ -16,7 +16,7 @@ PARTITIONS: Final = 2
 
 
 class Kafka(ABC):
-    """A Kafka in a world of its own, whose logs the drill can read."""
+    """A Kafka in a world of its own, whose logs the test can read."""
 
     world: World
     bootstrap: str
@@ -39,7 +39,7 @@ class Kafka(ABC):
 
     @abstractmethod
     def follow(self) -> bool:
-        """Read the new records. Return whether the drill should look now: not while a transaction is between its markers."""
+        """Read the new records. Return whether the test should look now: not while a transaction is between its markers."""
 
     @abstractmethod
     def records(self, topic: str, partition: int | None = None) -> list[Record]:
@@ -62,5 +62,5 @@ class Kafka(ABC):
         """Learn that a worker is paused for longer than its session."""
 
     @abstractmethod
-    def disturb(self, stream: Stream, topics: Sequence[str]) -> None:
+    def disturb(self, draws: Draws, topics: Sequence[str]) -> None:
         """Begin a fault that ends by itself, and that affects at least one of these topics."""

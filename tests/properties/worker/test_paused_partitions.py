@@ -1,4 +1,4 @@
-"""The drill of Kafka's transactions alone. Partition 0 sends to a topic that takes no record for a while, twice.
+"""Kafka's transactions alone. Partition 0 sends to a topic that takes no record for a while, twice.
 
 * The records of exactly the committed offsets are written, once and in order. The others count as memory of their partition.
 * A paused partition tries again in growing but limited intervals. It holds up neither the other one nor the readers of other topics.
@@ -10,18 +10,19 @@
 from __future__ import annotations
 
 import asyncio
-from collections.abc import Callable
 from functools import partial
 from types import SimpleNamespace
 from typing import Final
 
+import pytest
 from aiokafka import TopicPartition
 from aiokafka.structs import OffsetAndMetadata
 
-from support.drills.workers.alone import PartDrill
-from support.drills.workers.hosts import SOURCE
-from support.drills.workers.kafka import PARTITIONS, Kafka
-from tautolog.sim.choices import Stream
+from support.draws import drawn
+from support.sizes import size
+from support.worker_world.kafka import PARTITIONS
+from support.worker_world.part import PartScenario
+from support.worker_world.scenario import SOURCE, named
 from tautolog.worker.connections import kafka as clients
 from tautolog.worker.connections.admin import Admin
 from tautolog.worker.group.assigned import Assigned
@@ -32,28 +33,25 @@ from tautolog.worker.sending.transactions import Transactions
 from tautolog.worker.store import Known, Partition
 from tautolog.worker.store.retrying import RetryingStore
 
+pytestmark = pytest.mark.slow
+
 _GROUP, _TARGET, _HEALTHY = "web-shop", "invoices", "audit"
 _OLD_ID: Final = f"{_GROUP}-{SOURCE}-0"
 _RECORD_BYTES: Final = 4
 
 
-class PauseDrill(PartDrill):
-    """One drill. A variant is the problem of the topic, and the way in which the partition ends."""
+class Pauses(PartScenario):
+    """A variant is the problem of the topic, and the way in which the partition ends."""
 
-    guarantee = "a record that Kafka does not take loses no message, and holds back only its own partition"
-    variants = tuple(
-        zip(["denied", "missing", "no leader"] * 4, ["taken", "fenced", "cut off", "revoked"] * 3, strict=True)
-    )
     longest_ms = 600_000
 
-    def __init__(self, stream: Stream, kafka: Callable[[int], Kafka]) -> None:
-        super().__init__(stream, kafka)
+    def __init__(self, draws, variant, kafka):
+        super().__init__(draws, variant, kafka)
         self._ends = [0] * PARTITIONS
         self._failed: list[Assigned] = []
         self._warnings: list[str] = []
 
     async def main(self) -> None:
-        """See `PartDrill.main`."""
         settings, bootstrap, worker = self.client_settings(), self.kafka.bootstrap, self.worker()
         worker.on(SOURCE)(lambda _: None)
         for name in (_TARGET, _HEALTHY):
@@ -91,7 +89,7 @@ class PauseDrill(PartDrill):
     def _join(self) -> Fencing:
         fencing, settings = Fencing(_GROUP), self.client_settings()
         old, new = (one["partition_assignment_strategy"][0] for one in (settings, fencing.announced(settings)))
-        for other in self.stream.pick([(old, new), (new, old)]):
+        for other in self.draws.pick([(old, new), (new, old)]):
             members = {"own": new.metadata([SOURCE]), "other": other.metadata([SOURCE])}
             new.on_assignment(new.assign(SimpleNamespace(partitions_for_topic=lambda _: {0, 1}), members)["own"])
             self.expect("whether the group takes the new transactional ids", fencing.agreed, other is new)
@@ -122,6 +120,7 @@ class PauseDrill(PartDrill):
 
     async def _pause(self, seconds: int) -> None:
         cluster, problem, paused = self.cluster, self.variant[0], self._transactions.paused
+        self.draws.step(f"for {seconds} tries, the target is {problem}")
         self._target.denies_writes = problem == "denied"
         for number in range(PARTITIONS) if problem == "no leader" else ():
             cluster.elect(_TARGET, number, -1)  # the second one stays so, because no record needs it
@@ -155,6 +154,7 @@ class PauseDrill(PartDrill):
     async def _end(self, own_id: str) -> None:
         cluster, how, partition = self.cluster, self.variant[1], self._partitions[0]
         self._finish(0)
+        self.draws.step(f"the partition ends: {how}")
         if how == "revoked":
             cluster.go_down(3000)
             await self._commit()
@@ -191,3 +191,13 @@ class PauseDrill(PartDrill):
                 (len(records), records.size),
                 (left, left * (2 - number) * _RECORD_BYTES),
             )
+
+
+@pytest.mark.parametrize(
+    "variant",
+    [(one, end) for one in ("denied", "missing", "no leader") for end in ("taken", "fenced", "cut off", "revoked")],
+    ids=named,
+)
+@drawn(size(2, 5))
+def test_paused_partition_keeps_its_records_and_holds_up_no_other(variant, draws):
+    Pauses.check(draws, variant)

@@ -1,4 +1,4 @@
-"""The drills of the routes. A regular expression decides where each record belongs.
+"""Routes copy each record to its targets. A regular expression decides where each record belongs.
 
 After each transaction, the targets have exactly the records whose offsets are committed: each once, unchanged and in the order of its key.
 A record that a target refuses becomes a dead letter, and reaches no target. The worker creates a missing target.
@@ -7,16 +7,15 @@ A record that a target refuses becomes a dead letter, and reaches no target. The
 from __future__ import annotations
 
 import re
-from collections.abc import Callable
-from contextlib import suppress
 from typing import Any, Final
 
-from support.drills.expecting import expect
-from support.drills.workers.delays import DELIVER_AT, DUE, WAIT
-from support.drills.workers.hosts import DEAD, SOURCE, Headers, WorkerDrill
-from support.drills.workers.kafka import GROUP, PARTITIONS, Kafka
-from tautolog.sim.choices import Stream
-from tautolog.sim.guarantees import Guarantee
+import pytest
+
+from support.draws import Draws, drawn
+from support.sizes import size
+from support.worker_world.kafka import GROUP, PARTITIONS
+from support.worker_world.scenario import DEAD, DELIVER_AT, DUE, SOURCE, WAIT, Headers, Scenario, named
+from support.worker_world.served import ServedKafka
 from tautolog.worker import Message, Worker
 from tautolog.worker.delay.delays import with_original_offsets
 from tautolog.worker.errors import UsageError
@@ -26,33 +25,33 @@ from tautolog.worker.routes.copying import worker_for
 from tautolog.worker.routes.file import parse
 from tautolog.worker.routes.rules import Router
 
+pytestmark = pytest.mark.slow
+
 _TARGETS: Final = ("left", "right", "both")
 _MOST_BYTES: Final = 1000
 """The limit of the last target."""
 
 
-def _text(stream: Stream, words: str) -> str:
-    return ".".join(stream.pick([*words, *words, ""]) for _ in range(stream.pick([0, 1, 2, 2, 3, 4])))
+def _text(draws: Draws, words: str) -> str:
+    return ".".join(draws.pick([*words, *words, ""]) for _ in range(draws.pick([0, 1, 2, 2, 3, 4])))
 
 
-def _route(stream: Stream) -> dict[str, Any]:
-    route: dict[str, Any] = {"from": SOURCE, "to": stream.some(_TARGETS, 500_000)}
+def _route(draws: Draws) -> dict[str, Any]:
+    route: dict[str, Any] = {"from": SOURCE, "to": draws.some(_TARGETS, 500_000)}
     conditions = {
-        "key": _text(stream, "ab"),
-        "key_pattern": _text(stream, "ab*##"),
-        "headers": {stream.pick("xy"): _text(stream, "a")},
-        "header_patterns": {name: _text(stream, "a*##") for name in stream.pick(["x", "y", "xy"])},
+        "key": _text(draws, "ab"),
+        "key_pattern": _text(draws, "ab*##"),
+        "headers": {draws.pick("xy"): _text(draws, "a")},
+        "header_patterns": {name: _text(draws, "a*##") for name in draws.pick(["x", "y", "xy"])},
     }
-    if names := stream.some(list(conditions), 400_000):
-        return (
-            route | {name: conditions[name] for name in names} | stream.pick([{}, {"match": "all"}, {"match": "any"}])
-        )
-    return route | {stream.pick(["otherwise", "otherwise", "everything"]): True}
+    if names := draws.some(list(conditions), 400_000):
+        return route | {name: conditions[name] for name in names} | draws.pick([{}, {"match": "all"}, {"match": "any"}])
+    return route | {draws.pick(["otherwise", "otherwise", "everything"]): True}
 
 
-def _record(stream: Stream) -> tuple[bytes | None, Headers]:
-    values = [None if stream.below(6) == 0 else _text(stream, words).encode() for words in ("ab", "a", "ab", "a")]
-    return values[0], stream.some(list(zip("xyx", values[1:], strict=True)), 600_000)
+def _record(draws: Draws) -> tuple[bytes | None, Headers]:
+    values = [None if draws.happens(160_000) else _text(draws, words).encode() for words in ("ab", "a", "ab", "a")]
+    return values[0], draws.some(list(zip("xyx", values[1:], strict=True)), 600_000)
 
 
 def _fits(pattern: str, value: bytes | None) -> bool:
@@ -75,21 +74,16 @@ def _targets(routes: list[dict[str, Any]], key: bytes | None, headers: Headers) 
     return sorted({target for route in taking for target in route["to"]}) if taking else None
 
 
-def drill_route_rules(stream: Stream) -> None:
-    """Only the rules, for many more records."""
-    _refuse_files(stream)
-    records = [_record(stream) for _ in range(22)]
-    records += [(b"a" * 300 + end, []) for end in (b".a", b".b")]  # too long for the router to remember
-    for _ in range(5):
-        routes = [_route(stream) for _ in range(stream.between(1, 3))]
-        router = Router(parse({"group": GROUP, "route": list(map(_with_dotted_names, routes))}).routes)
-        for key, headers in records:
-            pairs: Any = tuple((f"event.kind.{name}", value) for name, value in headers)
-            targets = router.targets(Message(SOURCE, 0, 0, key, b"", pairs, 0))
-            if (found := None if targets is None else sorted(targets)) != (wanted := _targets(routes, key, headers)):
-                what = f"the list of the targets for the key {key!r} and the headers {headers}, by the routes {routes},"
-                expect(what, found, wanted, Guarantee.ROUTES)
-    _copy_without_kafka(stream)
+@drawn(size(30, 1000))
+def test_rules_choose_the_targets_that_a_regular_expression_does(draws):
+    routes = [_route(draws) for _ in range(draws.between(1, 3))]
+    draws.detail(f"routes: {routes}")
+    router = Router(parse({"group": GROUP, "route": list(map(_with_dotted_names, routes))}).routes)
+    too_long_to_remember = [(b"a" * 300 + end, []) for end in (b".a", b".b")]
+    for key, headers in [_record(draws) for _ in range(22)] + too_long_to_remember:
+        pairs = tuple((f"event.kind.{name}", value) for name, value in headers)
+        targets = router.targets(Message(SOURCE, 0, 0, key, b"", pairs, 0))
+        assert (None if targets is None else sorted(targets)) == _targets(routes, key, headers), (key, headers)
 
 
 def _with_dotted_names(route: dict[str, Any]) -> dict[str, Any]:
@@ -97,35 +91,39 @@ def _with_dotted_names(route: dict[str, Any]) -> dict[str, Any]:
     return {name: {"event": {"kind": one}} if isinstance(one, dict) else one for name, one in route.items()}
 
 
-def _refuse_files(stream: Stream) -> None:
-    """A file is valid unless its last route could copy a record for ever, or into a topic of the brokers or of the delays."""
-    chain = [(SOURCE, "left"), (SOURCE, "both"), ("left", "right")]
-    wrong = [
+@pytest.mark.parametrize(
+    "last",
+    [
         ("right", SOURCE),
         ("both", "both"),
         (DEAD, "left"),
         ("left", WAIT),
         (DUE, "left"),
         ("left", "__consumer_offsets"),
-    ]
-    for last in [("both", "right"), *stream.some(wrong, 400_000)]:
-        routes = [{"from": source, "to": ["audit", target], "key": "a"} for source, target in [*chain, last]]
-        is_valid = False
-        with suppress(UsageError):
-            is_valid = bool(parse({"group": GROUP, "route": routes}))
-        expect(f"whether the route {last} may follow {chain}", is_valid, last not in wrong, Guarantee.ROUTES)
+    ],
+    ids=named,
+)
+def test_route_may_not_copy_for_ever_or_into_an_internal_topic(last):
+    def file(*more):
+        pairs = [(SOURCE, "left"), (SOURCE, "both"), ("left", "right"), *more]
+        return {"group": GROUP, "route": [{"from": source, "to": ["audit", to], "key": "a"} for source, to in pairs]}
+
+    assert len(parse(file(("both", "right"))).routes) == 4
+    with pytest.raises(UsageError):
+        parse(file(last))
 
 
-def _copy_without_kafka(stream: Stream) -> None:
-    """Each source has its own routes. A copy keeps what is null or empty, and names the one message that a refusal concerns."""
+@drawn(size(20, 200))
+def test_copy_keeps_what_is_null_or_empty(draws):
+    """Each source has its own routes, and a copy names the one message that a refusal concerns."""
     routes: list[object] = [{"from": source, "to": f"{source}-copy", "key": ""} for source in (SOURCE, "refunds")]
     routes.append({"from": SOURCE, "to": [], "otherwise": True})  # it drops a record on purpose
     subscription, outbox = worker_for(parse({"group": GROUP, "route": routes})).subscriptions[SOURCE], Outbox()
     messages, wanted = [], []
     for offset in range(3):
-        key, value, timestamp = stream.pick([None, b""]), stream.pick([None, b""]), stream.pick([-1, 0, 5])
+        key, value, timestamp = draws.pick([None, b""]), draws.pick([None, b""]), draws.pick([-1, 0, 5])
         messages.append(message := Message(SOURCE, 0, offset, key, value, (("\udcff", b""),), timestamp))
-        message.transaction, message.origin = outbox, stream.pick([None, None, Origin("id", 9)])
+        message.transaction, message.origin = outbox, draws.pick([None, None, Origin("id", 9)])
         kept_ms = None if message.origin or timestamp < 0 else timestamp
         wanted.append((f"{SOURCE}-copy", [offset], key, value is None, kept_ms, [("\\xff", b"")]))
     messages.append(Message(SOURCE, 0, 3, b"dropped"))
@@ -137,46 +135,41 @@ def _copy_without_kafka(stream: Stream) -> None:
         (topic, [*batch], one["key"], one["value"] is NULL, one["timestamp_ms"], one["headers"])
         for topic, one, batch, _ in outbox.records
     ]
-    expect("the offsets after the handler", [one.offset for one in messages], [0, 1, 2, 3], Guarantee.ROUTES)
-    expect("the list of the copies", found, wanted, Guarantee.ROUTES)
+    assert [one.offset for one in messages] == [0, 1, 2, 3]
+    assert found == wanted
 
 
-class RouteDrill(WorkerDrill):
-    """One drill."""
-
-    guarantee = Guarantee.ROUTES
-
-    def __init__(self, stream: Stream, kafka: Callable[[int], Kafka]) -> None:
-        self.has_faults = stream.pick([True, False, True])
-        super().__init__(stream, kafka)
-        self._routes = [_route(stream) for _ in range(3)]
+class Routes(Scenario):
+    def __init__(self, draws, variant, kafka):
+        self.has_faults = variant == "faults"
+        super().__init__(draws, variant, kafka)
+        self._routes = [_route(draws) for _ in range(3)]
         self._routes.append({"from": SOURCE, "to": list(_TARGETS[1:]), "key_pattern": "#.a.#"})
+        self.draws.detail(f"routes: {self._routes}")
         self._due_ms: dict[int, int] = {}
         self._wanted: dict[int, list[str]] = {}
 
     def worker(self) -> Worker:
-        """See `WorkerDrill.worker`."""
         return worker_for(parse({"group": GROUP, "route": self._routes}), **self.settings)
 
     def script(self) -> None:
-        """See `WorkerDrill.script`."""
-        stream = self.stream
+        draws = self.draws
         self.kafka.create(_TARGETS[-1], {"max.message.bytes": str(_MOST_BYTES)})
-        for _ in range(1 + self.has_faults * stream.below(2)):
+        for _ in range(1 + self.has_faults * draws.below(2)):
             self.start()
         for _ in range(3):
-            for _ in range(stream.between(4, 8)):
-                (key, headers), number = _record(stream), len(self.sent)
+            for _ in range(draws.between(4, 8)):
+                (key, headers), number = _record(draws), len(self.sent)
                 targets = _targets(self._routes, key, headers)
-                padding = _MOST_BYTES * (stream.below(20) == 0)
+                padding = _MOST_BYTES * (draws.happens(50_000))
                 self._wanted[number] = [DEAD] if targets is None or (padding and _TARGETS[-1] in targets) else targets
-                if stream.below(5) == 0:
-                    self._due_ms[number] = self.wall_ms + stream.below(1500)
+                if draws.happens(200_000):
+                    self._due_ms[number] = self.wall_ms + draws.below(1500)
                     headers.append((DELIVER_AT, b"%d" % self._due_ms[number]))
                 self.send(len(key or b"") % PARTITIONS, key, headers, padding)
-            if self.has_faults and stream.below(3):
+            if self.has_faults and draws.below(3):
                 self.strike([*_TARGETS, DEAD])
-            self.pass_time(stream.below(400))
+            self.pass_time(draws.below(400))
         self.wait(self._missing, 4000)
         self.pass_time(700)
 
@@ -195,7 +188,6 @@ class RouteDrill(WorkerDrill):
         ]
 
     def look(self) -> None:
-        """See `WorkerDrill.look`."""
         finished = self.finished()
         for number, topics in self._copies().items():
             if topics or (number in finished and number not in self._due_ms):
@@ -216,3 +208,15 @@ class RouteDrill(WorkerDrill):
                 if copy.key is not None and last.get(copy.key, -1) > number:
                     self.broken(f"record {number} is copied after record {last[copy.key]} of its key")
                 last[copy.key] = number
+
+
+@pytest.mark.parametrize("variant", ["no fault", "faults"], ids=named)
+@drawn(size(4, 100))
+def test_targets_have_exactly_the_committed_records(variant, draws):
+    Routes.check(draws, variant)
+
+
+@pytest.mark.parametrize("variant", size(["faults"], ["no fault", "faults"]), ids=named)
+@drawn(size(3, 20))
+def test_the_same_with_aiokafka_and_a_broker(variant, draws):
+    Routes.check(draws, variant, ServedKafka)

@@ -1,4 +1,4 @@
-"""The drill of the outbox. Each run of a handler sends records with its own number, so those of a run that has not committed are seen.
+"""The outbox sends what has committed. Each run of a handler sends records with its own number, so those of a run that has not committed are seen.
 
 * The target has the records of one run of each message, which has not failed. A copy has the id of the first one.
 * The first copies of a key are in the order of their commits, in the partition that Kafka's Java client chooses.
@@ -9,18 +9,20 @@
 from __future__ import annotations
 
 import asyncio
-from collections.abc import Callable
 from typing import Final
 
+import pytest
 from aiokafka.partitioner import DefaultPartitioner
 
-from support.drills.workers.hosts import HAS_REDIS, SOURCE, WorkerDrill
-from support.drills.workers.kafka import GROUP, PARTITIONS, Kafka
-from support.drills.workers.model_kafka import ModelKafka
-from tautolog.sim.choices import Stream
-from tautolog.sim.guarantees import Guarantee
+from support.draws import drawn
+from support.sizes import size
+from support.worker_world.kafka import GROUP, PARTITIONS
+from support.worker_world.scenario import SOURCE, Scenario, named
+from support.worker_world.served import ServedKafka
 from tautolog.worker import Message, Worker
 from tautolog.worker.sending import relay
+
+pytestmark = pytest.mark.slow
 
 _TARGET: Final = "invoices"
 _KEYS: Final = (b"a", b"b", b"c", b"d", None)
@@ -39,16 +41,12 @@ _VARIANTS: Final = (
 """The first three also run beside a broker."""
 
 
-class OutboxDrill(WorkerDrill):
-    """One drill. With SQLite it has one worker, because a second one would wait for the lock in real time."""
+class Outbox(Scenario):
+    """With SQLite it has one worker, because a second one would wait for the lock in real time."""
 
-    guarantee = Guarantee.OUTBOX
-
-    def __init__(self, stream: Stream, kafka: Callable[[int], Kafka]) -> None:
-        store, self._faults = stream.pick(_VARIANTS if kafka is ModelKafka else _VARIANTS[:3])
-        super().__init__(stream, kafka)
-        if store == "redis" and not HAS_REDIS:
-            store, self._faults = _VARIANTS[2]
+    def __init__(self, draws, variant, kafka):
+        store, self._faults = variant
+        super().__init__(draws, variant, kafka)
         self.store, self.has_faults = store, bool(self._faults)
         self.settings["guarantee"] = "inbox"
         self._runs: list[int | None] = []
@@ -57,7 +55,6 @@ class OutboxDrill(WorkerDrill):
         self._large: set[int] = set()
 
     def worker(self) -> Worker:
-        """See `WorkerDrill.worker`."""
         worker = Worker(GROUP, concurrency=3, **self.settings)
 
         @worker.on(SOURCE, first_delay=0.05, retries=100)
@@ -76,21 +73,21 @@ class OutboxDrill(WorkerDrill):
         return worker
 
     def script(self) -> None:
-        """See `WorkerDrill.script`."""
-        stream = self.stream
-        self.shorten(relay, REFUSED_SECONDS=1)  # `relays.py` has the default
+        draws = self.draws
+        self.shorten(relay, REFUSED_SECONDS=1)  # `test_relay_problems.py` has the default
         self.kafka.create(_TARGET, {"max.message.bytes": str(_MOST_BYTES)})
-        for _ in range(1 + (self.store != "sqlite") * stream.below(2)):
+        for _ in range(1 + (self.store != "sqlite") * draws.below(2)):
             self.start()
-        self._large = {stream.below(9)} if stream.below(3) else set()
+        self._large = {draws.below(9)} if draws.below(3) else set()
+        draws.detail(f"the messages with a record that is too large: {sorted(self._large)}")
         for _ in range(3):
-            for _ in range(stream.between(3, 4)):
-                self._failing.update([len(self.sent)] * (stream.below(6) == 0))
-                key = stream.below(len(_KEYS))
+            for _ in range(draws.between(3, 4)):
+                self._failing.update([len(self.sent)] * draws.happens(160_000))
+                key = draws.below(len(_KEYS))
                 self.send(key % PARTITIONS, _KEYS[key], [])
-            if self.has_faults and stream.below(3):
+            if self.has_faults and draws.below(3):
                 self.strike([_TARGET], self._faults)
-            self.pass_time(stream.below(200))
+            self.pass_time(draws.below(200))
         held = {one for large in self._large for one in self.sent if one == large or self._follows(one, large)}
         self.wait(lambda: self._missing([one for one in self.sent if one not in held]), 1500)
         self.kafka.reset_config(_TARGET, "max.message.bytes")
@@ -110,7 +107,6 @@ class OutboxDrill(WorkerDrill):
         return [f"the records of message {number} are not sent" for number in missing]
 
     def look(self) -> None:
-        """See `WorkerDrill.look`."""
         ids: dict[tuple[int, int], bytes | None] = {}
         runs: dict[int, int] = {}
         for partition in range(PARTITIONS):
@@ -136,3 +132,15 @@ class OutboxDrill(WorkerDrill):
                 expected = [(one, part) for one in self.sent if self._key(one) == key for part in range(_PARTS)]
                 self.expect(f"the order of the records of the key {key!r}", found, expected[: len(found)])
         self.expect("the number of different ids", len(set(ids.values())), len(ids))
+
+
+@pytest.mark.parametrize("variant", _VARIANTS, ids=named)
+@drawn(size(3, 40))
+def test_target_gets_the_records_of_committed_runs_in_order(variant, draws):
+    Outbox.check(draws, variant)
+
+
+@pytest.mark.parametrize("variant", size(_VARIANTS[2:3], _VARIANTS[:3]), ids=named)
+@drawn(size(3, 20))
+def test_the_same_with_aiokafka_and_a_broker(variant, draws):
+    Outbox.check(draws, variant, ServedKafka)

@@ -1,4 +1,4 @@
-"""The messages of the drill of the handlers, each with what the documentation says must become of it."""
+"""Messages for handlers, each with what the documentation says must become of it."""
 
 from __future__ import annotations
 
@@ -6,10 +6,10 @@ from collections.abc import Iterator
 from enum import Enum, auto
 from typing import Final, NamedTuple
 
-from support.drills.workers.hosts import DEAD, SOURCE, Headers
-from support.drills.workers.kafka import GROUP, PARTITIONS
+from support.draws import Draws
+from support.worker_world.kafka import GROUP, PARTITIONS
+from support.worker_world.scenario import DEAD, SOURCE, Headers
 from tautolog.protocol.records.record import Record
-from tautolog.sim.choices import Stream
 
 EXPIRES_AFTER_MS: Final = 600_000
 ID: Final = "tautolog.id"
@@ -45,7 +45,7 @@ class Plan(NamedTuple):
 
 
 class Features(NamedTuple):
-    """What the worker of a drill has. With `shares_ids`, the copies of a message may be in different partitions."""
+    """What the worker of a test has. With `shares_ids`, the copies of a message may be in different partitions."""
 
     retries: int
     ways_to_fail: list[str]
@@ -59,35 +59,35 @@ class Features(NamedTuple):
 class Planner:
     """Draws the messages for one worker."""
 
-    def __init__(self, stream: Stream, features: Features) -> None:
-        self._stream = stream
+    def __init__(self, draws: Draws, features: Features) -> None:
+        self._draws = draws
         self._features = features
         self._identities = 0
         self._with_ids: list[Plan] = []
 
     def next_plans(self, now_ms: int) -> list[Plan]:
         """One message, or two that belong together."""
-        stream, features = self._stream, self._features
-        kind = stream.pick(["plain", "failing", "failing", "times", "value", *["ids"] * 3 * features.has_ids])
+        draws, features = self._draws, self._features
+        kind = draws.pick(["plain", "failing", "failing", "times", "value", *["ids"] * 3 * features.has_ids])
         plan = self._new(now_ms, _KEYS[:-1] if kind == "ids" else _KEYS)
         if kind == "failing":
             return [self._failing(plan)]
         if kind == "times":
             return [self._with_times(plan, now_ms)]
         if kind == "value" and features.decodes:
-            start, fate = stream.pick([(UNREADABLE, Fate.UNFIT), (UNAVAILABLE, Fate.SUCCEEDS)])
+            start, fate = draws.pick([(UNREADABLE, Fate.UNFIT), (UNAVAILABLE, Fate.SUCCEEDS)])
             return [plan._replace(record=plan.record._replace(value=b"%b %d" % (start, plan.identity)), fate=fate)]
         return list(self._sharing_an_id(plan, now_ms)) if kind == "ids" else [plan]
 
     def _new(self, now_ms: int, keys: tuple[bytes | None, ...]) -> Plan:
         self._identities += 1
-        headers: Headers = self._stream.some([("source", b"shop"), ("none", None)], 300_000)
-        record = Record(0, now_ms, self._stream.pick(keys), b"value %d" % self._identities, headers)
-        return Plan(self._identities, self._stream.below(PARTITIONS), record)
+        headers: Headers = self._draws.some([("source", b"shop"), ("none", None)], 300_000)
+        record = Record(0, now_ms, self._draws.pick(keys), b"value %d" % self._identities, headers)
+        return Plan(self._identities, self._draws.below(PARTITIONS), record)
 
     def _failing(self, plan: Plan) -> Plan:
-        retries, how = self._features.retries, self._stream.pick(self._features.ways_to_fail)
-        failures = retries + 1 if how in {"reject", "command"} else self._stream.between(1, retries + 1)
+        retries, how = self._features.retries, self._draws.pick(self._features.ways_to_fail)
+        failures = retries + 1 if how in {"reject", "command"} else self._draws.between(1, retries + 1)
         return plan._replace(fate=Fate.FAILS if failures > retries else Fate.SUCCEEDS, failures=failures, how=how)
 
     def _with_times(self, plan: Plan, now_ms: int) -> Plan:
@@ -96,7 +96,7 @@ class Planner:
         cases: list[tuple[Headers, int, bool]] = [
             ([(_EXPIRES_AT, past)], now_ms, True),
             ([(_EXPIRES_AT, past), (_EXPIRES_AT, future)], now_ms, False),
-            ([(_EXPIRES_AT, self._stream.pick([b"tomorrow", b"2100-01-01T00:00", b"60", None]))], now_ms, True),
+            ([(_EXPIRES_AT, self._draws.pick([b"tomorrow", b"2100-01-01T00:00", b"60", None]))], now_ms, True),
             ([(_EXPIRES_AT, past), ("__dlq.errors.topic", b"payments")], now_ms, False),  # a dead letter for us
             ([(_EXPIRES_AT, past), ("__dlq.errors.topic", SOURCE.encode())], now_ms, True),
             ([("tautolog.deliver_at", future)], now_ms, False),
@@ -105,21 +105,21 @@ class Planner:
             ([first_sent], now_ms, False),
             ([first_sent, ("tautolog.redriven", f"{DEAD}:0:0".encode())], now_ms, too_old),
         ]
-        headers, timestamp, is_unfit = self._stream.pick(cases)
+        headers, timestamp, is_unfit = self._draws.pick(cases)
         plan = plan._replace(record=plan.record._replace(timestamp=timestamp))
         return _with(plan, headers)._replace(fate=Fate.UNFIT if is_unfit else Fate.SUCCEEDS)
 
     def _sharing_an_id(self, plan: Plan, now_ms: int) -> Iterator[Plan]:
-        stream, features, text = self._stream, self._features, b"id-%d" % plan.identity
+        draws, features, text = self._draws, self._features, b"id-%d" % plan.identity
         ours, second = (f"{ID}.topic", SOURCE.encode()), self._new(now_ms, _KEYS)
-        is_own = features.has_own_ids and stream.below(2)
-        bare, plan = plan, _with(plan, [(OWN_ID, text)] if is_own else [(ID, text), *stream.some([ours], 700_000)])
+        is_own = features.has_own_ids and draws.below(2)
+        bare, plan = plan, _with(plan, [(OWN_ID, text)] if is_own else [(ID, text), *draws.some([ours], 700_000)])
         plan = plan._replace(id=text)
-        kind = stream.pick(["copy", "copy", "late copy", "after a dead letter", "no copy", "foreign"])
+        kind = draws.pick(["copy", "copy", "late copy", "after a dead letter", "no copy", "foreign"])
         if kind == "late copy" and self._with_ids:
-            yield stream.pick(self._with_ids)
+            yield draws.pick(self._with_ids)
         elif kind in {"copy", "late copy"}:
-            self._with_ids.append(plan := plan._replace(failures=stream.below(2)))
+            self._with_ids.append(plan := plan._replace(failures=draws.below(2)))
             yield plan
             if is_own and features.shares_ids:
                 record = second.record._replace(headers=plan.record.headers)
@@ -137,13 +137,13 @@ class Planner:
             yield plan._replace(identity=second.identity, record=plan.record._replace(value=second.record.value))
         elif is_own:
             yield _with(bare, [(OWN_ID, UNREADABLE)])._replace(fate=Fate.UNFIT)
-        elif stream.below(2):
-            plan = _with(bare, [(ID, text), (stream.pick([f"{ID}.topic", "__dlq.errors.topic"]), b"payments")])
+        elif draws.below(2):
+            plan = _with(bare, [(ID, text), (draws.pick([f"{ID}.topic", "__dlq.errors.topic"]), b"payments")])
             yield from (plan, plan._replace(identity=second.identity))
         else:
             for_group = "tautolog.redriven.group"
             yield _with(bare, [(ID, text), ours, (for_group, b"other")])._replace(fate=Fate.SKIPPED)
-            yield _with(second, stream.pick([[ours, (for_group, GROUP.encode())], [(for_group, b"other")]]))
+            yield _with(second, draws.pick([[ours, (for_group, GROUP.encode())], [(for_group, b"other")]]))
 
 
 def _with(plan: Plan, headers: Headers) -> Plan:

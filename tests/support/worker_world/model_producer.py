@@ -26,7 +26,7 @@ from aiokafka.errors import (
 from aiokafka.partitioner import DefaultPartitioner
 from aiokafka.structs import OffsetAndMetadata
 
-from support.drills.workers.model_cluster import TRIP_SECONDS, ModelCluster, Transaction, size_of
+from support.worker_world.model_cluster import TRIP_SECONDS, ModelCluster, Transaction, size_of
 from tautolog.protocol.errors import ErrorCode
 from tautolog.protocol.records.record import Record
 from tautolog.worker.message import NULL

@@ -1,4 +1,4 @@
-"""The drill of the reader alone. It reads two topics, and the drill decides when their messages finish.
+"""The reader alone. It reads two topics, and the test decides when their messages finish.
 
 * Each message becomes a job once, in order, and soon after it was written.
 * The reader waits as long as a quota says. It fetches from the replica that a leader names, and returns to the leader if that one fails.
@@ -10,19 +10,19 @@
 from __future__ import annotations
 
 import asyncio
-from collections.abc import Callable
 from contextlib import closing
 from typing import Any, Final
 
+import pytest
 from aiokafka import TopicPartition
 
-from support.drills.workers.alone import PartDrill, cancel
-from support.drills.workers.hosts import SOURCE
-from support.drills.workers.kafka import Kafka
+from support.draws import drawn
+from support.sizes import size
+from support.worker_world.part import PartScenario, cancel
+from support.worker_world.scenario import SOURCE, named
 from tautolog.protocol.errors import ErrorCode
 from tautolog.protocol.messages.fetch import FetchRequest, PartitionData
 from tautolog.protocol.records.record import Record
-from tautolog.sim.choices import Stream
 from tautolog.worker.connections.cluster import KnownCluster
 from tautolog.worker.group.assigned import Assigned, Job
 from tautolog.worker.message import checked_record
@@ -31,26 +31,24 @@ from tautolog.worker.reading.fetching import Fetcher, Reactions
 from tautolog.worker.reading.reading import Reader
 from tautolog.worker.store import Known, Partition
 
+pytestmark = pytest.mark.slow
+
 _OTHER: Final = "refunds"
 _BYTES: Final = 4000
 _PROMPT_MS: Final = 700
 
 
-class ReaderDrill(PartDrill):
-    """One drill. A variant is the limit that a partition reaches, and what fills it: unfinished messages or their records."""
+class Readers(PartScenario):
+    """A variant is the limit that a partition reaches, and what fills it: unfinished messages or their records."""
 
-    guarantee = "a worker reads each committed record once, from the right position on"
-    variants = tuple((limit, what) for limit in ("count", "bytes") for what in ("records", "messages"))
-
-    def __init__(self, stream: Stream, kafka: Callable[[int], Kafka]) -> None:
-        super().__init__(stream, kafka)
+    def __init__(self, draws, variant, kafka):
+        super().__init__(draws, variant, kafka)
         self._next = {SOURCE: 0, _OTHER: 0}
         self._held: list[Job] | None = None
         self._resets: list[int | None] = []
 
     async def main(self) -> None:
-        """See `PartDrill.main`."""
-        reset = self.stream.pick(["earliest", "latest", "none"])
+        reset = self.draws.choose("auto_offset_reset", ["earliest", "latest", "none"])
         self.settings["kafka"] |= {
             "max_partition_fetch_bytes": _BYTES + 100,
             "max_poll_records": 1,
@@ -68,18 +66,22 @@ class ReaderDrill(PartDrill):
             )
             worker = self.worker()
             for name in self._next:
-                worker.on(name, priority=self.stream.below(2))(lambda _: None)
+                worker.on(name, priority=self.draws.below(2))(lambda _: None)
                 partition = Assigned(
                     TopicPartition(name, 0), Partition(name, 0), worker.subscriptions[name], 0, Known(), {}
                 )
                 self._reader.add(partition, known.topics[name].uuid, Known())
             async with asyncio.TaskGroup() as tasks:
                 running = tasks.create_task(self._reader.run())
+                self.draws.step("a broker throttles the reader")
                 await self._quota()
+                self.draws.step("the leader names a replica, which fails")
                 await self._replica()
+                self.draws.step("a partition becomes full")
                 await self._fill()
                 self.expect("the list of the resets", self._resets, [])
                 log = self.cluster.log(SOURCE, 0)
+                self.draws.step("the log ends before the position")
                 log.start, log.end = 1, log.end - 1
                 expected = [{"earliest": log.start, "latest": log.end}.get(reset)]
                 await self.becomes(
@@ -137,7 +139,7 @@ class ReaderDrill(PartDrill):
             self.broken("a reader that is over its quota does not wait")
 
     async def _replica(self) -> None:
-        nodes, code = [], self.stream.pick([ErrorCode.OFFSET_OUT_OF_RANGE, ErrorCode.NOT_LEADER_OR_FOLLOWER])
+        nodes, code = [], self.draws.pick([ErrorCode.OFFSET_OUT_OF_RANGE, ErrorCode.NOT_LEADER_OR_FOLLOWER])
 
         def redirect(node: int, request: Any, answer: Any) -> None:
             for topic in answer.responses if isinstance(request, FetchRequest) else ():
@@ -169,3 +171,11 @@ class ReaderDrill(PartDrill):
         self._held = None
         self.cluster.log(SOURCE, 0).append([Record(0, 0, None, bytes(3 * _BYTES))] * 3)  # more than its share
         await self._read(SOURCE, 3 * _PROMPT_MS)
+
+
+@pytest.mark.parametrize(
+    "variant", [(limit, what) for limit in ("count", "bytes") for what in ("records", "messages")], ids=named
+)
+@drawn(size(4, 30))
+def test_each_message_becomes_a_job_once_and_soon(variant, draws):
+    Readers.check(draws, variant)

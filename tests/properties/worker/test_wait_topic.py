@@ -1,4 +1,4 @@
-"""The drill of the wait topic: the intake and the mover alone, with bursts that fill their batches, fetches and transactions.
+"""The wait topic: the intake and the mover alone, with bursts that fill their batches, fetches and transactions.
 
 * An offset is finished only when its message is in the wait topic. Each copy there reaches the due topic once, and never early.
 * Without faults it arrives in its tick, in the order of the times and offsets.
@@ -13,20 +13,21 @@ from __future__ import annotations
 import asyncio
 import json
 from collections import Counter
-from collections.abc import Callable
 from typing import Final
+from unittest.mock import AsyncMock, MagicMock
 
+import pytest
 from aiokafka import TopicPartition
+from aiokafka.errors import KafkaError
 
-from support.drills.workers.alone import PartDrill, cancel
-from support.drills.workers.delays import DELIVER_AT, DUE, WAIT
-from support.drills.workers.hosts import SOURCE
-from support.drills.workers.kafka import GROUP, PARTITIONS, Kafka
-from support.drills.workers.model_cluster import SIZE
+from support.draws import drawn
+from support.sizes import size
+from support.worker_world.kafka import GROUP, PARTITIONS
+from support.worker_world.model_cluster import SIZE
+from support.worker_world.part import PartScenario, cancel
+from support.worker_world.scenario import DELIVER_AT, DUE, SOURCE, WAIT, named
 from tautolog.protocol.errors import ErrorCode
 from tautolog.protocol.records.record import Record
-from tautolog.sim.choices import Stream
-from tautolog.sim.guarantees import Guarantee
 from tautolog.worker import Message
 from tautolog.worker.connections.admin import Admin
 from tautolog.worker.delay import levels, mover, topics
@@ -38,6 +39,8 @@ from tautolog.worker.group.fencing import Fencing
 from tautolog.worker.monitoring.counters import Counters
 from tautolog.worker.store import DeadLetter, Known, Partition
 from tautolog.worker.worker import options_of
+
+pytestmark = pytest.mark.slow
 
 _MOST_BYTES: Final = 3000
 _TRIM_MS: Final = 700
@@ -57,24 +60,20 @@ _ENDS: Final = {
 """The problem of a topic with which each variant ends."""
 
 
-class WaitTopicDrill(PartDrill):
-    """One drill. The value of a message is its number, which is also its offset."""
+class WaitTopic(PartScenario):
+    """The value of a message is its number, which is also its offset."""
 
-    guarantee = Guarantee.DELAYS
-    variants = ("healthy", "restarts", "kafka", "truncation", "two movers", "healthy", "foreign", "kafka", "clock")
-
-    def __init__(self, stream: Stream, kafka: Callable[[int], Kafka]) -> None:
-        super().__init__(stream, kafka)
+    def __init__(self, draws, variant, kafka):
+        super().__init__(draws, variant, kafka)
         self._messages: list[tuple[int, int, int]] = []
         """The partition of each message, the time of its fetch, and the time at which it is due."""
         self._owed: set[int] = set()
         self._left: list[WorkerError] = []
-        self._has_own_due_topic = not stream.below(2)
-        self._far_level = stream.pick([12, 17, 26])
+        self._has_own_due_topic = draws.choose("the worker creates the due topic", [True, False])
+        self._far_level = draws.choose("the far level", [12, 17, 26])
         self._far_ms = self.wall_ms + (3 * TICK_MS << self._far_level - 2)
 
     async def main(self) -> None:
-        """See `PartDrill.main`."""
         self._set_up()
         admin = Admin(self.kafka.bootstrap, self.client_settings())
         self._delays, other = self._new_delays(admin), self._new_delays(admin)
@@ -88,7 +87,7 @@ class WaitTopicDrill(PartDrill):
                 await self._disturb(other)
             await self._rest()
             await self._at_rest()
-            self.set_clocks_ahead(self._far_ms - self.wall_ms - self.stream.below(1200))
+            self.set_clocks_ahead(self._far_ms - self.wall_ms - self.draws.below(1200))
             await self._rest(self._far_ms)
             await self._become_overdue()
             await self._finish_due_topic()
@@ -99,20 +98,20 @@ class WaitTopicDrill(PartDrill):
             one.close()
 
     def _set_up(self) -> None:
-        stream, worker = self.stream, self.worker()
+        draws, worker = self.draws, self.worker()
         worker.on(SOURCE, delayed=True)(lambda _: None)
         self._options = options_of(worker)
         self.cluster.topics[SOURCE].configs[SIZE] = str(_MOST_BYTES)
         if not self._has_own_due_topic:
             self.cluster.create(DUE, 1, {"retention.ms": "-1", "retention.bytes": "-1", SIZE: str(_MOST_BYTES)})
-        self.shorten(levels, DECODED=stream.pick([1, 2, 3]))
+        self.shorten(levels, DECODED=draws.pick([1, 2, 3]))
         if self.variant != "truncation":  # a deletion that meets an unclean election can hit the new records
             self.shorten(topics, TRIM_SECONDS=_TRIM_MS / 1000)
         if self.variant == "healthy":
             self.shorten(mover, SILENCE_SECONDS=levels.TAIL_WAIT_MS / 1000 + 0.5)
         else:
-            self.shorten(levels, FETCH_BYTES=stream.pick([700, 1 << 19]))
-            self.shorten(mover, MOST_MESSAGES=stream.pick([4, 100]), MOST_UNSAVED=9)
+            self.shorten(levels, FETCH_BYTES=draws.pick([700, 1 << 19]))
+            self.shorten(mover, MOST_MESSAGES=draws.pick([4, 100]), MOST_UNSAVED=9)
 
     def _new_delays(self, admin: Admin) -> Delays:
         names = [topics.Names(SOURCE, WAIT, DUE)]
@@ -131,6 +130,7 @@ class WaitTopicDrill(PartDrill):
 
     async def _restart(self) -> None:
         """For a moment this worker has only other partitions, so it must not fence the mover."""
+        self.draws.step("the mover starts again")
         await cancel(self._moving)
         others = [TopicPartition(SOURCE, 0), TopicPartition(DUE, 1)]
         idle = self._tasks.create_task(self._delays.move(others, Fencing(GROUP)))
@@ -139,17 +139,18 @@ class WaitTopicDrill(PartDrill):
         await cancel(idle)
         self._moving = self._move(self._delays)
 
-    def _fetch(self, times_ms: list[int], size: int = 0, partition: Assigned | None = None) -> list[int]:
+    def _fetch(self, times_ms: list[int], length: int = 0, partition: Assigned | None = None) -> list[int]:
         """Give messages to a partition, and return the numbers of those that wait."""
-        partition, messages = partition or self.stream.pick(self._sources), []
+        partition, messages = partition or self.draws.pick(self._sources), []
         for number, due_ms in enumerate(times_ms, len(self._messages)):
-            value, headers = (b"%d" % number).ljust(size), ((DELIVER_AT, b"%d" % due_ms),)
+            self.draws.step(f"message {number} of {length} bytes is due in {due_ms - self.wall_ms} ms")
+            value, headers = (b"%d" % number).ljust(length), ((DELIVER_AT, b"%d" % due_ms),)
             messages.append(Message(SOURCE, partition.log.number, number, None, value, headers))
             self._messages.append((partition.log.number, self.wall_ms, due_ms))
         refused = [job.messages[0].offset for job in partition.accept_messages(messages)]
         if refused and partition in self._sources:
-            if self._has_own_due_topic or size < _MOST_BYTES // 2 or refused[0] not in partition.pending:
-                self.broken(f"a delayed message of {size} bytes does not wait")
+            if self._has_own_due_topic or length < _MOST_BYTES // 2 or refused[0] not in partition.pending:
+                self.broken(f"a delayed message of {length} bytes does not wait")
             partition.finish_messages(refused)
         waiting = [one.offset for one in messages if one.offset not in refused]
         self._owed.update(waiting)
@@ -173,33 +174,33 @@ class WaitTopicDrill(PartDrill):
             await self.until(lambda: self._unmoved(self._far_ms), 2500)
         known = Known(dead={len(self._messages): DeadLetter("dead", 1, "an earlier owner has decided it")})
         self.expect("the dead letters that wait", self._fetch([self._far_ms], 0, self._open(SOURCE, 0, known)), [])
-        for size in (0, _MOST_BYTES - 120):
-            self._fetch([self._far_ms], size)
+        for length in (0, _MOST_BYTES - 120):
+            self._fetch([self._far_ms], length)
         redriven = (DELIVER_AT, b"soon"), ("tautolog.redriven.group", b"other"), ("tautolog.id.topic", SOURCE.encode())
         (partition := self._open(SOURCE, 0)).accept_messages([Message(SOURCE, headers=redriven)])
         self.expect("the dead letters for the messages of another group", partition.pending, {})
 
     async def _burst(self) -> None:
-        stream, now_ms = self.stream, self.wall_ms
+        draws, now_ms = self.draws, self.wall_ms
         times_ms = [now_ms - 9000, self._far_ms, *[(now_ms + 2500) // 1500 * 1500 - one for one in (0, 0, 1, 499, 500)]]
         for _ in range(3):
-            self._fetch([stream.pick(times_ms) for _ in range(stream.between(1, 5))], stream.pick([0, 900]))
-            await asyncio.sleep(stream.pick([0, 0.001, 0.003]))
+            self._fetch([draws.pick(times_ms) for _ in range(draws.between(1, 5))], draws.pick([0, 900]))
+            await asyncio.sleep(draws.pick([0, 0.001, 0.003]))
             self.look()
 
     async def _disturb(self, other: Delays) -> None:
-        stream = self.stream
+        draws = self.draws
         if self.variant == "kafka":
-            self.kafka.disturb(stream, [WAIT, WAIT, DUE])
+            self.kafka.disturb(draws, [WAIT, WAIT, DUE])
         elif self.variant == "restarts":  # the transactions begin at the ticks
-            await asyncio.sleep((-self.wall_ms % TICK_MS + stream.below(7)) / 1000)
+            await asyncio.sleep((-self.wall_ms % TICK_MS + draws.below(7)) / 1000)
             await self._restart()
         elif self.variant == "two movers":
             await other.prepare()
             moving = self._move(other)
-            await asyncio.sleep(stream.below(900) / 1000)
+            await asyncio.sleep(draws.below(900) / 1000)
             await cancel(moving)
-        await asyncio.sleep(stream.below(400) / 1000)
+        await asyncio.sleep(draws.below(400) / 1000)
 
     async def _rest(self, until_ms: int = 0) -> None:
         """Wait for all messages up to this time, by default for all but the far ones."""
@@ -253,8 +254,9 @@ class WaitTopicDrill(PartDrill):
         lost = self._fetch([due_ms] * 2)
         await self._rest()
         self._owed.difference_update(lost)
+        self.draws.step(f"level {level} loses its end")
         self.cluster.elect(WAIT, level, end=end)
-        self._fetch([due_ms] * self.stream.pick([1, 3]))
+        self._fetch([due_ms] * self.draws.pick([1, 3]))
         await self._rest()
         if level > 1:  # no message hops, but the next mover must know of the loss
             await asyncio.sleep(1.5)
@@ -303,7 +305,7 @@ class WaitTopicDrill(PartDrill):
 
     async def _end(self) -> None:
         cluster, partition = self.cluster, self._sources[0]
-        cluster.errors[WAIT] = [ErrorCode.OUT_OF_ORDER_SEQUENCE_NUMBER] * self.stream.below(2)
+        cluster.errors[WAIT] = [ErrorCode.OUT_OF_ORDER_SEQUENCE_NUMBER] * self.draws.below(2)
         (last,) = self._fetch([self.wall_ms + _HOUR_MS], 0, partition)
         await asyncio.sleep(0.001)
         partition.revoke()
@@ -314,6 +316,7 @@ class WaitTopicDrill(PartDrill):
         self.look()
         self._owed.clear()
         how = _ENDS[self.variant]
+        self.draws.step(f"the last problem: {how}")
         if how == "unreachable":
             cluster.unreachable = 2
         elif how == "newer":
@@ -344,7 +347,6 @@ class WaitTopicDrill(PartDrill):
         return [f"message {one} is not in the due topic" for one in late if self._messages[one][2] <= until_ms]
 
     def look(self) -> None:
-        """See `WorkerDrill.look`."""
         copies, moved = self._copies(), self._moved()
         for number in self._owed:
             count = copies.get(number, 0)
@@ -370,3 +372,44 @@ class WaitTopicDrill(PartDrill):
 
 def _number(record: Record) -> int:
     return int((record.value or b"")[:4])
+
+
+@pytest.mark.parametrize("variant", _ENDS, ids=named)
+@drawn(size(3, 30))
+def test_each_copy_reaches_the_due_topic_once_and_never_early(variant, draws):
+    WaitTopic.check(draws, variant)
+
+
+def test_mover_ends_if_it_is_cancelled_while_a_transaction_fails():
+    async def main():
+        starts = AsyncMock(side_effect=[AsyncMock(), RuntimeError("the mover has begun again")])
+
+        class Failing(mover.Mover):
+            async def _move_with(self, producer):
+                async with asyncio.TaskGroup() as tasks:
+                    tasks.create_task(asyncio.Event().wait())
+                    asyncio.get_running_loop().call_soon(running.cancel)
+                    raise KafkaError("the commit has failed")
+
+        running = asyncio.create_task(
+            Failing(topics.names_of("shop", "orders"), MagicMock(), starts, None, None, None).run()
+        )
+        await asyncio.wait([running])
+        assert running.cancelled(), running.exception()
+
+    asyncio.run(main())
+
+
+@drawn(2)
+def test_idle_mover_deletes_the_records_that_the_last_one_has_moved(draws):
+    class Replaced(WaitTopic):
+        async def _first_message(self):
+            self._fetch([self.wall_ms])
+            await self._rest()
+            await self._restart()
+            await self.becomes(
+                "the messages that are kept", lambda: {*self._kept()} - {b"positions", b"begin"}, set(), 3000
+            )
+            await super()._first_message()
+
+    Replaced.check(draws, "restarts")

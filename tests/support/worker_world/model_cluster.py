@@ -10,7 +10,7 @@ from aiokafka import TopicPartition
 from aiokafka.structs import OffsetAndMetadata
 from attrs import Factory, define
 
-from support.drills.workers.model_logs import ModelLog
+from support.worker_world.model_logs import ModelLog
 from tautolog.protocol.errors import ErrorCode
 from tautolog.protocol.records.record import Record
 from tautolog.sim.choices import Stream
@@ -44,7 +44,7 @@ class Transaction:
 
 
 class ModelCluster:
-    """The drill and the clients change it directly.
+    """The test and the clients change it directly.
 
     Attributes:
         changes: Grows with each change that a check could see.

@@ -1,4 +1,6 @@
-"""The drill of the handlers. Each message has a plan (`fates.py`), and each run sends records with its own number, which are its effect.
+"""A worker finishes each message as its guarantee and its handler say.
+
+Each message has a plan (`support.worker_world.fates`), and each run sends records with its own number, which are its effect.
 
 * A message ends as its plan says: with one effect, as one dead letter that has its content, or skipped. Only then its offset is committed.
 * Only a crash repeats an effect, and not with "inbox" or "transactional". A run that has failed or timed out has no effect.
@@ -16,15 +18,19 @@ from collections import Counter
 from collections.abc import AsyncIterator, Awaitable, Callable, Iterator
 from typing import Any, Final
 
+import pytest
 from attrs import define
 
-from support.drills.workers import fates
-from support.drills.workers.fates import Fate, Features, Plan, Planner
-from support.drills.workers.hosts import DEAD, HAS_REDIS, SOURCE, WorkerDrill
-from support.drills.workers.kafka import GROUP, PARTITIONS, Kafka
+from support.draws import drawn
+from support.sizes import size
+from support.worker_world import fates
+from support.worker_world.fates import Fate, Features, Plan, Planner
+from support.worker_world.kafka import GROUP, PARTITIONS
+from support.worker_world.scenario import DEAD, SOURCE, Scenario, named
 from tautolog.protocol.records.record import Record
-from tautolog.sim.choices import Stream
 from tautolog.worker import Message, Reject, Retry, Worker
+
+pytestmark = pytest.mark.slow
 
 _EFFECTS: Final = "effects"
 _PARTS: Final = 2
@@ -72,33 +78,32 @@ class _Life:
     has_ended: bool = False
 
 
-class HandlerDrill(WorkerDrill):
-    """One drill, with one kind of fault. It has two crashes at most, because the third may be blamed on a message."""
+class Handlers(Scenario):
+    """One kind of fault. It has two crashes at most, because the third may be blamed on a message."""
 
-    guarantee = "a worker finishes each message as its guarantee and its handler say"
-
-    def __init__(self, stream: Stream, kafka: Callable[[int], Kafka]) -> None:
-        name, store, self._fault = stream.pick(_VARIANTS)
-        super().__init__(stream, kafka)
-        self.store, self.has_faults = "model" if store == "redis" and not HAS_REDIS else store, bool(self._fault)
-        self._name, self._batch = name, stream.pick([None, None, 4])
-        self._is_plain = stream.below(5) == 0
-        self._hosts = 1 if store == "sqlite" else stream.between(1, 2)
-        self._has_timeout = not self._is_plain and self._fault != "pause" and bool(stream.below(2))
-        self._has_middleware = stream.below(3) == 0
+    def __init__(self, draws, variant, kafka):
+        name, store, self._fault = variant
+        super().__init__(draws, variant, kafka)
+        self.store, self.has_faults = store, bool(self._fault)
+        self._name, self._batch = name, draws.choose("batch", [None, None, 4])
+        self._is_plain = draws.choose("handler", [*["async"] * 4, "plain"]) == "plain"
+        self._hosts = 1 if store == "sqlite" else draws.between(1, 2)
+        self._has_timeout = not self._is_plain and self._fault != "pause" and draws.choose("timeout", [False, True])
+        self._has_middleware = draws.choose("middleware", [False, False, True])
         ways = ["error", "retry", "reject", "group", "exit", *["hang", "deaf"] * self._has_timeout]
         ways += ["cancel"] * (not self._is_plain) + ["command"] * 3 * (self.store == "redis" and not self._batch)
-        has_ids = bool(stream.below(3))
+        has_ids = bool(draws.below(3))
         self._features = Features(
-            retries=stream.between(1, 3),
+            retries=draws.between(1, 3),
             ways_to_fail=ways,
-            expires=bool(stream.below(2)),
-            decodes=bool(stream.below(2)),
+            expires=bool(draws.below(2)),
+            decodes=bool(draws.below(2)),
             has_ids=has_ids,
-            has_own_ids=has_ids and name != "transactional" and bool(stream.below(2)),
+            has_own_ids=has_ids and name != "transactional" and bool(draws.below(2)),
             shares_ids=self._hosts == 1 or name != "at-least-once",
         )
-        self.settings |= {"guarantee": name, "concurrency": stream.pick([2, 24]), "lifespan": self._lifespan}
+        self.draws.detail(self._features)
+        self.settings |= {"guarantee": name, "concurrency": draws.pick([2, 24]), "lifespan": self._lifespan}
         self._may_crash = self._fault in {"kill", "pause"}
         self._plans: list[Plan] = []
         self._numbers: dict[tuple[int, int], int] = {}
@@ -113,7 +118,6 @@ class HandlerDrill(WorkerDrill):
     # the application
 
     def worker(self) -> Worker:
-        """See `WorkerDrill.worker`."""
         worker, features = super().worker(), self._features
 
         def plain(given: Any) -> None:
@@ -124,7 +128,7 @@ class HandlerDrill(WorkerDrill):
         async def waiting(given: Any) -> None:
             messages, began_ms = given if self._batch else [given], self.world.now_ms
             with self._running(worker, messages) as how:
-                await asyncio.sleep(self.stream.pick([0, 0.005, 0.08]))
+                await asyncio.sleep(self.draws.noise.pick([0, 0.005, 0.08]))
                 if how in {"hang", "deaf"}:
                     try:
                         await asyncio.sleep(2 * _TIMEOUT_MS / 1000)
@@ -262,24 +266,25 @@ class HandlerDrill(WorkerDrill):
     def _is_settled(self, number: int) -> bool:
         return self._plans[number].fate in {Fate.UNFIT, Fate.SKIPPED} or self._plans[number].identity in self._settled
 
-    # the drill
+    # the test
 
     def script(self) -> None:
-        """See `WorkerDrill.script`."""
-        stream, planner = self.stream, Planner(self.stream, self._features)
+        draws, planner = self.draws, Planner(self.draws, self._features)
         self.kafka.create(_EFFECTS)
         for _ in range(self._hosts):
             self.start()
         self.pass_time(200)
         for turn in range(3):
-            for plan in (plan for _ in range(stream.between(3, 6)) for plan in planner.next_plans(self.wall_ms)):
+            for plan in (plan for _ in range(draws.between(3, 6)) for plan in planner.next_plans(self.wall_ms)):
                 number = self.produce(plan.partition, plan.record)
                 self._numbers[plan.partition, self.sent[number][1].offset] = number
+                if plan.failures:
+                    draws.detail(f"its first {plan.failures} attempts fail: {plan.how}")
                 self._plans.append(plan)
                 self._progress.append(_Progress(self.world.now_ms))
             if self._fault and turn < 2:
                 self.strike([_EFFECTS, DEAD], [self._fault])
-            self.pass_time(stream.below(500))
+            self.pass_time(draws.below(500))
         self.wait(lambda: self.uncommitted() + self._unfinished(list(self.sent), sent=True), 40_000)
         for host in self.hosts:
             self.wait(lambda: ["a worker has not started again"] * any(one.awaits_start for one in self.hosts), 0)
@@ -316,7 +321,6 @@ class HandlerDrill(WorkerDrill):
         return found
 
     def look(self) -> None:
-        """See `WorkerDrill.look`."""
         self._look_at_letters()
         self._look_at_effects()
         for text in self._unfinished(self.finished(), sent=self._name != "inbox"):
@@ -394,3 +398,9 @@ def _middleware(name: str) -> Callable[[list[Message], Callable[[], Awaitable[No
             await call_next()
 
     return around
+
+
+@pytest.mark.parametrize("variant", _VARIANTS, ids=named)
+@drawn(size(3, 30))
+def test_message_ends_as_its_plan_says(variant, draws):
+    Handlers.check(draws, variant)

@@ -1,6 +1,6 @@
-"""The base of the drills that run one part of the worker alone, beside the model of Kafka.
+"""The base of the tests that run one part of the worker alone, beside the model of Kafka.
 
-Such a drill has no group, no heartbeats and no idle fetches. So waiting costs almost nothing, and the part keeps its default intervals.
+Such a test has no group, no heartbeats and no idle fetches. So waiting costs almost nothing, and the part keeps its default intervals.
 """
 
 from __future__ import annotations
@@ -11,31 +11,26 @@ from collections.abc import Callable, Iterator, Sequence
 from contextlib import contextmanager
 from typing import Any, ClassVar
 
-from support.drills.workers.hosts import WorkerDrill
-from support.drills.workers.kafka import Kafka
-from tautolog.sim.choices import Stream
+from support.worker_world.scenario import Scenario
 from tautolog.worker import settings
 from tautolog.worker.worker import options_of
 
 
-class PartDrill(WorkerDrill):
-    """A subclass has `main`, which calls the part in the event loop of one program. `variants` take turns."""
+class PartScenario(Scenario):
+    """A subclass has `main`, which calls the part in the event loop of one program."""
 
-    variants: ClassVar[Sequence[Any]]
     longest_ms: ClassVar[int] = 300_000
     has_faults = False
 
-    def __init__(self, stream: Stream, kafka: Callable[[int], Kafka]) -> None:
-        self.variant = stream.pick(self.variants)
-        super().__init__(stream, kafka)
+    def __init__(self, draws, variant, kafka):
+        super().__init__(draws, variant, kafka)
         self.cluster = self.model.cluster
 
     @abstractmethod
     async def main(self) -> None:
-        """Run the drill, and close the part."""
+        """Take the steps, and close the part."""
 
     def script(self) -> None:
-        """See `WorkerDrill.script`."""
 
         async def checked() -> None:
             await self.main()
@@ -44,8 +39,8 @@ class PartDrill(WorkerDrill):
         self.run_program(checked, self.longest_ms)
 
     def client_settings(self) -> dict[str, Any]:
-        """The settings that the worker of this drill would give to its connections."""
-        return settings.of(options_of(self.worker()), "drill")
+        """The settings that the worker of this test would give to its connections."""
+        return settings.of(options_of(self.worker()), "test")
 
     async def until(self, unfinished: Callable[[], Sequence[str]], within_ms: int) -> None:
         """Wait until nothing is `unfinished`, and look from time to time."""

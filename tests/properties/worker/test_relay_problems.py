@@ -1,4 +1,4 @@
-"""The drill of the relay alone. One topic has a problem, twice, and another one has none.
+"""The relay alone. One topic has a problem, twice, and another one has none.
 
 * A row is deleted only when its record is in Kafka. The first copies of a key are in their order, and in the partition of the key.
 * No error code counts as an acknowledgement, and none ends the attempts.
@@ -15,41 +15,42 @@ from collections.abc import Callable, Iterable
 from contextlib import AbstractAsyncContextManager, AsyncExitStack, suppress
 from typing import Any, Final
 
+import pytest
 from aiokafka.partitioner import DefaultPartitioner
 
-from support.drills.workers.alone import PartDrill
-from support.drills.workers.hosts import SOURCE
-from support.drills.workers.kafka import GROUP, Kafka
-from support.drills.workers.model_cluster import SIZE
-from support.drills.workers.model_store import ModelStore
+from support.draws import drawn
+from support.sizes import size
+from support.worker_world.kafka import GROUP
+from support.worker_world.model_cluster import SIZE
+from support.worker_world.model_store import ModelStore
+from support.worker_world.part import PartScenario
+from support.worker_world.scenario import SOURCE, named
 from tautolog.protocol.errors import ErrorCode
 from tautolog.protocol.messages import api_keys
-from tautolog.sim.choices import Stream
-from tautolog.sim.guarantees import Guarantee
 from tautolog.worker.connections.cluster import KnownCluster
 from tautolog.worker.errors import WorkerError
 from tautolog.worker.sending import relay, relay_writer
 from tautolog.worker.store import StoreError
 from tautolog.worker.store.outbox import Row
 
+pytestmark = pytest.mark.slow
+
 _TARGET, _HEALTHY, _FAILING = "invoices", SOURCE, "mails"
 _KEYS: Final = (b"a", b"b", b"d", b"", None, None)
 _MOST_BYTES: Final = 1000
 _PROMPT_MS, _RETRY_MS, _REFUSED_MS = 500, 1500, 6000
+_PROBLEMS = ("records", "leader", "errors", "slow", "many records", "denied", "missing", "store", "growth")
 _CODES: Final = (*filter(None, ErrorCode), max(ErrorCode) + 1)
 """Each error code, and one of a later Kafka. Each variant tries its share of them."""
 
 
-class RelayDrill(PartDrill):
-    """One drill. The value of a record is the place of its row."""
+class Relays(PartScenario):
+    """The value of a record is the place of its row."""
 
-    guarantee = Guarantee.OUTBOX
-    variants = ("records", "leader", "errors", "slow", "many records", "denied", "missing", "store", "growth")
-
-    def __init__(self, stream: Stream, kafka: Callable[[int], Kafka]) -> None:
-        super().__init__(stream, kafka)
+    def __init__(self, draws, variant, kafka):
+        super().__init__(draws, variant, kafka)
         self._database = self.model.database
-        self._database.page_rows = 100 if self.variant in {"leader", "slow", "errors"} else stream.pick([5, 100])
+        self._database.page_rows = 100 if self.variant in {"leader", "slow", "errors"} else draws.pick([5, 100])
         self._rows: dict[int, tuple[str, bytes | None, int | None]] = {}
         """The topic, the key and the partition of each row, by its place."""
         self._partitions = {_TARGET: 1 if self.variant == "missing" else 3, _HEALTHY: 2}
@@ -58,13 +59,10 @@ class RelayDrill(PartDrill):
         self._wake: list[Callable[[], None]] = []
 
     async def main(self) -> None:
-        """See `PartDrill.main`."""
-        stream, idle_ms = self.stream, self.stream.pick([300, 60_000])
-        self.settings["kafka"]["compression_type"] = stream.pick([None, "gzip"])
+        draws, idle_ms = self.draws, self.draws.pick([300, 60_000])
+        self.settings["kafka"]["compression_type"] = draws.pick([None, "gzip"])
         self.cluster.create(_TARGET, self._partitions[_TARGET], {SIZE: str(_MOST_BYTES)})
-        self.shorten(
-            relay_writer, BATCH_BYTES=1 if self.variant in {"slow", "errors"} else stream.pick([1200, 1 << 19])
-        )
+        self.shorten(relay_writer, BATCH_BYTES=1 if self.variant in {"slow", "errors"} else draws.pick([1200, 1 << 19]))
         self.shorten(relay, IDLE_SECONDS=idle_ms / 1000, MOST_REFUSED=3 if self.variant == "many records" else 100)
         async with AsyncExitStack() as relays:
             await relays.enter_async_context(self._relay())
@@ -72,9 +70,10 @@ class RelayDrill(PartDrill):
             first = self._add(_TARGET, 2)
             self._wake[0]()
             await self._sent(first, 60)
-            if is_shared := self.variant in {"slow", "errors", "growth"} and stream.below(2):
+            if is_shared := self.variant in {"slow", "errors", "growth"} and draws.below(2):
                 await relays.enter_async_context(self._relay())
             for _ in range(2):
+                self.draws.step(f"the problem of {_TARGET} begins")
                 await self._problem()
                 await self._sent(self._rows, _RETRY_MS)
             if idle_ms < _PROMPT_MS:
@@ -91,7 +90,7 @@ class RelayDrill(PartDrill):
             names = [f"outbox:{topic}" for topic in self._partitions]
             self.expect("the list of the free leases", list(await self._database.memory.lease(names, "next", 0)), names)
         await self._break_store()
-        await self._answer_with(_CODES[self.variants.index(self.variant) :: len(self.variants)])
+        await self._answer_with(_CODES[_PROBLEMS.index(self.variant) :: len(_PROBLEMS)])
 
     def _relay(self) -> AbstractAsyncContextManager[None]:
         leases: dict[str, float] = {}
@@ -119,6 +118,7 @@ class RelayDrill(PartDrill):
                     await check(request, now() < leases.get(f"outbox:{request.topic_data[0].name}", 0))
                 return await super().ask(node, api, request, wait_seconds)
 
+        self.draws.step("a relay starts")
         store = Store(self._database, GROUP)
         assert store.outbox is not None
         new = relay.Relay(store, store.outbox, lambda topic: Cluster(self.kafka.bootstrap, settings, [topic]))
@@ -132,12 +132,13 @@ class RelayDrill(PartDrill):
             await asyncio.sleep(1.9)
 
     def _add(
-        self, topic: str, count: int, size: int = 0, keys: tuple[bytes | None, ...] = _KEYS, headers: str = "[]"
+        self, topic: str, count: int, length: int = 0, keys: tuple[bytes | None, ...] = _KEYS, headers: str = "[]"
     ) -> list[int]:
         places = list(range(len(self._rows), len(self._rows) + count))
         for place in places:
-            key, value = self.stream.pick(keys), (b"%d" % place).ljust(size or self.stream.pick([0, 0, 400]))
+            key, value = self.draws.pick(keys), (b"%d" % place).ljust(length or self.draws.pick([0, 0, 400]))
             partition = None if key is None else DefaultPartitioner()(key, range(self._partitions[topic]), ())
+            self.draws.step(f"row {place} for {topic} has the key {key} and {len(value)} bytes")
             self._rows[place] = topic, key, partition
             self._database.rows.setdefault(topic, []).append(Row(place, 0, key, value, headers))
         return places
@@ -158,16 +159,16 @@ class RelayDrill(PartDrill):
         await self._sent(self._add(_HEALTHY, 2), _RETRY_MS)
 
     async def _problem(self) -> None:
-        stream, cluster, topic = self.stream, self.cluster, self.cluster.topics[_TARGET]
+        draws, cluster, topic = self.draws, self.cluster, self.cluster.topics[_TARGET]
         if "records" in self.variant:
             await self._refuse_records()
         elif self.variant == "leader":
-            cluster.elect(_TARGET, stuck := stream.below(3), -1)
+            cluster.elect(_TARGET, stuck := draws.below(3), -1)
             await self._sent([one for one in self._add(_TARGET, 14) if self._rows[one][2] != stuck], _RETRY_MS)
             await self._lasts(4)
             cluster.elect(_TARGET, stuck)
         elif self.variant == "errors":
-            cluster.errors[_TARGET] = [stream.pick([ErrorCode.NONE, ErrorCode.REQUEST_TIMED_OUT]) for _ in range(8)]
+            cluster.errors[_TARGET] = [draws.pick([ErrorCode.NONE, ErrorCode.REQUEST_TIMED_OUT]) for _ in range(8)]
             await self._sent(self._add(_TARGET, 20), 8 * _RETRY_MS)
             cluster.changes_answer = _leave_out_errors  # the second time
             cluster.errors.clear()
@@ -179,7 +180,7 @@ class RelayDrill(PartDrill):
         elif self.variant == "store":
             places = self._add(_TARGET, 10)
             self._wake[0]()
-            await asyncio.sleep(stream.below(14) / 1000)
+            await asyncio.sleep(draws.below(14) / 1000)
             self._database.is_down = True
             await asyncio.sleep(0.7)
             self._database.is_down = False
@@ -211,7 +212,7 @@ class RelayDrill(PartDrill):
             large += self._add(_TARGET, 1, _MOST_BYTES, keys)
             await asyncio.sleep(0.25 * (len(large) == 1))  # a batch of only these two
             places += self._add(_TARGET, 4)
-            await asyncio.sleep(self.stream.pick([0, 0.3]))
+            await asyncio.sleep(self.draws.pick([0, 0.3]))
         if self.variant == "records":
             keyed = [(one, key) for one in large if (key := self._rows[one][1]) is not None]
             free = [n for n in places if not any(n > one and self._rows[n][1] == key for one, key in keyed)]
@@ -267,7 +268,6 @@ class RelayDrill(PartDrill):
             await self._sent(places, _REFUSED_MS)
 
     def look(self) -> None:
-        """See `WorkerDrill.look`."""
         copies, waiting = Counter[int](), self._waiting()
         for topic, count in self._partitions.items():
             for index in range(count):
@@ -290,3 +290,9 @@ class RelayDrill(PartDrill):
 def _leave_out_errors(_node: int, _request: Any, answer: Any) -> None:
     for topic in getattr(answer, "responses", ()):
         topic.partition_responses = [one for one in topic.partition_responses if not one.error_code]
+
+
+@pytest.mark.parametrize("variant", _PROBLEMS, ids=named)
+@drawn(size(3, 40))
+def test_row_is_deleted_only_when_kafka_has_it(variant, draws):
+    Relays.check(draws, variant)

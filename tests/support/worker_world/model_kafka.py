@@ -1,7 +1,7 @@
 """Puts a model of Kafka, of aiokafka's clients and of a shared store in the place of those of the shipped `Worker.run`.
 
-A drill on it costs a fraction of one beside a simulated broker, and can make each write fail. It says nothing about the broker, the
-wire or aiokafka, so some drills run in both ways.
+A test on it costs a fraction of one beside a simulated broker, and can make each write fail. It says nothing about the broker, the
+wire or aiokafka, so some tests run in both ways.
 """
 
 from __future__ import annotations
@@ -12,15 +12,16 @@ from functools import partial
 
 from aiokafka import TopicPartition
 
-from support.drills.workers import model_store
-from support.drills.workers.kafka import PARTITIONS, Kafka
-from support.drills.workers.model_cluster import BROKERS, DEFAULTS, ModelCluster
-from support.drills.workers.model_connection import HOST, ModelConnection
-from support.drills.workers.model_group import ModelConsumer, ModelGroup
-from support.drills.workers.model_producer import ModelProducer
+from support.draws import Draws
+from support.worker_world import model_store
+from support.worker_world.kafka import PARTITIONS, Kafka
+from support.worker_world.model_cluster import BROKERS, DEFAULTS, ModelCluster
+from support.worker_world.model_connection import HOST, ModelConnection
+from support.worker_world.model_group import ModelConsumer, ModelGroup
+from support.worker_world.model_producer import ModelProducer
 from tautolog.protocol.errors import ErrorCode
 from tautolog.protocol.records.record import Record
-from tautolog.sim.choices import Seeded, Stream
+from tautolog.sim.choices import Seeded
 from tautolog.sim.world import World
 from tautolog.worker import running
 from tautolog.worker.connections import cluster, kafka
@@ -43,7 +44,6 @@ class ModelKafka(Kafka):
 
     @contextmanager
     def running(self) -> Iterator[None]:
-        """See `Kafka.running`."""
         with ExitStack() as undo:
             for module, name, substitute in (
                 (kafka, "producer", partial(ModelProducer, self.cluster)),
@@ -63,64 +63,56 @@ class ModelKafka(Kafka):
         return self.stores[-1]
 
     def create(self, topic: str, configs: Mapping[str, str] | None = None) -> None:
-        """See `Kafka.create`."""
         self.cluster.create(topic, PARTITIONS, configs)
 
     def reset_config(self, topic: str, name: str) -> None:
-        """See `Kafka.reset_config`."""
         self.cluster.topics[topic].configs[name] = DEFAULTS[name]
 
     def produce(self, topic: str, partition: int, record: Record) -> int:
-        """See `Kafka.produce`."""
         self.cluster.changed(topic)
         return self.cluster.log(topic, partition).append([record]).first
 
     def follow(self) -> bool:
-        """See `Kafka.follow`."""
         seen, self._seen_changes = self._seen_changes, self.cluster.changes
         return seen != self._seen_changes
 
     def records(self, topic: str, partition: int | None = None) -> list[Record]:
-        """See `Kafka.records`."""
         logs = self.cluster.topics[topic].logs if topic in self.cluster.topics else []
         return [
             one for log in (logs if partition is None else logs[partition : partition + 1]) for one in log.committed
         ]
 
     def start_offset(self, topic: str, partition: int) -> int:
-        """See `Kafka.start_offset`."""
         return self.cluster.log(topic, partition).start if topic in self.cluster.topics else 0
 
     def written(self, topics: Sequence[str]) -> int:
-        """See `Kafka.written`."""
         return sum(log.end for name in topics if name in self.cluster.topics for log in self.cluster.topics[name].logs)
 
     def committed(self, topic: str, partition: int) -> int:
-        """See `Kafka.committed`."""
         return int(self.cluster.offsets.get(TopicPartition(topic, partition), [0])[0])
 
     def silence(self, host: str) -> None:
-        """See `Kafka.silence`."""
         self.group.expire(host)
 
-    def disturb(self, stream: Stream, topics: Sequence[str]) -> None:
+    def disturb(self, draws: Draws, topics: Sequence[str]) -> None:
         """Let the next writes or the next commit fail, or take brokers or leaders away for a while."""
-        model, topic = self.cluster, stream.pick([name for name in topics if name in self.cluster.topics])
-        how = stream.pick(["writes", "writes", "writes", "commit", "outage", "leaders"])
+        model, topic = self.cluster, draws.pick([name for name in topics if name in self.cluster.topics])
+        how = draws.choose(f"what fails at {topic}", ["writes", "writes", "writes", "commit", "outage", "leaders"])
         if how == "writes":
-            model.errors[topic] = [ErrorCode.OUT_OF_ORDER_SEQUENCE_NUMBER] * stream.between(1, 3)
+            model.errors[topic] = [ErrorCode.OUT_OF_ORDER_SEQUENCE_NUMBER] * draws.between(1, 3)
         elif how == "commit":
             model.failing_commits = 1
         elif how == "outage":
-            model.go_down(stream.between(100, 1200))
+            model.go_down(draws.between(100, 1200))
         else:
-            for partition in range(stream.below(2), len(model.topics[topic].logs), 2):
+            for partition in range(draws.below(2), len(model.topics[topic].logs), 2):
                 model.elect(topic, partition, -1)
-                model.after(stream.pick([0, 900]), partial(model.elect, topic, partition))
+                model.after(draws.pick([0, 900]), partial(model.elect, topic, partition))
 
-    def disturb_store(self, stream: Stream) -> None:
+    def disturb_store(self, draws: Draws) -> None:
         """Let the database be down for a while, or lose the answers to its next commits."""
-        self.database.unanswered_commits = stream.below(3)
-        if stream.below(3):
+        self.database.unanswered_commits = draws.choose("commits without a response", range(3))
+        if draws.below(3):
+            draws.detail("the database is down for a while")
             self.database.is_down = True
-            self.cluster.after(stream.between(50, 700), partial(setattr, self.database, "is_down", False))  # a value
+            self.cluster.after(draws.between(50, 700), partial(setattr, self.database, "is_down", False))  # a value

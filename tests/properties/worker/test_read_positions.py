@@ -1,4 +1,4 @@
-"""The drill of the reading. The handler gets each committed record of the log once, in the order of its key, whatever happens to the log.
+"""The handler gets each committed record of the log once, in the order of its key, whatever happens to the log.
 
 * It gets no record of an aborted or open transaction. A batch that cannot be decoded becomes a dead letter, and a damaged one is waited for.
 * The worker continues after deleted records, where an unclean election has cut the log, and at the start of a topic that is created again.
@@ -13,55 +13,56 @@ from __future__ import annotations
 import asyncio
 from base64 import urlsafe_b64encode
 from collections import Counter
-from collections.abc import Callable
 from copy import deepcopy
 from functools import partial
 from typing import Final
 
+import pytest
 from aiokafka import TopicPartition
 from aiokafka.structs import OffsetAndMetadata
 
-from support.drills.workers.hosts import DEAD, SOURCE, Headers, WorkerDrill
-from support.drills.workers.kafka import PARTITIONS, Kafka
-from support.drills.workers.model_logs import Batch, ModelLog
+from support.draws import drawn
+from support.sizes import size
+from support.worker_world.kafka import PARTITIONS
+from support.worker_world.model_logs import Batch, ModelLog
+from support.worker_world.scenario import DEAD, SOURCE, Headers, Scenario, named
 from tautolog.protocol.records.batch import LOG_APPEND_TIME
 from tautolog.protocol.records.codecs import Codec
 from tautolog.protocol.records.record import Record
-from tautolog.sim.choices import Stream
 from tautolog.worker import Message, Worker, running
 from tautolog.worker.group import leases, membership
 
+pytestmark = pytest.mark.slow
+
 _PROMPT_MS: Final = 2000
 _LARGE_BYTES: Final = 2000
+_SITUATIONS = (
+    "mixed",
+    "unclean_election",
+    "created_again",
+    "latest",
+    "deleted",
+    "stuck",
+    "reset",
+    "damaged",
+    "expired",
+    "later_topic",
+    "lost_store",
+    "lost_lease",
+    "cancelled",
+)
 
 
-class PositionDrill(WorkerDrill):
-    """One drill, with one host."""
+class Positions(Scenario):
+    """A variant is a situation, which has a method of its name."""
 
-    guarantee = "a worker reads each committed record once, from the right position on"
     has_faults = False
 
-    def __init__(self, stream: Stream, kafka: Callable[[int], Kafka]) -> None:
-        self._situation = stream.pick(
-            [
-                self._mixed,
-                self._unclean_election,
-                self._created_again,
-                self._latest,
-                self._deleted,
-                self._stuck,
-                self._reset,
-                self._damaged,
-                self._expired,
-                self._later_topic,
-                self._lost_store,
-                self._lost_lease,
-                self._cancelled,
-            ]
-        )
-        super().__init__(stream, kafka)
+    def __init__(self, draws, variant, kafka):
+        self._situation = getattr(self, f"_{variant}")
+        super().__init__(draws, variant, kafka)
         self.store = "model"
-        self.settings["guarantee"] = stream.pick(["at-least-once", "lease", "inbox", "transactional"])
+        self.settings["guarantee"] = draws.pick(["at-least-once", "lease", "inbox", "transactional"])
         self.settings["kafka"] |= {"metadata_max_age_ms": 1000}
         self._owed: set[int] = set()
         """The messages that must run now, and no others may."""
@@ -70,7 +71,6 @@ class PositionDrill(WorkerDrill):
         self._is_stuck = self._checks_commits = False
 
     def worker(self) -> Worker:
-        """See `WorkerDrill.worker`."""
         worker = super().worker()
 
         @worker.on(SOURCE)
@@ -96,7 +96,6 @@ class PositionDrill(WorkerDrill):
         return worker
 
     def script(self) -> None:
-        """See `WorkerDrill.script`."""
         self.model.cluster.create(DEAD, 1)
         self._situation()
         self._fill()
@@ -108,24 +107,23 @@ class PositionDrill(WorkerDrill):
         self.expect("the list of the places of the dead letters", sorted(places), sorted(self._unreadable))
 
     def look(self) -> None:
-        """See `WorkerDrill.look`."""
         for number in sorted(self._owed.intersection(self.finished())) if self._checks_commits else ():
             self.broken(f"the offset of message {number} is committed before its run")
 
     # the situations
 
     def _mixed(self) -> None:
-        stream, self._checks_commits = self.stream, True
-        self.settings["kafka"] |= {"isolation_level": "read_committed", "max_poll_records": stream.pick([None, 2])}
-        self.settings["kafka"]["max_partition_fetch_bytes"] = stream.pick([1, 500, 1 << 20])
-        self.settings["in_flight_bytes"] = stream.pick([1, 8000, 1 << 26])
+        draws, self._checks_commits = self.draws, True
+        self.settings["kafka"] |= {"isolation_level": "read_committed", "max_poll_records": draws.pick([None, 2])}
+        self.settings["kafka"]["max_partition_fetch_bytes"] = draws.pick([1, 500, 1 << 20])
+        self.settings["in_flight_bytes"] = draws.pick([1, 8000, 1 << 26])
         for turn in range(2):
             for _ in range(3):
-                self._transactions(stream.below(PARTITIONS))
+                self._transactions(draws.below(PARTITIONS))
             if not turn:
                 self.start()
-            self.model.cluster.elect(SOURCE, stream.below(PARTITIONS))
-            self.pass_time(stream.below(400))
+            self.model.cluster.elect(SOURCE, draws.below(PARTITIONS))
+            self.pass_time(draws.below(400))
         waiting = self._append(0, producer=9)
         self.pass_time(300)
         self._end(0, 9, waiting, commit=True)
@@ -133,18 +131,18 @@ class PositionDrill(WorkerDrill):
 
     def _transactions(self, partition: int) -> None:
         """Two producers write in turn, between plain batches."""
-        stream, written = self.stream, {1: list[int](), 2: list[int]()}
-        for _ in range(stream.between(2, 4)):
-            if producer := stream.below(3):
+        draws, written = self.draws, {1: list[int](), 2: list[int]()}
+        for _ in range(draws.between(2, 4)):
+            if producer := draws.below(3):
                 written[producer] += self._append(partition, producer=producer)
             else:
-                attributes = stream.pick([0, Codec.gzip, LOG_APPEND_TIME])
-                self._append(partition, attributes=attributes, gap=(gap := stream.pick([0, 1, 70, 9000])))
-                if gap and stream.below(2):
+                attributes = draws.pick([0, Codec.gzip, LOG_APPEND_TIME])
+                self._append(partition, attributes=attributes, gap=(gap := draws.pick([0, 1, 70, 9000])))
+                if gap and draws.below(2):
                     (batch := self._batch(partition)).missing = 1
                     self._unreadable.append((partition, batch.records[-1].offset + 1))
         for producer, numbers in written.items():
-            self._end(partition, producer, numbers, commit=bool(stream.below(2)))
+            self._end(partition, producer, numbers, commit=bool(draws.below(2)))
 
     def _damaged(self) -> None:
         self._checks_commits = True
@@ -166,9 +164,10 @@ class PositionDrill(WorkerDrill):
         for _ in range(2):
             self._append(0)
         self._finish()
-        for end in (self.stream.pick(self._log(0).batches[1:]).first, 0):
+        for end in (self.draws.pick(self._log(0).batches[1:]).first, 0):
+            self.draws.step(f"an unclean election cuts partition 0 at offset {end}")
             self.model.cluster.elect(SOURCE, 0, end=end)
-            for _ in range(self.stream.pick([1, 4])):
+            for _ in range(self.draws.pick([1, 4])):
                 self._append(0)
             self._finish()
         self.model.group.rebalance()  # the partition must not go back a second time
@@ -177,7 +176,7 @@ class PositionDrill(WorkerDrill):
     def _created_again(self) -> None:
         self._maybe_latest()
         self._run_first()
-        if stops := self.stream.below(2):
+        if stops := self.draws.below(2):
             self.stop(self.hosts[0])
         self.kafka.create(SOURCE)
         for _ in range(3):
@@ -199,8 +198,9 @@ class PositionDrill(WorkerDrill):
     def _reset(self) -> None:
         self._run_first()
         self.stop(self.hosts[0])
-        again = [number for number, (partition, _) in self.sent.items() if not partition][self.stream.below(2) :]
+        again = [number for number, (partition, _) in self.sent.items() if not partition][self.draws.below(2) :]
         offset = self.sent[again[0]][1].offset if again else self._log(0).end
+        self.draws.step(f"an operator resets partition 0 to offset {offset}")
         self.model.cluster.commit({TopicPartition(SOURCE, 0): OffsetAndMetadata(offset, "")})
         self._owed.update(again)
         for _ in range(2):
@@ -233,7 +233,7 @@ class PositionDrill(WorkerDrill):
         self.shorten(membership, RENEW_SECONDS=0.3, LOST_SECONDS=0.3)
         self.shorten(leases, LEASE_SECONDS=0.5)
         self.shorten(running, REJOIN_SECONDS=0.1)
-        self.settings["guarantee"] = self.stream.pick(["lease", "inbox"])
+        self.settings["guarantee"] = self.draws.pick(["lease", "inbox"])
         self._run_first()
         self.run_program(partial(self._take_leases, force=True), 100)
         self.pass_time(400)
@@ -267,7 +267,7 @@ class PositionDrill(WorkerDrill):
         self.stop(self.hosts[0])
         self._end(0, 1, waiting, commit=True)
         self._fill()
-        if is_running := self.stream.below(2):
+        if is_running := self.draws.below(2):
             self.start(self.hosts[0])
             self._finish()
         self.model.cluster.grow(SOURCE, PARTITIONS + 1)
@@ -280,13 +280,13 @@ class PositionDrill(WorkerDrill):
         self._maybe_latest()
         del self.model.cluster.topics[SOURCE]
         self.start()
-        self.pass_time(self.stream.below(1500))
+        self.pass_time(self.draws.below(1500))
         self.kafka.create(SOURCE)
         self._fill()
         self._finish(4000)
 
     def _stuck(self) -> None:
-        limit, self._is_stuck, self._checks_commits = self.stream.pick(["in_flight", "in_flight_bytes"]), True, True
+        limit, self._is_stuck, self._checks_commits = self.draws.pick(["in_flight", "in_flight_bytes"]), True, True
         self.settings |= {limit: 6 if limit == "in_flight" else 8 * _LARGE_BYTES, "concurrency": 30}
         self.settings["kafka"]["max_poll_records"] = 2
         stuck = [number for _ in range(5) for number in self._append(0, count=4, keys=[None], padding=_LARGE_BYTES)]
@@ -303,7 +303,7 @@ class PositionDrill(WorkerDrill):
     # their steps
 
     def _maybe_latest(self) -> None:
-        self.settings["kafka"]["auto_offset_reset"] = self.stream.pick(["earliest", "latest"])
+        self.settings["kafka"]["auto_offset_reset"] = self.draws.choose("auto_offset_reset", ["earliest", "latest"])
 
     def _run_first(self) -> None:
         self.start()
@@ -332,17 +332,18 @@ class PositionDrill(WorkerDrill):
         padding: int = 0,
     ) -> list[int]:
         """Write one batch, and return the numbers of its messages."""
-        stream, first = self.stream, len(self.sent)
-        numbers = list(range(first, first + (count or stream.between(1, 4))))
-        values = [b"%d" % number + b" " * (padding or stream.pick([0, 0, 0, 70, 70, 9000])) for number in numbers]
+        draws, first = self.draws, len(self.sent)
+        numbers = list(range(first, first + (count or draws.between(1, 4))))
+        values = [b"%d" % number + b" " * (padding or draws.pick([0, 0, 0, 70, 70, 9000])) for number in numbers]
         # Lengths and differences have one, two or three bytes in a batch.
         ages_ms = [0] if attributes & LOG_APPEND_TIME else [0, 3, 100, 20_000]
         headers: list[Headers] = [[], [], [("é", b"\xff" * 70), ("none", None)]]
         keys = keys or [None, b"a", b"b" * 70]
         records = [
-            Record(0, self.wall_ms - stream.pick(ages_ms), stream.pick(keys), one, stream.pick(headers))
-            for one in values
+            Record(0, self.wall_ms - draws.pick(ages_ms), draws.pick(keys), one, draws.pick(headers)) for one in values
         ]
+        how = f" in a transaction of producer {producer}" * (producer >= 0) + f", with gaps of {gap}" * bool(gap)
+        draws.step(f"the messages {numbers} go to partition {partition}{how}")
         batch = self._log(partition).append(records, producer, attributes, gap)
         self.sent |= {number: (partition, record) for number, record in zip(numbers, batch.records, strict=True)}
         self._owed.update(numbers * (producer < 0))
@@ -350,6 +351,7 @@ class PositionDrill(WorkerDrill):
         return numbers
 
     def _end(self, partition: int, producer: int, numbers: list[int], *, commit: bool) -> None:
+        self.draws.step(f"producer {producer} {'commits' if commit else 'aborts'} in partition {partition}")
         self._log(partition).end_transaction(producer, commit=commit)
         self._owed.update(numbers * commit)
         self.model.cluster.changed(SOURCE)
@@ -367,3 +369,9 @@ class PositionDrill(WorkerDrill):
             ]
 
         self.wait(lambda: self._unfinished() or behind(), within_ms)
+
+
+@pytest.mark.parametrize("variant", _SITUATIONS, ids=named)
+@drawn(size(3, 50))
+def test_each_committed_record_is_read_once(variant, draws):
+    Positions.check(draws, variant)

@@ -1,4 +1,4 @@
-"""The drill of the delays. After each transaction, each message that was taken is in the wait topic or in the due topic, and only once.
+"""After each transaction, each message that was taken is in the wait topic or in the due topic, and only once.
 
 * No message runs or reaches the due topic early. It reaches its handler unchanged.
 * Without faults, each runs once and in time, and those with the same key and time run in their order.
@@ -12,19 +12,22 @@ from __future__ import annotations
 
 import json
 from collections import Counter
-from collections.abc import Callable
 from typing import Any, Final
 
-from support.drills.workers.hosts import DEAD, SOURCE, WorkerDrill
-from support.drills.workers.kafka import GROUP, PARTITIONS, Kafka
-from support.drills.workers.model_kafka import ModelKafka
-from tautolog.sim.choices import Stream
-from tautolog.sim.guarantees import Guarantee
+import pytest
+
+from support.draws import drawn
+from support.sizes import size
+from support.worker_world.kafka import PARTITIONS
+from support.worker_world.model_kafka import ModelKafka
+from support.worker_world.scenario import DEAD, DELIVER_AT, DUE, SOURCE, WAIT, Scenario, named
+from support.worker_world.served import ServedKafka
 from tautolog.worker import Message, Worker
 from tautolog.worker.delay import topics
+from tautolog.worker.store.base import KEEP_IDS_SECONDS
 
-WAIT, DUE = f"{SOURCE}.wait.{GROUP}", f"{SOURCE}.due.{GROUP}"
-DELIVER_AT: Final = "tautolog.deliver_at"
+pytestmark = pytest.mark.slow
+
 _EFFECTS: Final = "effects"
 _LATE_MS: Final = 1000
 """A tick, and the transactions on the way."""
@@ -43,26 +46,21 @@ _VARIANTS: Final = (
 )
 
 
-class DelayDrill(WorkerDrill):
-    """One drill."""
-
-    guarantee = Guarantee.DELAYS
-
-    def __init__(self, stream: Stream, kafka: Callable[[int], Kafka]) -> None:
-        guarantee, self._faults = stream.pick(_VARIANTS if kafka is ModelKafka else _VARIANTS[:-1])
-        super().__init__(stream, kafka)
+class Delays(Scenario):
+    def __init__(self, draws, variant, kafka):
+        guarantee, self._faults = variant
+        super().__init__(draws, variant, kafka)
         self.has_faults = bool(self._faults)
         self.settings["guarantee"] = guarantee
         self.store = "model" if guarantee == "inbox" else "memory"
         self._is_transactional = guarantee == "transactional"
-        self._batch = stream.pick([None, 5])
+        self._batch = draws.choose("batch", [None, 5])
         self._due_ms: dict[int, int] = {}
         self._unfit: set[int] = set()
         self._runs: list[int] = []
         self._jumped_ms = 0
 
     def worker(self) -> Worker:
-        """See `WorkerDrill.worker`."""
         worker = super().worker()
         expires_after = (
             None if self.has_faults else 60
@@ -104,30 +102,29 @@ class DelayDrill(WorkerDrill):
             message.transaction.effects.append(number)
 
     def script(self) -> None:
-        """See `WorkerDrill.script`."""
-        stream = self.stream
+        draws = self.draws
         self.kafka.create(_EFFECTS)
         if isinstance(self.kafka, ModelKafka):
             self.shorten(topics, TRIM_SECONDS=1.3)
-        for _ in range(1 + self.has_faults * stream.below(2)):
+        for _ in range(1 + self.has_faults * draws.below(2)):
             self.start()
         self.pass_time(500)
-        far_ms, last_ms = self.wall_ms + stream.between(1, 400) * _DAY_MS, 0
+        far_ms, last_ms = self.wall_ms + draws.between(1, 400) * _DAY_MS, 0
         for _ in range(3):
-            for _ in range(stream.between(3, 6)):
-                soon_ms = self.wall_ms + stream.below(2200)
+            for _ in range(draws.between(3, 6)):
+                soon_ms = self.wall_ms + draws.below(2200)
                 last_ms = self._send(
-                    stream.pick([0, self.wall_ms - 9000, soon_ms, soon_ms, soon_ms, last_ms, last_ms, far_ms])
+                    draws.pick([0, self.wall_ms - 9000, soon_ms, soon_ms, soon_ms, last_ms, last_ms, far_ms])
                 )
             if self.has_faults:
-                self.strike(stream.pick([[WAIT], [WAIT], [DUE], [_EFFECTS, DUE]]), self._faults)
-            self.pass_time(stream.below(900))
+                self.strike(draws.pick([[WAIT], [WAIT], [DUE], [_EFFECTS, DUE]]), self._faults)
+            self.pass_time(draws.below(900))
         self._send(far_ms)
         for place, overdue_ms in enumerate(_OVERDUE_MS):
             due_ms = self._due_ms[len(self.sent)] = self.wall_ms - overdue_ms
             self.send(partition := place % PARTITIONS, b"key" * partition, [(DELIVER_AT, b"%d" % due_ms)])
         self.wait(lambda: self._unfinished(far_ms - 1), 4000 + _LATE_MS)
-        self.set_clocks_ahead(far_ms - self.wall_ms - stream.below(1000))
+        self.set_clocks_ahead(far_ms - self.wall_ms - draws.below(1000))
         self._jumped_ms = self.wall_ms
         self.wait(lambda: self._unfinished(far_ms), 2000 + 2 * _LATE_MS)
         self.pass_time(500)
@@ -140,15 +137,15 @@ class DelayDrill(WorkerDrill):
 
     def _send(self, due_ms: int) -> int:
         """A partition has one key. The time 0 means no header."""
-        stream, number = self.stream, len(self.sent)
-        headers: list[tuple[str, bytes | None]] = stream.some([("empty", b""), ("none", None), ("é", b"\xff")], 300_000)
+        draws, number = self.draws, len(self.sent)
+        headers: list[tuple[str, bytes | None]] = draws.some([("empty", b""), ("none", None), ("é", b"\xff")], 300_000)
         if due_ms:
             self._due_ms[number] = due_ms
             headers.append((DELIVER_AT, b"%d" % due_ms))
-        if due_ms and stream.below(8) == 0:
+        if due_ms and draws.happens(125_000):
             self._unfit.add(number)
-            headers.append(stream.pick([(DELIVER_AT, b"soon"), ("tautolog.expires_at", b"%d" % due_ms)]))
-        partition = stream.below(PARTITIONS)
+            headers.append(draws.pick([(DELIVER_AT, b"soon"), ("tautolog.expires_at", b"%d" % due_ms)]))
+        partition = draws.below(PARTITIONS)
         self.send(partition, b"key" * partition, headers)
         return due_ms
 
@@ -166,7 +163,6 @@ class DelayDrill(WorkerDrill):
         return [f"message {one} has not run" for one in owed if one not in done]
 
     def look(self) -> None:
-        """See `WorkerDrill.look`."""
         saved = [
             json.loads(one.value or b"")["levels"] for one in self.kafka.records(WAIT, 0) if one.key == b"positions"
         ]
@@ -195,3 +191,31 @@ class DelayDrill(WorkerDrill):
             twice = [number for counts in once for number, count in counts.items() if count > 1]
             self.expect("the list of the messages that wait or have run twice", twice, [])
         self.expect("the list of the dead letters that could run", sorted(dead.keys() - self._unfit), [])
+
+
+@pytest.mark.parametrize("variant", _VARIANTS, ids=named)
+@drawn(size(3, 40))
+def test_delayed_message_runs_once_and_never_early(variant, draws):
+    Delays.check(draws, variant)
+
+
+@pytest.mark.parametrize("variant", size(_VARIANTS[:1], _VARIANTS[:-1]), ids=named)
+@drawn(size(3, 20))
+def test_the_same_with_aiokafka_and_a_broker(variant, draws):
+    Delays.check(draws, variant, ServedKafka)
+
+
+@drawn(2)
+def test_shared_store_keeps_its_ids_when_the_clocks_of_the_workers_jump(draws):
+    class CopyAfterJump(Delays):
+        def script(self):
+            self.start()
+            self._due_ms[0] = self.wall_ms
+            self.send(0, b"", [(DELIVER_AT, b"%d" % self.wall_ms)])
+            self.wait(lambda: self._unfinished(self.wall_ms), 2000)
+            self.set_clocks_ahead(2 * KEEP_IDS_SECONDS * 1000)
+            (record,) = self.kafka.records(DUE)
+            copy = self.kafka.produce(DUE, 0, record)
+            self.wait(lambda: ["the copy is not finished"] * (self.kafka.committed(DUE, 0) <= copy), 2000)
+
+    CopyAfterJump.check(draws, ("inbox", _ALL_FAULTS))

@@ -1,4 +1,4 @@
-"""The drill of the messages that end the process of their worker.
+"""Messages that end the process of their worker.
 
 * Such a message becomes a dead letter after a few crashes, but not before the third one, and not before its retries are used.
 * No other message is blamed, however long it runs beside that one. All others are finished.
@@ -9,47 +9,50 @@ from __future__ import annotations
 
 import asyncio
 from collections import Counter
-from collections.abc import Callable
 from typing import Final
 
-from support.drills.workers.hosts import DEAD, SOURCE, WorkerDrill
-from support.drills.workers.kafka import PARTITIONS, Kafka
-from tautolog.sim.choices import Stream
+import pytest
+
+from support.draws import drawn
+from support.sizes import size
+from support.worker_world.kafka import PARTITIONS
+from support.worker_world.scenario import DEAD, SOURCE, Scenario, named
 from tautolog.worker import Message, Worker
+
+pytestmark = pytest.mark.slow
 
 _FOR_EVER: Final = 100
 _SLOW_SECONDS: Final = 12
 """Longer than a suspect may hold up the others."""
 
 
-class CrashDrill(WorkerDrill):
-    """One drill, with one host."""
+class Crashes(Scenario):
+    """A variant is the number of crashes of each such message, and whether a slow message runs beside them."""
 
-    guarantee = "a message that ends its worker becomes a dead letter, and no other message does"
     has_faults = True
 
-    def __init__(self, stream: Stream, kafka: Callable[[int], Kafka]) -> None:
-        crashes, self._has_slow = stream.pick(
-            [([_FOR_EVER], False), ([2], False), ([_FOR_EVER, _FOR_EVER], False), ([_FOR_EVER], True), ([2, 2], False)]
-        )
-        super().__init__(stream, kafka)
-        self.store, self._retries = "model", stream.pick([0, 1, 4])
-        self.settings["guarantee"] = stream.pick(["at-least-once", "inbox", "transactional"])
-        self._deadly = {3 * at + stream.between(1, 3): count for at, count in enumerate(crashes)}
+    def __init__(self, draws, variant, kafka):
+        crashes, self._has_slow = variant
+        super().__init__(draws, variant, kafka)
+        self.store, self._retries = "model", draws.choose("retries", [0, 1, 4])
+        self.settings["guarantee"] = draws.pick(["at-least-once", "inbox", "transactional"])
+        self._deadly = {3 * at + draws.between(1, 3): count for at, count in enumerate(crashes)}
         """The number of processes that each of these messages ends."""
         if len(crashes) > 1 and _FOR_EVER not in crashes:
             self._retries = 4  # each may be the one that runs alone at the third crash
+        self.draws.detail(f"the crashes that each message causes: {self._deadly}")
         self._crashes = Counter[int]()
         self._done: set[int] = set()
 
     def worker(self) -> Worker:
-        """See `WorkerDrill.worker`."""
         worker = super().worker()
 
         @worker.on(SOURCE, retries=self._retries)
         async def handle(message: Message) -> None:
             number = int(message.value or b"")
-            await asyncio.sleep(_SLOW_SECONDS if self._has_slow and not number else self.stream.pick([0, 0.02, 0.3]))
+            await asyncio.sleep(
+                _SLOW_SECONDS if self._has_slow and not number else self.draws.noise.pick([0, 0.02, 0.3])
+            )
             if self._crashes[number] < self._deadly.get(number, 0):
                 self._crashes[number] += 1
                 self.hosts[0].kill()
@@ -59,9 +62,8 @@ class CrashDrill(WorkerDrill):
         return worker
 
     def script(self) -> None:
-        """See `WorkerDrill.script`."""
         for _ in range(9):
-            self.send(self.stream.below(PARTITIONS), self.stream.pick([None, None, b"a", b"b"]), [])
+            self.send(self.draws.below(PARTITIONS), self.draws.pick([None, None, b"a", b"b"]), [])
         self.start()
         self.wait(self._restart_until_finished, 0)
         self.expect("the list of the dead letters", self._dead(), [n for n, count in self._deadly.items() if count > 2])
@@ -75,7 +77,6 @@ class CrashDrill(WorkerDrill):
         return sorted({int(letter.value or b"") for letter in self.kafka.records(DEAD)})
 
     def look(self) -> None:
-        """See `WorkerDrill.look`."""
         least = max(3, self._retries + 1)
         for number in self._dead():
             if not self._crashes[number] or self._crashes.total() < least:
@@ -83,3 +84,26 @@ class CrashDrill(WorkerDrill):
         for number, count in self._crashes.items():
             if count > least + self._has_slow:
                 self.broken(f"message {number} has ended {count} processes, with {self._retries} retries")
+
+
+@pytest.mark.parametrize(
+    "variant",
+    [([_FOR_EVER], False), ([2], False), ([_FOR_EVER, _FOR_EVER], False), ([_FOR_EVER], True), ([2, 2], False)],
+    ids=named,
+)
+@drawn(size(3, 60))
+def test_only_the_message_that_ends_its_worker_becomes_a_dead_letter(variant, draws):
+    Crashes.check(draws, variant)
+
+
+@drawn(size(4, 40))
+def test_message_that_ends_the_process_is_found_behind_a_long_run_of_its_key(draws):
+    class BehindLongRun(Crashes):
+        def script(self):
+            self._retries, self._deadly = 1, {1: _FOR_EVER}
+            super().script()
+
+        def send(self, partition, key, headers):
+            return super().send(0, b"one key", headers)
+
+    BehindLongRun.check(draws, ([_FOR_EVER], True))
