@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 import asyncio
+import contextlib
 
 import pytest
 import redis
@@ -47,6 +48,22 @@ def test_effect_and_progress_are_saved_together(store, client, run):
     run(sell(store))
     assert client.get("apples") == "9"
     assert known(store, run) == [range(1)]
+
+
+@pytest.mark.parametrize("taken_over", [False, True])
+def test_long_handler_commits_after_redis_has_closed_its_idle_connections(store, client, run, monkeypatch, taken_over):
+    monkeypatch.setattr(module, "IDLE_SECONDS", 0)
+
+    async def outlast_the_timeout(pipe):
+        pipe.decr("apples")
+        if taken_over:
+            await store.lease([str(ORDERS)], "another worker", 10, force=True)
+        client.client_kill_filter(_type="normal", skipme=True)
+        await asyncio.sleep(0.01)
+
+    with pytest.raises(LeaseLost) if taken_over else contextlib.nullcontext():
+        run(sell(store, outlast_the_timeout))
+    assert (client.get("apples"), known(store, run)) == (("10", []) if taken_over else ("9", [range(1)]))
 
 
 def test_exception_saves_neither_effect_nor_progress(store, client, run):

@@ -33,6 +33,24 @@ def test_finished_offsets_are_merged_for_each_partition(store, run):
     assert finished(store, run, OTHER) == [range(100, 101)]
 
 
+def test_reserved_names_keep_their_owners_and_agree_with_leases(store, run):
+    """Earlier releases take such names with `lease`, one by one."""
+    run(store.lease(["old", "kept"], "0:1", 1000))
+    assert run(store.reserve({"old": "0:2", "kept": "0:1", "a": "0:3", "b": "0:4"}, 1000)) == {"old"}
+    assert run(store.reserve({"a": "0:3", "b": "0:5", "c": "0:6"}, 1000)) == {"b"}
+    held = run(store.lease(["a", "b"], "0:3", 1000))
+    assert list(held) == ["a"]
+    run(store.release(held))
+    assert run(store.reserve({"a": "0:7", "b": "0:7"}, 1000)) == {"b"}
+
+
+def test_reserved_name_expires(stores, store, run):
+    assert not run(store.reserve({"a": "0:1"}, 100))
+    stores.after(101)
+    assert not run(store.reserve({"a": "0:2"}, 1000))
+    assert run(store.reserve({"a": "0:1"}, 1000)) == {"a"}
+
+
 def test_recreated_topic_has_no_state(store, run):
     run(store.save(Progress(finished={ORDERS: [range(5)]})))
     assert finished(store, run, Partition("t2", 0)) == []

@@ -11,6 +11,7 @@ from support.sizes import seeds
 from tautolog.testing import simulated
 from tautolog.worker.routes.copying import worker_for
 from tautolog.worker.routes.file import parse
+from tautolog.worker.store.memory import MemoryStore
 
 RECORDS = 40
 ROUTES = parse(
@@ -64,3 +65,18 @@ async def test_each_record_is_copied_once(world):
     assert {topic: sorted(numbers) for topic, numbers in found.items()} == EXPECTED
     at_once = [number for number in found["both"] if number not in due]
     assert sorted(at_once, key=KEYS.__getitem__) == sorted(sorted(at_once), key=KEYS.__getitem__)
+
+
+@pytest.mark.slow
+@simulated(seeds=1, faults=())
+async def test_records_with_ids_need_one_call_of_the_store_for_each_batch(world, monkeypatch):
+    calls, reserve = [], MemoryStore.reserve
+    monkeypatch.setattr(MemoryStore, "reserve", lambda *arguments: calls.append(1) or reserve(*arguments))
+    cluster = await world.kafka(brokers=1, topics={"events": 1, **dict.fromkeys(EXPECTED, 1)})
+    async with AIOKafkaProducer(bootstrap_servers=cluster.bootstrap) as producer:
+        for number in [*range(100), 7, 7, *range(100, 300), 7, 7, 300]:
+            await producer.send("events", b"%d" % number, b"1.1", headers=[("tautolog.id", b"%d" % number)])
+    world.host("router").run(lambda: worker_for(ROUTES, bootstrap=cluster.bootstrap, store="memory:").run())
+    async with AIOKafkaConsumer("both", bootstrap_servers=cluster.bootstrap, auto_offset_reset="earliest") as consumer:
+        assert [int((await consumer.getone()).value) for _ in range(301)] == list(range(301))
+    assert len(calls) < 6

@@ -127,17 +127,20 @@ class Ids:
         The store cannot take part in Kafka's transaction, so it cannot know whether an id is finished. It decides instead, before
         the first run, which copy of a message may run. Kafka's transaction then gives this one offset one effect.
         """
-        return [one for one in messages if one not in found or await self._assign(found[one].keys, one)]
+        left, first = list(found), set[Message]()
+        while left:  # more than once only if the batch has several copies of a message
+            asking = {found[one].keys[0]: one for one in reversed(left)}
+            refused = await self._store.reserve({key: _copy(one) for key, one in asking.items()}, KEEP_IDS_SECONDS)
+            first.update(one for key, one in asking.items() if key not in refused)
+            left = [one for one in left if (key := found[one].keys[0]) in refused and asking[key] is not one]
+        return [one for one in messages if one not in found or one in first]
 
     async def give_back(self, partition: Assigned, message: Message) -> None:
         """Let another copy run, because the copy that `first_copies` has chosen becomes a dead letter."""
         if (text := id_in_header(partition, message)) and (
-            held := await self._assign([key_of_copy(partition, message, text)], message)
+            held := await self._store.lease([key_of_copy(partition, message, text)], _copy(message), KEEP_IDS_SECONDS)
         ):
             await self._store.release(held)
-
-    async def _assign(self, keys: Collection[str], message: Message) -> dict[str, int]:
-        return await self._store.lease(keys, f"{message.partition}:{message.offset}", KEEP_IDS_SECONDS)
 
     async def _lease(self, keys: Collection[str]) -> dict[str, int]:
         if self._leases is None:
@@ -146,6 +149,11 @@ class Ids:
             await self._leases.release(keys)
             await asyncio.sleep(BUSY_SECONDS)
         return held
+
+
+def _copy(message: Message) -> str:
+    """The owner of an id with the guarantee "transactional"."""
+    return f"{message.partition}:{message.offset}"
 
 
 def _unfinished(

@@ -352,6 +352,13 @@ class Store(ABC):
         another owner may have held the lease in between. `force` also takes leases that another owner holds.
         """
 
+    async def reserve(self, owners: Mapping[str, str], seconds: float) -> set[str]:
+        """Like `lease`, with an owner for each name and without fencing tokens. Return the names that other owners hold.
+
+        A store with round trips or syncs does this in one call, because a batch has hundreds of names.
+        """
+        return {name for name, owner in owners.items() if not await self.lease([name], owner, seconds)}
+
     @abstractmethod
     async def release(self, held: Mapping[str, int]) -> None:
         """Release the leases that still have these tokens."""

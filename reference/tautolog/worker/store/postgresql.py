@@ -292,6 +292,22 @@ class PostgresqlStore(Store):
             self._committed |= {name: Committed(self._handlers.opened) for name in names}
         return {name: int(token) for name, (token,) in zip(names, rows, strict=True) if token}
 
+    async def reserve(self, owners: Mapping[str, str], seconds: float) -> set[str]:
+        """Write all rows in one statement."""
+        names = sorted(owners)  # all workers lock the rows in the same order
+        rows = await self._rows(f"""
+            WITH wanted AS (
+                SELECT * FROM unnest({texts(names)}::text[], {texts(map(owners.__getitem__, names))}::text[])
+                WITH ORDINALITY AS one (name, owner, place)
+            ), granted AS (
+                INSERT INTO {self._schema}.tautolog_leases AS old
+                SELECT {self._group}, name, owner, now() + make_interval(secs => {float(seconds)!r}) FROM wanted
+                ON CONFLICT (grp, name) DO UPDATE SET owner = excluded.owner, expires = excluded.expires
+                WHERE old.owner = excluded.owner OR old.expires <= now() RETURNING name
+            ) SELECT place FROM wanted WHERE name NOT IN (SELECT name FROM granted)
+        """)
+        return {names[int(place) - 1] for (place,) in rows}
+
     async def release(self, held: Mapping[str, int]) -> None:
         """Delete the rows of the leases. If a crash undoes this, they expire."""
         where = f"grp = {self._group} AND token = ANY ({numbers(held.values())})"

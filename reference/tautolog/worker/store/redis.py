@@ -47,14 +47,16 @@ from tautolog.worker.store.redis_primary import primary_of
 
 log = logging.getLogger("tautolog.worker")
 
-SAVE, SEEN, LEASE, RELEASE, OUTBOX = (
+SAVE, SEEN, LEASE, RESERVE, RELEASE, OUTBOX = (
     Path(__file__).with_name(f"{name}.lua").read_text(encoding="utf-8")
-    for name in ("save", "seen", "lease", "release", "outbox")
+    for name in ("save", "seen", "lease", "reserve", "release", "outbox")
 )
 VERSION = 1
 """The value of the key `version`. It changes only if workers of an earlier version must not use the keys."""
 RETRY_SECONDS = 0.5
 """The delay between attempts to find the result of a transaction after its connection broke."""
+IDLE_SECONDS = 0.9
+"""After a longer handler, its connection may be gone: Redis closes idle clients after `timeout`, which is at least one second."""
 HOLD_SECONDS = 5.0
 """Relays wait this long for the worker of a transaction. If it has died, its messages stay finished, so their records are sent."""
 
@@ -69,8 +71,8 @@ class RedisStore(Store):
         self._name = self._primary.name
         self._held: dict[str, int] = {}
         self._trusted: Redis | None = None
-        self._save, self._seen, self._lease, self._release, self._outbox = map(
-            self._primary.latest.register_script, (SAVE, SEEN, LEASE, RELEASE, OUTBOX)
+        self._save, self._seen, self._lease, self._reserve, self._release, self._outbox = map(
+            self._primary.latest.register_script, (SAVE, SEEN, LEASE, RESERVE, RELEASE, OUTBOX)
         )
         self.outbox = RedisOutbox(partial(self._run, self._outbox), self._topics)
 
@@ -136,12 +138,21 @@ class RedisStore(Store):
         ticket = self._key("transaction", uuid4().hex)
         client = await self._client()
         pipe, queue = client.pipeline(), Queue()
-        try:
+        now = asyncio.get_running_loop().time
+
+        async def watch() -> None:
             async with self._server(client):
                 await pipe.watch(ticket, *(self._key("holder", name) for name in held))
             await self._check(held)
+
+        try:
+            await watch()
+            watched = now()
             yield Commands(client, queue)
             queue.open = False
+            if now() - watched > IDLE_SECONDS:  # no token returns, so a new `WATCH` proves as much as the old one
+                await _unwatch(pipe)
+                await watch()
             if client is not self._primary.latest:
                 raise StoreUnavailable(f"{self._name} got another primary during a transaction")
             pipe.multi()  # type: ignore[no-untyped-call]  # redis-py
@@ -160,10 +171,7 @@ class RedisStore(Store):
                 answers = []
         finally:
             queue.open = False
-            with suppress(
-                exceptions.RedisError, OSError
-            ):  # a failed `UNWATCH` must not replace the result of the handler
-                await pipe.reset()  # type: ignore[no-untyped-call]  # redis-py
+            await _unwatch(pipe)
         refusal, failed = _refusal(queue, answers), False
         if refusal:  # a record of a batch may belong to any of its messages, so it stays if one of them is finished
             messages = sum(len(offsets) for ranges in progress.finished.values() for offsets in ranges)
@@ -207,6 +215,10 @@ class RedisStore(Store):
         if seconds < KEEP_IDS_SECONDS:  # longer leases belong to messages, not to this worker
             self._held |= granted
         return granted
+
+    async def reserve(self, owners: Mapping[str, str], seconds: float) -> set[str]:
+        """Reserve all names in one script."""
+        return set(await self._run(self._reserve, int(seconds * 1000), json.dumps(owners)))
 
     async def release(self, held: Mapping[str, int]) -> None:
         """Release the leases in one script."""
@@ -302,6 +314,11 @@ class RedisStore(Store):
                 raise StoreUnavailable(f"{self._name} cannot be used now ({code}): {error}") from error
             what = "a permission" if code == "NOPERM" else "a command"
             raise StoreError(f"{self._name} refused {what}: {error}") from error
+
+
+async def _unwatch(pipe: Pipeline) -> None:
+    with suppress(exceptions.RedisError, OSError):  # a failed `UNWATCH` must not replace the result of the handler
+        await pipe.reset()  # type: ignore[no-untyped-call]  # redis-py
 
 
 def _refusal(queue: Queue, answers: list[Any]) -> PartlyRefused | None:

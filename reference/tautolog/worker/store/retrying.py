@@ -46,6 +46,10 @@ class RetryingStore:
         """Take or renew leases. Return the fencing token of each granted lease."""
         return await self._repeat(lambda: self._store.lease(names, owner, seconds, force=force))
 
+    async def reserve(self, owners: Mapping[str, str], seconds: float) -> set[str]:
+        """Reserve each name for its owner. Return the names that other owners hold."""
+        return await self._repeat(lambda: self._store.reserve(owners, seconds))
+
     async def release(self, held: Mapping[str, int]) -> None:
         """Release leases."""
         await self._repeat(lambda: self._store.release(held))

@@ -167,6 +167,10 @@ class SqliteStore(Store):
         """Take or renew leases. A new owner gets a new row, and its number is the token."""
         return await self._do(lambda: self._lease(names, owner, seconds, force=force))
 
+    async def reserve(self, owners: Mapping[str, str], seconds: float) -> set[str]:
+        """Write all rows in one transaction."""
+        return await self._do(lambda: self._reserve(owners, seconds))
+
     async def release(self, held: Mapping[str, int]) -> None:
         """Delete the rows of the leases."""
 
@@ -290,11 +294,25 @@ class SqliteStore(Store):
             self._runs[run] = array("Q", hashes)
         return self._runs[run]
 
-    def _lease(self, names: Iterable[str], owner: str, seconds: float, *, force: bool) -> dict[str, int]:
-        now = self._clock()
-        if now > self._leases_cleaned + DAY_SECONDS:  # nobody releases the leases of redriven messages
+    def _clean_leases(self, now: float) -> None:
+        if now > self._leases_cleaned + DAY_SECONDS:  # nobody releases the names of `reserve`
             self._leases_cleaned = now
             self._sql("DELETE FROM tautolog_leases WHERE grp = ? AND expires < ?", now - DAY_SECONDS)
+
+    def _reserve(self, owners: Mapping[str, str], seconds: float) -> set[str]:
+        self._clean_leases(now := self._clock())
+        written = self._cursor().executemany(
+            "INSERT INTO tautolog_leases (grp, name, owner, expires) VALUES (?1, ?2, ?3, ?4 + ?5) ON CONFLICT (grp, name) "
+            "DO UPDATE SET owner = ?3, expires = ?4 + ?5 WHERE owner = ?3 OR expires <= ?4",
+            [(self.group, name, owner, now, seconds) for name, owner in owners.items()],
+        )
+        if written.rowcount == len(owners):
+            return set()
+        of_other = "SELECT 1 FROM tautolog_leases WHERE grp = ? AND name = ? AND owner != ?"
+        return {name for name, owner in owners.items() if self._sql(of_other, name, owner)}
+
+    def _lease(self, names: Iterable[str], owner: str, seconds: float, *, force: bool) -> dict[str, int]:
+        self._clean_leases(now := self._clock())
         granted: dict[str, int] = {}
         for name in names:
             rows = self._sql("SELECT token, owner, expires FROM tautolog_leases WHERE grp = ? AND name = ?", name)
