@@ -114,16 +114,17 @@ class Transactions:
     async def _open(self, partition: TopicPartition) -> None:
         self._producers[partition] = await self._start_producer(partition)
 
-    async def close(self) -> None:
-        """Close the producers. The next owner of a partition aborts its open transaction."""
-        running = list(self._running.values())
-        self._running.clear()
+    async def close(self, partitions: Collection[TopicPartition] | None = None) -> None:
+        """Close the producers of these partitions, by default all. The next owner of a partition aborts its open transaction."""
+        names = list(self._producers) if partitions is None else partitions
+        ending = [one for one in (*self._running, *self.paused) if partitions is None or one.topic_partition in names]
+        running = [self._running.pop(one) for one in ending if one in self._running]
         for task in running:
             task.cancel()
         await asyncio.gather(*running, return_exceptions=True)
-        producers = list(self._producers.values())
-        self._producers.clear()
-        self.paused.clear()
+        producers = [self._producers.pop(one) for one in names if one in self._producers]
+        for one in ending:
+            self.paused.pop(one, None)
         await asyncio.gather(*(kafka.close(producer.stop) for producer in producers))
 
     async def commit(self, offsets: Mapping[Assigned, int]) -> bool:
