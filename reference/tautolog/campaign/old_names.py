@@ -39,8 +39,8 @@ TESTS_OF_DRILLS: Final = {
     "outbox beside a broker": "worker/test_outbox_records.py",
     "shared runs": "",
     "bucket": "",
-    "damaged log": "",
-    "replicas": "",
+    "damaged log": "core/log/test_damaged_logs.py",
+    "replicas": "core/repair/test_repairs_from_a_replica.py",
     "removals of objects": "",
     "elections": "",
     "sessions": "",
@@ -81,11 +81,11 @@ TESTS_OF_DRILLS: Final = {
     "claims": "",
     "remote decisions": "",
     "calls to the store": "",
-    "background check": "",
+    "background check": "core/repair/test_repairs_from_a_replica.py",
     "coordinators": "",
     "administration": "",
     "failovers": "",
-    "log sequences": "",
+    "log sequences": "core/log/test_log_under_faults.py",
     "repeated decisions": "",
     "deposed leader": "",
     "remote waits": "",
@@ -102,7 +102,7 @@ TESTS_OF_DRILLS: Final = {
     "durability": "",
     "runs": "",
     "fetches": "",
-    "merges": "",
+    "merges": "core/repair/test_repairs_from_a_replica.py",
 }
 """A plan of 0.4 can name a drill, which ran one part of the broker or the worker. This is its test today, below `tests/properties/`."""
 

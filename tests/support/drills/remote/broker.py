@@ -15,7 +15,7 @@ from typing import Any, Final
 from support.drills.expecting import expect, fail
 from support.drills.remote.contents import check_segment
 from support.drills.remote.node import CLUSTER_ID, StoreNode, path_of
-from support.drills.storage.history import History
+from support.log_history import History
 from tautolog.core.configs.definitions import Resource
 from tautolog.core.configs.tiering import ENABLE
 from tautolog.core.controller import remote_logs

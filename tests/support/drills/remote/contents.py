@@ -5,7 +5,7 @@ from __future__ import annotations
 from functools import partial
 
 from support.drills.expecting import expect
-from support.drills.storage.history import History, newest_ms
+from support.log_history import History, newest_ms
 from tautolog.common.steps import finish
 from tautolog.core.log.aborted import Aborted
 from tautolog.core.log.producers import ProducerStates

@@ -13,7 +13,7 @@ from types import SimpleNamespace
 from typing import Any, Final, cast
 
 from support.drills.expecting import fail
-from support.drills.storage.memory import MemoryDisk
+from support.memory_disk import MemoryDisk
 from tautolog.core.configs.broker import BrokerConfig
 from tautolog.core.controller.claims import Claims
 from tautolog.core.metadata import data_version, records

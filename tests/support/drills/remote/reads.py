@@ -12,7 +12,7 @@ from support.drills.expecting import expect, fail
 from support.drills.remote.broker import TOPIC, TieredBroker
 from support.drills.remote.contents import check_aborted
 from support.drills.remote.node import CLUSTER_ID, Fate
-from support.drills.storage.history import newest_ms
+from support.log_history import newest_ms
 from tautolog.common.steps import finish
 from tautolog.core.partition.partition import Partition
 from tautolog.core.remote import cache, searching

@@ -12,7 +12,7 @@ from copy import copy
 from support.drills.expecting import expect, fail
 from support.drills.remote.broker import TOPIC, TieredBroker
 from support.drills.remote.contents import check_producers
-from support.drills.storage.history import IDEMPOTENT
+from support.log_history import IDEMPOTENT
 from tautolog.core.log import aside
 from tautolog.core.log.log import Log
 from tautolog.core.remote import keys, policy

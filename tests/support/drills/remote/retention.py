@@ -8,7 +8,7 @@ from typing import Any, Final
 from support.drills.expecting import expect
 from support.drills.remote.broker import TOPIC, TieredBroker
 from support.drills.remote.node import Fate
-from support.drills.storage.history import IDEMPOTENT, newest_ms
+from support.log_history import IDEMPOTENT, newest_ms
 from tautolog.core.remote import policy
 from tautolog.core.remote.backpressure import STILL_MS
 from tautolog.core.runtime.store_calls import Put

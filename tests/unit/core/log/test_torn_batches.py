@@ -5,8 +5,8 @@ import random
 
 import pytest
 
-from support.drills.storage.memory import MemoryDisk
 from support.logs import FOLDER, START, Seeded, TryLog, compressed, sealed
+from support.memory_disk import MemoryDisk
 from support.sizes import seeds, size
 from tautolog.common.steps import bytes_cost, finish
 from tautolog.core.log import aside

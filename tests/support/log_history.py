@@ -1,24 +1,17 @@
-"""The model of a log in a drill: all batches as they were appended. It also writes the next batch, as a client would."""
-
-from __future__ import annotations
-
-from collections.abc import Iterable
-from typing import Final
+"""The model of a log: all batches as they were appended. It also writes the next batch, as a client would."""
 
 from tautolog.invariants.logs import Entries, Entry
-from tautolog.protocol.messages._base import Buffer
 from tautolog.protocol.records.batch import MAX_SEQUENCE, assign, parse, stamp
 from tautolog.protocol.records.codecs import Codec, packed
 from tautolog.protocol.records.control import ControlType, EndMarker, build_end_marker
 from tautolog.protocol.records.record import Record, build
-from tautolog.sim.choices import Stream
 
-IDEMPOTENT: Final = 0
+IDEMPOTENT = 0
 """The id of the producer without transactions. The higher ones use them."""
-_KEYS: Final = (b"a", b"b", b"c", b"d", b"", None)
+KEYS = (b"a", b"b", b"c", b"d", b"", None)
 
 
-def newest_ms(entry: Entry) -> int:
+def newest_ms(entry):
     """The largest timestamp of a batch. Its header may be wrong, but only that is left of a batch without records."""
     return max((record.timestamp for record in entry.records), default=entry.batch.max_timestamp)
 
@@ -26,7 +19,7 @@ def newest_ms(entry: Entry) -> int:
 class History(Entries):
     """The batches of a log, also the deleted ones. A truncation begins a new history, because a power cut can bring the old one back."""
 
-    def __init__(self, start: int, end: int, entries: Iterable[Entry] = ()) -> None:
+    def __init__(self, start, end, entries=()):
         super().__init__()
         self.start = self.synced_start = start
         self.end = self.synced_end = end
@@ -34,24 +27,24 @@ class History(Entries):
         """The log may have forgotten what the batches below it say about producers."""
         self.replace(entries)
 
-    def until(self, end: int) -> History:
+    def until(self, end):
         """The history without the batches that end above an offset."""
         other = History(self.start, end, self.between(-1, end))
         other.synced_start, other.synced_end = self.synced_start, min(self.synced_end, end)
         other.known_from = min(self.known_from, end)
         return other
 
-    def batches_of(self, producer_id: int) -> list[Entry]:
+    def batches_of(self, producer_id):
         """The batches with records that a producer has written in its last epoch."""
         epoch = self.last_of[producer_id].batch.producer_epoch
         own = (entry for entry in self.entries if entry.batch.producer_id == producer_id)
         return [entry for entry in own if entry.batch.producer_epoch == epoch and not entry.batch.is_control]
 
-    def write(self, stream: Stream, producer_id: int, *, offset: int, epoch: int, now_ms: int) -> Entry:
+    def write(self, chance, producer_id, *, offset, epoch, now_ms):
         """Add the next batch of a producer, or one without a producer for the id -1."""
         last, transaction = self.last_of.get(producer_id), self.open.get(producer_id)
         producer_epoch = -1 if producer_id < 0 else 0 if last is None else last.batch.producer_epoch
-        ends, bumps = transaction is not None and stream.below(2), producer_id >= 0 and not stream.below(5)
+        ends, bumps = transaction is not None and chance.below(2), producer_id >= 0 and not chance.below(5)
         if transaction is not None and ends:
             # As from a coordinator, a marker that is written again after a truncation has the same outcome.
             marker = EndMarker(ControlType(transaction.first.batch.crc % 2), epoch)
@@ -59,13 +52,13 @@ class History(Entries):
                 marker, timestamp=now_ms, producer_id=producer_id, producer_epoch=producer_epoch + bumps
             )
         else:
-            sequence = -1 if producer_id < 0 else stream.pick([0, MAX_SEQUENCE - stream.below(4)])
+            sequence = -1 if producer_id < 0 else chance.pick([0, MAX_SEQUENCE - chance.below(4)])
             if last is not None:
                 earlier = self.batches_of(producer_id)
                 sequence = earlier[-1].batch.last_sequence + 1 & MAX_SEQUENCE if earlier else 0
                 if bumps and transaction is None:
                     producer_epoch, sequence = producer_epoch + 1, 0
-            data = bytearray(_records(stream, now_ms, producer_id, producer_epoch, sequence))
+            data = bytearray(_records(chance, now_ms, producer_id, producer_epoch, sequence))
         batch = parse(data)
         assign(data, batch, offset, epoch)
         entry = Entry(batch, data, "", 0)
@@ -74,10 +67,10 @@ class History(Entries):
         return entry
 
 
-def _records(stream: Stream, now_ms: int, producer_id: int, epoch: int, sequence: int) -> Buffer:
-    pick = stream.pick
+def _records(chance, now_ms, producer_id, epoch, sequence):
+    pick = chance.pick
     records = [
-        Record(0, now_ms - pick([0, 0, 7, 150]), pick(_KEYS), pick([None, b"", b"%d" % now_ms, b"." * 70]))
+        Record(0, now_ms - pick([0, 0, 7, 150]), pick(KEYS), pick([None, b"", b"%d" % now_ms, b"." * 70]))
         for _ in range(pick([1, 1, 2, 3]))
     ]
     data = build(
@@ -87,6 +80,6 @@ def _records(stream: Stream, now_ms: int, producer_id: int, epoch: int, sequence
         base_sequence=sequence,
         transactional=producer_id > IDEMPOTENT,
     )
-    if not stream.below(12):  # earlier versions have stored such a header unchecked
+    if not chance.below(12):  # earlier versions have stored such a header unchecked
         stamp(data, parse(data), -1, log_append_time=False)
     return packed(data, parse(data), pick([Codec.uncompressed] * 9 + [Codec.gzip]))[0]
