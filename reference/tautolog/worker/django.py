@@ -44,7 +44,8 @@ def atomic(message: Message[Any], using: str = DEFAULT_DB_ALIAS) -> Iterator[Non
     def on_commit(func: Callable[[], object], robust: bool = False) -> None:  # noqa: ARG001, FBT001, FBT002  # Django's signature
         if not callable(func):
             raise TypeError("on_commit()'s callback must be a callable.")
-        connection.run.journal.entries.append(func)
+        if connection.run.failed_at is None:  # or else a rollback follows, which spares only records
+            connection.run.journal.entries.append(func)
 
     database.settings_dict = {**database.settings_dict, "OPTIONS": {**options, "pool": None}}
     database.connection, database.autocommit, database.on_commit = connection, False, on_commit

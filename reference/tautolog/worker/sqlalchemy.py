@@ -2,18 +2,20 @@
 
 from __future__ import annotations
 
+import logging
 from functools import partial
 from typing import TYPE_CHECKING, Any, TypeVar
 from weakref import WeakKeyDictionary, WeakSet, ref
 
 import sqlalchemy
+from attrs import define
 from sqlalchemy import Dialect, Engine, NullPool, event
 from sqlalchemy.orm import Session, SessionTransaction
 
 from tautolog.worker.errors import UsageError
 from tautolog.worker.store.base import RUNNING
-from tautolog.worker.store.outbox import Section
-from tautolog.worker.store.postgresql_connection import AsyncConnection, Connection, Run
+from tautolog.worker.store.postgresql_connection import AsyncConnection, Connection, End, Run
+from tautolog.worker.store.sqlalchemy_ends import reason
 
 if TYPE_CHECKING:
     from sqlalchemy.ext.asyncio import AsyncEngine
@@ -24,9 +26,12 @@ Kind = TypeVar("Kind", Connection, AsyncConnection)
 URL = "postgresql+psycopg://"
 _DIALECTS: WeakSet[Dialect] = WeakSet()
 """Those of our engines. An engine shares its dialect with its connections, and with the results of `execution_options`."""
-_SECTIONS: WeakKeyDictionary[SessionTransaction, Section] = WeakKeyDictionary()
-_HAS_WRITES: WeakKeyDictionary[SessionTransaction, bool] = WeakKeyDictionary()
-"""For the outermost transactions that have not been committed."""
+DISCARDED = (
+    "a session was closed without a commit: its changes are discarded, but the records that were sent in it leave; "
+    "call rollback() to undo them, too"
+)
+
+log = logging.getLogger("tautolog.worker")
 
 
 def create_engine(**options: Any) -> Engine:
@@ -87,7 +92,23 @@ def _configure(connection: Connection | AsyncConnection, engine: Engine) -> None
 
 
 # A session begins its transactions and savepoints only with their first statement, and keeps its writes in memory until a flush.
-# So the database cannot always undo the records of a session that ends without a commit.
+# So the database cannot always undo the records of a session that is rolled back.
+
+
+@define
+class _Section:
+    """The entries of the journal from `start` on, which belong to a transaction or a savepoint of a session.
+
+    `is_own` says that its end also ends the transaction in the database. A session that has joined that of a connection does not.
+    """
+
+    run: Run
+    start: int
+    is_own: bool
+    has_changes: bool = False
+
+
+_SECTIONS: WeakKeyDictionary[SessionTransaction, _Section] = WeakKeyDictionary()
 
 
 @event.listens_for(Session, "after_transaction_create")
@@ -95,12 +116,9 @@ def _begun(session: Session, transaction: SessionTransaction) -> None:
     if not isinstance(run := RUNNING.get(), Run):
         return
     binds = [bind for bind in (session.bind, *getattr(session, "binds", {}).values()) if bind is not None]
-    if not any(bind.dialect in _DIALECTS for bind in binds):
-        return
-    _SECTIONS[transaction] = Section(run.journal)
-    # A session that has joined the transaction of a connection does not end it, so its flushed writes may stay.
-    if transaction.parent is None and all(isinstance(bind, Engine) for bind in binds):
-        _HAS_WRITES[transaction] = False
+    if any(bind.dialect in _DIALECTS for bind in binds):
+        is_own = transaction.parent is None and all(isinstance(bind, Engine) for bind in binds)
+        _SECTIONS[transaction] = _Section(run, len(run.journal.entries), is_own)
         session.expunge_all = partial(_expunge_all, ref(session))  # type: ignore[method-assign]  # see there
 
 
@@ -108,31 +126,39 @@ def _expunge_all(reference: ref[Session]) -> None:
     """`close` begins with this call, and no event comes before it. A cycle would delay the end of a forgotten session."""
     if (session := reference()) is not None:
         if session.new or session.deleted or any(map(session.is_modified, session.dirty)):
-            _writing(session)
+            _changed(session)
         type(session).expunge_all(session)
 
 
 @event.listens_for(Session, "before_flush")
-def _writing(session: Session, *_: object) -> None:
-    if (transaction := session.get_transaction()) is not None and transaction in _HAS_WRITES:
-        _HAS_WRITES[transaction] = True
+def _changed(session: Session, *_: object) -> None:
+    if (transaction := session.get_transaction()) is not None and transaction in _SECTIONS:
+        _SECTIONS[transaction].has_changes = True
+
+
+def _take_innermost(session: Session) -> _Section | None:
+    transaction = session.get_nested_transaction() or session.get_transaction()
+    return None if transaction is None else _SECTIONS.pop(transaction, None)
 
 
 @event.listens_for(Session, "after_commit")
 def _committed(session: Session) -> None:
-    transaction = session.get_transaction()
-    if transaction is not None and transaction in _HAS_WRITES and not session.in_nested_transaction():
-        del _HAS_WRITES[transaction]
-        _SECTIONS.pop(transaction).keep()
+    if (section := _take_innermost(session)) and section.is_own:
+        section.run.kept.update(range(section.start, len(section.run.journal.entries)))
+
+
+@event.listens_for(Session, "after_rollback")
+def _rolled_back(session: Session) -> None:
+    """A failed flush comes here at once, so the `rollback()` in the application's `except` block finds nothing to undo."""
+    if section := _take_innermost(session):
+        section.run.undo_since(section.start, End(explicit=True))
 
 
 @event.listens_for(Session, "after_transaction_end")
-def _ended(session: Session, transaction: SessionTransaction) -> None:
-    if _HAS_WRITES.pop(transaction, False):
-        _rolled_back(session, transaction)
-
-
-@event.listens_for(Session, "after_soft_rollback")
-def _rolled_back(_session: Session, transaction: SessionTransaction) -> None:
-    if section := _SECTIONS.pop(transaction, None):
-        section.undo()
+def _closed(_session: Session, transaction: SessionTransaction) -> None:
+    if (section := _SECTIONS.pop(transaction, None)) and section.is_own:
+        run, end = section.run, reason()
+        run.undo_since(section.start, end)
+        entries = enumerate(run.journal.entries[section.start :], section.start)
+        if section.has_changes and not end.error and any(one and index not in run.kept for index, one in entries):
+            log.warning(DISCARDED)

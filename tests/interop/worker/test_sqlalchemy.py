@@ -7,13 +7,14 @@ import contextlib
 import json
 import threading
 from contextvars import ContextVar
+from functools import partial
 
 import psycopg
 import pytest
 from alembic.autogenerate import compare_metadata
 from alembic.migration import MigrationContext
-from sqlalchemy import JSON, MetaData, NullPool, create_engine, exc, select, text
-from sqlalchemy.ext.asyncio import AsyncSession, create_async_engine
+from sqlalchemy import JSON, Engine, MetaData, NullPool, create_engine, exc, select, text
+from sqlalchemy.ext.asyncio import AsyncEngine, AsyncSession, create_async_engine
 from sqlalchemy.orm import DeclarativeBase, Mapped, Session, mapped_column
 
 from support.postgresql_shop import INSERT, Shop
@@ -165,6 +166,7 @@ def test_records_share_the_fate_of_the_rows_of_their_session(schema, headers):
             session.add(Entry(name="not committed"))
             session.flush()
             worker.send("out", "not committed")
+            session.rollback()
         with Session(engine) as session:
             session.add(Entry(name="not even flushed"))
             worker.send("out", "not even flushed")
@@ -276,8 +278,7 @@ def test_alembic_does_not_propose_to_drop_the_tables_of_the_store(shop):
 
 
 @pytest.mark.parametrize("write", ["add", "change", "delete", "add and flush later"])
-def test_session_that_is_closed_without_its_writes_sends_nothing(schema, write):
-    """The database has not heard of these writes when the record is sent."""
+def test_session_that_is_closed_without_its_changes_sends_and_warns(schema, write, caplog):
     worker, engine = Worker("shop", guarantee="inbox"), helper.create_engine()
 
     @worker.on("orders", retries=0)
@@ -292,13 +293,14 @@ def test_session_that_is_closed_without_its_writes_sends_nothing(schema, write):
                 session.delete(session.scalars(select(Entry)).one())
             else:
                 session.add(Entry(name="b"))
-            worker.send("out", "discarded")
+            worker.send("out", "closed")
             if write.endswith("later"):
                 session.flush()
 
     with TestClient(worker, store=schema.url) as client:
         client.send("orders", 1)
-    assert (client.errors, values(client), names(schema)) == ([], ["a"], ["a"])
+    assert (client.errors, values(client), names(schema)) == ([], ["a", "closed"], ["a"])
+    assert caplog.text.count("closed without a commit") == 1
 
 
 @pytest.mark.parametrize("bound", ["by class", "to a connection", "with options"])
@@ -346,3 +348,111 @@ def test_session_does_not_undo_the_records_of_rows_that_others_commit(schema):
     with TestClient(worker, store=schema.url) as client:
         client.send("orders", 1)
     assert (client.errors, values(client), names(schema)) == ([], ["a", "b"], ["a", "b"])
+
+
+def drawn(database, send):
+    """PostgreSQL gives a transaction id to the first `nextval`, and to a row lock."""
+    database.execute(text("SELECT nextval('numbers') FROM entries FOR UPDATE"))
+    send("drawn")
+
+
+def rolled_back(database, send):
+    database.execute(READ)
+    send("undone")
+    database.rollback()
+
+
+def failed(database, send, *, rollback=False):
+    database.execute(READ)
+    send("undone")
+    try:
+        database.execute(text("INSERT INTO entries VALUES ('taken')"))
+    except exc.IntegrityError:
+        send("failed")
+        if rollback:
+            database.rollback()
+
+
+def left_by_an_exception(database, send):
+    database.execute(READ)
+    send("undone")
+    raise KeyError
+
+
+def with_savepoint(database, send):
+    database.execute(READ)
+    send("outside")
+    with contextlib.suppress(KeyError), database.begin_nested():
+        left_by_an_exception(database, send)
+
+
+BLOCKS = [drawn, rolled_back, failed, partial(failed, rollback=True), left_by_an_exception, with_savepoint]
+SENT = ["drawn", "failed", "failed", "outside"]
+
+
+@pytest.fixture
+def taken(schema):
+    schema.ask("CREATE SEQUENCE numbers; INSERT INTO entries VALUES ('taken')")
+    return schema
+
+
+@pytest.mark.parametrize("own_engine", [False, True])
+@pytest.mark.parametrize("opened", [Session, Engine.connect])
+def test_only_a_rollback_or_an_exception_undoes_records(taken, own_engine, opened, caplog):
+    worker = Worker("shop", guarantee="inbox")
+
+    @worker.on("orders", retries=0)
+    def handler(message):
+        engine = engine_of(message.transaction) if own_engine else helper.create_engine()
+        for block in BLOCKS:
+            with contextlib.suppress(KeyError), opened(engine) as database:
+                block(database, partial(worker.send, "out"))
+        try:
+            with contextlib.closing(opened(engine)) as database:
+                left_by_an_exception(database, partial(worker.send, "out"))
+        except KeyError:
+            with opened(engine) as database:  # the exception is not the cause of this close
+                drawn(database, partial(worker.send, "out"))
+
+    with TestClient(worker, store=taken.url) as client:
+        client.send("orders", 1)
+    assert (client.errors, values(client)) == ([], [*SENT, "drawn"])
+    assert "has undone 6 of its records" in caplog.text
+
+
+@pytest.mark.parametrize("opened", [AsyncSession, AsyncEngine.connect])
+def test_async_sessions_have_the_same_rule(taken, opened):
+    worker, engine = Worker("shop", guarantee="inbox"), helper.create_async_engine()
+
+    @worker.on("orders", retries=0)
+    async def handler(_):
+        for block in BLOCKS:
+            with contextlib.suppress(KeyError):
+                async with opened(engine) as database:
+                    await database.run_sync(block, partial(worker.send, "out"))
+
+    with TestClient(worker, store=taken.url) as client:
+        client.send("orders", 1)
+    assert (client.errors, values(client)) == ([], SENT)
+
+
+@pytest.mark.parametrize("rollback", [False, True])
+def test_failed_flush_undoes_the_records_before_it_but_not_its_report(taken, rollback, caplog):
+    worker, engine = Worker("shop", guarantee="inbox"), helper.create_engine()
+
+    @worker.on("orders", retries=0)
+    def handler(_):
+        with Session(engine) as session:
+            session.add(Entry(name="taken"))
+            worker.send("out", "created")
+            try:
+                session.commit()
+            except exc.IntegrityError:
+                worker.send("out", "exists")
+                if rollback:
+                    session.rollback()
+
+    with TestClient(worker, store=taken.url) as client:
+        client.send("orders", 1)
+    assert (client.errors, values(client)) == ([], ["exists"])
+    assert "closed without a commit" not in caplog.text

@@ -128,7 +128,7 @@ def test_rollback_of_psycopg_undoes_the_records_since_its_commit(schema, headers
             try:
                 connection.execute("SELECT 1 / 0")
             finally:
-                send("undone")
+                send("after the failure")
         with connection.pipeline():
             send("b")
             with connection.transaction():
@@ -139,7 +139,42 @@ def test_rollback_of_psycopg_undoes_the_records_since_its_commit(schema, headers
             connection.rollback()
         send("c")
 
-    assert sent_by(handler, schema.url, headers=headers) == (["a", "b", "c"], [])
+    assert sent_by(handler, schema.url, headers=headers) == (["a", "after the failure", "b", "c"], [])
+
+
+@pytest.mark.parametrize("order", ["send, rollback", "rollback, send"])
+@pytest.mark.parametrize("pipeline", [False, True])
+def test_record_that_reports_a_failed_statement_outlives_each_rollback(schema, order, pipeline, caplog):
+    def handler(connection, send):
+        for divisor in (0, 0, 1, 0):
+            try:
+                with connection.pipeline() if pipeline else contextlib.nullcontext():
+                    send(f"divided by {divisor}")
+                    connection.execute("SELECT 1 / %s", [divisor])
+                connection.commit()
+            except psycopg.DataError:
+                for step in order.split(", "):
+                    send("failed") if step == "send" else connection.rollback()
+
+    assert sent_by(handler, schema.url) == (["failed", "failed", "divided by 1", "failed"], [])
+    assert "orders-0 offset 0: a rollback in the handler has undone 3 of its records, for out" in caplog.text
+
+
+@pytest.mark.parametrize("url", ["sqlite", "postgresql"], indirect=True)
+def test_record_that_reports_a_failure_outlives_its_savepoint_but_not_an_outer_one(url):
+    def handler(connection, send):
+        for name, end in (("kept", "RELEASE one"), ("undone", "ROLLBACK TO one")):
+            connection.execute("SAVEPOINT one")
+            connection.execute("SAVEPOINT two")
+            send("undone")
+            try:
+                connection.execute("SELECT * FROM missing")
+            except (psycopg.Error, sqlite3.Error):
+                send(name)
+                connection.execute("ROLLBACK TO two")
+            connection.execute(end)
+
+    assert sent_by(handler, url) == (["kept"], [])
 
 
 def test_async_handler_has_savepoints_too_and_may_forget_the_await(schema):

@@ -214,6 +214,9 @@ class EffectsInStore(Effects):
             if called and not isinstance(error, LeaseLost | RolledBack):
                 raise RunFailed(error) from None  # the store refuses what the handler has written
             raise
+        if topics := [one.topic for one in journal.undone if isinstance(one, Record)]:
+            names = ", ".join(dict.fromkeys(topics))
+            log.warning("%s: a rollback in the handler has undone %d of its records, for %s", job, len(topics), names)
         if progress.sent and self._store.outbox:
             self._store.outbox.added()
         for function in filter(callable, journal.entries):

@@ -83,6 +83,7 @@ class Access:
         self.connection = connection
         self.journal = Journal()
         self._ended = False
+        self._failed_at: int | None = None  # the number of entries when the last statement failed
         self.open = True
         self.handles: weakref.WeakSet[Any] = weakref.WeakSet()
         self._lock = threading.RLock()
@@ -94,7 +95,15 @@ class Access:
                 raise StoreError(REVOKED)
             if not self.connection.in_transaction:  # SQLite ends it after some errors, such as of INSERT OR ROLLBACK
                 raise StoreError(ROLLED_BACK)
-            result = function(*args, **kwargs)
+            is_statement = getattr(function, "__name__", "").startswith("execute")
+            try:
+                result = function(*args, **kwargs)
+            except sqlite3.Error:
+                if is_statement and self._failed_at is None:
+                    self._failed_at = len(self.journal.entries)
+                raise
+            if is_statement and self._failed_at is not None:
+                self._keep_reports(self._failed_at)
             if isinstance(result, (sqlite3.Cursor, sqlite3.Blob)):
                 self.handles.add(result)
                 return _Handle(self, result)
@@ -104,20 +113,28 @@ class Access:
         """Tell the transaction about new entries at once, because no proxy sees the savepoints of `sqlite3.Cursor(connection)`."""
         with self._lock:
             if self.open and self.connection.in_transaction:
-                self._mark(self.journal.unmarked)
+                self._mark()
 
     def settle_journal(self) -> None:
         """Read the number that has survived, and leave none for the next run."""
         with self._lock:
             if not self._ended and self.connection.in_transaction:
-                self._mark(0)
+                self._mark()
                 self.connection.execute("DELETE FROM temp.tautolog_sent")
+                self.journal.entries[:] = [one for one in self.journal.entries if one is not None]
 
-    def _mark(self, added: int) -> None:
-        cursor = sqlite3.Cursor(self.connection.real)
-        ((before,),) = cursor.execute("SELECT coalesce(max(total), 0) FROM temp.tautolog_sent").fetchall()
-        cursor.execute("REPLACE INTO temp.tautolog_sent VALUES (1, ?)", (before + added,))
-        self.journal.mark(before + added, added)
+    def _keep_reports(self, failed_at: int) -> None:
+        """If the statement after a failure was its rollback, that spares the entries which were added in between."""
+        self._failed_at = None
+        if self.journal.marked > failed_at and self.connection.in_transaction:
+            self.journal.marked = failed_at
+            self._mark()
+
+    def _mark(self) -> None:
+        cursor, number = sqlite3.Cursor(self.connection.real), len(self.journal.entries)
+        ((found,),) = cursor.execute("SELECT coalesce(max(total), 0) FROM temp.tautolog_sent").fetchall()
+        cursor.execute("REPLACE INTO temp.tautolog_sent VALUES (1, ?)", (number,))
+        self.journal.mark(found, number)
 
     def end(self) -> None:
         """Stop the statement that runs, and close all cursors. Afterwards only the store uses the connection."""

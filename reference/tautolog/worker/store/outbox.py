@@ -9,7 +9,7 @@ from __future__ import annotations
 
 import json
 from abc import ABC, abstractmethod
-from collections.abc import Callable, Collection, Iterable, Sequence
+from collections.abc import Callable, Collection, Container, Iterable, Sequence
 from typing import NamedTuple
 
 PAGE_RECORDS, PAGE_BYTES = 5000, 8 << 20
@@ -99,58 +99,65 @@ class StoredOutbox(ABC):
 class Journal:
     """What a run has asked for in case of a commit: its records, and functions to call afterwards.
 
-    The entries stay in memory until the commit, but a rollback to a savepoint must undo them, and only the database knows its
-    savepoints. So before a statement that may set or end one, the store writes the number of entries into the transaction. A
-    rollback restores an earlier number, and the entries above it are dropped. A dropped entry may also be replaced by None.
+    One rule decides which of them a run keeps: a rollback undoes the entries that were added in its transaction or savepoint, unless they
+    were added after a failed statement, because those report the failure. Closing a connection is no rollback, unless an exception causes it.
+    The rule does not ask whether a transaction has written, because nobody can tell: PostgreSQL gives a transaction id to each 33rd `nextval`.
+
+    The entries stay in memory until the commit, but only the database knows its savepoints. So before a statement that may set or end
+    one, the store writes the number of entries into the transaction. A rollback restores an earlier number, and the entries above it are dropped.
 
     Attributes:
-        entries: In the order of the calls. Any thread may append one.
+        entries: In the order of the calls. Any thread may append one. None replaces a dropped one, so an index never changes.
         marked: The number of entries that the transaction has been told about.
-        kept: The entries of `Section.keep`, by their identity.
+        undone: The dropped entries, for the log.
+        handling: By index, the exception in whose `except` block an entry was added.
 
     """
 
     def __init__(self) -> None:
         self.entries: list[object] = []
         self.marked = 0
-        self.kept: dict[int, object] = {}
+        self.undone: list[object] = []
+        self.handling: dict[int, BaseException] = {}
 
     @property
     def unmarked(self) -> int:
         """The number of entries since the last `mark`."""
         return len(self.entries) - self.marked
 
-    def mark(self, total: int, added: int) -> None:
-        """The transaction has the number `total`, after `added` were added to it.
+    def mark(self, found: int, written: int) -> None:
+        """The transaction had the number `found`, and now has the number `written`.
 
         >>> journal = Journal()
         >>> journal.entries += "ab"
-        >>> journal.mark(2, 2)
+        >>> journal.mark(0, 2)
         >>> journal.entries += "c"
-        >>> journal.mark(2, 1)  # a rollback has restored 1
-        >>> journal.entries
-        ['a', 'c']
+        >>> journal.mark(1, 3)  # a rollback has restored 1
+        >>> journal.entries, journal.undone
+        (['a', None, 'c'], ['b'])
         """
-        del self.entries[total - added : self.marked]
-        self.marked = total
+        self.undo(found, self.marked)
+        self.marked = written
+
+    def undo(self, start: int, stop: int | None = None, spared: Container[int] = ()) -> None:
+        """Drop the entries from `start` up to `stop`."""
+        for index in range(start, len(self.entries) if stop is None else stop):
+            if self.entries[index] is not None and index not in spared:
+                self.undone.append(self.entries[index])
+                self.entries[index] = None
+
+    def added_after(self, error: BaseException) -> set[int]:
+        """The indexes of the entries that were added while this exception was handled."""
+        return {index for index, handled in list(self.handling.items()) if follows(handled, error)}
 
 
-class Section:
-    """The entries that a journal gets from now on. It is for a rollback that the database never hears of."""
-
-    def __init__(self, journal: Journal) -> None:
-        self._journal = journal
-        self._before = {id(entry): entry for entry in journal.entries}
-
-    def undo(self) -> None:
-        """Drop the entries, except those that another section has kept."""
-        for index, entry in enumerate(self._journal.entries):
-            if id(entry) not in self._before and id(entry) not in self._journal.kept:
-                self._journal.entries[index] = None
-
-    def keep(self) -> None:
-        """The writes of this section have reached the database, so only a rollback there may drop its entries."""
-        self._journal.kept |= {id(entry): entry for entry in self._journal.entries if id(entry) not in self._before}
+def follows(handled: BaseException | None, error: BaseException | None) -> bool:
+    """Whether `handled` is `error`, or was raised because of it, as the exceptions of an ORM are."""
+    chain: list[BaseException] = []
+    while handled is not None and not any(handled is one for one in chain):
+        chain.append(handled)
+        handled = handled.__cause__ or handled.__context__
+    return any(error is one for one in chain)
 
 
 def stored_headers(headers: Iterable[tuple[str, bytes | None]]) -> str:

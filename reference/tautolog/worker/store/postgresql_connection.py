@@ -13,9 +13,11 @@ The setting `tautolog.sent` has the number for the `Journal` of the run, because
 from __future__ import annotations
 
 import contextlib
+import importlib
+import sys
 import threading
 from collections.abc import AsyncIterator, Callable, Iterator
-from typing import Any, Self, TypeVar
+from typing import Any, NamedTuple, Self, TypeVar
 
 import psycopg
 from psycopg import pq
@@ -24,7 +26,7 @@ from psycopg.adapt import AdaptersMap
 from psycopg.rows import tuple_row
 
 from tautolog.worker.store.base import OF_ANOTHER_RUN, REVOKED, RUNNING, Revocable, StoreError
-from tautolog.worker.store.outbox import Journal, Section
+from tautolog.worker.store.outbox import Journal, follows
 from tautolog.worker.store.postgresql_pool import PooledConnection, checked
 
 ENDED = "the handler has ended the worker's transaction with SQL: call rollback(), or raise an exception"
@@ -39,17 +41,25 @@ WAS_RESET = (
 )
 UNMARKED = "set_config('tautolog.sent', '0', true)"
 """A transaction begins with this, so only a reset makes the setting empty."""
-AFTER_RESET = -(1 << 40)
-MARKED = f"coalesce(nullif(current_setting('tautolog.sent', true), '')::bigint, {AFTER_RESET})"
-WRITERS = (
-    f"SELECT count(*), {MARKED} FROM pg_locks WHERE pid = pg_backend_pid() AND locktype = 'transactionid' AND granted"  # noqa: S608  # constants
-)
-"""It counts the transaction if that has written, and each open savepoint within which it has."""
 MARK_SECONDS = 60.0
+INTRANS, INERROR = pq.TransactionStatus.INTRANS, pq.TransactionStatus.INERROR
 CLOSED = pq.PGconn.connect_start(b"=")  # libpq refuses these settings before it opens a socket
 CLOSED.finish()
 
 Lent = TypeVar("Lent", bound="_OfRun")
+
+
+class End(NamedTuple):
+    """Why the writes of a transaction are undone: by an `explicit` rollback, or by a close, whose cause may be an `error`."""
+
+    explicit: bool = False
+    error: BaseException | None = None
+
+
+def closing() -> End:
+    """The reason of a close by the caller. A generator that is closed has not failed."""
+    error = sys.exception()
+    return End(error=None if isinstance(error, GeneratorExit) else error)
 
 
 class Run(Revocable):
@@ -62,6 +72,8 @@ class Run(Revocable):
         revoked: Nothing may be committed.
         was_reset: The number for the journal is lost.
         borrower: The result of `borrow`, until it is closed.
+        failed_at: The number of entries at the failure of a statement, until its rollback.
+        kept: The indexes of the entries that `undo_since` spares, because a commit or a failure has decided on them.
 
     """
 
@@ -75,6 +87,8 @@ class Run(Revocable):
         self.open = True
         self.was_reset = self._began_with_reset = False
         self.borrower: _OfRun | None = None
+        self.failed_at: int | None = None
+        self.kept: set[int] = set()
         self._begin = begin
         self._on_revoke = on_revoke
         self._connection: Connection | AsyncConnection | None = None
@@ -84,12 +98,13 @@ class Run(Revocable):
         self._used = False
         self._changed = has_written
         self._has_savepoint = False
-        self._last_settled: object = None
+        self._settled = 0  # the number of entries at the last `commit` or `rollback`
         self._listeners: tuple[Any, Any] = (None, None)
 
     def for_message(self, index: int, *, awaited: bool = False) -> Connection | AsyncConnection:  # noqa: ARG002  # one for the batch
         """Return the connection."""
         if self._connection is None:
+            _watch_sqlalchemy()
             self._connection = AsyncConnection(self) if awaited else Connection(self)
         return self._connection
 
@@ -104,6 +119,7 @@ class Run(Revocable):
 
     def lend(self, kind: type[Lent]) -> Lent:
         """Return a second object for the connection. It is the only one that works until `take_back`."""
+        _watch_sqlalchemy()
         with self._lock:
             if not self.open:
                 raise StoreError(REVOKED)
@@ -167,34 +183,57 @@ class Run(Revocable):
     def __exit__(self, kind: object, error: BaseException | None, trace: object) -> None:
         with self._lock:
             self._calls -= 1
+            pgconn = self.link.pgconn
+            if pgconn.transaction_status != INERROR and pgconn.pipeline_status != pq.PipelineStatus.ABORTED:
+                self.failed_at = None
+            elif self.failed_at is None:
+                self.failed_at = len(self.journal.entries)
             if self._abandoned and not self._calls:
                 self.link.close()
         if isinstance(error, psycopg.Error) and not isinstance(error, psycopg.errors.InFailedSqlTransaction):
             self.error = error
 
-    def marking(self) -> tuple[str, int] | None:
-        """The statement that must come before the next one of the handler, and the number for `Journal.mark`."""
+    def note_entry(self) -> None:
+        """Note whether the new entry reports a failure."""
+        index, handled = len(self.journal.entries) - 1, sys.exception()
+        if handled is not None:
+            self.journal.handling[index] = handled
+        if self.failed_at is not None:
+            self.kept.add(index)
+        elif not self._changed and follows(handled, self.error):  # `except: rollback(); send()`
+            self.kept.add(index)
+            self._settled = index + 1
+
+    def marking(self) -> int | None:
+        """The number that the transaction must be told before the next statement of the handler."""
         journal, pgconn = self.journal, self.link.pgconn
-        if not (added := journal.unmarked):
+        if not journal.unmarked:
             return None
-        if pgconn.transaction_status == pq.TransactionStatus.INERROR:  # only a rollback can follow
-            del journal.entries[journal.marked :]
-        elif pgconn.transaction_status == pq.TransactionStatus.INTRANS and not pgconn.pipeline_status:
-            return _marking(added), added
+        if self.failed_at is not None:  # only a rollback can follow, and nothing can be marked within a pipeline
+            journal.undo(max(journal.marked, self._settled), self.failed_at)
+        elif pgconn.transaction_status == INTRANS and not pgconn.pipeline_status:
+            return len(journal.entries)
         return None
 
     def mark(self) -> None:
         """Tell the transaction about new entries of the journal."""
-        if marking := self.marking():
-            self.marked(int(self.ask(marking[0])), marking[1])
+        if number := self.marking():
+            self.marked(self.ask(_marking(number)), number)
 
-    def marked(self, total: int, added: int) -> None:
-        """`Journal.mark`, with a number that may count from `AFTER_RESET`. A reset before the first entry has lost nothing."""
-        if total < 0:
-            total -= AFTER_RESET
+    def marked(self, found: str | bytes | None, written: int) -> None:
+        """`Journal.mark`, with the text of the setting. A reset before the first entry has lost nothing."""
+        if not found:
             self._began_with_reset |= not self.journal.marked
             self.was_reset |= not self._began_with_reset
-        self.journal.mark(total, added)
+        self.journal.mark(int(found or 0), written)
+
+    def undo_since(self, start: int, end: End) -> None:
+        """Undo the entries of a transaction or savepoint whose end the database does not see."""
+        if end.explicit or end.error:
+            self.journal.undo(start, spared={*self.kept, *self._reports(end)})
+
+    def _reports(self, end: End) -> set[int]:
+        return self.journal.added_after(end.error) if end.error else set()
 
     @contextlib.contextmanager
     def in_savepoint(self, savepoint: psycopg.Transaction | psycopg.AsyncTransaction) -> Iterator[None]:
@@ -202,21 +241,21 @@ class Run(Revocable):
         if not self.link.pgconn.pipeline_status:
             yield
             return
-        undo = Section(self.journal).undo
+        start = len(self.journal.entries)
         try:
             yield
         except BaseException:
-            undo()
+            self.undo_since(start, End(explicit=True))
             raise
         if savepoint.force_rollback:
-            undo()
+            self.undo_since(start, End(explicit=True))
 
     async def settle_journal(self) -> None:
         """Read the number that has survived. Without it, the transaction cannot commit either, and the store will say why."""
-        if self.journal.marked and not self.revoked and not self.busy:
+        if (number := self.journal.marked) and not self.revoked and not self.busy:
             try:
-                if self.link.pgconn.transaction_status == pq.TransactionStatus.INTRANS:
-                    self.marked(int((await self.link.ask(_marking(0), MARK_SECONDS)).get_value(0, 0) or 0), 0)
+                if self.link.pgconn.transaction_status == INTRANS:
+                    self.marked((await self.link.ask(_marking(number), MARK_SECONDS)).get_value(0, 0), number)
             except psycopg.Error as error:
                 self.error = error
 
@@ -234,53 +273,60 @@ class Run(Revocable):
                 self.ask(";".join([f"ROLLBACK;BEGIN ISOLATION LEVEL {level}", *self._begin, "SELECT 1"]))
             return not used
 
-    @property
-    def may_keep_entries(self) -> bool:
-        """Whether the journal has entries since the last `commit`, in a transaction that still works."""
-        entries, status = self.journal.entries, self.link.pgconn.transaction_status
-        return bool(entries) and entries[-1] is not self._last_settled and status == pq.TransactionStatus.INTRANS
+    def needs_mark(self, end: End | None) -> bool:
+        """Whether the number must be read and written before a `commit`, for which `end` is None, or before a `rollback`.
 
-    def keeping(self, writers: int, marked: int) -> list[str]:
-        """The statements for the rollback of a borrowed connection. The arguments are the result of `WRITERS`.
-
-        A pool rolls back each connection that returns, also after a session that has only read. That must not undo records.
+        The entries that outlive a rollback must not include those of a savepoint that was rolled back before.
         """
-        self.marked(marked, 0)
-        rollback = self.statements(commit=False)
-        if writers > self._has_savepoint:
-            return rollback
-        return [*rollback, f"SET LOCAL tautolog.sent = {self.journal.marked:d}", *self.statements(commit=True)]
+        if self.failed_at is not None or len(self.journal.entries) == self._settled:
+            return False
+        return bool(self.link.pgconn.pipeline_status) if end is None else not end.explicit
 
-    def statements(self, *, commit: bool) -> list[str]:
+    def statements(self, end: End | None) -> list[str]:
         """The statements for the handler's `commit` or `rollback`. Call `settled` after them."""
+        journal = self.journal
         if not self.open:
             raise StoreError(REVOKED)
-        if not self._changed and not self.journal.unmarked:
+        if not self._changed and not journal.unmarked:
             return []
-        if not commit and self.link.pgconn.pipeline_status:
-            del self.journal.entries[self.journal.marked :]
-        if commit:
+        if end is None:
             return [*(["RELEASE tautolog"] if self._has_savepoint else []), "SAVEPOINT tautolog"]
+        if self.failed_at is not None:
+            journal.undo(self._settled, self.failed_at)
+        elif end.explicit or end.error:
+            journal.undo(self._settled, spared=self._reports(end))
         # A savepoint at the beginning would cost each message a second transaction id.
-        return ["ROLLBACK TO tautolog"] if self._has_savepoint else ["ROLLBACK AND CHAIN", *self._begin]
+        statements = ["ROLLBACK TO tautolog"] if self._has_savepoint else ["ROLLBACK AND CHAIN", *self._begin]
+        if number := len(journal.entries):
+            journal.marked = number
+            statements.append(f"SET LOCAL tautolog.sent = {number:d}")
+        # In one text, so that no mark for the record of another thread comes between them.
+        return statements if self.link.pgconn.pipeline_status else [";".join(statements)]
 
     def settled(self, statements: list[str]) -> None:
         """Record that the handler's `commit` or `rollback` has succeeded."""
         self._has_savepoint |= "SAVEPOINT tautolog" in statements
         self._changed = False
-        self._last_settled = self.journal.entries[-1] if self.journal.entries else None
+        self._settled = len(self.journal.entries)
 
 
-def _marking(added: int) -> str:
-    return f"SELECT set_config('tautolog.sent', ({MARKED} + {added:d})::text, true)"
+def _marking(number: int) -> str:
+    return f"SELECT current_setting('tautolog.sent', true), set_config('tautolog.sent', '{number:d}', true)"
+
+
+def _watch_sqlalchemy() -> None:
+    """An application may build its own engine on `borrow`, and import nothing of ours."""
+    if "sqlalchemy" in sys.modules:
+        importlib.import_module("tautolog.worker.store.sqlalchemy_ends")
 
 
 class _OfRun(psycopg.BaseConnection[Any]):
-    """What both kinds of connections share. `run` is for the helpers for Django and SQLAlchemy."""
+    """What both kinds of connections share. `run` and `reason_of_rollback` are for the helpers for Django and SQLAlchemy."""
 
     def __init__(self, run: Run) -> None:
         super().__init__(run.link.pgconn)
         self.run = run
+        self.reason_of_rollback: Callable[[], End] = lambda: End(explicit=True)
         self._converting: AdaptersMap | None = None
         vars(psycopg.BaseConnection)["prepare_threshold"].fset(self, None)
 
@@ -339,11 +385,11 @@ class Connection(_OfRun, psycopg.Connection[Any]):
 
     def commit(self) -> None:
         """Protect the writes so far from `rollback`. They are committed with the message, or not at all."""
-        self._settle(commit=True)
+        self._settle(None)
 
     def rollback(self) -> None:
         """Undo the writes since the last `commit`."""
-        self._settle(commit=False)
+        self._settle(self.reason_of_rollback())
 
     def borrow(self) -> Connection:
         """Return a connection for a pool, such as that of SQLAlchemy. Its `rollback` undoes only its own writes."""
@@ -360,19 +406,17 @@ class Connection(_OfRun, psycopg.Connection[Any]):
         if self is self.run.borrower:
             try:
                 with contextlib.suppress(psycopg.Error, StoreError):  # then the run cannot commit either
-                    self.rollback()
+                    self._settle(closing())
             finally:
                 self.run.take_back(self)
 
-    def _settle(self, *, commit: bool) -> None:
+    def _settle(self, end: End | None) -> None:
         run = self.run.used_by(self)
-        statements = run.statements(commit=commit)
-        if statements and not commit and self is run.borrower and run.may_keep_entries:
-            statements = run.keeping(*psycopg.Cursor(self, row_factory=tuple_row).execute(WRITERS).fetchall()[0])
-        elif self.pgconn.pipeline_status and (added := run.journal.unmarked):
-            ((total,),) = psycopg.Cursor(self, row_factory=tuple_row).execute(_marking(added).encode()).fetchall()
-            run.marked(int(total), added)
-        for statement in statements:
+        if run.open and run.needs_mark(end):
+            number = len(run.journal.entries)
+            cursor = psycopg.Cursor(self, row_factory=tuple_row).execute(_marking(number).encode())
+            run.marked(cursor.fetchall()[0][0], number)
+        for statement in (statements := run.statements(end)):
             psycopg.Cursor(self).execute(statement.encode())
         run.settled(statements)
 
@@ -383,9 +427,8 @@ class AsyncConnection(_OfRun, psycopg.AsyncConnection[Any]):
     async def wait(self, *args: Any, **kwargs: Any) -> Any:
         """Exchange data with the server."""
         with self.run.used_by(self):
-            if marking := self.run.marking():
-                total = (await self.run.link.ask(marking[0], MARK_SECONDS)).get_value(0, 0)
-                self.run.marked(int(total or 0), marking[1])
+            if number := self.run.marking():
+                self.run.marked((await self.run.link.ask(_marking(number), MARK_SECONDS)).get_value(0, 0), number)
             return await super().wait(*args, **kwargs)
 
     @contextlib.asynccontextmanager
@@ -397,11 +440,11 @@ class AsyncConnection(_OfRun, psycopg.AsyncConnection[Any]):
 
     async def commit(self) -> None:
         """Protect the writes so far from `rollback`. They are committed with the message, or not at all."""
-        await self._settle(commit=True)
+        await self._settle(None)
 
     async def rollback(self) -> None:
         """Undo the writes since the last `commit`."""
-        await self._settle(commit=False)
+        await self._settle(self.reason_of_rollback())
 
     async def borrow(self) -> AsyncConnection:
         """Return a connection for a pool, such as that of SQLAlchemy. Its `rollback` undoes only its own writes."""
@@ -418,19 +461,16 @@ class AsyncConnection(_OfRun, psycopg.AsyncConnection[Any]):
         if self is self.run.borrower:
             try:
                 with contextlib.suppress(psycopg.Error, StoreError):  # then the run cannot commit either
-                    await self.rollback()
+                    await self._settle(closing())
             finally:
                 self.run.take_back(self)
 
-    async def _settle(self, *, commit: bool) -> None:
+    async def _settle(self, end: End | None) -> None:
         run = self.run.used_by(self)
-        statements = run.statements(commit=commit)
-        if statements and not commit and self is run.borrower and run.may_keep_entries:
-            cursor = await psycopg.AsyncCursor(self, row_factory=tuple_row).execute(WRITERS)
-            statements = run.keeping(*(await cursor.fetchall())[0])
-        elif self.pgconn.pipeline_status and (added := run.journal.unmarked):
-            cursor = await psycopg.AsyncCursor(self, row_factory=tuple_row).execute(_marking(added).encode())
-            run.marked(int((await cursor.fetchall())[0][0]), added)
-        for statement in statements:
+        if run.open and run.needs_mark(end):
+            number = len(run.journal.entries)
+            cursor = await psycopg.AsyncCursor(self, row_factory=tuple_row).execute(_marking(number).encode())
+            run.marked((await cursor.fetchall())[0][0], number)
+        for statement in (statements := run.statements(end)):
             await psycopg.AsyncCursor(self).execute(statement.encode())
         run.settled(statements)
