@@ -4,8 +4,9 @@ A few bytes in a request name a topic or a group, and its description can have t
 heartbeats for seconds, and was fenced. Two rules apply before a handler runs:
 
 * `check_entries`: a request has at most `MOST_ENTRIES` entries, and a few more for each thing that exists. So a large cluster can be
-  described with one request, but invented names are limited. Other nodes have no such limit: they would send a refused
-  request again for ever, and they name only what they have.
+  described with one request, but invented names are limited. A request for the offsets of several groups may name each topic and
+  partition for each of them, so it runs in slices. Other nodes have no such limit: they would send a refused request again for ever,
+  and they name only what they have.
 * `merging`: an API in `_MERGED` gets each name once, or a few times. The other APIs answer each entry, or refuse repeated ones, as Kafka does.
 
 `tests/unit/core/api/test_long_lists.py` fills each list of each request, and fails if it needs more than these rules.
@@ -21,10 +22,13 @@ from itertools import chain
 from operator import attrgetter
 from typing import Any, Final, NamedTuple, TypeAlias, TypeVar
 
+from tautolog.core.metadata.image import Topic
 from tautolog.core.runtime.node import Peer, Request
 from tautolog.core.services import Services
 from tautolog.protocol.errors import ProtocolError
 from tautolog.protocol.messages._base import Message
+from tautolog.protocol.messages.describe_share_group_offsets import DescribeShareGroupOffsetsRequest
+from tautolog.protocol.messages.offset_fetch import OffsetFetchRequest
 
 T = TypeVar("T")
 Handle: TypeAlias = Callable[[Services, Peer, Request], Message | None]
@@ -97,7 +101,32 @@ def check_entries(broker: Services, body: Message) -> None:
     count = _count([body])
     if count > MOST_ENTRIES:
         partitions = sum(len(topic.partitions) for topic in broker.image.topics.values())
-        _check(body, count, MOST_ENTRIES + ENTRIES_A_THING * (_named_things(broker) + partitions))
+        things = ENTRIES_A_THING * (_named_things(broker) + partitions)
+        _check(body, count, MOST_ENTRIES + things + _existing_for_groups(broker, body))
+
+
+def _existing_for_groups(broker: Services, body: Message) -> int:
+    """Count the topics and partitions that exist among those that a request names for each of its groups."""
+    asked: Iterable[tuple[str, Topic | None, list[int]]] = ()
+    topics, by_id = broker.image.topics, broker.image.by_id
+    if isinstance(body, OffsetFetchRequest):
+        asked = (
+            (group.group_id, topics.get(one.name) or by_id.get(one.topic_id), one.partition_indexes)
+            for group in body.groups
+            for one in group.topics or ()
+        )
+    elif isinstance(body, DescribeShareGroupOffsetsRequest):
+        asked = (
+            (group.group_id, topics.get(one.topic_name), one.partitions)
+            for group in body.groups
+            for one in group.topics or ()
+        )
+    counts = {
+        (group_id, topic.name): 1 + min(len(indexes), len(topic.partitions))
+        for group_id, topic, indexes in asked
+        if topic is not None
+    }
+    return sum(counts.values())
 
 
 def check_resources(broker: Services, body: Message, count: int) -> None:

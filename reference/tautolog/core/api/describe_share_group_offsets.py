@@ -7,14 +7,17 @@ number of unfinished records.
 from __future__ import annotations
 
 from functools import partial
-from typing import cast
+from typing import Final, cast
 
+from tautolog.common.steps import RECORD
 from tautolog.core.api._lists import too_often
+from tautolog.core.api._sliced import now_or_in_slices
 from tautolog.core.groups.epoch_member import by_topic
 from tautolog.core.groups.share.group import ShareGroup
 from tautolog.core.groups.share.offsets import Start, Starts
 from tautolog.core.metadata import features
 from tautolog.core.runtime.node import Peer, Request
+from tautolog.core.runtime.slices import Work
 from tautolog.core.services import Services
 from tautolog.protocol.errors import ErrorCode
 from tautolog.protocol.messages._base import ZERO_UUID
@@ -28,9 +31,16 @@ from tautolog.protocol.messages.describe_share_group_offsets import (
 )
 from tautolog.protocol.topic_partition import TopicIdPartition
 
+_A_REQUEST: Final = 10 * RECORD
+"""The cost of a partition, whose state the broker reads with a request of its own."""
 
-def handle(broker: Services, peer: Peer, request: Request) -> None:  # noqa: ARG001  # every handler is called alike
+
+def handle(broker: Services, peer: Peer, request: Request) -> None:
     """Describe all groups, and then answer."""
+    now_or_in_slices(broker, peer, request, _describing(broker, request))
+
+
+def _describing(broker: Services, request: Request) -> Work:
     body = cast("DescribeShareGroupOffsetsRequest", request.body)
     refused = too_often(group.group_id for group in body.groups)
     answers = [DescribeShareGroupOffsetsResponseGroup(group.group_id) for group in body.groups]
@@ -61,6 +71,7 @@ def handle(broker: Services, peer: Peer, request: Request) -> None:  # noqa: ARG
         ids = {name: topic.topic_id for name in topics if (topic := broker.image.topics.get(name)) is not None}
         partitions = [(topic_id, index) for name, topic_id in ids.items() for index in topics[name]]
         broker.groups.share_offsets.describe(group.group_id, partitions, partial(found, number, topics))
+        yield _A_REQUEST * len(partitions)
 
 
 def _topics(broker: Services, wanted: DescribeShareGroupOffsetsRequestGroup) -> dict[str, list[int]]:

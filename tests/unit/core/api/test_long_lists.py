@@ -12,6 +12,8 @@ from support.whole_broker import WholeBroker
 from tautolog.core.api import SHARE_STATES, _lists
 from tautolog.core.runtime.limits import SHIPPED, NodeLimits
 from tautolog.protocol.errors import ErrorCode
+from tautolog.protocol.messages import describe_share_group_offsets as sharing
+from tautolog.protocol.messages import offset_fetch as fetching
 from tautolog.protocol.messages.describe_configs import DescribeConfigsRequest, DescribeConfigsResource
 from tautolog.protocol.messages.describe_producers import DescribeProducersRequest, TopicRequest
 from tautolog.protocol.primitives import MOST_ELEMENTS
@@ -140,6 +142,29 @@ def test_request_with_too_many_entries_closes_its_connection_and_says_why(monkey
     assert "has 11 entries in its lists, and the limit in this cluster is 10" in world.ask(body, 0).reason
     world.controller.create_topic("t", 10, {})
     assert [part.error_code for part in world.ask(body, 0).topics[0].partitions] == [0] * 10
+
+
+def offsets_of_groups(names, topic):
+    topics = [fetching.OffsetFetchRequestTopics(topic, partition_indexes=list(range(10)))]
+    return fetching.OffsetFetchRequest(
+        groups=[fetching.OffsetFetchRequestGroup(one, topics=topics) for one in names]
+    ), 9
+
+
+def offsets_of_share_groups(names, topic):
+    topics = [sharing.DescribeShareGroupOffsetsRequestTopic(topic, list(range(10)))]
+    groups = [sharing.DescribeShareGroupOffsetsRequestGroup(one, topics) for one in names]
+    return sharing.DescribeShareGroupOffsetsRequest(groups), 1
+
+
+@pytest.mark.parametrize("request_for", [offsets_of_groups, offsets_of_share_groups])
+def test_each_group_may_name_all_partitions_that_exist(request_for, monkeypatch):
+    monkeypatch.setattr(_lists, "MOST_ENTRIES", 10)
+    world, names = WholeBroker(), [f"group-{number}" for number in range(30)]
+    world.controller.create_topic("t", 10, {})
+    assert [group.group_id for group in world.ask(*request_for(names, "t")).groups] == names
+    assert "has 360 entries" in world.ask(*request_for(names, "invented")).reason
+    assert "has 360 entries" in world.ask(*request_for(["repeated"] * 30, "t")).reason
 
 
 def test_configs_of_a_resource_are_described_four_times_for_each_choice_of_keys():
