@@ -182,8 +182,9 @@ DIFFERENCES: list[Difference] = [
     Difference(
         "consumer_group_commits_of_old_epochs",
         "/9/answer/topics/0/partitions/0/error_code",
-        "A member of a consumer group (KIP-848) cannot commit the offset of a partition that it has lost: UNKNOWN_MEMBER_ID. Kafka "
-        "accepts this with the current member epoch (`tautolog bugs KIP_1251_ASSIGNMENT_EPOCH`).",
+        "A member of a consumer group (KIP-848) cannot commit the offset of a partition that it has lost: UNKNOWN_MEMBER_ID. The "
+        "other offsets of the request are stored, and the member keeps its partitions, but its client reports the error. Kafka accepts "
+        "this with the current member epoch, and overwrites the offset of the new owner (`tautolog bugs KIP_1251_ASSIGNMENT_EPOCH`).",
     ),
     Difference(
         "consumer_group_commits_of_old_epochs",

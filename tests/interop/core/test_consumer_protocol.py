@@ -8,7 +8,7 @@ import sys
 import time
 
 import pytest
-from confluent_kafka import Consumer, Producer
+from confluent_kafka import Consumer, KafkaException, Producer, TopicPartition
 from confluent_kafka.admin import AdminClient, NewTopic
 
 from support.served import TIMEOUT_S
@@ -129,6 +129,21 @@ def test_only_moved_partitions_stop(bootstrap, join):
     second.consumer.close()
     wait([first], lambda: first.owned() == [0, 1, 2, 3])
     assert (first.revoked, first.lost) == ([2, 3], [])
+
+
+def test_member_that_commits_all_its_positions_stores_its_own_and_keeps_them(bootstrap, join):
+    topic = topic_with_records(bootstrap, "cp-positions")
+    first = join(topic, **{"enable.auto.commit": False})
+    wait([first], lambda: len(first.read) == 20)
+    second = join(topic, **{"enable.auto.commit": False})
+    wait([first, second], lambda: shares(first, second) == [[0, 1], [2, 3]])
+    positions = [TopicPartition(topic, index, 5) for index in range(4)]
+    with pytest.raises(KafkaException, match="UNKNOWN_MEMBER_ID"):
+        first.consumer.commit(offsets=positions, asynchronous=False)
+    assert [one.offset == 5 for one in first.consumer.committed(positions, TIMEOUT_S)] == [True, True, False, False]
+    produce(bootstrap, topic, 4, 5)
+    wait([first, second], lambda: len(first.read) == 30)
+    assert (first.owned(), first.lost) == ([0, 1], [])
 
 
 def test_static_member_returns_without_a_rebalance(bootstrap, join):

@@ -134,6 +134,17 @@ class Offsets:
         assert isinstance(group, ExclusiveGroup)
         return self._check_epoch(version, group, generation, member_id, partitions)
 
+    def still_owned(
+        self, group_id: str, epoch: int, member_id: str, partitions: Iterable[TopicIdPartition]
+    ) -> dict[TopicIdPartition, None]:
+        """Return those of these partitions that a member with its current epoch has. With an older one, it repeats its whole commit."""
+        group = self._groups.get(group_id)
+        if not isinstance(group, ExclusiveGroup) or member_id not in group.assignments:
+            return {}
+        if epoch != group.assignments[member_id].epoch:
+            return {}
+        return {one: None for one in partitions if group.may_commit(member_id, epoch, [one])}
+
     def _check_epoch(
         self, version: int, group: ExclusiveGroup, epoch: int, member_id: str, partitions: Collection[TopicIdPartition]
     ) -> ErrorCode:

@@ -12,10 +12,11 @@ from __future__ import annotations
 
 from collections import deque
 from collections.abc import Mapping, Sequence
-from typing import Final, NamedTuple, TypeAlias
+from typing import Final, NamedTuple, TypeAlias, cast
 
 from tautolog.core.runtime.ports import Chance, Instant
 from tautolog.protocol.errors import ErrorCode
+from tautolog.protocol.messages.offset_commit import OffsetCommitResponse
 from tautolog.protocol.topic_partition import TopicPartition
 from tautolog.sim.clients.cluster import ClusterClient
 from tautolog.sim.clients.consumer_membership import ConsumerMembership, Wishes
@@ -491,7 +492,9 @@ class Consumer(ClusterClient):
         else:
             if self.membership is not None and self._subscribed:
                 self.membership.commit_refused(error, commit.member_id, commit.generation)
-            self._end_commit("info" if commit.maybe else "fail", error)
+            parts = [part for topic in cast("OffsetCommitResponse", outcome).topics for part in topic.partitions]
+            partly = not all(part.error_code for part in parts)  # a member that has lost some of its partitions
+            self._end_commit("info" if commit.maybe or partly else "fail", error)
         self._send_commit()
 
     def _commit_again(self) -> None:

@@ -309,6 +309,23 @@ def test_commit_that_no_newer_epoch_can_mend_gets_a_final_error():
     assert (first.beat().error_code, first.commit(1, 0)) == (0, 0)
 
 
+def test_lost_partition_does_not_refuse_the_other_offsets_of_a_commit():
+    world = world_of()
+    first, second = ConsumerMember(world, "a", "t"), ConsumerMember(world, "b", "t")
+    first.beat()
+    old = first.epoch
+    settle(first, second)
+    assert second.commit(9, 3) == 0
+
+    def stored():
+        return {index: one.offset for index, one in world.groups.groups.get("g").offsets["t"].items()}
+
+    assert (first.commit(5, 0, 3, epoch=old), stored()) == (ErrorCode.STALE_MEMBER_EPOCH, {3: 9})
+    assert (first.commit(5, 0, 3, version=8), stored()) == (ErrorCode.UNSUPPORTED_VERSION, {3: 9})
+    assert (first.commit(5, 0, 3), stored()) == (0, {0: 5, 3: 9})
+    assert (first.commit(6, 3, 0), stored()) == (ErrorCode.UNKNOWN_MEMBER_ID, {0: 6, 3: 9})
+
+
 def test_broker_chooses_the_member_id_in_version_0():
     world = world_of()
     body = ConsumerGroupHeartbeatRequest(
