@@ -8,7 +8,8 @@ If the log has records that the leader does not have, the follower removes them 
 the epoch of the follower's last record with its own log, and returns where the logs differ (KIP-101, 279, 320). `shortening` decides
 whether the follower may believe that.
 
-A partition that waits for the throttle leaves the session, so the fetches of the other partitions go on.
+A partition that waits for the throttle leaves the session, so the fetches of the other partitions go on. So does a replica that a
+move adds, while it syncs its copy: the fetch that shows it caught up may end the move, and then a power cut must not take the old records.
 
 A follower gives up a fetch after `replica.socket.timeout.ms` without a byte. If this config is not set, the follower first tries a new
 connection after 3 s, because a dead connection delays all commits. That second fetch has the default of 30 s.
@@ -111,6 +112,10 @@ class Fetcher:
         """The partitions that may lack committed records. The one that got records last is at the end, so they take turns."""
         self._held: dict[TopicIdPartition, None] = {}
         """The partitions that wait for the throttle."""
+        self._arriving: set[TopicIdPartition] = set()
+        """The replicas that a move adds, until they have reached the leader's high watermark."""
+        self._syncing: dict[TopicIdPartition, int] = {}
+        """Those of them that wait for a sync, with the end of their log."""
         self._looks_later = False
         self._has_turn = False
         """Whether the next fetch ignores the throttle. Otherwise the fetcher of another leader could always be first."""
@@ -140,7 +145,25 @@ class Fetcher:
         self._changed[key] = None
         self._forgotten.pop(key, None)
         self._ended_ms = None  # the controller has just chosen this leader
+        topic = self._metadata.image.by_id.get(partition.topic_id)
+        moves_here = topic is not None and self._node_id in topic.partitions[partition.index].adding
+        if moves_here and self._node_id not in partition.isr and not partition.log.integrity.watch.syncs_always:
+            self._arriving.add(key)
+            self._sync_copy(partition)  # it may have caught up with the last leader, or in the last process
         self._start()
+
+    def _sync_copy(self, partition: Partition) -> None:
+        """Name no position in this partition until its log is durable."""
+        key, log = (partition.topic_id, partition.index), partition.log
+
+        def durable(end_offset: int, again: Action) -> None:
+            if self._syncing.get(key) == end_offset:
+                del self._syncing[key]
+            again()
+
+        if log.start_offset < log.end_offset:
+            self._syncing[key], self._forgotten[key] = log.end_offset, None
+            self._runtime.when_durable(partial(durable, log.end_offset, self._next_fetch(partition)), Durable.DATA)
 
     def leave(self, partition: Partition) -> None:
         """Stop copying a partition."""
@@ -151,6 +174,8 @@ class Fetcher:
             if not self._partitions:
                 self._stuck.clear()
             self._failing.discard(key)
+            self._arriving.discard(key)
+            self._syncing.pop(key, None)
             self._lagging.pop(key, None)
             self._held.pop(key, None)
             self._changed.pop(key, None)
@@ -240,6 +265,8 @@ class Fetcher:
         for key in self._changed:
             topic_id, index = key
             partition = self._partitions[key]
+            if key in self._syncing:
+                continue
             if partition.cutting:
                 self._later(partition, RETRY_MS)
                 continue
@@ -357,6 +384,9 @@ class Fetcher:
             self._lagging.pop(key, None)
             if partition.log_end_offset < data.high_watermark:
                 self._lagging[key] = None
+            elif key in self._arriving and not more:
+                self._arriving.remove(key)
+                self._sync_copy(partition)
             start_offset = partition.log_start_offset
             partition.log.leader_purged_to = data.last_stable_offset  # an older release sends -1
             partition.follow(data.high_watermark, data.log_start_offset)

@@ -1,8 +1,9 @@
 """The folders of partitions that the metadata does not give to this broker. One is deleted only with one of two proofs.
 
 * The metadata remembers that its topic was deleted. That it does not know the topic proves nothing: it may be from an old copy.
-* The leader of the partition says that it has these records. The end of a move does not prove that: the new replicas may have copied a
-  leader that had lost records, or may have lost records themselves since. A leader with a damaged log does not say it (`repair/confirming.py`).
+* The leader of the partition says that it has these records, durable and intact (`repair/confirming.py`). The end of a move does not prove
+  that: the new replicas may have copied a leader that had lost records, or may have lost records themselves since. A leader of release 0.4
+  or older says it without a sync, so the folder stays until a newer one leads.
 
 Any other folder with records stays where it is, and counts as set aside. It is not renamed, so it is used again if the mistake is corrected.
 So does one whose checkpoint counts records that are gone: if the metadata is gone with them, nothing else would name the loss.
@@ -24,7 +25,7 @@ from tautolog.core.log.config import LogConfig
 from tautolog.core.log.epochs import EpochCache
 from tautolog.core.log.integrity import Watch
 from tautolog.core.log.log import Log
-from tautolog.core.metadata.image import PartitionImage, Topic
+from tautolog.core.metadata.image import PartitionImage, RegisteredBroker, Topic
 from tautolog.core.metadata.publisher import Metadata
 from tautolog.core.partition.aside_records import AsideRecords
 from tautolog.core.partition.commit_notes import CommitNotes, is_uncommitted
@@ -48,6 +49,8 @@ CHANNEL: Final = "leftovers"
 ANSWER_MS: Final = 2000
 AGAIN_MS: Final = 200
 AT_ONCE: Final = 500
+FEATURE: Final = "tautolog.durable.copies"
+"""A broker that registers with it syncs its log before it tells a former replica what it has."""
 
 
 @attrs.define
@@ -62,6 +65,8 @@ class _Log:
     compacted: bool
     shared_to: int
     """The leader lacks the records from this offset on. The next question is about the epoch before it."""
+    unsynced_in: int = -1
+    """The broker epoch of a leader without `FEATURE` that has these records. To ask it again would add nothing."""
 
 
 class Leftovers:
@@ -206,20 +211,25 @@ class Leftovers:
         for folder in list(self.undecided)[:AT_ONCE]:
             self.undecided[folder] = self.undecided.pop(folder)  # those without a leader must not hold up the others
             (topic, index), log = self._topic_of(folder), self.folders[folder]
-            if topic is not None and log is not None:
-                state = topic.partitions[index]
+            if topic is None or log is None:
+                continue
+            state = topic.partitions[index]
+            if state.leader in image.brokers and image.brokers[state.leader].epoch != log.unsynced_in:
                 wanted = OffsetForLeaderPartition(index, state.leader_epoch, log.epochs.epoch_at(log.shared_to - 1))
                 by_leader.setdefault(state.leader, {})[topic.name, index] = folder, log, wanted
         for leader, asked in by_leader.items():
-            address = image.brokers[leader].endpoint(CONTROLLERS) if leader in image.brokers else None
-            if address is not None:
+            broker = image.brokers[leader]
+            if (address := broker.endpoint(CONTROLLERS)) is not None:
                 topics = [OffsetForLeaderTopic(name, [wanted]) for (name, _), (_, _, wanted) in asked.items()]
-                body, then = OffsetForLeaderEpochRequest(self._node_id, topics), partial(self._answered, leader, asked)
+                body, then = OffsetForLeaderEpochRequest(self._node_id, topics), partial(self._answered, broker, asked)
                 self._calls += 1
                 self._runtime.call(address, CHANNEL, *ASK, body, then, timeout_ms=ANSWER_MS, after=Durable.NOTHING)
 
     def _answered(
-        self, leader: int, asked: dict[tuple[str, int], tuple[str, _Log, OffsetForLeaderPartition]], outcome: Outcome
+        self,
+        leader: RegisteredBroker,
+        asked: dict[tuple[str, int], tuple[str, _Log, OffsetForLeaderPartition]],
+        outcome: Outcome,
     ) -> None:
         self._calls -= 1
         self._ended()
@@ -234,7 +244,7 @@ class Leftovers:
                 if current and folder in self.undecided and not found.error_code:
                     self._compare(folder, log, leader, found.leader_epoch, found.end_offset)
 
-    def _compare(self, folder: str, log: _Log, leader: int, epoch: int, end_offset: int) -> None:
+    def _compare(self, folder: str, log: _Log, leader: RegisteredBroker, epoch: int, end_offset: int) -> None:
         """Find where the logs differ, as a follower does (KIP-279), and decide."""
         asked = log.epochs.epoch_at(log.shared_to - 1)
         log.shared_to = min(log.shared_to, end_offset)
@@ -252,7 +262,7 @@ class Leftovers:
         doubtful = doubtful or (state is not None and bool(state.doubts.passed_over(last_epoch, log.end_offset)))
         committed = doubtful or first_offset < log.high_watermark  # the high watermark lags
         if first_offset >= log.end_offset or (log.in_sync and not committed):
-            self._delete(folder)
+            self._confirmed(folder, log, leader)
             return
         del self.undecided[folder]
         if state is not None and first_offset >= log.high_watermark:
@@ -262,8 +272,16 @@ class Leftovers:
             )
         if committed:
             self._lacked[folder] = first_offset
-        why = f"the replica was moved away, but leader {leader} lacks them"
+        why = f"the replica was moved away, but leader {leader.node_id} lacks them"
         self._records.add(SetAsideRecords(folder, *_named(folder), first_offset, log.end_offset, why, committed))
+
+    def _confirmed(self, folder: str, log: _Log, leader: RegisteredBroker) -> None:
+        if any(feature.name == FEATURE for feature in leader.features):
+            self._delete(folder)
+        else:
+            log.unsynced_in = leader.epoch
+            text = f"{folder} stays until broker {leader.node_id} is upgraded, which cannot say that its copy is synced"
+            self._runtime.report("info", text)
 
 
 def _describe(log: Log, *, in_sync: bool) -> _Log:

@@ -1,19 +1,26 @@
 """Decides whether a leader may tell a former replica that it has its records. That one then deletes its folder (`partition/leftovers.py`).
 
-The epochs and the end of a log say nothing about its bytes. If a move only removes replicas, nobody reads the log that stays, and the
-deleted folders may have had the last intact copy. So a leader with known damage confirms nothing, and a leader without an in-sync follower
-first reads its whole log. The former replica asks again until then.
+The epochs and the end of a log say nothing about its bytes, and the deleted folders may have had the last good copy:
+
+* The records may be only in the page cache, because the leader has just copied them. So it first syncs. The removal of a replica begins a
+  leader epoch, so one sync in this epoch covers all that the former replica has.
+* If a move only removes replicas, nobody reads the log that stays. So a leader with known damage confirms nothing, and a leader without
+  an in-sync follower first reads its whole log.
+
+The former replica asks again until then.
 """
 
 from __future__ import annotations
 
 from contextlib import suppress
+from functools import partial
 from typing import Final
 
 from tautolog.common.steps import ENTRY, Steps
 from tautolog.core.log.log import Log
 from tautolog.core.log.survey import surveying
 from tautolog.core.partition.partition import Partition
+from tautolog.core.runtime.node import Durable
 from tautolog.core.runtime.ports import StorageError
 from tautolog.core.runtime.runtime import Runtime
 from tautolog.core.runtime.slices import Job, Work
@@ -31,14 +38,33 @@ class Confirmations:
         self._waiting: dict[tuple[Log, int], None] = {}
         """With the leader epoch, as in `_checked`, so that each move has its own check."""
         self._checked: set[tuple[Log, int]] = set()
+        self._synced: dict[tuple[Log, int], bool] = {}
+        """False while the sync runs."""
         self._job: Job | None = None
 
     def may_confirm(self, partition: Partition) -> bool:
-        """Whether other copies of this log may go. If that needs a check, this call begins it."""
-        log, key = partition.log, (partition.log, partition.leader_epoch)
-        if _is_suspect(log):
+        """Whether other copies of this log may go. If that needs a sync or a check, this call begins it."""
+        key = partition.log, partition.leader_epoch
+        if _is_suspect(partition.log):
             return False
-        if len(partition.isr) > 1 or key in self._checked:
+        durable, intact = self._is_durable(key), len(partition.isr) > 1 or self._is_checked(key)
+        return durable and intact
+
+    def _is_durable(self, key: tuple[Log, int]) -> bool:
+        if key not in self._synced:
+            self._synced[key] = False
+            self._runtime.when_durable(partial(self._has_synced, key), Durable.DATA)
+        return self._synced[key]
+
+    def _has_synced(self, key: tuple[Log, int]) -> None:
+        def forget() -> None:
+            del self._synced[key]
+
+        self._synced[key] = True
+        self._runtime.after(VALID_MS, forget)
+
+    def _is_checked(self, key: tuple[Log, int]) -> bool:
+        if key in self._checked:
             return True
         self._waiting[key] = None
         if self._job is None or not self._job.running:
