@@ -2,7 +2,7 @@
 
 import attrs
 
-from tautolog.core.runtime.limits import SHIPPED
+from tautolog.core.runtime.limits import SHIPPED, NodeLimits
 from tautolog.core.runtime.node import ITSELF, Contained, Left
 from tautolog.invariants.cluster.controller import Decisions
 from tautolog.invariants.cluster.membership import Lifecycles, Roles
@@ -17,6 +17,14 @@ from tautolog.sim.stepped.cluster import SteppedCluster, directory_id
 from tautolog.sim.stepped.networks import OrderedCalls
 
 _OF_METADATA = (Decisions, Elections, MetadataLog, ControllerAnswers, VoterSets, Roles, Lifecycles, Publishing)
+
+
+def tiny_metadata_limits(draws):
+    """With some of these limits, a small metadata log needs several steps, segments and batches."""
+    tiny = {"slice_cost": 60, "metadata_segment_bytes": 500, "snapshot_batch_records": 5}
+    chosen = {name: tiny[name] for name in draws.some(list(tiny), 600_000)}
+    draws.detail(f"tiny limits: {chosen}")
+    return NodeLimits(**chosen)
 
 
 class CheckedNodes(SteppedCluster):

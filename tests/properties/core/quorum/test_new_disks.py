@@ -208,3 +208,21 @@ def test_new_controller_joins_by_itself_only_if_it_may(auto_join, node_roles, jo
     world.run(5000)
     assert all(process.ready for process in world.processes.values())
     assert list(described(world).voters) == ([1, 2, 3] if joins else [1])
+
+
+def test_new_controller_takes_no_vote_from_a_disk_that_it_has_had_no_time_to_hear():
+    world = cluster()
+    first, other, voter = roles(world)
+    world.cut = {
+        link for one in (first, other) for link in ((one.node_id, voter.node_id), (voter.node_id, one.node_id))
+    }
+    world.act(first.node_id, lambda broker: broker.quorum.resign())
+    assert world.run(10_000, world.controller)
+    world.run(100)
+    quorum, disk = world.controller().broker.quorum, b"the second disk."
+    quorum.leader.disks[voter.node_id, disk] = max(
+        quorum.leader.disks.values(), key=lambda one: one.end_offset
+    )  # it has caught up
+    error, _ = join(quorum, None, voter.node_id, disk, world.voter(voter.node_id).endpoints)
+    assert error == ErrorCode.DUPLICATE_VOTER
+    assert quorum.voters.has(voter.node_id, voter.directory_id)
