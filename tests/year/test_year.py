@@ -12,6 +12,7 @@ from pathlib import Path
 from statistics import median
 
 import pytest
+from tools.releases import COMMITS, FOLDERS
 
 from support import disks
 from support.command import command
@@ -27,7 +28,7 @@ pytestmark = pytest.mark.slow
 YEAR_S = size(0, 1800)
 CALM_S = IMBALANCE_S + size(3, 5)
 """The shortest time between two events. A broker that has just returned needs it to lead its partitions again."""
-LAST_RELEASE = "7f0d521"
+LAST_RELEASE = COMMITS[-1]
 SESSION_S = 9
 """The default of `broker.session.timeout.ms`."""
 RETRY_S = PRODUCING["request_timeout_ms"] / 1000
@@ -145,12 +146,12 @@ EVENTS = {
 def last_release(tmp_path):
     """The command that runs the last release."""
     archive = subprocess.run(
-        ["git", "archive", LAST_RELEASE, "reference"], cwd=Path(__file__).parents[2], capture_output=True, check=False
+        ["git", "archive", LAST_RELEASE, *FOLDERS], cwd=Path(__file__).parents[2], capture_output=True, check=False
     )
     if archive.returncode:
         pytest.skip(f"this clone does not have {LAST_RELEASE}")
     subprocess.run(["tar", "x"], cwd=tmp_path, input=archive.stdout, check=True)
-    return ("env", f"PYTHONPATH={tmp_path}/reference", *TAUTOLOG)
+    return ("env", "PYTHONPATH=" + ":".join(f"{tmp_path}/{folder}" for folder in FOLDERS), *TAUTOLOG)
 
 
 def found(site, operator, program):

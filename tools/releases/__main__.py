@@ -5,11 +5,11 @@ import sys
 from pathlib import Path
 from tempfile import TemporaryDirectory
 
-from tools.releases import STORED, commands, files, outputs, programs, python
+from tools.releases import FOLDERS, STORED, commands, files, outputs, programs, python
 
 if __name__ == "__main__":
     release, target = Path(sys.argv[1]).resolve(), STORED / sys.argv[2]
-    path = os.pathsep.join(str(release / name) for name in ("reference", "spec", "checkers", "files"))
+    path = os.pathsep.join(str(release / name) for name in FOLDERS)
     if os.environ.get("PYTHONPATH") != path:
         os.execve(sys.executable, sys.orig_argv, os.environ | {"PYTHONPATH": path})  # noqa: S606  # this program again
     target.mkdir(parents=True, exist_ok=True)

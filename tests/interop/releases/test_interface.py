@@ -1,9 +1,8 @@
 """Today's code offers all that each release offered. `python -m tools.releases` made the descriptions, with the code of the release."""
 
 import pytest
-from tools.releases import STORED, breaks, commands, outputs, python, stored
+from tools.releases import COMMITS, STORED, breaks, commands, outputs, python, stored
 
-RELEASES = sorted(folder.name for folder in STORED.iterdir() if folder.is_dir())
 MOVED = ("gone: column topic describe orders: 7 ", "gone: column topic describe orders: 8 ")
 """The second release put a new column before these two. The page about upgrades says that its layout stays."""
 BY_CHANCE = "recorded.jsonl: .anomalies.*"
@@ -12,12 +11,17 @@ BY_CHANCE = "recorded.jsonl: .anomalies.*"
 
 def broken(today, *kinds):
     today = set(today)
-    found = {release: breaks(stored(release, *kinds), today) for release in RELEASES}
-    assert stored(RELEASES[0], *kinds), "nothing is compared"
+    found = {release: breaks(stored(release, *kinds), today) for release in COMMITS}
+    assert stored(COMMITS[0], *kinds), "nothing is compared"
     found["94a5fb4"] = [line for line in found["94a5fb4"] if not line.startswith(MOVED)]
     return "\n".join(
         f"{release}: {line}" for release, lines in found.items() for line in lines if BY_CHANCE not in line
     )
+
+
+def test_each_stored_release_is_listed():
+    """The test of a year upgrades from the last one."""
+    assert {folder.name for folder in STORED.iterdir() if folder.is_dir()} == set(COMMITS)
 
 
 def test_commands_and_options():
@@ -29,7 +33,7 @@ def test_names_of_models_fixes_profiles_and_configs():
 
 
 def test_python_interface():
-    roots = python.roots(fact for release in RELEASES for fact in stored(release, "python"))
+    roots = python.roots(fact for release in COMMITS for fact in stored(release, "python"))
     assert not (found := broken(python.interface(roots), "python")), found
 
 

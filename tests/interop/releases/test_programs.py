@@ -12,7 +12,7 @@ from pathlib import Path
 import pytest
 from aiokafka import TopicPartition
 from aiokafka.errors import KafkaError
-from tools.releases import STORED
+from tools.releases import COMMITS, STORED
 
 from support.admin import Admin
 from support.served import TIMEOUT_S
@@ -26,6 +26,7 @@ PROGRAMS = {
     for file in sorted(STORED.glob("*/programs.json"))
     for name, code in json.loads(file.read_text(encoding="utf-8")).items()
 }
+PROGRAMS = {name: code for code, name in {code: name for name, code in PROGRAMS.items()}.items()}  # most stay the same
 ORDER = {"id": 7, "item": "tea", "count": 5, "amount": 20}
 EXPECTED = {  # by page and group: the topics of its handlers, and a text in its effects
     "write-a-worker order-processor": ("orders clicks", "b'ada' {'id': 7"),
@@ -38,6 +39,7 @@ EXPECTED = {  # by page and group: the topics of its handlers, and a text in its
     "handle-dead-letters order-processor": ("orders", "charged b'{"),
     "scale-workers order-processor": ("orders", "{'id': 7"),
     "send-from-a-worker billing": ("orders", 'invoice {"total":20}'),
+    "send-from-a-worker shop": ("welcomes", 'welcome, {"id":7'),
     "trace-a-worker shop": ("orders", '"order.id": 7'),
     "use-postgresql bank": ("payments transfers refunds fees", "[(4, 80)]"),
 }
@@ -123,7 +125,7 @@ async def copy(message):
 """
 
 
-@pytest.mark.parametrize("release", ["7f0d521", "c6bed733"])
+@pytest.mark.parametrize("release", COMMITS[1:])
 def test_transactional_workers_of_a_release_and_of_today_share_a_group(release, broker, tmp_path):
     archive = subprocess.run(
         ["git", "archive", release, "reference"], cwd=Path(__file__).parents[3], capture_output=True, check=False

@@ -6,6 +6,7 @@ import attrs
 import pytest
 from click.testing import CliRunner
 
+from tautolog import __version__
 from tautolog.campaign.plans import run_plan
 from tautolog.campaign.profiles import PROFILES
 from tautolog.campaign.run import run_seed
@@ -63,7 +64,7 @@ def test_replay_says_what_differs(violated, run):
     assert answer["without"] == []
     assert [text.split(",")[0] for text in answer["differences"]] == [
         f"{FIX} is switched on",
-        "the version of Tautolog is 0.4.0",
+        f"the version of Tautolog is {__version__}",
     ]
 
 
