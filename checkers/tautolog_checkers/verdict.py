@@ -12,6 +12,8 @@ from typing import Any
 
 import attrs
 
+from tautolog_checkers.history.values import spelled
+
 EXAMPLES = 64
 """How many examples of one class are kept. All anomalies are counted."""
 
@@ -97,8 +99,9 @@ class Anomalies:
         examples = self.examples.setdefault(name, [])
         if len(examples) < EXAMPLES:
             known = tuple(offset for offset in offsets if offset is not None)
+            sentence = text.format(*map(spelled, values))
             unique = tuple(dict.fromkeys(operations))
-            examples.append(Anomaly(name, key, unique, text.format(*values), known, tuple(records), guarantee))
+            examples.append(Anomaly(name, key, unique, sentence, known, tuple(records), guarantee))
 
 
 @attrs.frozen

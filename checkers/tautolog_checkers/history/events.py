@@ -142,28 +142,28 @@ def make_event(fields: Any, number: int, line: int, problems: Problems) -> Event
 
     """
     if not isinstance(fields, Mapping):
-        problems.report(line, "an object with process, type and f", fields)
+        problems.refuse(line, "an object with process, type and f", fields)
         return None
     kind = fields.get("type")
     kind = TYPES.get(kind) if isinstance(kind, str) else None
     if kind is None:
-        problems.report(line, 'a "type" of invoke, ok, fail or info', _missing(fields, "type"))
+        _refuse(problems, line, 'a "type" of invoke, ok, fail or info', fields, "type")
         return None
     f = fields.get("f")
     if not isinstance(f, str):
-        problems.report(line, 'a function name in "f"', _missing(fields, "f"))
+        _refuse(problems, line, 'a function name in "f"', fields, "f")
         return None
     process = fields.get("process")
     if not isinstance(process, int | str) or isinstance(process, bool):
-        problems.report(line, 'a number or a name in "process"', _missing(fields, "process"))
+        _refuse(problems, line, 'a number or a name in "process"', fields, "process")
         return None
     index = fields.get("index", number)
     if not isinstance(index, int) or isinstance(index, bool) or index < 0:
-        problems.report(line, 'a number of at least 0 in "index"', index)
+        problems.refuse(line, 'a number of at least 0 in "index"', index)
         return None
     time = fields.get("time")
     if time is not None and (not isinstance(time, int) or isinstance(time, bool)):
-        problems.report(line, 'a whole number of nanoseconds in "time"', time)
+        problems.refuse(line, 'a whole number of nanoseconds in "time"', time)
         return None
     extra = None
     if len(fields) > 3 and any(name not in FIELDS for name in fields):
@@ -176,8 +176,11 @@ def make_event(fields: Any, number: int, line: int, problems: Problems) -> Event
     return Event(index, process, kind, f, fields.get("value"), time, extra, line)
 
 
-def _missing(fields: Mapping[str, Any], name: str) -> object:
-    return fields.get(name, "nothing")
+def _refuse(problems: Problems, line: int, expected: str, fields: Mapping[str, Any], name: str) -> None:
+    if name in fields:
+        problems.refuse(line, expected, fields[name])
+    else:
+        problems.report(line, expected, "nothing")
 
 
 def distinct(events: list[Event], problems: Problems) -> list[Event]:

@@ -6,6 +6,7 @@ lenient reader counts the errors and skips the events.
 
 from __future__ import annotations
 
+import json
 from collections.abc import Callable, Iterator
 from typing import Any
 
@@ -79,9 +80,16 @@ class Problems:
         self.count = 0
         self.first: list[str] = []
 
-    def report(self, line: int, expected: str, found: object = "") -> None:
-        """Raise `HistoryError`, or count the error if the reader is lenient."""
-        text = found if isinstance(found, str) and len(found) <= FOUND and "\n" not in found else short(found)
+    def refuse(self, line: int, expected: str, value: object) -> None:
+        """Report a wrong value. A text is named as one, because "1" would look like the number that was expected."""
+        if value is None or isinstance(value, bool):
+            self.report(line, expected, json.dumps(value))
+        else:
+            self.report(line, expected, f"{'the text ' * isinstance(value, str)}{short(value)}")
+
+    def report(self, line: int, expected: str, found: str = "") -> None:
+        """Raise `HistoryError`, or count the error if the reader is lenient. `found` is a description, or a part of the file."""
+        text = found if len(found) <= FOUND and "\n" not in found else short(found)
         error = HistoryError(self.file, line, expected, text)
         if not self.lenient:
             raise error

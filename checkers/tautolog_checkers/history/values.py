@@ -4,11 +4,13 @@ from __future__ import annotations
 
 import json
 import math
+import re
 from decimal import Context, Decimal
 from typing import Any
 
 LONG_NUMBER = "#edn/decimal"
 """Marks a `LongNumber` in hashable form and in JSON Lines."""
+_LIKE_ANOTHER_VALUE = re.compile(r"|[-+.\d][-+.\de]*|true|false|null|nothing|\[.*\]|\{.*\}|\s.*|.*\s", re.DOTALL)
 
 
 class LongNumber(float):
@@ -77,6 +79,38 @@ def freeze(value: Any) -> Any:
     if isinstance(value, set | frozenset):
         return "set", *sorted(map(freeze, value), key=repr)
     return value
+
+
+def thaw(value: Any) -> Any:
+    """The value from which `freeze` has made this one. Sets, and maps whose keys are no texts, become lists.
+
+    >>> thaw(freeze([1.5, {"a": [True]}]))
+    [1.5, {'a': [True]}]
+
+    """
+    match value:
+        case ("bool" | "float", inner) if type(value) is tuple:
+            return inner
+        case (str(kind), str(digits)) if type(value) is tuple and kind == LONG_NUMBER:
+            return digits
+        case ("list" | "set", *items) if type(value) is tuple:
+            return list(map(thaw, items))
+        case ("map", *pairs) if type(value) is tuple and all(type(one) is tuple and len(one) == 2 for one in pairs):
+            thawed = [[thaw(key), thaw(item)] for key, item in pairs]
+            return dict(thawed) if all(type(key) is str for key, _ in thawed) else thawed
+    return value
+
+
+def spelled(value: Any) -> str:
+    """A frozen value for a sentence. A text has quotes only if a reader could take it for another value, or overlook it.
+
+    >>> print(*map(spelled, ["pears", 1, "1", "", None, "nothing", freeze({"id": 7})]))
+    pears 1 "1" "" null "nothing" {"id": 7}
+
+    """
+    if isinstance(value, str) and not _LIKE_ANOTHER_VALUE.fullmatch(value):
+        return value
+    return json.dumps(thaw(value), ensure_ascii=False, default=str)
 
 
 def is_steps(value: Any) -> bool:

@@ -13,6 +13,7 @@ from __future__ import annotations
 
 from tautolog_checkers.kafka.kafka_history import KafkaHistory
 from tautolog_checkers.kafka.transactions import Transaction
+from tautolog_checkers.linearizability.operations import quoted
 
 Edges = list[list[int]]
 _NONE: list[int] = []
@@ -115,7 +116,7 @@ class Dependencies:
             writers = self._history.partitions[key].writers
             for value in values:
                 if writers.get(value) is a:
-                    return f"{b.index} polled {value!r} from {key!r}, which {a.index} sent (wr)"
+                    return f"{b.index} polled {quoted(value)} from {key!r}, which {a.index} sent (wr)"
         return ""
 
     def _followed(self, a: Transaction, b: Transaction) -> str:
@@ -124,9 +125,7 @@ class Dependencies:
             for _, value in pairs:
                 place = log.position.get(value, 0)
                 if place and log.writers[value] is b and log.writers.get(log.values[place - 1]) is a:
-                    return (
-                        f"{a.index} sent {log.values[place - 1]!r} to {key!r} right before {b.index}'s {value!r} (ww)"
-                    )
+                    return f"{a.index} sent {quoted(log.values[place - 1])} to {key!r} right before {b.index}'s {quoted(value)} (ww)"
         return ""
 
     def _missed(self, a: Transaction, b: Transaction) -> str:
@@ -134,5 +133,5 @@ class Dependencies:
             log = self._history.partitions[key]
             place = log.position.get(values[-1])
             if place is not None and place + 1 < len(log.values) and log.writers.get(log.values[place + 1]) is b:
-                return f"{a.index} polled {key!r} up to right before {b.index}'s {log.values[place + 1]!r} (rw)"
+                return f"{a.index} polled {key!r} up to right before {b.index}'s {quoted(log.values[place + 1])} (rw)"
         return ""

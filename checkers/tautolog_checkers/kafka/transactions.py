@@ -237,7 +237,7 @@ class _Reader:
         value = event.value
         extra = {**(invoked.extra or {}), **(event.extra or {})}
         if not isinstance(value, list | tuple):
-            self._problems.report(event.line, "a list of keys", value)
+            self._problems.refuse(event.line, "a list of keys", value)
             return None
         keys = frozenset(self.key(key) for key in value)
         rewinds, group = bool(extra.get("seek-to-beginning?")), freeze(extra.get("group"))
@@ -256,8 +256,9 @@ class _Reader:
         try:
             return WorkerEvent(operation, self.key)
         except ValueError as error:
-            event = operation.completed or operation.invoked
-            self._problems.report(event.line, f"{error} of {event.f!r}", event.value)
+            completed = operation.completed
+            event = operation.invoked if completed is None or completed.value is None else completed
+            self._problems.refuse(event.line, f"{error} of {event.f!r}", event.value)
             return None
 
     def key(self, raw: Any) -> Any:
@@ -271,7 +272,7 @@ class _Reader:
             return freeze(raw)
 
     def _report(self, event: Event, error: ShapeError) -> None:
-        self._problems.report(event.line, error.expected, error.found)
+        self._problems.refuse(event.line, error.expected, error.found)
 
     def _micro_operations(self, value: Any, transaction: Transaction) -> None:
         if not isinstance(value, list | tuple):

@@ -59,12 +59,12 @@ class WorkerEvent:
         self.call = operation.call
         self.ret = NEVER if operation.ret is None or self.type == "info" else operation.ret
         self.group = freeze(fields.get("group"))
-        self.generation = _number(fields.get("generation"))
+        self.generation = number_of(fields.get("generation"))
         self.member = fields.get("member", self.process)
         self.producer, self.epoch = producer_of(fields)
         self.order_key = freeze(fields.get("order-key"))
         self.broker = fields.get("broker")
-        self.delivery_limit = _number(fields.get("delivery-limit"))
+        self.delivery_limit = number_of(fields.get("delivery-limit"))
         self.records = _records(event, key_of) if self.f in SHARE else ()
         self.entries = _entries(event, key_of)
 
@@ -74,11 +74,16 @@ def producer_of(fields: dict[str, Any]) -> tuple[Any, int | None]:
     told = fields.get("producer-id")
     if told is None or told == -1:
         told = fields.get("transactional-id")
-    return freeze(told), _number(fields.get("epoch"))
+    return freeze(told), number_of(fields.get("epoch"))
 
 
-def _number(value: Any) -> int | None:
-    """The value, if it is a whole number of at least 0; else None. -1 means that there is no group or producer."""
+def number_of(value: Any) -> int | None:
+    """The value, if it is a whole number of at least 0; else None. -1 means that there is no group or producer.
+
+    Digits in quotes count, because JavaScript writes large numbers so, and without the number its check would be left out in silence.
+    """
+    if isinstance(value, str) and value.isascii() and value.isdecimal() and len(value) < 20:
+        return int(value)
     return value if type(value) is int and value >= 0 else None
 
 

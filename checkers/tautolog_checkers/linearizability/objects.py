@@ -88,6 +88,6 @@ def _wrong_event(invoked: Event, completed: Event | None, model: Model) -> Event
 def _refuse(history: History, event: Event, error: ShapeError) -> None:
     """Report a value of the wrong shape."""
     try:
-        history.problems.report(event.line, error.expected, error.found)
+        history.problems.refuse(event.line, error.expected, error.found)
     except HistoryError as told:
         raise told from error

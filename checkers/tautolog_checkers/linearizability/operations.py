@@ -5,7 +5,7 @@ from __future__ import annotations
 import json
 from typing import Any, Final
 
-from tautolog_checkers.history.values import LONG_NUMBER
+from tautolog_checkers.history.values import LONG_NUMBER, thaw
 
 FOREVER: Final = 1 << 62
 """The return of an operation that never returned. It may take effect at any time after its call, or never."""
@@ -93,6 +93,8 @@ def text_of(value: Any) -> str:
             return text_of(inner)
         if kind == LONG_NUMBER:
             return str(inner)
+    if isinstance(value, tuple) and isinstance(thawed := thaw(value), dict):
+        return json.dumps(thawed, ensure_ascii=False, default=str)
     if isinstance(value, tuple | list):
         items = value[1:] if value and value[0] == "list" else value
         return "empty" if value == ("empty",) else f"[{', '.join(map(text_of, items))}]"

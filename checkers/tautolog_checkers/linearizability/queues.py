@@ -145,7 +145,7 @@ def _covered(op: Op, inside: list[tuple[int, int, Op, Op | None]]) -> Conflict:
             break
         cover.append(owner)
         reached = best
-    names = ", ".join(repr(putting.argument) for putting, _ in cover[:3])
+    names = ", ".join(quoted(putting.argument) for putting, _ in cover[:3])
     shown = [op] + [found for pair in cover for found in pair if found is not None]
     return Conflict(
         f"operation {op.index} saw the queue empty, while {names} were inside",

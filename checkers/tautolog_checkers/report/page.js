@@ -368,7 +368,7 @@
     for (const [i, x0, x1, o, value, kind] of told) {
       if (i >= 0) { pen.fillRect(x0, y(o) - half, x1 - x0, 2 * half); taken.push([x0, y(o) - half, x1, y(o) + half]); }
       if (value === undefined) continue;
-      if (named.length) notes.push({ i, x0, x1, y: y(o), text: `${["sent", "polled", "processed"][kind]} record ${value}` });
+      if (named.length) notes.push({ i, x0, x1, y: y(o), text: `${verb(i, kind)} record ${value}` });
       else if (cell >= 11) values.push({ i, x0, x1, y: y(o), text: value });
     }
     for (const [i, { x0, x1, offset }] of badges) if (numbered(i) && !notes.some((note) => note.i === i)) notes.push({ i, x0, x1, y: y(offset), text: "" });
@@ -409,6 +409,7 @@
   };
 
   // ---- words
+  const verb = (i, kind) => scene.functions[scene.function[i]] === "dead-letter" ? "dead-lettered" : ["sent", "polled", "processed"][kind];
   const brief = (i) => {
     const label = scene.labels[i], f = scene.functions[scene.function[i]];
     if (label !== undefined) return label;
@@ -420,11 +421,11 @@
   };
   const describe = (i) => `operation ${index[i]}, ${scene.processes[scene.process[i]]}, ${TYPE[scene.type[i]]}\n${brief(i)}`;
 
-  const valueOf = (i, k, offset) => {  // what an operation said of an offset: where several values are claimed, its own
+  const valueOf = (i, k, offset) => {  // what an operation said of an offset: where several values are claimed, its own or none
     const own = scene.claims && scene.claims[i];
     const claimed = own && own.find(([key, where]) => key === k && where === offset);
     const value = claimed ? claimed[2] : valueAt[k].get(offset);
-    return value === undefined ? undefined : String(value);
+    return value === undefined || value === null ? undefined : String(value);
   };
 
   // ---- moving
@@ -520,7 +521,7 @@
         const d = dx * scale(canvas.clientWidth) + dy * gridBox.height / (gridBox.high - gridBox.low);
         if (d < distance) { distance = d; best = r; }
       }
-      if (distance < 30) text = `${["sent", "polled", "processed"][p.kind[best]]} offset ${p.offset[best]}${p.count[best] > 1 ? "…" + (p.offset[best] + p.count[best] - 1) : ""}\n${describe(p.operation[best])}`;
+      if (distance < 30) text = `${verb(p.operation[best], p.kind[best])} offset ${p.offset[best]}${p.count[best] > 1 ? "…" + (p.offset[best] + p.count[best] - 1) : ""}\n${describe(p.operation[best])}`;
     }
     const tip = $("tip");
     tip.hidden = !text; tip.textContent = text;

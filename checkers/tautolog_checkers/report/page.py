@@ -6,11 +6,15 @@ The same history and verdict give the same bytes.
 from __future__ import annotations
 
 from pathlib import Path
+from typing import Any
 
 from tautolog_checkers.guarantees import DAMAGE, GUARANTEES, guarantee_of
 from tautolog_checkers.history.events import INFO, OK, History
 from tautolog_checkers.history.operations import Operation
+from tautolog_checkers.history.values import thaw
+from tautolog_checkers.kafka.checks import final_read
 from tautolog_checkers.kafka.checks.run_events import is_of_drill
+from tautolog_checkers.kafka.kafka_history import KafkaHistory
 from tautolog_checkers.report.lanes import system_lane
 from tautolog_checkers.report.page_data import SHOWN, Report, page_data
 from tautolog_checkers.report.shell import drawn_page, plain
@@ -75,18 +79,35 @@ def _explanation(verdict: Verdict) -> str:
 def _loss(report: Report) -> str:
     """Say that acknowledged records are lost. The first anomaly often shows only a consequence, such as two records at one offset."""
     verdict = report.verdict
-    names = [name for name in LOSSES if name in verdict.forbidden and report.kafka is not None]
-    if not names:
+    if report.kafka is None:
         return ""
-    name = max(names, key=verdict.anomalies.__getitem__)  # one record can show several classes
-    lost, first = verdict.anomalies[name], verdict.examples[name][0]
-    record = shortened(text_of(first.records[0]), 40) if first.records else f"offset {first.offsets[0]}"
-    record += f" in {shortened(str(first.key), 40)}"
+    losses: dict[str, tuple[int, Any, Any]] = {
+        name: (verdict.anomalies[name], first.key, first.records[0])
+        for name in ("unseen", "lost-write")
+        if name in verdict.forbidden
+        for first in verdict.examples[name][:1]
+    }
+    if "vanished" in verdict.forbidden and (missing := _missing_in_the_end(report.kafka)):
+        losses["vanished"] = len(missing), *missing[0]
+    if not losses:
+        return ""
+    name = max(losses, key=lambda name: losses[name][0])  # one record can show several classes
+    lost, key, value = losses[name]
+    record = f"{shortened(text_of(thaw(value)), 40)} in {shortened(str(key), 40)}"
     if lost == 1:
         sentence = f"1 record was {LOSSES[name]}: {record}."
     else:
         sentence = f"{lost:,} records were {LOSSES[name]}, for example {record}."
     return f'<p class="loss">Lost: {plain(sentence)}</p>'
+
+
+def _missing_in_the_end(kafka: KafkaHistory) -> list[tuple[Any, Any]]:
+    """The written records that the last read did not find at all. `vanished` counts offsets, also that of a record that has moved."""
+    final, missing = final_read.contents(kafka) or {}, []
+    for key, log in kafka.partitions.items():
+        gone = (log.acknowledged | (log.polled - log.failed)) - set(final.get(key, {}).values())
+        missing += [(key, value) for value in log.writers if value in gone]
+    return missing
 
 
 def _counted(times: int, done: str, different: int, remark: str) -> str:
@@ -181,7 +202,7 @@ def _classes(verdict: Verdict) -> str:
         forbidden = "forbidden" if name in verdict.forbidden else "allowed"
         examples = verdict.examples.get(name, [])
         items = "".join(_item(finding, number) for number, finding in enumerate(examples[:SHOWN]))
-        more = f"<p class=more>{count - SHOWN} more</p>" if count > SHOWN else ""
+        more = f"<p class=more>{count - SHOWN} more</p>" if len(examples) > SHOWN else ""
         guarantee = f"<p class=guarantee>{plain(guarantee_of(examples[0]) if examples else GUARANTEES[name])}</p>"
         parts.append(
             f'<section class="{forbidden}" data-class="{plain(name)}">'

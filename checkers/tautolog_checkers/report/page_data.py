@@ -6,7 +6,7 @@ share a fixed number of bytes, because a page of 100,000 operations must stay sm
 
 from __future__ import annotations
 
-from collections.abc import Iterable
+from collections.abc import Iterable, Iterator
 from itertools import accumulate, pairwise
 from typing import Any
 
@@ -15,13 +15,14 @@ import attrs
 from tautolog_checkers.history.events import INVOKE, OK, Event, History, is_client
 from tautolog_checkers.history.operations import Operation, pair
 from tautolog_checkers.history.problems import HistoryError, Problems
+from tautolog_checkers.history.values import thaw
 from tautolog_checkers.kafka.kafka_history import KafkaHistory
 from tautolog_checkers.kafka.logs import Log
 from tautolog_checkers.kafka.transactions import Transaction
 from tautolog_checkers.report.columns import packed
 from tautolog_checkers.report.focus import Focus, focus_of
 from tautolog_checkers.report.lanes import client_lanes, system_lane
-from tautolog_checkers.report.text import cut, event_text, operation_text, shortened, text_of
+from tautolog_checkers.report.text import cut, event_text, operation_text, text_of
 from tautolog_checkers.verdict import Verdict
 
 LABELS = 1_200_000
@@ -44,7 +45,7 @@ RUNS = 600_000
 anomalies."""
 
 CLAIMS = 100
-"""How many offsets with several records are listed for one operation."""
+"""How many offsets with several records are listed for one operation, besides those that an anomaly names."""
 
 TYPES = ("ok", "fail", "info")
 
@@ -57,6 +58,9 @@ SENT, POLLED, PROCESSED = KINDS = range(3)
 
 UNDRAWN = ("run", "rules", "final-read")
 """Events that describe the history. Nothing happened in them."""
+
+Dispute = tuple[int, Any, Any, Any]
+"""An operation, a partition, an offset, and the record that this operation has sent or got there."""
 
 
 class Report:
@@ -130,13 +134,15 @@ def page_data(report: Report) -> dict[str, Any]:
         scene |= {"time": packed(_deltas([time // unit for time in report.times])), "unit": unit}
     if [operation.index for operation in operations] != calls:
         scene["index"] = packed(_deltas([operation.index for operation in operations]))
-    partitions, every = ({}, 1) if kafka is None else _partitions(kafka, number, shown)
+    disputes = [] if kafka is None else _disputes(kafka)
+    partitions, every = ({}, 1) if kafka is None else _partitions(kafka, number, shown, disputes)
     places: dict[str, int] = {}
     if kafka is not None and partitions:
         scene["keys"] = _names(list(partitions))
         scene["partitions"] = list(partitions.values())
         scene["every"] = every
-        scene["claims"] = _claims(kafka, list(partitions), number, shown)
+        focuses = [report.headline, *(focus for examples in findings.values() for focus in examples)]
+        scene["claims"] = _claims(disputes, list(partitions), number, focuses)
         places = {str(key): place for place, key in enumerate(partitions)}
     elif len(verdict.partitions) > 1:
         scene["keys"] = _names(list(verdict.partitions))
@@ -221,27 +227,51 @@ def _kafka_history(history: History, verdict: Verdict) -> KafkaHistory | None:
     return kafka
 
 
+def _disputes(kafka: KafkaHistory) -> list[Dispute]:
+    """What operations have told about the offsets for which not all of them name one record.
+
+    This is more than the conflicts of a log, which leave out failed sends and the deliveries of share groups.
+    """
+
+    def told() -> Iterator[Dispute]:
+        for one in kafka.transactions:
+            for key, pairs in one.writes.items():
+                log = kafka.partitions[key]
+                yield from ((one.index, key, _where(log, value) if at is None else at, value) for at, value in pairs)
+            for key, polled in one.reads.items():
+                yield from ((one.index, key, at, value) for at, value in zip(*polled, strict=True))
+        for event in kafka.worker_events:
+            if event.f == "share-fetch":
+                yield from ((event.index, key, at, value) for key, at, value, _ in event.records)
+
+    disputed = {(key, at) for _, key, at, value in told() if kafka.partitions[key].slots.get(at, value) != value}
+    return [one for one in told() if one[1:3] in disputed] if disputed else []
+
+
 def _claims(
-    kafka: KafkaHistory, keys: list[Any], number: dict[int, int], shown: set[int]
+    disputes: list[Dispute], keys: list[Any], number: dict[int, int], focuses: list[Focus]
 ) -> dict[str, list[list[Any]]]:
-    """Operation -> [partition, offset, value] for offsets at which clients reported different records."""
+    """Operation of an anomaly -> [partition, offset, value] for disputed offsets: those that the anomalies name, and some more."""
+    shown = {index for focus in focuses for index in focus.operations}
+    named = {(focus.key, offset) for focus in focuses for offset in focus.offsets}
+    places = {key: place for place, key in enumerate(keys)}
     claims: dict[str, list[list[Any]]] = {}
-    for transaction in kafka.transactions if shown else ():
-        if transaction.index not in shown:
-            continue
-        told = [(key, offset, value) for key, pairs in transaction.writes.items() for offset, value in pairs]
-        told += [(key, *pair) for key, pairs in transaction.reads.items() for pair in zip(*pairs, strict=True)]
-        own = [
-            [keys.index(key), offset, value if type(value) is int else shortened(text_of(value), 40)]
-            for key, offset, value in told
-            if offset in kafka.partitions[key].conflicts
-        ]
-        if own:
-            claims[str(number[transaction.index])] = own[:CLAIMS]
+    for index, key, offset, value in disputes:
+        if index in shown:
+            own = claims.setdefault(str(number[index]), [])
+            if len(own) < CLAIMS or (key, offset) in named:
+                own.append([places[key], offset, _label(value, 40)])
     return claims
 
 
-def _partitions(kafka: KafkaHistory, number: dict[int, int], shown: set[int]) -> tuple[dict[Any, dict[str, Any]], int]:
+def _label(value: Any, limit: int) -> int | str:
+    """A record for the drawing. JavaScript would round a large number."""
+    return value if type(value) is int and abs(value) < 2**53 else cut(text_of(thaw(value)), limit)
+
+
+def _partitions(
+    kafka: KafkaHistory, number: dict[int, int], shown: set[int], disputes: list[Dispute]
+) -> tuple[dict[Any, dict[str, Any]], int]:
     """The partitions: which operation sent, polled and processed which offsets, and the values.
 
     If there are too many, only every n-th operation is included. n is the second result.
@@ -260,6 +290,9 @@ def _partitions(kafka: KafkaHistory, number: dict[int, int], shown: set[int]) ->
     limit = VALUES // max(1, size)
     every = -(-sum(map(len, runs.values())) // RUNS) or 1
     kept = {number[index] for index in shown if index in number}
+    disputed: dict[Any, set[int]] = {}
+    for _, key, offset, _ in disputes:
+        disputed.setdefault(key, set()).add(offset)
     partitions = {}
     for key in sorted(runs, key=lambda key: (type(key).__name__, key)):
         log = kafka.partitions[key]
@@ -269,7 +302,7 @@ def _partitions(kafka: KafkaHistory, number: dict[int, int], shown: set[int]) ->
             "offset": packed(_deltas([line[2] for line in lines])),
             "run": packed(len(KINDS) * line[3] + line[1] for line in lines),
             "offsets": _spans(sorted(log.slots)) if limit >= SHORTEST else [],
-            "values": _values(log, limit) if limit >= SHORTEST else [],
+            "values": _values(log, disputed.get(key, set()), limit) if limit >= SHORTEST else [],
         }
     return partitions, every
 
@@ -304,6 +337,12 @@ def _spans(offsets: list[int]) -> list[tuple[int, int]]:
     return spans
 
 
-def _values(log: Log, limit: int) -> list[Any]:
-    """The values in the order of their offsets, each with at most `limit` bytes."""
-    return [value if type(value) is int else cut(text_of(value), max(4, min(40, limit - 3))) for value in log.values]
+def _values(log: Log, disputed: set[int], limit: int) -> list[Any]:
+    """The values in the order of their offsets, each with at most `limit` bytes.
+
+    A disputed offset has None, because any one record there would be the wrong label for some operation.
+    """
+    longest = max(4, min(40, limit - 3))
+    return [
+        None if at in disputed else _label(value, longest) for at, value in zip(log.offsets, log.values, strict=True)
+    ]

@@ -29,7 +29,8 @@ def operation_text(operation: Operation, limit: int = 160, key: Any = None, offs
     if invoked.f in {"send", "poll", "txn"}:
         steps = _steps(asked if told is None else told, {str(key): offsets})
         if steps is not None:
-            return shortened(_about(steps, key, alone=bool(offsets)) or f"{invoked.f} → nothing", limit)
+            empty = f"{invoked.f} → nothing" if operation.ok else invoked.f
+            return shortened(_about(steps, key, alone=bool(offsets)) or empty, limit)
     if asked is None and told is not None:
         return shortened(f"{invoked.f} → {text_of(told)}", limit)
     words = invoked.f if asked is None else f"{invoked.f} {text_of(asked)}"

@@ -157,7 +157,7 @@ def test_headline_says_that_a_record_is_lost_after_it_was_read(draw, tab):
     draw(
         History([Event(at, one.process, one.type, one.f, one.value, None, one.extra) for at, one in enumerate(events)])
     )
-    lost = "Lost: 1 record was written, but missing in the last read: offset 99 in orders-0."
+    lost = "Lost: 1 record was written, but missing in the last read: 297 in orders-0."
     assert lost in tab.run("document.querySelector('header').innerText")
 
 

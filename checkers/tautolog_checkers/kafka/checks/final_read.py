@@ -28,16 +28,22 @@ Contents = dict[Any, dict[int | None, Any]]
 
 def check(history: KafkaHistory, anomalies: Anomalies) -> None:
     """Compare the operations before the last read with its records."""
+    if (final := contents(history)) is not None:
+        _vanished(history, final, anomalies)
+        _committed_unread(history, final, anomalies)
+
+
+def contents(history: KafkaHistory) -> Contents | None:
+    """What the last read has found, or None if the history has none."""
     readers = {event.value.get("process") for event in history.system_events("final-read") if event.value}
     if not readers:
-        return
+        return None
     final: Contents = {}
     for reader in history.transactions:
         if reader.process in readers and reader.type == OK:
             for key, (offsets, values) in reader.reads.items():
                 final.setdefault(key, {}).update(zip(offsets, values, strict=True))
-    _vanished(history, final, anomalies)
-    _committed_unread(history, final, anomalies)
+    return final
 
 
 def _vanished(history: KafkaHistory, final: Contents, anomalies: Anomalies) -> None:
@@ -59,12 +65,12 @@ def _vanished(history: KafkaHistory, final: Contents, anomalies: Anomalies) -> N
                 if offset is not None and (writer is None or writer.type != FAIL):
                     known.setdefault((key, offset), (reader, value, "polled"))
     for (key, offset), (operation, value, how) in known.items():
-        found = final.get(key, {}).get(offset, "nothing")
-        if found != value:
+        found = final.get(key, {})
+        if offset not in found or found[offset] != value:
+            text = f"{{}} was {how} at offset {{}} of {{}}, but the last read found {'{}' if offset in found else 'nothing'} there"
             anomalies.add(
-                VANISHED, key, (operation.index,), "{} was {} at offset {} of {}, but the last read found {} there",
-                value, how, offset, key, found, offsets=(offset,),
-            )  # fmt: skip
+                VANISHED, key, (operation.index,), text, value, offset, key, found.get(offset), offsets=(offset,)
+            )
 
 
 def _committed_unread(history: KafkaHistory, final: Contents, anomalies: Anomalies) -> None:

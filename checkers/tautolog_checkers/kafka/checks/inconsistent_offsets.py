@@ -6,6 +6,7 @@ Polls count, and sends that took effect. Counted per key and offset.
 from __future__ import annotations
 
 from tautolog_checkers.kafka.kafka_history import KafkaHistory
+from tautolog_checkers.linearizability.operations import quoted
 from tautolog_checkers.verdict import Anomalies
 
 ANOMALY = "inconsistent-offsets"
@@ -18,9 +19,9 @@ def check(history: KafkaHistory, anomalies: Anomalies) -> None:
         for offset in sorted(log.conflicts):
             values = sorted(log.conflicts[offset], key=repr)
             named = (
-                " and ".join(map(repr, values))
+                " and ".join(map(quoted, values))
                 if len(values) < 4
-                else f"{len(values)} values: {values[0]!r}, {values[1]!r}, …"
+                else f"{len(values)} values: {quoted(values[0])}, {quoted(values[1])}, …"
             )
             operations = tuple(claimants[key, offset, value] for value in values)
             anomalies.add(ANOMALY, key, operations, "offset {} of {} holds {}", offset, key, named, offsets=(offset,))

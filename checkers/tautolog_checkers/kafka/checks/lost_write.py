@@ -9,7 +9,7 @@ from __future__ import annotations
 from typing import Any
 
 from tautolog_checkers.kafka.kafka_history import KafkaHistory
-from tautolog_checkers.kafka.logs import Log
+from tautolog_checkers.kafka.logs import Log, smallest
 from tautolog_checkers.verdict import Anomalies
 
 ANOMALY = "lost-write"
@@ -26,10 +26,10 @@ def check(history: KafkaHistory, anomalies: Anomalies) -> None:
         for value in sorted(unread, key=log.last.__getitem__):
             writer = log.writers.get(value)
             if writer is not None and history.logs.took_effect(writer):
-                anomalies.add(
-                    ANOMALY, key, (writer.index,), "{} was written to {} and never read, but the later record {} was read",
-                    value, key, log.values[bound], records=(value,),
-                )  # fmt: skip
+                other = "{} was read at its offset" if log.last[value] == bound else "the later record {} was read"
+                text = f"{{}} was written to {{}} and never read, but {other}"
+                read = smallest(log.claimed(log.offsets[bound]) & polled)
+                anomalies.add(ANOMALY, key, (writer.index,), text, value, key, read, records=(value,))
 
 
 def furthest(log: Log) -> int:

@@ -78,10 +78,8 @@ def _unprocessed(
         for key in keys:
             for offset, value, index in acknowledged.get(key, ()):
                 if (group, key, offset) not in handled:
-                    anomalies.add(
-                        UNPROCESSED, key, (index,), "{} at offset {} of {} was acknowledged but not processed{}", value,
-                        offset, key, "" if group is None else f" by {group}", offsets=(offset,),
-                    )  # fmt: skip
+                    text = "{} at offset {} of {} was acknowledged but not processed" + " by {}" * (group is not None)
+                    anomalies.add(UNPROCESSED, key, (index,), text, value, offset, key, group, offsets=(offset,))
 
 
 def _in_transactions(history: KafkaHistory) -> tuple[set[Record], set[Any]]:

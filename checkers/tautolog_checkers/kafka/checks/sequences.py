@@ -16,7 +16,7 @@ from typing import Any
 from tautolog_checkers.history.events import FAIL, OK
 from tautolog_checkers.kafka.kafka_history import KafkaHistory
 from tautolog_checkers.kafka.transactions import key_name
-from tautolog_checkers.kafka.worker_events import producer_of
+from tautolog_checkers.kafka.worker_events import number_of, producer_of
 from tautolog_checkers.verdict import Anomalies
 
 GAP = "sequence-gap"
@@ -56,7 +56,7 @@ def _first(told: Any, key: Any) -> int | None:
     """The sequence number of the first record for a key. The field has one number for all keys, or {key: sequence}."""
     if isinstance(told, dict):
         told = next((first for name, first in told.items() if key_name(name) == key), None)
-    return told if type(told) is int and told >= 0 else None
+    return number_of(told)
 
 
 def _follow(who: Producer, listed: list[tuple[int, int, int]], unknown: set[int], anomalies: Anomalies) -> None:

@@ -13,7 +13,7 @@ from typing import Any
 
 from tautolog_checkers.kafka.kafka_history import KafkaHistory
 from tautolog_checkers.kafka.transactions import key_name
-from tautolog_checkers.kafka.worker_events import NEVER
+from tautolog_checkers.kafka.worker_events import NEVER, number_of
 from tautolog_checkers.verdict import Anomalies
 
 BEYOND = "read-beyond-lso"
@@ -52,4 +52,4 @@ def _marks(value: Any) -> list[tuple[Any, int]]:
     """The pairs of {key: offset}, with the usual names of keys. Anything else is ignored."""
     if not isinstance(value, dict):
         return []
-    return [(key_name(key), mark) for key, mark in value.items() if type(mark) is int]
+    return [(key_name(key), mark) for key, told in value.items() if (mark := number_of(told)) is not None]

@@ -239,9 +239,8 @@ def print_verdict(result: Checked, *, certificate: bool = False, allowed: bool =
             printing.line(f"    {abridged(anomaly.text)}")
     if len(verdict.partitions) > 1:
         broken = [str(key) for key, outcome in verdict.partitions.items() if outcome != 0]
-        printing.line(
-            f"  {len(verdict.partitions)} keys" + (f", not holding: {', '.join(broken[:20])}" if broken else "")
-        )
+        named = ", ".join(broken[:20]) + (f" and {len(broken) - 20} more" if len(broken) > 20 else "")
+        printing.line(f"  {len(verdict.partitions)} keys" + (f", not holding: {named}" if broken else ""))
     if verdict.witness:
         printing.line(f"  witness: operations {', '.join(map(str, verdict.witness))}")
     for state in verdict.last_states:
