@@ -13,7 +13,7 @@ export PYTHONDONTWRITEBYTECODE :=
 
 MINUTES ?= 60
 
-.PHONY: run test test-slow test-all check nightly nightly-bugs nightly-lowest nightly-kafka bench docs format update clean
+.PHONY: run test test-slow test-all test-installs check nightly nightly-bugs nightly-lowest nightly-kafka bench docs format update clean
 
 run: $(READY)
 	@$(BIN)/tautolog demo
@@ -33,6 +33,17 @@ test-slow: $(SLOW_READY)
 # The tests of both targets. One run is faster than two, because it collects the tests and starts shared brokers once.
 test-all: $(SLOW_READY)
 	@$(PYTEST) $(PARALLEL) -m "not apache_kafka"
+
+# The tests have all extras, so they cannot show what a user's installation lacks. The README's extras are added to one without any.
+USERS := build/users-venv
+USERS_INSTALL := $(USERS)/bin/python -m pip install --no-compile --quiet --disable-pip-version-check --constraint $(LOCK)
+test-installs:
+	@$(PYTHON) -m venv --clear $(USERS)
+	@$(USERS_INSTALL) .
+	@$(USERS)/bin/tautolog simulate --profile swarm --seeds 0..5 --jobs 1 --out build/users-seeds
+	@$(USERS_INSTALL) '.[worker,testing]'
+	@$(USERS)/bin/tautolog simulate --profile swarm --seeds 6..11 --jobs 1 --out build/users-seeds
+	@$(USERS)/bin/python -m pytest -m "not slow" tests/simulation/core/test_state_machine.py tests/properties/core/test_cluster_state_machine.py
 
 check: $(READY)
 	@$(BIN)/ruff check .

@@ -46,6 +46,12 @@ def test_ci_leaves_out_only_apache_kafka_and_allows_no_skip():
     assert not re.search(r"(^| )(-[km]|--ignore|--deselect)", SETTINGS["addopts"])
 
 
+def test_ci_runs_seeds_in_the_installation_of_the_readme():
+    (extras,) = set(re.findall(r"pip install ('\.\[.*\]')", (ROOT / "README.md").read_text("utf-8")))
+    assert re.search(rf"{re.escape(extras)}\n.*tautolog simulate", make("test-installs"))
+    assert "make test-installs" in (ROOT / ".ci/run").read_text("utf-8")
+
+
 def test_no_test_loses_all_its_cases_at_the_small_size():
     assert SETTINGS["empty_parameter_set_mark"] == "fail_at_collect"
 

@@ -1,6 +1,5 @@
 """Hypothesis chooses faults at three brokers, and shrinks a run that loses an acknowledged record or offset to its shortest form."""
 
-import pytest
 from hypothesis import HealthCheck, Phase, settings
 from hypothesis import strategies as st
 from hypothesis.stateful import RuleBasedStateMachine, initialize, invariant, rule, run_state_machine_as_test
@@ -72,11 +71,10 @@ class ThreeBrokers(RuleBasedStateMachine):
             self.world.settled()
 
 
-@pytest.mark.slow
 def test_three_brokers_lose_no_acknowledged_record():
     options = settings(
-        max_examples=size(10, 200),
-        stateful_step_count=50,
+        max_examples=size(5, 200),
+        stateful_step_count=size(25, 50),
         deadline=None,
         suppress_health_check=list(HealthCheck),
         phases=(Phase.generate, Phase.shrink),

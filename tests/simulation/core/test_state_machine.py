@@ -236,12 +236,11 @@ class OneBroker(RuleBasedStateMachine):
             assert offset in [*sure, *maybe, *([] if sure else [0])], f"{place} resumes at {offset}, committed {sure}"
 
 
-@pytest.mark.slow
 def test_one_broker_keeps_its_guarantees_despite_faults():
     run_state_machine_as_test(
         OneBroker,
         settings=settings(
-            max_examples=size(50, 500),
+            max_examples=size(25, 500),
             stateful_step_count=size(30, 60),
             deadline=None,
             phases=QUICK,

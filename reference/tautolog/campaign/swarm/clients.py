@@ -35,6 +35,7 @@ from tautolog.campaign.transactional import (
     TransactionHabits,
 )
 from tautolog.core.broker import Broker
+from tautolog.core.groups.consumer import patterns
 from tautolog.sim.choices import Stream
 from tautolog.sim.clients.admin import Admin
 from tautolog.sim.clients.consumer import Consumer
@@ -324,7 +325,7 @@ class Swarm(Participants):
             kind = partial(RestlessConsumer, changes=stream.between(0, 3), most_pause_ms=2 * self._timeout_ms)
             options |= {
                 "server_assignor": stream.pick([None, "range", "uniform"]),
-                "by_pattern": stream.happens(400_000),
+                "by_pattern": stream.happens(400_000) and patterns.AVAILABLE,
             }
 
         def make(process: ClientProcess) -> Application:

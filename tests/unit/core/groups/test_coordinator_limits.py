@@ -97,3 +97,9 @@ def test_longest_retention_is_saturated(world):
 def test_expensive_regular_expression_is_refused(pattern):
     with pytest.raises(patterns.BadPattern):
         patterns.check(pattern)
+
+
+def test_expression_that_another_broker_has_accepted_matches_nothing_without_the_library(monkeypatch):
+    monkeypatch.setattr(patterns, "re2", None)
+    monkeypatch.setattr(patterns, "AVAILABLE", False)
+    assert patterns.matching("never compiled.*", ["never compiled"]) == ()

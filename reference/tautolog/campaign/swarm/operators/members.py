@@ -14,6 +14,7 @@ import attrs
 
 from tautolog.campaign.swarm.operators.operator import UNCERTAIN, ClusterUnderTest, Operator, error_of
 from tautolog.core.groups.classic.subscription import write_assignment
+from tautolog.core.groups.consumer import patterns
 from tautolog.protocol.errors import ErrorCode
 from tautolog.protocol.messages import consumer_group_heartbeat as consumer
 from tautolog.protocol.messages import offset_commit as committing
@@ -198,7 +199,8 @@ class Members(Operator):
         body.subscribed_topic_names = member.topics
         if self.kind != "share":
             body.server_assignor = stream.pick(self._assignors)
-            body.subscribed_topic_regex = stream.pick([None, None, "", f"{self.name}-.*", "o.*|a.*"])
+            pattern = stream.pick([None, None, "", f"{self.name}-.*", "o.*|a.*"])
+            body.subscribed_topic_regex = pattern if patterns.AVAILABLE else None
 
     def _choose_topology(self) -> streams.Topology:
         source = self.stream.pick([*self.cluster.topics, self.topic])
