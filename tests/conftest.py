@@ -16,6 +16,9 @@ from tautolog.local.served import Served
 
 collect_ignore_glob = ["support/*", "conformance/conversations/*", "conformance/[!t]*.py", "conformance/talk.py"]
 ALL_SLOW = re.compile(r"(?m)^pytestmark = .*pytest\.mark\.slow")
+OPTIONAL_PLUGINS = {"timeout": ("timeout", ("timeout", "timeout_method")), "rerunfailures": ("flaky", ())}
+"""The marker and the settings of each plugin that the README's installation lacks. Tests must run there, too."""
+PORT_IS_TAKEN = r"(?is)^(StartError|Refused|OSError): .*address already in use"
 
 # For the brokers that tests start: no test may pass over a contained exception.
 os.environ["TAUTOLOG_STOP_ON_BUG"] = "1"
@@ -32,19 +35,25 @@ settings.register_profile(
 )  # for `benchmarks.bugs`
 
 
-def pytest_addoption(parser):
+def pytest_addoption(parser, pluginmanager):
     reports.add_options(parser)
+    for name, (_, keys) in OPTIONAL_PLUGINS.items():
+        for key in () if pluginmanager.has_plugin(name) else keys:
+            parser.addini(key, "has no effect without its plugin")
 
 
 @pytest.hookimpl(tryfirst=True)
 def pytest_configure(config):
     """At night, Hypothesis uses the seed of the run, and a test has more time."""
+    for name, (marker, _) in OPTIONAL_PLUGINS.items():
+        if not config.pluginmanager.has_plugin(name):
+            config.addinivalue_line("markers", f"{marker}: has no effect without its plugin")
     reports.configure(config)
     early_failures.configure(config)
     if config.option.markexpr == "not slow and not apache_kafka":
         config.pluginmanager.register(OnlyFastFiles())
     config.option.hypothesis_seed = size(config.option.hypothesis_seed, str(FIRST_SEED))
-    if config.option.timeout is None:
+    if getattr(config.option, "timeout", 0) is None:
         config.option.timeout = size(None, 1800)
 
 
@@ -81,15 +90,15 @@ class OnlyFastFiles:
 
 @pytest.hookimpl(tryfirst=True)  # before pytest selects by markers
 def pytest_collection_modifyitems(items):
-    """A failed test with real processes runs once more, because it depends on the load of the machine. The report lists it.
+    """A test with real processes runs once more only if another program has taken its free port. The report lists it.
 
-    All other tests are deterministic, so a failure that does not repeat is a defect, too. The year begins first, because it
-    is the longest test, and mostly waits.
+    Any other failure may be a lost or doubled record, also a timeout: that is how a test that waits for a record sees its loss.
+    The year begins first, because it is the longest test, and mostly waits.
     """
     items.sort(key=lambda item: not item.nodeid.startswith("tests/year/"))
     for item in items:
         if item.nodeid.startswith(("tests/interop/", "tests/conformance/")):
-            item.add_marker(pytest.mark.flaky(reruns=1))
+            item.add_marker(pytest.mark.flaky(reruns=1, only_rerun=[PORT_IS_TAKEN]))
         if starts_processes(item.nodeid):
             item.add_marker(pytest.mark.slow)
 

@@ -104,3 +104,30 @@ def test_failure_counts_if_the_time_ends_while_it_shrinks(project, monkeypatch, 
     turn, _, summary = capsys.readouterr().out.partition("turns: 0 passed, 1 failed, 0 skipped, 0 stopped")
     assert "ValueError: planted" in turn
     assert summary.endswith(" -m pytest tests/test_it.py::test_shrinks\n")
+
+
+FAILS_ONCE = """
+import pytest
+from tautolog.local.process import StartError
+
+ERRORS = {
+    "lost": AssertionError("record 7 is lost"),
+    "never_read": TimeoutError(),
+    "port": StartError("the broker has ended:\\ncannot listen on 127.0.0.1:1: address already in use"),
+}
+
+@pytest.mark.parametrize("name", list(ERRORS))
+def test_it(name):
+    if name in ERRORS:
+        raise ERRORS.pop(name)
+"""
+
+
+def test_only_a_taken_port_gives_a_test_a_second_run(project):
+    (project / "tests/interop").mkdir()
+    (project / "tests/interop/test_once.py").write_text(FAILS_ONCE)
+    done = subprocess.run(
+        [sys.executable, "-m", "pytest", "-rp", "tests/interop"], capture_output=True, text=True, check=False
+    )
+    assert "PASSED tests/interop/test_once.py::test_it[port]" in done.stdout
+    assert "2 failed, 1 passed" in done.stdout
