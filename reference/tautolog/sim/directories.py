@@ -54,6 +54,23 @@ def rewrite(machine: Machine, path: str, content: bytes) -> None:
     put(machine, directory)
 
 
+def add_missing(machine: Machine, older: Directory) -> None:
+    """Add the files of an older copy that the directory lacks, as two passes of `rsync` without `--delete` do."""
+    for process in machine.processes:
+        process.kill()
+    directory = machine.disk.directory()
+    _add_missing(directory.files, older.files)
+    put(machine, directory)
+
+
+def _add_missing(folder: Folder, older: Folder) -> None:
+    for name, node in older.entries.items():
+        if name not in folder.entries:
+            folder.add(name, File(bytes(node.content)) if isinstance(node, File) else Folder())
+        if isinstance(node, Folder) and isinstance(own := folder.entries[name], Folder):
+            _add_missing(own, node)
+
+
 def read(machine: Machine, path: str) -> bytes:
     """The bytes of a file."""
     file = machine.disk.system.find(f"{ROOT}/{path}")

@@ -344,6 +344,12 @@ def _restore(world: World, fault: Fault) -> None:
         directories.put(machine, machine.copies[-1 - fault.amount % len(machine.copies)])
 
 
+def _merge(world: World, fault: Fault) -> None:
+    machine = _machine(world, fault)
+    if machine.copies:
+        directories.add_missing(machine, machine.copies[-1 - fault.amount % len(machine.copies)])
+
+
 def _unmount(world: World, fault: Fault) -> None:
     machine = _machine(world, fault)
     if machine.unmounted is None:
@@ -582,6 +588,10 @@ _KINDS: Final = (
         "restore-directory", "directory",
         "killed, and started at the end with a copy of its directory: the newest one, or that `amount` copies before it",
         _restore, _start, (0, 3),
+    ),
+    Kind(
+        "merge-directory", "directory", "the same, but it keeps its files, and gets only those of the copy that it lacks",
+        _merge, _start, (0, 3),
     ),
     Kind(
         "unmounted-disk", "directory",

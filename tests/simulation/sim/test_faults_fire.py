@@ -533,6 +533,17 @@ def test_restored_directory_lacks_the_newer_records_and_the_machine_has_not_rest
     assert lab.world.processes[BROKER].state is State.RUNNING
 
 
+@covers("merge-directory")
+def test_merged_directory_has_its_own_files_and_those_that_only_the_copy_has(lab):
+    disk = lab.world.machine(BROKER).disk
+    disk.append("older", b"file")
+    lab.fault("copy-directory", BROKER)
+    disk.remove("older")
+    lab.sent(lab.producer(), b"newer")
+    lab.fault("merge-directory", BROKER, for_ms=100)
+    assert (stored(lab), disk.files()["older"]) == ([b"newer"], b"file")
+
+
 @covers("unmounted-disk")
 def test_unmounted_disk_returns_with_its_records(lab):
     disk = lab.world.machine(BROKER).disk

@@ -62,6 +62,8 @@ class _Drawing:
         for scenario, per_million in ((self._clone, 330_000), (self._wrong_clocks, 700_000), (self._torn_log, 400_000)):
             if stream.happens(per_million):
                 scenario(stream.between(self._first_ms, stream.pick([earliest_ms, last_ms])))
+        if stream.happens(250_000):
+            self._two_passes(stream.between(earliest_ms, last_ms))
         return self._faults
 
     # parts of scenarios
@@ -124,6 +126,12 @@ class _Drawing:
             self._add(copied_ms + 150, "copy-directory", victim)
         for victim, (down_ms, for_ms) in self._while_down(at_ms, victims).items():
             self._add(down_ms, "restore-directory", victim, for_ms, stream.pick([0, 0, 0, 1]))
+
+    def _two_passes(self, at_ms: int) -> None:
+        """A directory is moved in two passes, of which the first one copies it while its broker runs."""
+        stream, victim = self._stream, self._stream.pick(self._brokers)
+        self._add(stream.between(self._first_ms, at_ms - 500), "copy-directory", victim)
+        self._add(at_ms, "merge-directory", victim, stream.between(1, 300), 0)
 
     def _short_leader(self, at_ms: int) -> None:
         """A broker returns with an older copy, and another one soon after it, or only when the first one leads and has new records."""

@@ -1,18 +1,19 @@
-"""The checkpoint of a log: a small file that says where the scan of the log starts after a crash.
+"""The checkpoint of a log: a small file that lists its segments, and says where the scan of the log starts after a crash.
 
-It is written when all data below its recovery point is durable. It is a text with one name and one number in each line.
+It is written when all data below its recovery point is durable. It is a text with one name and its numbers in each line.
 The last line has a checksum. If the file is missing or damaged, the whole log is scanned.
 """
 
 from __future__ import annotations
 
-from typing import Final, NamedTuple
+from typing import Any, Final, NamedTuple
 
 from tautolog.protocol.messages._base import Buffer
 from tautolog.protocol.records.crc32c import crc32c
 
 FILE: Final = "log-checkpoint"
 _VERSION: Final = 0
+_LISTS: Final = "segments", "swapping"
 
 
 class Checkpoint(NamedTuple):
@@ -38,6 +39,12 @@ class Checkpoint(NamedTuple):
     """The first offset that the cleaner has not processed."""
     discarded_to: int = 0
     """If not 0, the log is empty, and all segment files must go (`emptying`). They ended at this offset."""
+    segments: tuple[int, ...] = ()
+    """The base offsets of the segments up to `segment` (`listing`). A checkpoint from before data version 5 has none."""
+    swapping: tuple[int, ...] = ()
+    """The segments that a rewritten file is about to replace, or has just replaced."""
+    number: int = 0
+    """Grows with the checkpoints of a log, so that one from an older copy of the directory replaces no newer one."""
 
     def scanning_from(self, base_offset: int, *, snapshot: int) -> Checkpoint:
         """Return a checkpoint for the same log that requires a scan from the start of this segment."""
@@ -50,6 +57,7 @@ class Checkpoint(NamedTuple):
             max_timestamp=-1,
             max_offset=base_offset,
             snapshot=snapshot,
+            segments=tuple(base for base in self.segments if base <= base_offset),
         )
 
     def voids(self, snapshot: int) -> bool:
@@ -59,8 +67,9 @@ class Checkpoint(NamedTuple):
     def encode(self) -> bytes:
         """Return the content of the file."""
         lines = [f"version {_VERSION}\n"]
-        # Earlier releases cannot read `discarded_to`, so it is there only while it is needed.
-        lines += [f"{name} {value}\n" for name, value in self._asdict().items() if value or name != "discarded_to"]
+        for name, value in self._asdict().items():
+            if value or name not in {"discarded_to", "number", *_LISTS}:
+                lines.append(f"{name} {','.join(map(str, value)) if name in _LISTS else value}\n")
         text = "".join(lines).encode()
         return text + f"crc32c {crc32c(text)}\n".encode()
 
@@ -71,7 +80,10 @@ class Checkpoint(NamedTuple):
         try:
             if not separator or int(last) != crc32c(text):
                 return None
-            fields = {name: int(value) for name, value in (line.split(" ") for line in text.decode().splitlines())}
+            fields: dict[str, Any] = {
+                name: tuple(map(int, value.split(","))) if name in _LISTS else int(value)
+                for name, value in (line.split(" ") for line in text.decode().splitlines())
+            }
             if fields.pop("version") != _VERSION:
                 return None
             return cls(**fields)

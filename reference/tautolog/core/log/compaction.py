@@ -16,8 +16,8 @@ A follower removes only those that its leader has removed, so that its own clock
 
 A round is a generator that yields the cost of each part of its work, so that the broker can answer requests in between. It
 can stop at any time without loss. It writes a group of segments into one `.log.cleaned` file. When this file is
-complete and durable, it is renamed to `.log.swap`. From then on it replaces the group: in this round, or in
-`finish_swaps` when the log is opened again.
+complete and durable, and the checkpoint has announced it (`listing`), it is renamed to `.log.swap`. From then on it replaces the group: in this
+round, or in `finish_swaps` when the log is opened again.
 """
 
 from __future__ import annotations
@@ -125,7 +125,7 @@ class Cleaner:
     `known_to` is the offset of the oldest snapshot of these states. It must show the end of each transaction whose marker is removed.
     Tombstones and markers from `purge_to` on stay. `batches` reads a segment from an offset on, and raises at damage.
 
-    `replace(old, new)` is called when a rewritten segment has replaced others on the disk, `renamed()` when it has its final name. At the end, `cleaned_to` is
+    `swap(old, new, end_offset)` lets a rewritten segment replace others. At the end, `cleaned_to` is
     the new first dirty offset, and `without_records` has the offsets of the markers whose transactions have no batch. `purged_to`
     is the offset of the first tombstone or marker that waits for its time.
     """
@@ -143,8 +143,7 @@ class Cleaner:
         purge_to: int,
         producers: ProducerStates,
         known_to: int,
-        replace: Callable[[list[Segment], Segment], None],
-        renamed: Callable[[], None],
+        swap: Callable[[list[Segment], Segment, int], Round],
         batches: Callable[[Segment, int], DiskIterator[Found]],
         limits: NodeLimits,
     ) -> None:
@@ -161,9 +160,8 @@ class Cleaner:
         self._horizon_ms = min(now_ms + config.delete_retention_ms, MAX_TIMESTAMP)
         self._producers = producers
         self._known_to = known_to
-        self._renamed = renamed
         self._batches = batches
-        self._replace = replace
+        self._swap = swap
         self.without_records: set[int] = set()
         self._in_transaction: set[int] = set()
         """The producers whose current transaction has batches, at this point of the log."""
@@ -344,28 +342,7 @@ class Cleaner:
             changed = changed or len(last) != batch.size
         if changed:
             storage.append(path, out)
-            covered = [segment.base_offset for segment in group[1:]]
-            yield from swap_in(storage, group, target, end_offset, self._replace, covered=covered)
-            self._renamed()
-
-
-def swap_in(
-    storage: Storage,
-    group: list[Segment],
-    target: Segment,
-    end_offset: int,
-    replace: Callable[[list[Segment], Segment], None],
-    *,
-    covered: list[int] | None,
-) -> Round:
-    """Let the complete `.log.cleaned` file of `target` replace `group`. See `finish_swap` for the other arguments."""
-    target.finish()
-    yield WAIT
-    # from now on the rewritten file is valid, also after a crash: first with this name, then with the group's name
-    storage.rename(target.path(CLEANED), target.path(SWAP))
-    target.log_path = target.path(SWAP)
-    replace(group, target)
-    yield from finish_swap(storage, target, end_offset, covered)
+            yield from self._swap(group, target, end_offset)
 
 
 def _opened(chunk: Buffer, batch: Batch) -> Steps[tuple[Buffer, Batch]]:

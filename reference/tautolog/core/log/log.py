@@ -37,7 +37,7 @@ from tautolog.common.steps import ENTRY, Steps, bytes_cost, finish, restarting
 from tautolog.core.errors import InvariantBroken
 from tautolog.core.log.checkpoint import FILE, Checkpoint
 from tautolog.core.log.cleaning import Rounds, choose
-from tautolog.core.log.compaction import SWAP, WAIT, Cleaner, Round, finish_swap, swap_in
+from tautolog.core.log.compaction import CLEANED, SWAP, WAIT, Cleaner, Round, finish_swap
 from tautolog.core.log.config import LogConfig
 from tautolog.core.log.cutting import CutMark
 from tautolog.core.log.dropping import Dropped
@@ -127,6 +127,7 @@ class Log:
         self._cut_mark = CutMark(storage, folder, when_durable)
         self._emptying = Emptying(folder, report, when_durable)
         self._reindexing = Reindexing(self._segments, report, when_durable)
+        self._swapping: tuple[int, ...] = ()  # what the checkpoint announces
         self._cleaned_to = 0
         self._future_segment = -1  # the last one that was reported
         self.uncleanable = False
@@ -216,11 +217,12 @@ class Log:
         """Write the last checkpoint, so that the next `open` scans nothing below the high watermark."""
         if self._planned is not None:
             self._complete(self._planned, self.unscanned)
+        self._end_swaps(self._swapping)
         self._work.logs.pop(self, None)
 
     def abandon(self) -> None:
         """Stop using the files, because the folder will be deleted or opened again."""
-        self._planned = None
+        self._planned, self._swapping = None, ()
         self._dropped.clear()
         self._cut_mark.abandon()
         self._emptying.abandon()
@@ -345,9 +347,15 @@ class Log:
 
     def _write_checkpoint(self, checkpoint: Checkpoint) -> None:
         checkpoint = checkpoint._replace(
-            start_offset=self.start_offset, high_watermark=self.high_watermark, cleaned_to=self._cleaned_to
+            start_offset=self.start_offset,
+            high_watermark=self.high_watermark,
+            cleaned_to=self._cleaned_to,
+            segments=tuple(self._bases[: bisect_right(self._bases, checkpoint.segment)]),
+            swapping=self._swapping,
+            number=self._written.number,
         )
         if checkpoint != self._written:
+            checkpoint = checkpoint._replace(number=checkpoint.number + 1)
             self._storage.replace(f"{self.folder}/{FILE}", checkpoint.encode())
             self._written = checkpoint
 
@@ -952,7 +960,7 @@ class Log:
         for segment, following in pairwise(self._segments.copy()):
             if segment.log_path.endswith(SWAP):
                 yield from finish_swap(self._storage, segment, following.base_offset)
-                self._forget()
+                self._swapped()
         if not self.config.compacts or self.uncleanable:
             return
         if self._active is not None and self._written.segment < self._active.base_offset:
@@ -978,8 +986,7 @@ class Log:
             purge_to=(self.end_offset if purge_to is None else purge_to) if all_in_sync() else 0,
             producers=self.producers,
             known_to=min(self._snapshots.offsets, default=0),
-            replace=self._replace,
-            renamed=self._forget,
+            swap=self._cleaner_swapping,
             batches=self._to_clean,
             limits=self.limits,
         )
@@ -998,6 +1005,33 @@ class Log:
         if any(ended.last_offset in markers for ended in self.producers.aborted):
             self._snapshots.forget_aborted(markers)
             self.producers.forget_aborted(markers)
+
+    def _cleaner_swapping(self, old: list[Segment], new: Segment, end_offset: int) -> Round:
+        return self._swap(old, new, end_offset, [segment.base_offset for segment in old[1:]])
+
+    def _swap(self, old: list[Segment], new: Segment, end_offset: int, covered: list[int] | None) -> Round:
+        """Let the complete `.log.cleaned` file of `new` replace the `old` segments. See `finish_swap` for the other arguments."""
+        new.finish()
+        self._swapping = tuple(sorted({*self._swapping, *(segment.base_offset for segment in old)}))
+        self._write_checkpoint(self._written)
+        yield WAIT
+        # From now on the rewritten file is valid, also after a crash: first with this name, then with that of the first old segment.
+        self._storage.rename(new.path(CLEANED), new.path(SWAP))
+        new.log_path = new.path(SWAP)
+        self._replace(old, new)
+        yield from finish_swap(self._storage, new, end_offset, covered)
+        self._swapped()
+
+    def _swapped(self) -> None:
+        self._forget()
+        self._when_durable(partial(self._end_swaps, self._swapping))
+
+    def _end_swaps(self, announced: tuple[int, ...]) -> None:
+        """The final names are durable. The announcement stays if another swap has begun since, or was interrupted."""
+        if announced and announced is self._swapping and not any(one.log_path.endswith(SWAP) for one in self._segments):
+            self._swapping = ()
+            with suppress(StorageError):  # then the next checkpoint drops it
+                self._write_checkpoint(self._written)
 
     def _replace(self, old: list[Segment], new: Segment) -> None:
         first = bisect_left(self._bases, old[0].base_offset)
@@ -1034,8 +1068,7 @@ class Log:
 
     def swapping(self, old: Segment, new: Segment) -> Round:
         """Replace a segment by one whose batches are in its `.log.cleaned` file."""
-        yield from swap_in(self._storage, [old], new, self.integrity.end_of(old), self._replace, covered=None)
-        self._forget()
+        return self._swap([old], new, self.integrity.end_of(old), None)
 
     def clean_again_from(self, offset: int) -> None:
         """Records from this offset on may have returned, so the cleaner must find their keys again."""

@@ -1,6 +1,6 @@
 """Recovers a log from its files after a crash.
 
-All data below the recovery point of the checkpoint is durable and is not read. After this point, each batch is checked:
+The files are compared with the list in the checkpoint (`listing`). All data below the recovery point is durable and is not read. After this point, each batch is checked:
 it must be complete, its checksum must be right, and its offsets must follow those of the batch before it. The log ends
 before the first invalid batch. One line in the broker's log names the file and the position. Leader epochs, producer states
 and indexes then match the end of the log.
@@ -12,15 +12,18 @@ If the log has lost records that no crash can have taken (`torn`), it remembers 
 
 from __future__ import annotations
 
-from bisect import bisect_right
+from bisect import bisect_left, bisect_right
 from collections.abc import Iterator
 from contextlib import suppress
+from itertools import count
+from operator import attrgetter
+from typing import Final
 
 from tautolog.common import steps
 from tautolog.common.steps import RECORD, Steps, bytes_cost
-from tautolog.core.log import aside
+from tautolog.core.log import aside, listing
 from tautolog.core.log.checkpoint import FILE, Checkpoint
-from tautolog.core.log.compaction import finish_swaps
+from tautolog.core.log.compaction import SWAP, finish_swaps
 from tautolog.core.log.config import LogConfig
 from tautolog.core.log.cutting import FILE as CUTTING_FILE
 from tautolog.core.log.emptying import finish_emptying
@@ -51,6 +54,10 @@ from tautolog.protocol.messages._base import Buffer
 from tautolog.protocol.records.batch import HEADER_SIZE, Batch
 from tautolog.protocol.records.errors import RecordsError
 from tautolog.protocol.records.timestamps import mend
+
+_FOREIGN: Final = aside.Reason(
+    "their files are no part of the log, and may be from an older copy of the directory", acknowledged=False
+)
 
 
 def _past_damage(
@@ -153,13 +160,14 @@ class Recovery:
         A `restorable` log keeps the place of missing records, because another replica or an operator may bring them back.
         """
         self._restorable = restorable
-        names = finish_swaps(self._storage, self._folder, self._storage.list(self._folder))
+        names = self._storage.list(self._folder)
+        known = self._read_checkpoint(names)
+        names = self._finish_swaps(known or Checkpoint(), names)
         if CUTTING_FILE in names:
             for name in names:
                 self._storage.mark_dirty(f"{self._folder}/{name}")
             self._settle()
             self._cut = True  # `restart_at` may have left its removals to this recovery
-        known = self._read_checkpoint(names)
         if known is not None and known.discarded_to:
             self._report("info", f"{self._folder}: its truncation to offset {known.start_offset} is completed")
             known = finish_emptying(self._storage, self._folder, known, self._watch, self._now.wall_ms)
@@ -174,11 +182,16 @@ class Recovery:
         self.start_offset = self.checkpoint.start_offset
         if known is None:
             self.start_offset = self._start_without_checkpoint(bases[0] if bases else 0, names)
+        foreign, missing = yield from listing.comparing(self._storage, self._folder, self.checkpoint, names)
+        self._set_foreign_aside(foreign, LOG)
+        bases = sorted({*bases}.difference(foreign))
         # The batches after the recovery point change the producers, even if they are below the start.
         needed_from = min(self.start_offset, known.segment) if known and known.segment in bases else self.start_offset
         if restorable and known is not None and bases and self.start_offset < bases[0] <= known.segment:
             bases.insert(0, self._replace_first_segments(bases[0], names))
-        bases = sorted([*bases, *(yield from self._replace_middle_segments(bases, names))])
+        for base in missing:
+            self._replace_segment(base, base, bases[bisect_right(bases, base)], names)
+        bases = sorted([*bases, *missing])
         self._remove_void_snapshots(names)
         bases = yield from self._usable(bases)
         yield from self._find_segments(bases, names, needed_from)
@@ -213,11 +226,58 @@ class Recovery:
             self.checkpoint = self.checkpoint._replace(high_watermark=self.end_offset, cleaned_to=cleaned_to)
             self._storage.replace(f"{self._folder}/{FILE}", self.checkpoint.encode())
             self._cut = True
+        self._list_again()
         if self._cut:
             self._storage.sync_all()
         if CUTTING_FILE in names:
             self._storage.remove(f"{self._folder}/{CUTTING_FILE}")
         self._watch.recovered(self._folder)
+
+    def _finish_swaps(self, point: Checkpoint, names: list[str]) -> list[str]:
+        if stale := listing.unannounced_swaps(point, names):
+            first = listing.first_listed(point)
+            self._set_foreign_aside([base for base in stale if base >= first], SWAP)
+            for base in stale:
+                self._settle()
+                self._storage.remove(file_name(self._folder, base, SWAP))
+            self._cut, names = True, self._storage.list(self._folder)
+        return finish_swaps(self._storage, self._folder, names)
+
+    def _set_foreign_aside(self, bases: list[int], suffix: str) -> None:
+        """Take files out of the folder that are no part of the log. It has their offsets in other files, so this is only a warning."""
+        if not bases:
+            return
+        storage, paths = self._storage, [file_name(self._folder, base, suffix) for base in bases]
+        more = f" and {len(paths) - 1} more files" if paths[1:] else ""
+        self._report("warning", f"{paths[0]}{more}: no part of the log, perhaps from an older copy of the directory")
+        into = aside.new_folder(storage, self._folder, self._now.wall_ms) if self._watch.sets_aside else None
+        if into is not None:
+            aside.describe(storage, into, bases[0], -1, _FOREIGN)
+            self._watch.set_aside(into)
+        for path in paths:
+            storage.mark_dirty(path)
+        storage.sync_all()
+        for base, path in zip(bases, paths, strict=True):
+            if into is None:
+                storage.remove(path)
+            else:
+                storage.rename(path, file_name(into, base, suffix))
+        self._cut = True
+
+    def _list_again(self) -> None:
+        """Write the list if segments have left it, or else their successors would count as foreign. This ends all announcements."""
+        point, bases = self.checkpoint, [segment.base_offset for segment in self.segments]
+        kept = tuple(bases[: bisect_right(bases, point.segment)])
+        first = max(listing.first_listed(point), min(bases, default=point.start_offset))
+        if point.swapping or any(base >= first for base in {*point.segments}.difference(kept)):
+            for base in sorted(
+                {*point.swapping}.intersection(bases)
+            ):  # a killed process may have given it its final name
+                self._storage.mark_dirty(file_name(self._folder, base, LOG))
+            self._storage.sync_all()
+            self.checkpoint = point._replace(segments=kept, swapping=())
+            self._storage.replace(f"{self._folder}/{FILE}", self.checkpoint.encode())
+            self._cut = True
 
     def _settle(self) -> None:
         """Call this before the checkpoint causes a removal. If this process has written it, a power cut could still undo it."""
@@ -286,24 +346,6 @@ class Recovery:
         base = max((one for one in offsets_of(names, INDEX) if one <= start), default=start)
         self._replace_segment(base, start, first_base, names)
         return base
-
-    def _replace_middle_segments(self, bases: list[int], names: list[str]) -> Steps[list[int]]:
-        """Do the same for segments of a compacted log of which only an index is left. Their gap would pass for the work of the cleaner."""
-        if not bases or not (self._config.compacts or self.checkpoint.cleaned_to > self.start_offset):
-            return []
-        lowest, highest = max(bases[0], self.start_offset), min(bases[-1], self.checkpoint.segment)
-        missing = []
-        for base in sorted({*offsets_of(names, INDEX)}.difference(bases)):
-            if lowest < base < highest:
-                # A power cut can leave the index of a segment that the cleaner has merged into the one before it.
-                index, merged = bisect_right(bases, base), False
-                for _, batch, _ in aside.intact(self._storage, file_name(self._folder, bases[index - 1], LOG), 0):
-                    merged = batch is None or batch.next_offset > base
-                    yield steps.FILE if batch is None else 2 * RECORD + (batch.size >> 10)
-                if not merged:
-                    missing.append(base)
-                    self._replace_segment(base, base, bases[index], names)
-        return missing
 
     def _replace_segment(self, base: int, start: int, end: int, names: list[str]) -> None:
         self._storage.append(file_name(self._folder, base, LOG), b"")
@@ -460,7 +502,12 @@ class Recovery:
 
     def _scan(self, first: int, size: int) -> Work:
         """Scan all data after the recovery point. `size` is the length of the first file."""
-        for index, segment in enumerate(self.segments[first:], first):
+        for index in count(first):
+            if index > first:
+                self._drop_overlapped(index)
+            if index == len(self.segments):
+                return
+            segment = self.segments[index]
             if index > first:
                 before = self.segments[index - 1]
                 if segment.base_offset != self.end_offset:
@@ -481,6 +528,21 @@ class Recovery:
                 yield from self._truncate(index, size, why)
                 return
             yield 2 * steps.FILE
+
+    def _drop_overlapped(self, index: int) -> None:
+        """Files that begin inside the scanned segment are foreign, if the checkpoint or the next file confirms the end of that one.
+
+        Its batches alone do not, because no checksum covers their offsets.
+        """
+        stop = bisect_left(self.segments, self.end_offset, index, key=attrgetter("base_offset"))
+        if stop == len(self.segments) or self.segments[stop].base_offset != self.end_offset:
+            stop = bisect_left(
+                self.segments, self.checkpoint.recovery_point, index, stop, key=attrgetter("base_offset")
+            )
+        self._set_foreign_aside([segment.base_offset for segment in self.segments[index:stop]], LOG)
+        for segment in self.segments[index:stop]:
+            segment.remove()  # its indexes
+        del self.segments[index:stop]
 
     def _walk(self, segment: Segment, position: int, size: int) -> Steps[str]:
         """Scan one segment. Return why its next batch is invalid, or an empty text at its end."""

@@ -15,7 +15,7 @@ FIRST: Final = 1
 """The version of a directory or a broker that names none."""
 TIERED: Final = 3
 """The first version with tiered storage."""
-CURRENT: Final = 4
+CURRENT: Final = 5
 FEATURE: Final = "tautolog.data.version"
 
 _SINCE: Final = {
@@ -24,6 +24,7 @@ _SINCE: Final = {
     ),
     **dict.fromkeys([(11, 0), (18, 0), (19, 0), (22, 0)], 2),
     **dict.fromkeys([(100, 0), (101, 0)], TIERED),
+    **dict.fromkeys([(102, 0), (118, 0)], 4),
 }
 """Type and version of a metadata record -> the first data version with it. All other records need `CURRENT`.
 

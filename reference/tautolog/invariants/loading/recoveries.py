@@ -83,6 +83,7 @@ _RULES: Final = Rules(
                 "_reindexing",
                 "_planned",
                 "_uncommitted",
+                "_swapping",
                 "uncleanable",
             ),  # helpers, work under way
             *("purged_to", "leader_purged_to"),  # a start forgets them, which only keeps tombstones for longer

@@ -33,6 +33,7 @@ from functools import partial
 from pathlib import Path
 from typing import TypeVar
 
+from tautolog.core.log import checkpoint
 from tautolog.core.runtime.limits import SHIPPED, NodeLimits
 from tautolog.core.runtime.ports import Extent, NotCached, StorageError, StorageFull, SyncFailed
 from tautolog.net.disk import inventory
@@ -674,9 +675,27 @@ def final_name(name: str) -> str:
 
 
 def replacements(names: Iterable[str], read: Callable[[str], Buffer]) -> list[tuple[str, str | None]]:
-    """Return the unfinished replacements among files, the oldest first. Each has its final name, or None if it is incomplete."""
-    found = sorted(filter(None, map(_REPLACEMENT.fullmatch, names)), key=lambda match: int(match[2]))
-    return [(match[0], match[1] if crc32c(read(match[0])) == int(match[3], 16) else None) for match in found]
+    """Return the unfinished replacements among files, the oldest first. Each has its final name, or None if it is incomplete or stale.
+
+    A checkpoint may wait for its sync for a long time. So a copy of a running node has such files, and a later copy over it keeps them.
+    """
+    present = dict.fromkeys(names)
+
+    def is_valid(path: str, target: str, checksum: str) -> bool:
+        content = read(path)
+        if crc32c(content) != int(checksum, 16):
+            return False
+        if target.rpartition("/")[2] != checkpoint.FILE or target not in present:
+            return True
+        new = checkpoint.Checkpoint.decode(content)
+        try:
+            old = checkpoint.Checkpoint.decode(read(target))
+        except OSError:  # the new content mends that
+            return True
+        return new is None or old is None or new.number >= old.number
+
+    found = sorted(filter(None, map(_REPLACEMENT.fullmatch, present)), key=lambda match: int(match[2]))
+    return [(match[0], match[1] if is_valid(match[0], match[1], match[3]) else None) for match in found]
 
 
 def _finish_replacements(system: System, root: str, threads: _Threads) -> None:

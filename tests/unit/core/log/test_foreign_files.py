@@ -1,0 +1,167 @@
+"""A directory that was copied in two passes has files that its log has given up. They must not hide or replace records."""
+
+import pytest
+
+from support.logs import FOLDER, Seeded, TryLog, at, everything
+from support.sizes import seeds
+from tautolog.common.steps import finish
+from tautolog.core.log import aside
+from tautolog.core.log.checkpoint import FILE, Checkpoint
+from tautolog.core.log.integrity import Watch
+from tautolog.core.log.log import Log
+
+ENTRY = "orders-0@" + "A" * 22
+
+
+def compacted():
+    return TryLog(cleanup_policy=("compact",), segment_bytes=2500, min_cleanable_dirty_ratio=0.0)
+
+
+def write(tried, numbers):
+    """Each batch has one key that stays, and one that the next batch replaces."""
+    for number in numbers:
+        tried.append((b"key-%d" % number, b"value"), (b"busy", bytes(1000)))
+    tried.checkpoint()
+
+
+def clean(tried):
+    while tried.compact(at(2_000_000)):
+        pass
+
+
+def files(tried):
+    return {name: tried.content(f"{FOLDER}/{name}") for name in tried.names()}
+
+
+def add_missing(tried, older):
+    added = sorted(older.keys() - {*tried.names()})
+    for name in added:
+        tried.disk.append(f"{FOLDER}/{name}", older[name])
+    return [name for name in added if name.endswith((".log", ".swap"))]
+
+
+def started(tried):
+    """Open the log as a broker does. Return it, and the names of the files that it has set aside."""
+    tried.disk.close()
+    if not tried.disk.list(ENTRY):
+        tried.disk.rename(FOLDER, ENTRY)
+    watch = Watch()
+    watch.sets_aside = watch.kept_data = True
+    log = Log(tried.disk, ENTRY, tried.config, tried.report, tried.waiting.append, watch=watch)
+    finish(log.opening(tried.now, restorable=True))
+    entries = aside.entries(tried.disk)
+    assert not any(entry.acknowledged for entry in entries)
+    return log, sorted(path.rpartition("/")[2] for one in entries for path in aside.files(tried.disk, one.folder))
+
+
+def merged_twice(older_of=files):
+    """A log in which the cleaner has merged segments, and the files that it had before."""
+    tried = compacted()
+    write(tried, range(8))
+    older = older_of(tried)
+    for first in (8, 12, 16):
+        write(tried, range(first, first + 4))
+        clean(tried)
+    return tried, older
+
+
+@pytest.mark.parametrize("checkpoint", ["intact", "damaged", "missing"])
+def test_segments_that_the_cleaner_has_merged_are_set_aside(checkpoint):
+    tried, older = merged_twice()
+    records = everything(tried.log)
+    tried.close()
+    stale = add_missing(tried, older)
+    assert len(stale) == 3
+    if checkpoint != "intact":
+        tried.disk.remove(f"{FOLDER}/{FILE}")
+    if checkpoint == "damaged":
+        tried.disk.replace(f"{FOLDER}/{FILE}", b"damaged")
+    for _ in range(2):
+        log, set_aside = started(tried)
+        assert (everything(log), set_aside) == (records, stale)
+        assert not log.integrity.suspicions
+
+
+def during_a_swap(tried):
+    while not tried.names(".swap"):
+        assert tried.compact(at(2_000_000))
+    older = files(tried)
+    clean(tried)
+    return older
+
+
+def test_rewritten_file_of_an_earlier_round_replaces_nothing():
+    tried, older = merged_twice(during_a_swap)
+    records = everything(tried.log)
+    tried.close()
+    stale = add_missing(tried, older)
+    assert stale[0].endswith(".swap")
+    log, set_aside = started(tried)
+    assert (everything(log), set_aside) == (records, stale)
+
+
+def test_segment_from_before_a_truncation_does_not_end_the_log():
+    tried = TryLog(segment_bytes=1000)
+    tried.fill(4, 400)
+    older = files(tried)
+    tried.truncate(1)
+    tried.fill(3, 10, epoch=1)
+    tried.checkpoint()
+    tried.fill(4, 400, epoch=1)
+    records = everything(tried.log)
+    assert add_missing(tried, older) == [f"{2:020d}.log"]
+    log, set_aside = started(tried)
+    assert (everything(log), set_aside) == (records, [f"{2:020d}.log"])
+
+
+@pytest.mark.parametrize("policy", ["delete", "compact"])
+def test_listed_segment_is_missed_although_it_has_left_no_file(policy):
+    tried = TryLog(cleanup_policy=(policy,), segment_bytes=1000)
+    tried.fill(8, 400)
+    tried.close()
+    for suffix in (".log", ".index", ".timeindex"):
+        tried.disk.remove(tried.path(2, suffix))
+    log, _ = started(tried)
+    assert ([*log.integrity.suspicions], log.end_offset) == ([2], 8)
+
+
+def test_segments_that_follow_a_lost_end_are_not_foreign():
+    tried = TryLog(segment_bytes=1000)
+    tried.fill(8, 400)
+    tried.close()
+    for base in (4, 6):
+        tried.disk.remove(tried.path(base))
+    tried.reopen()
+    for size in (900, 400, 400, 400):
+        tried.fill(1, size)
+    assert [segment.base_offset for segment in tried.log.segments] == [0, 2, 4, 5, 7]
+    assert tried.reopen().end_offset == 8
+    assert tried.names(".log") == [f"{base:020d}.log" for base in (0, 2, 4, 5, 7)]
+
+
+def test_checkpoint_of_an_earlier_release_trusts_the_files_and_gets_a_list():
+    tried, _ = merged_twice()
+    records, path = everything(tried.log), f"{FOLDER}/{FILE}"
+    tried.close()
+    known = Checkpoint.decode(tried.content(path))
+    tried.disk.replace(path, known._replace(segments=(), number=0).encode())
+    assert everything(tried.reopen()) == records
+    tried.close()
+    assert Checkpoint.decode(tried.content(path)).segments == known.segments
+
+
+@pytest.mark.parametrize("seed", seeds(2, 20))
+def test_power_cut_in_a_round_of_the_cleaner_leaves_no_foreign_or_missing_file(seed):
+    def merge(tried):
+        write(tried, range(12, 14))
+        clean(tried)
+
+    done, calls = False, 0
+    while not done:
+        tried = compacted()
+        write(tried, range(12))
+        clean(tried)
+        done = tried.cut_short(calls, Seeded(seed + calls).below(1 << 30), lambda: merge(tried))  # noqa: B023
+        assert {b"key-%d" % number for number in range(12)} <= {bytes(one.key) for _, _, one in everything(tried.log)}
+        assert not [text for _, text in tried.reports if "no part of the log" in text or "are missing" in text]
+        calls += 1
