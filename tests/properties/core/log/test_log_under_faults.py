@@ -210,6 +210,10 @@ class OwnedLog:
                         log.ahead = None
                         log.read_ahead(read.offset, read.max_bytes, read.end_offset)
 
+    def read_each_offset(self):
+        for offset in reversed(range(self.log.start_offset, self.log.end_offset)):
+            answers.check_read(self.log, self.stored, answers.Read(offset, 1, self.log.end_offset, at_least_one=True))
+
     def search(self):
         times = [record.timestamp for entry in self.stored.entries for record in entry.records]
         for timestamp in (
@@ -624,7 +628,7 @@ def test_log_loses_only_what_it_may(policy, draws):
         "append catch_up clean clean",
         "append append replay delete truncate settle",
         "append catch_up delete restart_at append power_cut",
-        "append read read truncate settle append read",
+        "append append read_each_offset truncate settle append append read_each_offset",
     ],
 )
 @drawn(size(6, 300))

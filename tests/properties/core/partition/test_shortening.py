@@ -1,0 +1,178 @@
+"""A leader lacks records of its follower.
+
+* The follower cuts records only if nothing says that they may be committed. Otherwise it disputes the leader, and keeps its log.
+* It gives them up only after other commits, a comparison of its log, or an unclean election. Then exactly these records are set aside.
+* If the disk fails or the leader changes meanwhile, nothing is cut. In each case the follower fetches again, once.
+* After each step, each record is in the log or durable in an entry. The broker hears of each entry.
+"""
+
+import pytest
+
+from support.draws import drawn
+from support.runtime import FakeRuntime
+from support.sizes import size
+from tautolog.core.log import aside
+from tautolog.core.metadata.doubts import NO_DOUBTS, DoubtfulElection, Doubts
+from tautolog.core.metadata.records import RegisterBrokerRecord
+from tautolog.core.partition.cuts import AGAIN_MS, cut_aside
+from tautolog.core.partition.reports import LogReports
+from tautolog.core.partition.shortening import Shortening
+from tautolog.protocol.records.record import build
+
+END = 5
+EPOCH, LEADER_EPOCH, BROKER_EPOCH = 3, 9, 70
+SHARED_TO = {
+    (-1, 0): 0,
+    (EPOCH - 1, 4): 1,
+    (EPOCH, 2): 2,
+    (EPOCH, 4): 4,
+    (EPOCH, END): END,
+    (EPOCH + 1, 3): END,
+}
+"""For the end of a leader's log: the offset from which it has surely lacked the records of the follower."""
+
+
+def set_aside(disk):
+    """The offsets of each entry."""
+    return [[batch.base_offset for batch, _ in aside.batches(disk, one)] for one in aside.entries(disk)]
+
+
+class Follower(FakeRuntime):
+    """Broker 1, with five records. `disputes` are its requests to the controller, and `named` the entries that it has heard of."""
+
+    def __init__(self, draws):
+        super().__init__(draws, {}, lazy=True)
+        self.register(1, BROKER_EPOCH)
+        self.disputes, self.named, self.fetches = [], [], []
+        self.callee = self.disputes.append
+        self.shortening = Shortening(self, self.metadata, LogReports(self, self.controller, self.metadata, [], 1))
+        self.partition = self.open_partition("events", bytes(16), 0)
+        self.log, rolls_at = self.partition.log, draws.choose("a second segment begins at", [None, *range(1, END)])
+        self.log.integrity.watch.set_aside = self.named.append
+        for offset in range(END):
+            if offset == rolls_at:
+                self.log.roll(self.now)
+            epoch = EPOCH if offset else EPOCH - 1
+            self.partition.append_fetched(
+                build([(None, b"value")], timestamp=1, base_offset=offset, leader_epoch=epoch), self.now
+            )
+
+    def fetch_again(self):
+        self.fetches.append("while it is cut" if self.partition.cutting else "after the cut")
+
+
+def draw_doubts(draws, kind, offset):
+    # The first election gave the follower its records. The last one can add no doubt to the one before it.
+    first = DoubtfulElection(EPOCH, EPOCH - 1, 1)
+    if kind == "clean":
+        return NO_DOUBTS._replace(elections=[first])
+    election = DoubtfulElection(
+        draws.choose(f"epoch of that election (now it is {LEADER_EPOCH})", [LEADER_EPOCH, LEADER_EPOCH - 1]),
+        EPOCH + (kind == "after other leaders"),
+        offset,
+        leaders_between=kind == "after other leaders",
+        trusted=[draws.between(1, 2)],
+        seemed_complete=draws.below(3) > 0,
+        after_crash=draws.below(2) == 1,
+    )
+    compared = draws.choose(
+        f"broker epoch of the compared log (now it is {BROKER_EPOCH})", [BROKER_EPOCH, BROKER_EPOCH - 1]
+    )
+    doubts = Doubts(
+        elections=[first, election, election._replace(seemed_complete=True, after_crash=False)], heard=[compared]
+    )
+    return doubts._replace(unclean=election) if kind == "unclean" else doubts
+
+
+@pytest.mark.slow
+@drawn(size(150, 6000))
+def test_follower_destroys_no_record_that_may_be_committed(draws):
+    follower = Follower(draws)
+    partition, log, disk = follower.partition, follower.log, follower.storage
+    offset = draws.choose("the leader lacks the records from offset", range(1, END))
+    partition.leader, partition.leader_epoch = 2, LEADER_EPOCH
+    log.high_watermark = draws.choose("high watermark of the follower", [offset, offset, offset - 1, offset + 1])
+    leader_committed = draws.choose("high watermark of the leader", [offset, offset, offset - 1, offset + 1])
+    kind = draws.choose("election", ["clean", "doubtful", "doubtful", "after other leaders", "unclean"])
+    partition.doubts = doubts = draw_doubts(draws, kind, offset)
+    if has_older_release := draws.happens(100_000):
+        draws.detail("a broker has an older release, so nobody compares the logs")
+        follower.metadata.image.apply(RegisterBrokerRecord(2, bytes(16), 1, [], [], None))
+
+    committed = log.high_watermark > offset
+    compared = doubts.heard == [BROKER_EPOCH] and doubts.elections[-1].leader_epoch == LEADER_EPOCH
+    leader_wins = kind == "unclean" or leader_committed > offset or compared or has_older_release
+    action = "cut" if kind == "clean" and not committed else "set aside" if leader_wins else "dispute"
+    draws.step(f"the follower learns of the difference, and must {action}")
+    copies, trouble = all(segment.base_offset != offset for segment in log.segments), ""
+    if action == "set aside":
+        trouble = draws.choose(
+            "trouble", ["", "", "", "", "new epoch", *["append", "rename", "late new epoch"] * copies]
+        )
+    if trouble in {"append", "rename"}:
+        disk.fail(trouble, f"*{aside.COPYING}")
+    follower.shortening.diverges(partition, offset, leader_committed, follower.fetch_again)
+    follower.run(follower.sync_ms * (trouble == "late new epoch"))
+    partition.leader_epoch += trouble.endswith("epoch")
+    if action == "set aside" and follower.run(AGAIN_MS + 100, lambda: log.end_offset < END) and copies:
+        durable = [offsets[:1] for offsets in set_aside(disk.copy(durable=True))]  # later segments are only renamed
+        assert durable == [[offset]], "the log is cut before its copy is durable"
+    follower.run(AGAIN_MS + 100)
+    disk.heal()
+
+    assert log.end_offset == (END if trouble or action == "dispute" else offset)
+    assert set_aside(disk) == [[*range(offset, END)]] * (action == "set aside" and not trouble)
+    assert all(entry.acknowledged for entry in aside.entries(disk)) or not committed
+    assert sorted({path.partition("/")[0] for path in disk.files()} - {log.folder}) == follower.named * len(
+        set_aside(disk)
+    )
+    assert len(follower.disputes) == (action == "dispute")
+    assert follower.fetches == ["after the cut"]
+    assert log.high_watermark <= log.end_offset
+
+
+@drawn(size(30, 500))
+def test_log_that_begins_again_sets_aside_what_any_doubtful_leader_has_lacked(draws):
+    follower = Follower(draws)
+    ends = [draws.choose("epoch and end of a leader", list(SHARED_TO)) for _ in range(2)]
+    follower.partition.doubts = Doubts(
+        elections=[DoubtfulElection(LEADER_EPOCH, *end, seemed_complete=True) for end in ends]
+    )
+    first = min(SHARED_TO[end] for end in ends)
+    assert follower.shortening.keeps_first(follower.partition, follower.fetch_again) == (first < END)
+    follower.run(100)
+    assert follower.log.end_offset == first
+    assert set_aside(follower.storage) == [[*range(first, END)]] * (first < END)
+    assert follower.fetches == ["after the cut"] * (first < END)
+
+
+@drawn(size(4, 10))
+def test_follower_disputes_a_leader_whose_epoch_it_has_seen_end(draws):
+    follower = Follower(draws)
+    partition = follower.partition
+    partition.leader, partition.leader_epoch = 2, draws.choose("epoch of the leader", [EPOCH - 1, EPOCH])
+    has_ended = partition.leader_epoch < EPOCH
+    assert follower.shortening.disputes_epoch(partition, follower.fetch_again) == has_ended
+    follower.run(AGAIN_MS)
+    assert len(follower.disputes) == len(follower.fetches) == has_ended
+
+
+@drawn(size(40, 1000))
+def test_cut_that_the_disk_interrupts_loses_no_record(draws):
+    follower = Follower(draws)
+    log, disk = follower.log, follower.storage
+    log.high_watermark = END
+    offset = draws.choose("first offset that is cut", [*range(1, END), *[log.segments[-1].base_offset] * 4])
+    if draws.choose("the log has a checkpoint", [False, False, True]):
+        log.prepare_close()
+        disk.sync_all()
+        log.close()
+    operation = draws.choose("the disk refuses to", ["truncate", "truncate", "remove", "rename", "replace"])
+    disk.fail(operation, f"{log.folder}/*", after=draws.choose("after so many successes", [0, 0, 1]))
+    cut_aside(follower, follower.partition, offset, aside.Reason("the test cuts them"), follower.fetch_again)
+    follower.run(AGAIN_MS + 100)
+    disk.heal()
+    entries = [one for one in aside.entries(disk) if one.folder in follower.named]
+    kept = {batch.base_offset for one in entries for batch, _ in aside.batches(disk, one)}
+    assert sorted(kept.union(range(log.end_offset))) == [*range(END)]
+    assert not follower.partition.cutting
