@@ -1,6 +1,7 @@
 """Whole brokers in a stepped cluster, under the checks of `swarm`, with an operator and simple clients."""
 
 from support.checked_nodes import CheckedNodes
+from tautolog.core.runtime.limits import NodeLimits
 from tautolog.invariants.loading.timers import TimersAreSet
 from tautolog.invariants.steps import RULES
 from tautolog.protocol.messages.elect_leaders import ElectLeadersRequest
@@ -25,17 +26,23 @@ class CheckedCluster(CheckedNodes):
 
     def __init__(
         self,
-        stream,
+        draws,
         ids,
         settings,
         *,
         checked=True,
         look_ms=250,
     ):
-        super().__init__(stream, ids, _QUIET | settings, rules=RULES if checked else (), synced=True)
+        super().__init__(draws.noise, ids, _QUIET | settings, rules=RULES if checked else (), synced=True)
+        self.draws = draws
         self.checks = [TimersAreSet()] if checked else []
         self._look_ms = look_ms
         self.after(look_ms, self._look)
+
+    def draw_limits(self):
+        """With tiny slices, other steps come in the middle of each long work."""
+        tiny = self.draws.choose("tiny limits", [{}, {"slice_cost": 150}, {"slice_cost": 60, "timers_at_once": 4}])
+        self.limits = NodeLimits(**tiny)
 
     def make_node(self, process, **options):
         broker = super().make_node(process, **options)
@@ -109,12 +116,14 @@ class CheckedCluster(CheckedNodes):
     def create(self, name, replicas, configs=None):
         """Create a topic, and wait until each partition has its leader."""
         texts = {key: str(value) for key, value in (configs or {}).items()}
+        self.draws.step(f"create topic {name} on {replicas}, with {texts}")
         (result,) = self.admin(requests.place_topic(name, replicas, texts, timeout_ms=5000)).topics
         assert not result.error_code, f"topic {name} is refused: {result.error_message}"
         self.wait(lambda: [f"{name}-{at} has no leader" for at in range(len(replicas)) if not self.leading(name, at)])
 
     def elect(self, topic, index, node_id):
         """Ask for another leader."""
+        self.draws.detail(f"an operator elects broker {node_id} for {topic}-{index}")
         replicas = self.image.topics[topic].partitions[index].replicas
         self.admin(requests.reassign(topic, index, sorted(replicas, key=lambda one: one != node_id)))
         self.admin(ElectLeadersRequest(0, None))
@@ -140,9 +149,11 @@ class CheckedCluster(CheckedNodes):
         part = answer and answer.responses[0].partitions[0]
         return part, [one for one in records(part.records or b"") if one.offset >= offset] if part else []
 
-    def restart(self, node_id, away_ms=0):
-        """End a process in any way, and start it again."""
+    def end_somehow(self, node_id):
         process = self.processes[node_id]
-        self.stream.pick([process.kill, process.power_off, process.stop])()
-        self.run(away_ms)
-        process.start()
+        ends = {"is killed": process.kill, "loses its power": process.power_off, "stops": process.stop}
+        ends[self.draws.choose(f"node {node_id}", list(ends))]()
+
+    def restart(self, node_id):
+        self.end_somehow(node_id)
+        self.processes[node_id].start()

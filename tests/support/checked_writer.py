@@ -1,17 +1,10 @@
-"""The producers of one topic in a drill. They remember what was acknowledged, and compare it with what a consumer gets."""
+"""The producers of one topic in a `CheckedCluster`. They remember what was acknowledged, and compare it with what a consumer gets."""
 
-from __future__ import annotations
-
-from typing import Any
-
-from support.checked_cluster import CheckedCluster
-from support.drills.expecting import expect, fail
 from tautolog.protocol.messages.end_txn import EndTxnRequest
 from tautolog.protocol.messages.find_coordinator import FindCoordinatorRequest
 from tautolog.protocol.messages.init_producer_id import InitProducerIdRequest
 from tautolog.protocol.records.batch import batches
 from tautolog.protocol.records.record import Record
-from tautolog.sim.guarantees import Guarantee
 
 TRANSACTION_MS = 2000
 
@@ -19,20 +12,20 @@ TRANSACTION_MS = 2000
 class Writer:
     """Writes to one partition. `acknowledged` has the records by their offsets. With `keys`, they replace and delete each other."""
 
-    def __init__(self, cluster: CheckedCluster, topic: str, index: int = 0, keys: int = 0) -> None:
+    def __init__(self, cluster, topic, index=0, keys=0):
         self.topic, self.index = topic, index
-        self.acknowledged: dict[int, Record] = {}
+        self.acknowledged = {}
         self._cluster = cluster
         self._stream = cluster.stream
         self._keys = keys
         self._count = 0
         self._producer = {"producer_id": 10**6 + index, "producer_epoch": 0, "base_sequence": 0}
-        self._last: tuple[list[Record], dict[str, int]] | None = None
+        self._last = None
 
-    def __str__(self) -> str:
+    def __str__(self):
         return f"{self.topic}-{self.index}"
 
-    def _entries(self) -> list[Record]:
+    def _entries(self):
         stream, now_ms, entries = self._stream, self._cluster.instant().wall_ms, []
         size = stream.pick([20, 120, 200])
         for _ in range(stream.pick([1, 1, 2, 3])):
@@ -42,21 +35,17 @@ class Writer:
             entries.append(Record(0, now_ms - stream.pick([0, 0, 0, 7, 300]), key, value))
         return entries
 
-    def _send(self, entries: list[Record], version: int = 9, **producer: Any) -> Any:
+    def _send(self, entries, version=9, **producer):
         part = self._cluster.write(self.topic, self.index, entries, version, **producer)
         if part is not None and not part.error_code:
             for offset, entry in enumerate(entries, part.base_offset):
-                expect(
-                    f"the record at {self} {offset}",
-                    self.acknowledged.setdefault(offset, entry),
-                    entry,
-                    Guarantee.READS,
-                )
+                assert self.acknowledged.setdefault(offset, entry) == entry, f"the record at {self} {offset}"
         return part
 
-    def write(self, count: int = 1) -> int | None:
+    def write(self, count=1):
         """Send batches as an idempotent producer, which begins a new epoch after an error. Return the last error code, or None."""
         code = None
+        self._cluster.draws.detail(f"a producer sends {count} batches to {self}")
         for _ in range(count):
             entries = self._entries()
             part = self._send(entries, **self._producer)
@@ -68,12 +57,12 @@ class Writer:
             self._producer["base_sequence"] += len(entries)
         return code
 
-    def repeat(self) -> None:
+    def repeat(self):
         """Send the last batch again. The checks of the sequence numbers know what must happen."""
         if self._last is not None:
             self._send(self._last[0], **self._last[1])
 
-    def transact(self) -> None:
+    def transact(self):
         """Write a transaction among other records, and commit or abort it. After an error, its timeout ends it."""
         cluster, stream = self._cluster, self._stream
         for _ in range(2):  # the first request creates the topic of the coordinators
@@ -100,13 +89,13 @@ class Writer:
         body = EndTxnRequest(self.topic, begun.producer_id, begun.producer_epoch, stream.below(3) == 0)
         cluster.ask(found.node_id, body, 5, 500)
 
-    def compare(self, found: list[Record]) -> None:
+    def compare(self, found):
         """The records of one fetch are those that were acknowledged at these offsets."""
         for record in found:
             if (known := self.acknowledged.get(record.offset)) is not None:
-                expect(f"the record at {self} {record.offset}", record[1:4], known[1:4], Guarantee.READS)
+                assert record[1:4] == known[1:4], f"the record at {self} {record.offset}"
 
-    def read_all(self) -> set[int]:
+    def read_all(self):
         """Read from the start to the end, while nothing disturbs the cluster. Return the offsets."""
         offsets, offset, tries = set[int](), 0, 0
         while (leader := self._cluster.leading(self.topic, self.index)) is None or offset < leader.high_watermark:
@@ -116,10 +105,6 @@ class Writer:
             offsets.update(one.offset for one in found)
             end = max((batch.next_offset for batch in batches(part.records or b"")), default=0) if part else 0
             offset, tries = max(offset, end), 0 if end > offset else tries + 1
-            if tries > 10:
-                fail(
-                    f"{self}: offset {offset} cannot be read, with the error {part and part.error_code}",
-                    Guarantee.READS,
-                )
+            assert tries <= 10, f"{self}: offset {offset} cannot be read, with the error {part and part.error_code}"
             self._cluster.run(100 * tries)
         return offsets

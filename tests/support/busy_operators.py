@@ -1,19 +1,16 @@
-"""Operators that take their rare steps more often, because a drill gives them only a few dozen."""
-
-from __future__ import annotations
+"""Operators that take their rare steps more often, because a test gives them only a few dozen."""
 
 from tautolog.campaign.swarm.operators.sharers import Sharers
 from tautolog.campaign.swarm.operators.transactors import Transactors
 from tautolog.core.metadata.names import TRANSACTIONS_TOPIC
 from tautolog.protocol.records.record import build
 from tautolog.sim import requests
-from tautolog.sim.clients.scripts import Script
 
 
 class BusySharers(Sharers):
     """By chance alone, members seldom answer new records out of order. Only that leaves gaps in the stored state."""
 
-    def step(self) -> Script[None]:
+    def step(self):
         """After the usual step, a member may get new records and answer some."""
         yield from super().step()
         if self._assigned and self.stream.happens(350_000) and (topic := (yield from self.own_topic())):
@@ -31,7 +28,7 @@ class BusyTransactors(Transactors):
 
     _steps = 0
 
-    def step(self) -> Script[None]:
+    def step(self):
         """After each fourth step, a producer gets a successor, which commits offsets."""
         yield from super().step()
         self._steps += 1
