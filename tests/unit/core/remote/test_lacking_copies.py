@@ -2,7 +2,7 @@
 
 import pytest
 
-from support.drills.remote.broker import TieredBroker
+from support.tiered_broker import TieredBroker
 from tautolog.core.metadata.records import RemoveTopicRecord
 from tautolog.core.remote import keys
 from tautolog.sim.choices import Seeded
@@ -10,7 +10,7 @@ from tautolog.sim.choices import Seeded
 
 @pytest.mark.parametrize("is_replaced", [False, True])
 def test_report_ends_although_no_deletion_is_due_any_more(is_replaced):
-    broker = TieredBroker(Seeded(0).stream("drill"))
+    broker = TieredBroker(Seeded(0).stream("broker"))
     broker.fill(2)
     broker.rest()
     key = keys.index_key(broker.folder, broker.remote.segments[0])

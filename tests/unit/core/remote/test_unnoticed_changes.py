@@ -3,14 +3,14 @@
 `TieredBroker` checks each put and each local deletion.
 """
 
-from support.drills.remote.broker import KEY, TieredBroker
-from support.drills.remote.node import Fate
+from support.store_runtime import Fate
+from support.tiered_broker import KEY, TieredBroker
 from tautolog.core.runtime.store_calls import Put, Swap
 from tautolog.sim.choices import Seeded
 
 
 def without_its_mark():
-    broker = TieredBroker(Seeded(0).stream("drill"))
+    broker = TieredBroker(Seeded(0).stream("broker"))
     broker.rest()
     broker.strike(Put, ".published")
     broker.fill()
