@@ -47,6 +47,7 @@ class FakeRuntime(Runtime):
         self.offset_ms = EPOCH_WALL_MS  # the time of day of the machine, minus its monotonic time
         self.now = self._instant(chance.pick([0, 1_000_000]))
         self.lines = []
+        self.played_errors = ()  # the exceptions with which a test plays a bug; only they are contained
 
     @property
     def now_ms(self):
@@ -87,7 +88,8 @@ class FakeRuntime(Runtime):
         self.now = self.clock.read(self._instant(self.now_ms + duration_ms))
 
     def contain(self, what, error):
-        raise error
+        if not isinstance(error, self.played_errors):
+            raise error
 
     def _instant(self, now_ms):
         return Instant(now_ms, now_ms + self.offset_ms)

@@ -175,6 +175,8 @@ class Records:
         for o, run in found:
             one = self.model[o]
             assert (run.state, run.deliveries, run.lock) == (one.state, one.deliveries, one.lock), o
+        deadlines_ms = [one.lock[1] for one in self.model if one.lock]
+        assert in_flight.next_deadline() == min(deadlines_ms, default=None), "the timer fires when the first lock ends"
         assert in_flight.start_offset >= self.start_offset, "the start offset never falls"
         self.start_offset = in_flight.start_offset
         for one in self.model[: in_flight.start_offset]:

@@ -11,8 +11,8 @@ from collections.abc import Iterator
 from typing import Any, Final
 
 from support.drills.expecting import expect, fail
-from support.drills.parts.rates import Bucket
 from support.drills.requests.placed import Placed, place
+from support.token_bucket import Bucket
 from tautolog.core.configs.throttles import LEADER_RATE, LEADER_REPLICAS
 from tautolog.core.log.config import LogConfig
 from tautolog.core.partition.followers import EXPECTED_MS, Followers
