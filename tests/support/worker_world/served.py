@@ -7,7 +7,7 @@ from contextlib import AbstractContextManager
 from typing import Any, Final
 
 from support.draws import Draws
-from support.drills.servers.served import ServedCluster
+from support.served_cluster import ServedCluster
 from support.worker_world.kafka import GROUP, PARTITIONS, Kafka
 from tautolog.core.transactions.transaction import DECIDED
 from tautolog.protocol.records.record import Record, batch_records, build
