@@ -6,6 +6,7 @@ partition has a leader, all its replicas in sync, and no hanging transaction. A 
 
 from __future__ import annotations
 
+import re
 import time
 from collections.abc import Callable, Collection, Iterable, Iterator, Mapping, Sequence
 from contextlib import suppress
@@ -36,6 +37,9 @@ METADATA_LAG_SECONDS: Final = 0.2
 """The time for a broker to learn what the controller has just answered."""
 ANSWER_MS: Final = 3000
 """A broker that needs longer counts as down."""
+CHECK_AGAIN: Final = "then run: tautolog cluster health --wait 60"
+"""The advice for each error ends in a command. This one follows if the remedy is outside of Tautolog, such as a larger disk."""
+_LAST_COMMAND: Final = re.compile(r": tautolog [^;]*[^;.]$")
 
 
 class Severity(StrEnum):
@@ -64,7 +68,7 @@ NO_CONTROLLER: Final = HealthProblem(
     "no-controller",
     "there is no active controller, so no leader can be elected and no topic can change",
     "start the voters that are down, and check the network between them: more than half of them must run with their own disks; "
-    "if these are gone for ever, see tautolog recover --help",
+    "if these are gone for ever, read: tautolog recover --help",
 )
 
 
@@ -168,7 +172,7 @@ def wait(cluster: Cluster, seconds: float, seen: Callable[[list[HealthProblem]],
 
 def unreachable(error: Failed) -> HealthProblem:
     """The only problem of a cluster that cannot be asked."""
-    advice = "start the brokers, or check --bootstrap and the client configs"
+    advice = f"start the brokers, or check --bootstrap and the client configs; {CHECK_AGAIN}"
     return HealthProblem(Severity.ERROR, "unreachable", error.message, advice)
 
 
@@ -201,8 +205,10 @@ def of_reported(found: Iterable[own_problems.Reported]) -> Iterator[HealthProble
     """The problems that brokers report about themselves."""
     for one in found:
         severity = Severity(one.severity) if one.severity in list(Severity) else Severity.ERROR
+        is_complete = severity is not Severity.ERROR or _LAST_COMMAND.search(one.advice)
+        advice = one.advice if is_complete else f"{one.advice.rstrip('.')}; {CHECK_AGAIN}"
         yield HealthProblem(
-            severity, one.kind, f"broker {one.node_id} {one.text}", one.advice, (one.node_id,), one.partitions
+            severity, one.kind, f"broker {one.node_id} {one.text}", advice, (one.node_id,), one.partitions
         )
 
 
@@ -220,7 +226,7 @@ def of_quorum(found: QuorumStanding) -> Iterator[HealthProblem]:
             advice += f"tautolog cluster voters remove {node_id}"
         elif voter.state is FollowingState.BEHIND:
             kind, text = "voter-behind", "lacks records of the metadata log"
-            advice = f"wait; if this stays, look at the disk and the log of node {node_id}"
+            advice = f"wait; if this stays, look at the disk and the log of node {node_id}; {CHECK_AGAIN}"
         else:
             continue
         yield HealthProblem(Severity.ERROR, kind, f"voter {node_id} {text}{spare}", advice, (node_id,))
@@ -228,6 +234,11 @@ def of_quorum(found: QuorumStanding) -> Iterator[HealthProblem]:
         text = "the quorum has 2 voters, so the cluster has no controller if one of them fails"
         advice = "add a third one: tautolog cluster voters add ID"
         yield HealthProblem(Severity.WARNING, "two-voters", text, advice, tuple(found.voters))
+    elif others := found.candidates:
+        text = f"node {ids(found.voters)} is the only voter, so the cluster has no controller if it fails"
+        steps = ", then ".join(f"tautolog cluster voters add {node_id}" for node_id in others)
+        advice = f"give a vote to two more nodes, which need the role controller: {steps}"
+        yield HealthProblem(Severity.WARNING, "one-voter", text, advice, tuple(found.voters))
 
 
 def of_brokers(view: View, moves: Mapping[TopicPartition, Move]) -> Iterator[HealthProblem]:
@@ -280,7 +291,7 @@ def of_partitions(
         if group:
             nodes = sorted(set().union(*(missing[partition.topic_partition] for partition in group)))
             text = f"{count(len(group), 'partition')} {what}: {names(group)}"
-            advice = f"wait until these brokers run and have caught up: {ids(nodes)}; tautolog cluster shows their lag"
+            advice = f"wait until these brokers run and have caught up: {ids(nodes)}; to see their lag, run: tautolog cluster"
             yield about(group, nodes, kind, text, advice)
 
 

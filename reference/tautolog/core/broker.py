@@ -51,6 +51,7 @@ class Broker(Services):
         """
         self.now = self.clock.read(now)
         self.identity.start()
+        self.forgotten_configs.start()
         self.quorum.start()
         self.peers.start()
         self.scrubber.start()

@@ -4,6 +4,7 @@
     have different foundings (`metadata/founding.py`)   each refuses all requests of the other
     run with the same node id                           the second one sends and answers no requests, until its next start
     disagree about committed metadata                   the one that would lose metadata takes part only in the quorum
+    are of two copies of one cluster                    the copy at other addresses never calls its former ones
 
 A node knows its founding when the record is committed, and not before: the first leader may crash, and the next one draws another id.
 A node that names none is new, or runs an older release, and works with each node. A request names the founding in its client id, so no API
@@ -20,6 +21,8 @@ Some choices need a reason:
   id and vote.
 * A node keeps committed metadata and waits, where it would set records aside. Otherwise the epochs of partitions would go back, and the
   older metadata may have a shorter retention.
+* A copy of a whole cluster has the founding and the ids of its original, and its metadata has the original's addresses. No node can tell
+  this from a second process with its id, so the command that starts all nodes at other addresses names the former ones.
 * A refused node keeps running, so that `cluster health` can name it. An init system would start it again, and it would have forgotten the
   first process.
 """
@@ -30,6 +33,7 @@ from collections.abc import Iterator
 from contextlib import suppress
 from typing import Final
 
+from tautolog.core.configs.broker import BrokerConfig
 from tautolog.core.controller.controller import Controller
 from tautolog.core.metadata import founding
 from tautolog.core.metadata.image import Image
@@ -42,6 +46,7 @@ from tautolog.core.runtime.protections import Protection
 from tautolog.protocol.messages import api_keys
 
 FILE: Final = "founding"
+FORMER_ADDRESSES: Final = "controller.former.addresses"
 _HARMLESS: Final = frozenset({api_keys.API_VERSIONS, api_keys.COMPARE_NODES, api_keys.DESCRIBE_CONFIGS})
 _OF_QUORUM: Final = frozenset({control.VOTES, control.METADATA_FETCHES})
 
@@ -49,10 +54,11 @@ _OF_QUORUM: Final = frozenset({control.VOTES, control.METADATA_FETCHES})
 class NodeIdentity:
     """The founding of one node, and whether this process may use its node id."""
 
-    def __init__(self, controller: Controller) -> None:
+    def __init__(self, controller: Controller, config: BrokerConfig) -> None:
         self._controller = controller
         self._quorum = controller.quorum
         self._runtime = runtime = controller.runtime
+        self._former = frozenset(config.get_list(FORMER_ADDRESSES))
         self._stored = False
         self.first: Address | None = None
         """The address of another process that had this node id before this one."""
@@ -94,8 +100,10 @@ class NodeIdentity:
             return False
         return not self._quorum.conflict or control.answer_after(request) is Durable.NOTHING
 
-    def forbids(self, channel: str) -> str:
-        """Why this node must not send a request on this channel, or an empty text."""
+    def forbids(self, to: Address, channel: str) -> str:
+        """Why this node must not send a request to this address on this channel, or an empty text."""
+        if self._former and _shown(to) in self._former:
+            return f"the cluster has left this address ({FORMER_ADDRESSES})"
         if self.first is not None and channel != control.COMPARISONS:
             return "another process has the id of this node"
         if self._quorum.conflict and channel != control.COMPARISONS and channel not in _OF_QUORUM:

@@ -21,6 +21,7 @@ from tautolog.core.controller.partitions import Partitions
 from tautolog.core.controller.spreading import Spreading
 from tautolog.core.disk_state import DiskState, needs_no_sync
 from tautolog.core.errors import InvariantBroken, NodeRefused
+from tautolog.core.forgotten_configs import ForgottenConfigs
 from tautolog.core.groups.coordinator import GroupCoordinator
 from tautolog.core.identity import NodeIdentity
 from tautolog.core.lifecycle import Lifecycle
@@ -160,7 +161,8 @@ class Services(Runtime):
             opening=lambda: self.replicas.opening or self.replicas.replication.reports.pending,
             before_stop=lambda then: self.replicas.synced_ends.before_stop(then),  # noqa: PLW0108  # it does not exist yet
         )
-        self.identity = NodeIdentity(self.controller)
+        self.identity = NodeIdentity(self.controller, config)
+        self.forgotten_configs = ForgottenConfigs(self, config)
         self.peers = Peers(self.quorum, self.metadata, config, self.identity, self.lifecycle, self.node_endpoint)
         remote_reads = RemoteReads(self, self.metadata, config, self.object_store, cluster_id)
         self.replicas = Replicas(

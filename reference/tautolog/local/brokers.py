@@ -14,24 +14,24 @@ brokers log in to each other, too.
 from __future__ import annotations
 
 import contextlib
-import json
 import logging
 import secrets
 import selectors
 import shlex
 import signal
 import sys
-import tomllib
-from collections.abc import Callable
+from collections.abc import Callable, Collection
 from pathlib import Path
 from typing import NamedTuple
 
 from tautolog.core.configs.broker import REPLICATION_FACTORS
+from tautolog.core.identity import FORMER_ADDRESSES
 from tautolog.core.runtime.node import CONTROLLERS, Address
 from tautolog.core.runtime.store_calls import URL
 from tautolog.core.services import CLIENTS
+from tautolog.local import node_file
 from tautolog.local.process import Fork, ready_on
-from tautolog.net.addresses import join, read_listeners, write_listeners
+from tautolog.net.addresses import join, read_listeners, read_voters, write_listeners
 from tautolog.net.disk.directory import CONFIG, MARKER, Refused, check, fresh_id
 from tautolog.net.run import check_security, listen
 from tautolog.net.stores.opening import checked_store
@@ -51,6 +51,7 @@ ONE_BROKER = frozenset(
     }
 )
 """Configs with a different value for each broker."""
+VOTERS = "controller.quorum.voters"
 AUTO_JOIN = "controller.quorum.auto.join.enable"
 STOP_S = 15.0
 """How long a broker may take to stop before it is killed. With a backlog and a slow disk, it needs 12 s."""
@@ -74,6 +75,8 @@ class Plan(NamedTuple):
     log_level: str
     own: tuple[dict[str, str], ...] = ()
     """More configs for each broker."""
+    relative: tuple[str, ...] = ()
+    """The configs whose paths the user has given as relative ones."""
 
 
 def serve_all(plan: Plan, command: Callable[[], None], ready: Callable[[str], None]) -> int:
@@ -166,6 +169,7 @@ def configure(plan: Plan) -> dict[int, Path]:
         _check_store(plan)
     settings = _with_login_of_nodes(plan.settings, [name for name in listeners[1] if name != CONTROLLERS])
     voters = ",".join(f"{number}@{join(*listeners[number][CONTROLLERS])}" for number in numbers)
+    former = _former_addresses(plan, [one[CONTROLLERS] for one in listeners.values()])
     paths = {}
     for number in numbers:
         folder = plan.data / str(number)
@@ -174,11 +178,12 @@ def configure(plan: Plan) -> dict[int, Path]:
             "node.id": str(number),
             "process.roles": "broker,controller",
             "controller.listener.names": "CONTROLLER",
-            "controller.quorum.voters": voters,
-            "log.dirs": str(folder),
+            VOTERS: voters,
             "fsync": plan.fsync,
             "fsync.interval.ms": str(plan.fsync_interval_ms),
         } | dict.fromkeys(REPLICATION_FACTORS, str(min(3, plan.brokers)))
+        if former:
+            configs[FORMER_ADDRESSES] = former
         if number in joining:
             configs[AUTO_JOIN] = "true"
         if plan.own:
@@ -188,14 +193,8 @@ def configure(plan: Plan) -> dict[int, Path]:
         configs |= settings | {"listeners": write_listeners(listeners[number])}
         if advertised := _advertised(plan, number, next(iter(listeners[number]))):
             configs["advertised.listeners"] = write_listeners(advertised)
+        node_file.write(folder, configs, plan.relative)
         paths[number] = folder / CONFIG
-        try:
-            folder.mkdir(0o700, parents=True, exist_ok=True)
-            paths[number].touch(0o600)
-            paths[number].chmod(0o600)  # it can have passwords
-            paths[number].write_text(_toml(configs), "utf-8")
-        except OSError as error:
-            raise Refused(f"{paths[number]} cannot be written: {error.strerror}") from None
     return paths
 
 
@@ -227,7 +226,7 @@ def _members(plan: Plan) -> tuple[str, set[int]]:
         advice = f"start it with --brokers {most}, or retire broker {most} and delete its folder"
         raise Refused(f"{plan.data} holds a cluster of {most} brokers: {advice}")
     numbers = range(1, plan.brokers + 1)
-    stored = {number: _stored_configs(plan.data / str(number) / CONFIG) for number in numbers}
+    stored = {number: node_file.stored(plan.data / str(number)) for number in numbers}
     identities = {number: check(plan.data / str(number), number) for number in numbers}
     ids = [identity.cluster_id for identity in identities.values() if identity is not None]
     new = [number for number in numbers if ids and identities[number] is None and not stored[number]]
@@ -243,12 +242,17 @@ def _members(plan: Plan) -> tuple[str, set[int]]:
     return cluster_id, {*new, *(number for number, configs in stored.items() if configs.get(AUTO_JOIN) == "true")}
 
 
-def _stored_configs(path: Path) -> dict[str, object]:
-    """The configs of the last start. It may have ended while it wrote them."""
-    try:
-        return tomllib.loads(path.read_text("utf-8"))
-    except (OSError, ValueError):
-        return {}
+def _former_addresses(plan: Plan, present: Collection[Address]) -> str:
+    """Where the nodes listened for each other before they got the `present` addresses. The original of a copy may still run there."""
+    now, former = {f"{host}:{port}" for host, port in present}, set[str]()
+    for number in range(1, plan.brokers + 1):
+        configs = node_file.stored(plan.data / str(number))
+        with contextlib.suppress(Refused):  # somebody has edited the file
+            voters = read_voters(str(configs.get(VOTERS, "")))
+            former |= {f"{host}:{port}" for node_id, host, port in voters if node_id <= plan.brokers}
+        # The metadata keeps an address until its node has joined at another one, and that start may have failed.
+        former.update(filter(None, str(configs.get(FORMER_ADDRESSES, "")).split(",")))
+    return ",".join(sorted(former - now))
 
 
 def _listeners(plan: Plan) -> dict[int, dict[str, Address]]:
@@ -298,9 +302,3 @@ def _with_login_of_nodes(settings: dict[str, str], clients: list[str]) -> dict[s
         "sasl.mechanism.controller.protocol": "SCRAM-SHA-256",
         "listener.name.controller.scram-sha-256.sasl.jaas.config": login,
     }
-
-
-def _toml(configs: dict[str, str]) -> str:
-    """Configs as TOML; a JSON string is a TOML string, unless it has surrogates or the character DEL."""
-    lines = (f"{json.dumps(name)} = {json.dumps(text, ensure_ascii=False)}\n" for name, text in configs.items())
-    return "".join(lines).replace("\x7f", r"\u007f")

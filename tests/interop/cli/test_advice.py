@@ -205,3 +205,10 @@ def test_dead_broker_is_removed_although_the_metadata_lists_it_for_a_moment(oper
     monkeypatch.setattr(Link, "metadata", lambda *given, **named: late.pop() if late else metadata(*given, **named))
     operator.run("cluster remove 3")
     assert "broker-down" not in operator.problems()
+
+
+def test_three_brokers_with_one_voter(operator):
+    operator.run("cluster voters remove 3")
+    operator.run("cluster voters remove 2")
+    operator.follow("one-voter")
+    wait_for(lambda: not operator.problems())

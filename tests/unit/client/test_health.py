@@ -8,6 +8,7 @@ from tautolog.client import health
 from tautolog.client.admin import stopping, voters
 from tautolog.client.admin.placement import Move
 from tautolog.client.errors import Failed
+from tautolog.client.reading.own_problems import Reported
 from tautolog.client.reading.partitions import PartitionState, View
 from tautolog.core.quorum import standing
 from tautolog.protocol.messages import describe_quorum as messages
@@ -128,3 +129,24 @@ def test_advice_for_a_dead_broker_names_what_its_drain_needs():
 def test_objections_to_the_stop_of_a_replica(replicas, in_sync, running, expected):
     found = stopping.of_partitions([PartitionState("t", 0, 1, replicas, in_sync, {})], [1], running, {"t": 2})
     assert [(problem.kind, problem.severity, problem.nodes) for problem in found] == expected
+
+
+def test_three_nodes_with_one_voter_are_a_warning():
+    (problem,) = health.of_quorum(quorum_with(observers=[member(2), member(3), member(4)]))
+    assert (problem.kind, health.is_healthy([problem])) == ("one-voter", True)
+    assert problem.advice.endswith(": tautolog cluster voters add 2, then tautolog cluster voters add 3")
+    assert not list(health.of_quorum(quorum_with(observers=[member(2), member(3, fetched=NOW - 9000)])))
+
+
+@pytest.mark.parametrize(
+    ("severity", "advice", "shown"),
+    [
+        ("error", "Enlarge the disk.", f"Enlarge the disk; {health.CHECK_AGAIN}"),
+        ("error", "see: tautolog recover; or wait", f"see: tautolog recover; or wait; {health.CHECK_AGAIN}"),
+        ("error", "wait, or run: tautolog cluster adopt-store", "wait, or run: tautolog cluster adopt-store"),
+        ("warning", "Nothing to do.", "Nothing to do."),
+    ],
+)
+def test_each_error_of_a_broker_ends_in_a_command(severity, advice, shown):
+    (problem,) = health.of_reported([Reported(1, severity, "kind", "text", advice, ())])
+    assert problem.advice == shown

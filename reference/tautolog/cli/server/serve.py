@@ -92,6 +92,7 @@ def serve(
     from tautolog.core.configs.broker import BrokerConfig
     from tautolog.core.runtime.ports import StorageError, SyncFailed
     from tautolog.core.runtime.store_calls import URL
+    from tautolog.local import node_file
     from tautolog.net.options import combine, read_listeners
     from tautolog.net.run import run
     from tautolog.net.server.node import Fsync
@@ -101,12 +102,18 @@ def serve(
         raise Usage("--from-env has the configs of one node: leave out --brokers")
     try:
         written = read_environment(os.environ, config, printing.problem) if from_env else read_settings(config)
-        written |= read_pairs(pairs)
+        given = read_pairs(pairs)
+        if config is not None:
+            chosen = data or (Path(given["log.dirs"]) if "log.dirs" in given else None)
+            with _refusals():
+                written = node_file.placed(config, written, chosen, printing.problem)
+        written |= given
         settings = {name: values.config(name, text) for name, text in written.items()}
     except ValueError as error:
         raise Usage(str(error)) from None
     listen, advertise = (text and ",".join(map(values.plain_address, text.split(","))) for text in (listen, advertise))
     policy, interval_ms = syncing(settings, fsync, fsync_interval_ms)
+    paths = {URL: remote_storage or settings.get(URL), "audit.log": observing.audit_log or settings.get("audit.log")}
     if remote_storage is not None or settings.get(URL):
         settings[URL] = store_url(settings[URL] if remote_storage is None else remote_storage)
     observing.take(settings, brokers or 1)
@@ -124,12 +131,15 @@ def serve(
         observing.check_console(settings, first.name)
         host, port = first.address
         place = Path(data or "tautolog-data").absolute()
-        given = tuple(filter(None, (racks or "").split(",")))
+        in_racks = tuple(filter(None, (racks or "").split(",")))
         addresses = tuple(parse_address("--advertise", one) for one in advertise.split(",")) if advertise else ()
         if addresses and len(addresses) != brokers:
             raise Usage(f"--advertise {advertise}: --brokers {brokers} needs {brokers} addresses, separated by commas")
-        plan = Plan(place, host, port, brokers, given, addresses, settings, policy, interval_ms, observing.log_level)
-        plan = plan._replace(own=observing.configs(brokers))
+        plan = Plan(place, host, port, brokers, in_racks, addresses, settings, policy, interval_ms, observing.log_level)
+        plan = plan._replace(
+            own=observing.configs(brokers),
+            relative=tuple(name for name, path in paths.items() if node_file.is_relative(path or "")),
+        )
         observing.start_log()
         with _refusals():
             return serve_all(

@@ -18,7 +18,7 @@ from tautolog.client.link import CHANGE_MS, connect
 
 @click.group()
 def topic() -> None:
-    """Create, list, describe, alter and delete topics."""
+    """Create, list, describe, alter and delete topics, or delete their oldest records."""
 
 
 @topic.command()
@@ -159,3 +159,46 @@ def delete(names: tuple[str, ...], *, cluster: Cluster) -> None:
         printing.line(f"deleted topic {name}")
     if failures:
         raise Failed("; ".join(failures))
+
+
+@topic.command("delete-records")
+@click.argument("name")
+@click.option(
+    "--before",
+    metavar="POSITION",
+    required=True,
+    help="The first record that stays: an offset, latest, -N for the last N, a time, or an age such as 2h.",
+)
+@click.option(
+    "--partition",
+    "indexes",
+    type=click.IntRange(0),
+    multiple=True,
+    help="Only this partition. Repeatable.  [default: all]",
+)
+@click.option("--dry-run", is_flag=True, help="Only say what would be deleted.")
+@cluster_options
+def delete_records(name: str, *, cluster: Cluster, before: str, indexes: tuple[int, ...], dry_run: bool) -> None:
+    """Delete the oldest records of the topic NAME. This cannot be undone.
+
+    An offset needs --partition, unless the topic has only one, because the partitions have different offsets.
+    """
+    position = positions.parse(before, "--before")
+    with connect(cluster, CHANGE_MS) as link:
+        partitions = positions.partitions_of(link, name, tuple({*indexes}))
+        starts, ends = positions.bounds(link, partitions)
+        if position.kind == "offset":
+            if len(partitions) > 1 and not indexes:
+                raise Usage(f"--before {before}: {name} has {len(partitions)} partitions; give --partition")
+            for partition, end in ends.items():
+                if position.value > end:  # a typing error must not delete everything
+                    raise Usage(f"--before {before}: {name}:{partition[1]} ends at offset {end}; nothing was deleted")
+        for partition, offset in positions.resolve(link, position, starts, ends).items():
+            where, start = f"{name}:{partition[1]}", starts[partition]
+            if offset <= start:
+                printing.line(f"{where} begins at offset {start}, so nothing is deleted")
+            elif dry_run:
+                printing.line(f"{where} would lose the offsets {start} to {offset - 1}")
+            else:
+                start = topics.delete_records(link, partition, offset)
+                printing.line(f"{where} begins at offset {start} now")

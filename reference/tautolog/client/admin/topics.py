@@ -24,6 +24,7 @@ from tautolog.protocol.messages.create_topics import (
     CreatableTopicResult,
     CreateTopicsRequest,
 )
+from tautolog.protocol.messages.delete_records import DeleteRecordsPartition, DeleteRecordsRequest, DeleteRecordsTopic
 from tautolog.protocol.messages.delete_topics import DeleteTopicsRequest
 from tautolog.protocol.messages.describe_configs import DescribeConfigsRequest, DescribeConfigsResource
 from tautolog.protocol.messages.describe_topic_partitions import DescribeTopicPartitionsRequest, TopicRequest
@@ -31,6 +32,7 @@ from tautolog.protocol.messages.metadata import MetadataResponseTopic
 from tautolog.protocol.topic_partition import TopicPartition
 
 DELETE_TOPICS: Final = Api(api_keys.DELETE_TOPICS, 1, 5)
+DELETE_RECORDS: Final = Api(api_keys.DELETE_RECORDS, 0, 2)
 CREATE_PARTITIONS: Final = Api(api_keys.CREATE_PARTITIONS, 0, 3)
 DESCRIBE_PARTITIONS: Final = Api(api_keys.DESCRIBE_TOPIC_PARTITIONS, 0, 0)
 LEADERS_SECONDS: Final = 5.0
@@ -186,3 +188,20 @@ def describe_new(link: Link, made: CreatableTopicResult) -> tuple[dict[str, Any]
         "replication_factor": len(found.partitions[0].replica_nodes) if found.partitions else made.replication_factor,
     }
     return document, found.error_code != ErrorCode.TOPIC_AUTHORIZATION_FAILED
+
+
+def delete_records(link: Link, partition: TopicPartition, before: int) -> int:
+    """Delete the records of a partition before an offset, and return its new start offset. A repetition does no harm."""
+    name, index = partition
+    request = DeleteRecordsRequest([DeleteRecordsTopic(name, [DeleteRecordsPartition(index, before)])], link.change_ms)
+
+    def attempt() -> int:
+        leader = next(one.leader_id for one in of_topic(link, name).partitions if one.partition_index == index)
+        link.expect(f"{name}:{index}", ErrorCode.LEADER_NOT_AVAILABLE if leader == NOBODY else ErrorCode.NONE)
+        (result,) = link.ask(leader, DELETE_RECORDS, request).topics[0].partitions
+        if result.error_code == ErrorCode.POLICY_VIOLATION:
+            raise Failed(f"the records of {name} cannot be deleted, because its cleanup.policy is only compact")
+        link.expect(f"{name}:{index}", result.error_code)
+        return int(result.low_watermark)
+
+    return link.retrying(attempt)

@@ -61,6 +61,11 @@ class BrokerConfig:
         self._for_all, self._for_this = for_all, for_this
         self._read.clear()
 
+    def keep(self, values: Mapping[str, str]) -> None:
+        """Treat these values of an earlier start like those of this one."""
+        self._static.update(values)
+        self._read.clear()
+
     def with_own(self, for_this: Mapping[str, str]) -> BrokerConfig:
         """Return the configs that this broker would have if these were set on it."""
         other = BrokerConfig(self._static)

@@ -415,6 +415,7 @@ auto.replica.rebalance.max.moves|works|int|4|1..1000|low|cluster|internal
 ssl.key.location|works|string|~||medium|broker|internal
 clock.max.difference.ms|works|long|30000|1000..|low|static|internal
 clock.settle.ms|works|long|300000|0..|low|static|internal
+controller.former.addresses|works|list|||low|static|internal
 log.dirs.refuse.empty|works|boolean|false||medium|static|internal
 log.damage.discard|works|list|||low|cluster|internal
 log.scrub.bytes.per.second|works|long|2097152|0..|low|cluster|internal

@@ -1,6 +1,6 @@
-"""Files of one line beside the metadata log, for facts that the log can teach again.
+"""Files of one line beside the metadata log, for facts that the log or the operator can teach again.
 
-A node refuses other nodes because of these facts. So a line has a checksum, and one that is damaged counts as missing.
+A node refuses other nodes because of such facts. So a line has a checksum, and one that is damaged counts as missing.
 """
 
 from __future__ import annotations

@@ -69,6 +69,14 @@ class QuorumStanding:
         """How many more voters may fail."""
         return sum(voter.follows for voter in self.voters.values()) - majority(len(self.voters))
 
+    @property
+    def candidates(self) -> list[int]:
+        """If there is only one voter although three nodes run: two nodes that could be voters, too."""
+        others = sorted(
+            one.node_id for one in self.observers.values() if one.follows and one.node_id not in self.voters
+        )
+        return others[:2] if len(self.voters) == 1 and len(others) >= 2 else []
+
 
 def majority(voters: int) -> int:
     """The number of voters that a commit needs."""

@@ -34,15 +34,15 @@ OVERDUE_MS: Final = 60_000
 _MOST_MISSES: Final = 5
 """The store may be ahead of the image. If it is so for this many records in a row, it has the claims of a copy."""
 _FIRST_PAUSE_MS: Final = 20
-_ADOPT: Final = "`tautolog cluster adopt-store`"
-_ONLY_ONE: Final = f"a copy needs its own copy of the store; if no other cluster uses this one, run {_ADOPT}"
+_ADOPT: Final = "tautolog cluster adopt-store"
+_ONLY_ONE: Final = f"a copy needs its own copy of the store; if no other cluster uses this one, run: {_ADOPT}"
 _READ_ONLY: Final[dict[int, tuple[str, str]]] = {
     ClaimState.FOREIGN: ("controller {} has found the claim of another cluster there", _ONLY_ONE),
     ClaimState.COPIED: ("controller {} runs on a copy of its data directory", _ONLY_ONE),
     ClaimState.ADOPTING: ("controller {} has not yet replaced the claim there", "wait; it needs to write to the store"),
     ClaimState.MISSING: (
         "controller {} does not find the claim of this cluster there",
-        f"give all nodes the same store; if they have it, and only the claim is lost, run {_ADOPT}",
+        f"give all nodes the same store; if they have it, and only the claim is lost, run: {_ADOPT}",
     ),
 }
 

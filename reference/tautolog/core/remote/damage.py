@@ -16,7 +16,7 @@ from tautolog.core.metadata.publisher import Metadata
 from tautolog.core.remote.cache import CachedRange, Range
 from tautolog.core.remote.port import ObjectStore
 from tautolog.core.remote.segments import RemoteSegment
-from tautolog.core.runtime.problems import OwnProblem
+from tautolog.core.runtime.problems import OwnProblem, deletion
 from tautolog.core.runtime.runtime import Runtime
 from tautolog.core.runtime.store_calls import NotFound, StoreFailure
 from tautolog.protocol.records.errors import RecordsError
@@ -98,16 +98,16 @@ class RemoteDamage:
             else:
                 self._intact(case.entry.range)
                 return
-        if not (case.confirmed or isinstance(outcome, StoreFailure)):
+        if not (case.confirmed or isinstance(outcome, StoreFailure)) and (topic := self._topic(case)) is not None:
             case.confirmed = True
             self.found += 1
-            self._runtime.report("error", f"this broker {_text(case)}. {_advice(case)}")
+            self._runtime.report("error", f"this broker {_text(case)}. {_advice(case, topic)}")
         self._runtime.after(AGAIN_MS[case.confirmed], partial(self._read_again, case))
 
     def _problems(self) -> Iterator[OwnProblem]:
         for case in self._cases.values():
             if case.confirmed and (topic := self._topic(case)) is not None:
-                yield OwnProblem(KIND, _text(case), _advice(case), ((topic, case.partition[1]),))
+                yield OwnProblem(KIND, _text(case), _advice(case, topic), ((topic, case.partition[1]),))
 
 
 def _text(case: _Case) -> str:
@@ -115,8 +115,9 @@ def _text(case: _Case) -> str:
     return f"cannot read the remote segment with the offsets {offsets}: {case.entry.range.key}: {case.why}"
 
 
-def _advice(case: _Case) -> str:
+def _advice(case: _Case, topic: str) -> str:
     return (
         "Restore the object, for example from an earlier version in the bucket. "
-        f"If that is not possible, move the consumers to offset {case.segment.end_offset}, or delete the records below it"
+        f"If that is not possible, move the consumers to offset {case.segment.end_offset}, or give up all records before it: "
+        + deletion((topic, case.partition[1]), case.segment.end_offset)
     )

@@ -237,7 +237,9 @@ class Evidence:
     def _problems(self) -> Iterator[OwnProblem]:
         if lacking := [key for key, (partition, segment) in self._lacking.items() if _has(partition, segment)]:
             text = "keeps local segments, because its store lacks their remote copies"
-            advice = "restore the objects; or save the records with `tautolog backup`, and then delete them"
+            advice = (
+                f"restore the objects; or save the records before you delete them: tautolog backup {lacking[0][0]} FILE"
+            )
             yield OwnProblem("remote-data-missing", text, advice, lacking)
 
 

@@ -62,6 +62,8 @@ class Findings(NamedTuple):
     """The number of segments that lack an object, or bytes of one."""
     has_none: bool
     """Whether the store has no object of any segment. Then it is probably another store."""
+    readable_from: int = -1
+    """The end of the first run of incomplete segments, or -1."""
 
 
 class Sweep:
@@ -113,9 +115,13 @@ class Sweep:
         yield from self._sweeping(self._visit)
         remote = self._state().remote
         expected = remote.place_of(end_offset)
-        first = remote.segments[0].base_offset if remote.segments else end_offset
-        complete = sum(first <= base_offset < end_offset for base_offset in self._complete)
-        return Findings(expected - complete, has_none=expected > 0 and not self._has_any)
+        complete = set(self._complete)
+        incomplete = [segment for segment in remote.segments[:expected] if segment.base_offset not in complete]
+        readable_from = incomplete[0].base_offset if incomplete else -1
+        for segment in incomplete:
+            if segment.base_offset == readable_from:
+                readable_from = segment.end_offset
+        return Findings(len(incomplete), expected > 0 and not self._has_any, readable_from)
 
     def _sweeping(self, visit: Callable[[StoredObject], bool]) -> Work:
         yield from self._listing(visit)

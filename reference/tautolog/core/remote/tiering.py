@@ -34,7 +34,7 @@ from tautolog.core.remote.slots import Slots
 from tautolog.core.remote.uploads import WHOLE_SHARE, Copies
 from tautolog.core.runtime.disk_reads import awaiting_disk
 from tautolog.core.runtime.ports import StorageError
-from tautolog.core.runtime.problems import OwnProblem
+from tautolog.core.runtime.problems import OwnProblem, deletion, named
 from tautolog.core.runtime.protections import Protection
 from tautolog.core.runtime.runtime import Runtime
 from tautolog.core.runtime.slices import Job, Work
@@ -148,10 +148,16 @@ class Tiering:
         }
         if absent := [key for key, found in findings.items() if found.has_none]:
             text = "finds none of the remote segments of some partitions in its store, and does not upload them"
-            advice = f"correct {URL}; if the objects are lost, delete their records"
-            yield OwnProblem("remote-data-missing", text, advice, absent)
+            advice = f"correct {URL}; if the objects are lost, give up the records of the first partition: "
+            yield OwnProblem(
+                "remote-data-missing", text, advice + deletion(absent[0], findings[absent[0]].readable_from), absent
+            )
         if damaged := [key for key, found in findings.items() if found.incomplete and not found.has_none]:
-            advice = "restore the objects, or delete their records; its log names the folders"
+            end = findings[damaged[0]].readable_from
+            advice = (
+                f"restore the objects, whose folders its log names; or give up all records of {named(damaged[:1])} "
+            )
+            advice += f"before offset {end}, also the readable ones: {deletion(damaged[0], end)}"
             yield OwnProblem("remote-data-missing", "misses objects of remote segments", advice, damaged)
         if foreign := [key for key, one in self._leading.items() if one.upkeep.foreign_segments]:
             text = "finds segments of another cluster with the same ids in its store, and retention will delete them"
@@ -164,7 +170,8 @@ class Tiering:
             topic = self._metadata.image.by_id.get(topic_id)
             if topic is not None and 0 <= topic.partitions[index].remote.start_offset < gap.stop:
                 text = f"has lost the offsets {gap.start} to {gap.stop - 1} in a recovery, and consumers skip them"
-                advice = f"to end this message, delete the records below {gap.stop}, or restart the broker"
+                advice = "to end this message, restart the broker, or give up the records before the gap, too: "
+                advice += deletion((topic.name, index), gap.stop)
                 yield OwnProblem("remote-data-missing", text, advice, [(topic.name, index)])
 
     # when

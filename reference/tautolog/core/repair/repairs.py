@@ -318,7 +318,7 @@ def _names(case: _Case) -> list[str]:
 def _advice(case: _Case) -> str:
     return (
         "Check the disk. Start or upgrade the other replicas, and the broker repairs itself. "
-        f"If no good copy can return, give up these records with the broker config {DISCARD}={','.join(_names(case))}"
+        f"If no good copy can return, give up these records with: tautolog cluster config {DISCARD}={','.join(_names(case))}"
     )
 
 

@@ -29,6 +29,7 @@ SEVERITIES: Final = {
     "replica-lost": "error",
     "records-lost": "error",
     "records-maybe-lost": "warning",
+    "config-forgotten": "warning",
     "clock-differs": "error",
     "clock-unconfirmed": "warning",
     "other-founding": "error",
@@ -65,6 +66,11 @@ def named(partitions: Sequence[TopicPartition]) -> str:
     """Return the words for these partitions in the text of a problem."""
     topic, index = partitions[0]
     return f"{topic}:{index}" + (f" and {len(partitions) - 1} more partitions" if partitions[1:] else "")
+
+
+def deletion(partition: TopicPartition, before: int) -> str:
+    """Return the command that gives up the records of a partition before an offset."""
+    return f"tautolog topic delete-records {partition[0]} --partition {partition[1]} --before {before}"
 
 
 class Problems:

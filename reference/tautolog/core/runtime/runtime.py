@@ -94,7 +94,7 @@ class Runtime:
         self.clock = Clock(lambda: self.now)
         """Each deletion because of an age must ask it."""
         self.founding_id = ""
-        self.forbids: Callable[[str], str] = lambda _channel: ""
+        self.forbids: Callable[[Address, str], str] = lambda _to, _channel: ""
         """Why no request may leave on a channel. `tautolog.core.identity` sets this and `founding_id`."""
         self.timers = Timers(limits)
         self.outbox: list[Effect] = []
@@ -167,7 +167,7 @@ class Runtime:
         progress: Action | None = None,
     ) -> None:
         """Send a request to another node. `then` gets the outcome; see `tautolog.core.runtime.node.Call`."""
-        if why := self.forbids(channel):
+        if why := self.forbids(to, channel):
             self.after(REFUSAL_MS, partial(then, Failure(FailureKind.UNREACHABLE, why)))
             return
         number = self._last_call = self._last_call + 1

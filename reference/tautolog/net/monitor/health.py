@@ -23,7 +23,7 @@ _OF_VOTERS: Final = {
     FollowingState.BEHIND: "voter-behind",
 }
 _ERRORS: Final = "no-controller", *_OF_VOTERS.values(), "broker-down", "no-leader", "under-min-isr", "under-replicated"
-_WARNINGS: Final = "two-voters", "moving", "throttle-left", "few-internal-replicas"
+_WARNINGS: Final = "one-voter", "two-voters", "moving", "throttle-left", "few-internal-replicas"
 SEVERITIES: Final = dict.fromkeys(_ERRORS, "error") | dict.fromkeys(_WARNINGS, "warning") | OWN_SEVERITIES
 
 
@@ -64,6 +64,7 @@ def problems(broker: Broker) -> dict[str, int]:
     for voter in found.voters.values():
         if voter.state in _OF_VOTERS:
             counts[_OF_VOTERS[voter.state]] += 1
+    counts["one-voter"] = int(bool(found.candidates))
     counts["two-voters"] = 2 if len(found.voters) == 2 else 0
     known, running = set(broker.image.brokers), _running(broker)
     for kind, replicas in _of_partitions(broker):

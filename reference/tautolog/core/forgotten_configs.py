@@ -1,0 +1,92 @@
+"""A start deletes nothing only because a config of the last start was forgotten.
+
+An operator starts a broker with `--set log.retention.ms=-1`, and some months later without it. The default is a week, so the first round
+of retention would delete all older records.
+
+Therefore a node notes the configs of its start that keep more than their defaults. If a later start does not name such a config, the
+noted value stays in force, and health warns. Any value that is given ends this, also the default itself.
+"""
+
+from __future__ import annotations
+
+import json
+from collections.abc import Callable, Iterator, Mapping
+from typing import Final
+
+from tautolog.core.configs import definitions
+from tautolog.core.configs.broker import BrokerConfig
+from tautolog.core.configs.definitions import Source
+from tautolog.core.configs.effective import log_config
+from tautolog.core.quorum import notes
+from tautolog.core.runtime.ports import StorageError
+from tautolog.core.runtime.problems import OwnProblem
+from tautolog.core.runtime.runtime import Runtime
+
+FILE: Final = "kept-configs"
+KIND: Final = "config-forgotten"
+_FOR_EVER: Final = 2**63
+
+
+def _retention_ms(config: BrokerConfig) -> int:
+    retention_ms = log_config(config, {}).retention_ms
+    return _FOR_EVER if retention_ms < 0 else retention_ms
+
+
+def _time(name: str) -> Mapping[tuple[str, ...], Callable[[BrokerConfig], int]]:
+    return {(name,): lambda config: config.get_int(name)}
+
+
+_KEEPS: Final[Mapping[tuple[str, ...], Callable[[BrokerConfig], int]]] = {
+    ("log.retention.ms", "log.retention.minutes", "log.retention.hours"): _retention_ms,
+    ("log.cleanup.policy",): lambda config: "delete" not in config.get_list("log.cleanup.policy"),
+    ("log.cleaner.enable",): lambda config: not config.get_bool("log.cleaner.enable"),
+    **_time("log.cleaner.delete.retention.ms"),
+    **_time("log.cleaner.min.compaction.lag.ms"),
+    **_time("offsets.retention.minutes"),
+    **_time("producer.id.expiration.ms"),
+    **_time("transactional.id.expiration.ms"),
+}
+"""The names of each config whose default can delete something, and how much a value keeps. The limits in bytes are off by default."""
+
+
+class ForgottenConfigs:
+    """The configs that one node keeps from its last start."""
+
+    def __init__(self, runtime: Runtime, config: BrokerConfig) -> None:
+        self._runtime = runtime
+        self._config = config
+        self._kept: dict[str, str] = {}
+        runtime.problems.watch(self._problems)
+
+    def start(self) -> None:
+        """Put the forgotten values in force, before anything can expire. Raises `StorageError` if the note cannot be read."""
+        runtime = self._runtime
+        last: dict[str, str] = json.loads(notes.load(runtime.storage, FILE) or "{}")
+        given, noted = dict(self._config.all_layers())[Source.STATIC_BROKER], {}
+        for names, keeps in _KEEPS.items():
+            values = {name: given[name] for name in names if name in given}
+            if not values:
+                values = {name: last[name] for name in names if name in last}
+                self._kept |= values
+            if values and keeps(BrokerConfig(values)) > keeps(BrokerConfig({})):
+                noted |= values
+        self._config.keep(self._kept)
+        for problem in self._problems():
+            runtime.report("warning", f"this node {problem.text}; {problem.advice}")
+        if noted != last:
+            try:
+                notes.save(runtime.storage, FILE, json.dumps(noted))
+            except StorageError as error:  # a broker with a full disk must start, so that its operator can make room
+                runtime.report("warning", f"the configs of this start are not noted for the next one: {error}")
+
+    def _problems(self) -> Iterator[OwnProblem]:
+        layers = dict(self._config.all_layers())
+        at_run_time = {*layers[Source.DYNAMIC_BROKER], *layers[Source.DYNAMIC_DEFAULT_BROKER]}
+        for names in _KEEPS:
+            kept = next((f"{name}={self._kept[name]}" for name in names if name in self._kept), None)
+            if kept is not None and at_run_time.isdisjoint(names):
+                text = f"was started without {kept}, and keeps this value, because the default would delete more"
+                advice = f"start it with this value or with another one: --set {kept}"
+                if definitions.broker()[names[0]].mode != "static":
+                    advice += f"; or run: tautolog cluster config {names[0]}=VALUE"
+                yield OwnProblem(KIND, text, advice)
