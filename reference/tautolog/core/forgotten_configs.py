@@ -62,7 +62,7 @@ class ForgottenConfigs:
         """Put the forgotten values in force, before anything can expire. Raises `StorageError` if the note cannot be read."""
         runtime = self._runtime
         last: dict[str, str] = json.loads(notes.load(runtime.storage, FILE) or "{}")
-        given, noted = dict(self._config.all_layers())[Source.STATIC_BROKER], {}
+        given, noted = dict(self._config.all_layers())[Source.STATIC_BROKER], dict[str, str]()
         for names, keeps in _KEEPS.items():
             values = {name: given[name] for name in names if name in given}
             if not values:

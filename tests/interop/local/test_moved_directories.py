@@ -27,6 +27,7 @@ def test_two_copies_of_a_cluster_run_side_by_side(tmp_path):
         for name, cluster in (("original", original), ("copy", copy)):
             assert "is healthy" in ask(cluster, "cluster", "health", "--wait", str(TIMEOUT_S))
             assert ask(cluster, "consume", "orders") == f"seed\n{name}\n"
+    assert "controller.former.addresses" in (copy.data / "1" / "node.toml").read_text("utf-8")
 
 
 def test_restored_broker_reads_again_after_the_advised_commands(serve, tmp_path):

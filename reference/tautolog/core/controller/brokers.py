@@ -19,7 +19,7 @@ from typing import Final
 import attrs
 
 from tautolog.core.controller import elections
-from tautolog.core.controller.by_logs import ByLogs
+from tautolog.core.controller.by_logs import AT_ONCE, ByLogs
 from tautolog.core.controller.controller import Controller
 from tautolog.core.controller.disks import handed_over
 from tautolog.core.controller.elections import Rules
@@ -39,6 +39,7 @@ from tautolog.core.runtime.node import CONTROLLERS, Durable, Failure, FailureKin
 from tautolog.core.runtime.protections import Protection
 from tautolog.core.runtime.reloading import Part
 from tautolog.core.runtime.situations import Situation
+from tautolog.core.runtime.slices import PAUSE_MS
 from tautolog.core.runtime.timers import Timer
 from tautolog.protocol.errors import ErrorCode
 from tautolog.protocol.messages import api_keys
@@ -91,8 +92,9 @@ class Brokers:
     def lead(self) -> None:
         """Wait for heartbeats of each unfenced broker.
 
-        Also probe each one, because it may have ended together with the last controller.
+        Also probe each one, because it may have ended together with the last controller. That one may not have finished its elections.
         """
+        self.by_logs.look_at_all()
         for broker in self._controller.image.brokers.values():
             if not broker.fenced:
                 self._expect(broker.node_id, broker.epoch)
@@ -346,15 +348,19 @@ class Brokers:
             self._forget(node_id)
 
     def _unfence_broker(self, broker: RegisteredBroker) -> None:
-        """Unfence a broker. Partitions without a leader may get one."""
+        """Unfence a broker. Partitions without a leader may get one: the first ones at once, and the others in slices."""
         node_id = broker.node_id
-        changes: list[MetadataRecord] = []
         rules = cache(partial(self.rules, back=node_id))
-        for topic, index, partition in self._partitions():
-            if partition.leader < 0 and node_id in partition.replicas:
-                changes += self.by_logs.elected(topic, index, rules(topic))
+        waiting = [
+            (topic, index) for topic, index, one in self._partitions() if one.leader < 0 and node_id in one.replicas
+        ]
+        changes = [
+            one for topic, index in waiting[:AT_ONCE] for one in self.by_logs.elected(topic, index, rules(topic))
+        ]
         if not self._write([BrokerRegistrationChangeRecord(node_id, broker.epoch, fenced=-1)], changes):
             self._runtime.report("info", f"broker {node_id} is ready")
+            if len(waiting) > AT_ONCE:
+                self.by_logs.look_at_all(PAUSE_MS)
 
     def _forget(self, node_id: int) -> None:
         session = self._sessions.pop(node_id, None)

@@ -27,11 +27,12 @@ from __future__ import annotations
 
 from collections.abc import Callable, Collection
 from functools import cache
+from math import inf
 from typing import Final
 
 import attrs
 
-from tautolog.common.steps import RECORD
+from tautolog.common.steps import ENTRY, RECORD
 from tautolog.core.controller import comparing, elections
 from tautolog.core.controller.controller import Controller
 from tautolog.core.controller.elections import Outcome, Rules
@@ -77,6 +78,19 @@ class ByLogs:
         self._reports: dict[TopicIdPartition, _Reports] = {}
         self._timer: Timer | None = None
         self._job: Job | None = None
+        self._looks_at_all = False
+        """Whether the next look includes the partitions without a report."""
+        self._seen_offset = -1
+        """The end of the metadata log at the begin of the last look."""
+        self._next_ms: float = inf
+        """When the first wait ends."""
+
+    def look_at_all(self, delay_ms: int = LOOK_MS) -> None:
+        """Give a leader to each partition that can have one, in slices."""
+        self._looks_at_all = True
+        if self._timer is not None:
+            self._timer.cancel()
+        self._timer = self._runtime.after(delay_ms, self._look)
 
     def step_down(self) -> None:
         """Forget all reports."""
@@ -125,6 +139,7 @@ class ByLogs:
         if reported:
             self._look_later()
         refusal = self._controller.write_in_batches(first) or self._controller.write_in_batches(self._due(reported))
+        self._looks_at_all |= refusal is not None
         return ErrorCode.NONE if refusal is None else refusal.error
 
     def _of(self, key: TopicIdPartition, partition: PartitionImage) -> _Reports:
@@ -143,19 +158,27 @@ class ByLogs:
             self._timer = self._runtime.after(LOOK_MS, self._look)
 
     def _look(self) -> None:
-        """A wait may have ended, a write may have failed, or a broker or a config may have changed."""
+        """A partition that could not be elected has a new chance only if its wait has ended, or the metadata has changed."""
         self._timer = None
-        if self._reports:
+        if self._reports or self._looks_at_all:
             self._look_later()
-            if self._job is None or not self._job.running:
+            has_changed = self._seen_offset != self._controller.next_offset
+            is_due = self._looks_at_all or has_changed or self._runtime.now.monotonic_ms >= self._next_ms
+            if is_due and (self._job is None or not self._job.running):
                 self._job = self._runtime.slices.start("the elections by the logs", self._looking())
 
     def _looking(self) -> Work:
-        keys = list(self._reports)
-        for start in range(0, len(keys), AT_ONCE):
-            records = self._due(keys[start : start + AT_ONCE])
-            self._controller.write_in_batches(records)
-            yield RECORD * (min(AT_ONCE, len(keys)) + 3 * len(records))
+        keys, at_all = dict.fromkeys(self._reports), self._looks_at_all
+        self._looks_at_all, self._seen_offset, self._next_ms = False, self._controller.next_offset, inf
+        for topic in list(self._controller.image.topics.values()) if at_all else ():
+            keys |= {(topic.topic_id, at): None for at, one in enumerate(topic.partitions) if one.leader == NO_LEADER}
+            yield ENTRY * len(topic.partitions)
+        waiting = list(keys)
+        for start in range(0, len(waiting), AT_ONCE):
+            records = self._due(waiting[start : start + AT_ONCE])
+            if self._controller.write_in_batches(records) is not None:
+                self._looks_at_all = True
+            yield RECORD * (min(AT_ONCE, len(waiting)) + 3 * len(records))
 
     def _due(self, keys: list[TopicIdPartition]) -> list[MetadataRecord]:
         records: list[MetadataRecord] = []
@@ -172,6 +195,7 @@ class ByLogs:
         reports, now_ms = self._of(key, partition), self._runtime.now.monotonic_ms
         if reports.wait is None or reports.wait[0] != wait_ms:
             reports.wait = wait_ms, now_ms
+        self._next_ms = min(self._next_ms, reports.wait[1] + wait_ms)
         return now_ms >= reports.wait[1] + wait_ms
 
     def _wait_ms(

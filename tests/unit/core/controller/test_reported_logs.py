@@ -134,3 +134,31 @@ def test_more_partitions_than_fit_into_one_step_are_all_elected():
     cluster.tell(1, 1)
     cluster.run(2 * WAIT_MS)
     assert {one.leader for one in cluster.topic.partitions} == {1}
+
+
+@pytest.mark.parametrize("trouble", [None, "next controller", "refused write"])
+def test_returning_broker_gets_its_many_partitions_in_slices(trouble):
+    cluster = Cluster([1], partitions=3 * AT_ONCE)
+    cluster.fence(1)
+    cluster.register(1, features=OLD_FEATURES)  # so no report repeats the elections
+    cluster.beat(1)
+    assert sum(one.leader == 1 for one in cluster.topic.partitions) == AT_ONCE
+    if trouble == "next controller":
+        cluster.fail_over()
+    for cluster.quorum.refuses in (trouble == "refused write", False):
+        cluster.run(1000)
+    assert {one.leader for one in cluster.topic.partitions} == {1}
+
+
+def test_waiting_partition_costs_nothing_until_its_wait_ends(monkeypatch):
+    cluster, looks = Cluster([1, 2]), []
+    cluster.fence(1, 2)
+    cluster.register(1, clean=False)
+    cluster.tell(1, 1)
+    cluster.run(1000)
+    elected = cluster.brokers.by_logs.elected
+    monkeypatch.setattr(cluster.brokers.by_logs, "elected", lambda *given: looks.append(given) or elected(*given))
+    cluster.run(WAIT_MS - 1100)
+    assert (looks, cluster.state.leader) == ([], -1)
+    cluster.run(1000)
+    assert cluster.state.leader == 1
