@@ -2,22 +2,17 @@
 
 `plans/` is a link to these plans. They are in the package, because `tautolog bugs` shows them. Their digests show that a run is the
 same on each machine.
-Each plan in `mended/` failed before a defect of Tautolog was mended.
 """
-
-from pathlib import Path
 
 import attrs
 import pytest
 
 from tautolog.campaign.plans import KNOWN_BUGS, known_bug, run_plan
 from tautolog.core.runtime.protections import Protection
-from tautolog.sim.plan import read
 from tautolog_checkers import Outcome
 from tautolog_checkers.guarantees import GUARANTEES, broken_guarantee
 
 PLANNED = sorted(Protection)
-MENDED = sorted((Path(__file__).parent / "mended").glob("*.json"))
 NOT_IN_KAFKA = {"ELECT_BY_LOGS", "FOLLOWER_KEEPS_COMMITTED"}
 """A plan may switch these off, too, because they would hide a bug that Kafka had."""
 NAMED = {
@@ -51,9 +46,3 @@ def test_plan_fails_only_without_its_protection(name):
     assert run_plan(attrs.evolve(plan, without=())).outcome is Outcome.HOLDS
     if others:
         assert run_plan(attrs.evolve(plan, without=others)).outcome is Outcome.HOLDS
-
-
-@pytest.mark.parametrize("path", MENDED, ids=lambda path: path.stem)
-@pytest.mark.slow
-def test_plan_of_a_mended_defect_holds(path):
-    assert run_plan(read(path)).outcome is Outcome.HOLDS

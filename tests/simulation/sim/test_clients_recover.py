@@ -3,6 +3,7 @@
 from support.sim_lab import BROKER, Lab
 from tautolog.core.broker import Broker
 from tautolog.core.partition.fetches import BY_RACK
+from tautolog.protocol.errors import ErrorCode
 from tautolog.sim.choices import Seeded
 from tautolog.sim.clients.consumer import Assigned, Committing, Consumer
 from tautolog.sim.clients.producer import Producer
@@ -75,3 +76,20 @@ def test_consumer_asks_for_a_preferred_replica_that_its_metadata_lacks():
     reader.act(lambda now: reader.node.seek(now, ("orders", 0), 0))
     world.run_for(1000)
     assert [record.value for record in reader.node.positions["orders", 0].buffered] == [b"one"]
+
+
+def test_batch_that_a_later_one_has_overtaken_is_unknown_and_not_sent_again(monkeypatch):
+    """A new leader takes any first sequence number. If the producer sent the earlier batch anew, a broker might have it twice."""
+    lab, refused = Lab(), []
+    producer, take_answer = lab.producer(), Producer._take_answer
+    assert lab.sent(producer, b"first").outcome == "ok"
+
+    def overtaken(self, lane, batch, answer):
+        if not refused:
+            refused.append(batch)
+            lane.written, answer.error_code = batch.sequence + 1, ErrorCode.OUT_OF_ORDER_SEQUENCE_NUMBER
+        take_answer(self, lane, batch, answer)
+
+    monkeypatch.setattr(Producer, "_take_answer", overtaken)
+    assert lab.sent(producer, b"second").outcome == "info"
+    assert lab.read_all() == [b"first", b"second"]

@@ -9,6 +9,7 @@ from functools import partial
 
 import pytest
 
+from support import whole_broker
 from support.stepper import WALL_MS
 from support.transactional import (
     NAME,
@@ -23,13 +24,18 @@ from support.transactional import (
     stable_offset,
     wait,
 )
+from tautolog.core.broker import Broker
 from tautolog.core.metadata.names import OFFSETS_TOPIC
 from tautolog.core.runtime.limits import SHIPPED
 from tautolog.core.transactions import early_begins, verification
 from tautolog.core.transactions.markers import Markers
 from tautolog.core.transactions.transaction import Transaction
+from tautolog.invariants.observer import Observer
+from tautolog.invariants.steps import RULES
+from tautolog.net.server.node import Fsync
 from tautolog.protocol.errors import ErrorCode
 from tautolog.protocol.messages.init_producer_id import InitProducerIdRequest
+from tautolog.sim.disk import SimDisk
 
 LAST_EPOCH = SHIPPED.highest_producer_epoch
 
@@ -150,6 +156,25 @@ def test_each_request_is_repeated_until_the_markers_are_written(epoch, ending, r
             assert produce(world, *following) == ErrorCode.NOT_ENOUGH_REPLICAS
     assert stable_offset(world) == 2
     assert end(world, *following, commit=False)[0] == 0
+
+
+def test_abort_of_a_transaction_that_could_not_begin_is_accepted_also_by_the_checks(monkeypatch):
+    """The producer has asked too early for its first partition, and gives up. Its abort decides nothing."""
+    disk, observer = SimDisk(), Observer(Fsync.NEVER, RULES)
+
+    def observed(*arguments, **options):
+        node = Broker(*arguments, **options)
+        observer.watch(node, disk)
+        return node
+
+    monkeypatch.setattr(whole_broker, "Broker", observed)
+    world = broker(disk=disk)
+    _, *identity = init(world)
+    assert add_partition(world, *identity) == 0
+    with late_markers(world):
+        assert end(world, *identity, version=4)[0] == 0
+        assert add_partition(world, *identity) == LATER
+    assert end(world, *identity, commit=False, version=4)[0] == 0
 
 
 @pytest.mark.parametrize("epoch", [1, LAST_EPOCH])
