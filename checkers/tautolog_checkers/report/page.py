@@ -87,6 +87,8 @@ def _loss(report: Report) -> str:
         if name in verdict.forbidden
         for first in verdict.examples[name][:1]
     }
+    if "broker-failed" in verdict.anomalies:  # the run has ended there, so the consumers may only have been late
+        losses.pop("unseen", None)
     if "vanished" in verdict.forbidden and (missing := _missing_in_the_end(report.kafka)):
         losses["vanished"] = len(missing), *missing[0]
     if not losses:

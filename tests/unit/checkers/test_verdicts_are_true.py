@@ -83,6 +83,13 @@ def test_record_that_has_only_moved_is_not_called_lost():
     assert "Lost:" not in page_text(send((0, 1)) + poll((1, 1)) + LAST_READ)
 
 
+def test_record_is_not_called_lost_if_the_run_has_ended_before_it_was_read():
+    assert "Lost:" in page_text(send((0, 1)))
+    assert "Lost:" not in page_text(
+        [*send((0, 1)), {"process": "broker-1", "type": "info", "f": "failed", "value": "bug"}]
+    )
+
+
 def test_lost_records_are_counted_also_if_their_offsets_were_acknowledged_again():
     reader = [{**event, "process": 8} for event in poll((0, 1), (1, 2), (2, 3))]
     events = send((0, 1), (1, 2), (2, 3)) + reader + send((0, 4), (1, 5)) + poll((0, 4), (1, 5)) + LAST_READ
