@@ -14,11 +14,13 @@ if TYPE_CHECKING:
     from tautolog.testing.decorator import simulated
     from tautolog.testing.drawn_plans import assert_plan_holds, plans
     from tautolog.testing.holds import assert_holds
+    from tautolog.testing.scenario import Scenario
 
-__all__ = ["Kafka", "assert_holds", "assert_plan_holds", "plans", "simulated"]
+__all__ = ["Kafka", "Scenario", "assert_holds", "assert_plan_holds", "plans", "simulated"]
 
 _MODULES = {
     "Kafka": "tautolog.testing.brokers",
+    "Scenario": "tautolog.testing.scenario",
     "assert_holds": "tautolog.testing.holds",
     "assert_plan_holds": "tautolog.testing.drawn_plans",
     "plans": "tautolog.testing.drawn_plans",

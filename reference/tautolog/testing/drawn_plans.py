@@ -7,6 +7,7 @@ from collections.abc import Sequence
 from pathlib import Path
 from typing import Final
 
+import attrs
 from hypothesis import strategies as st
 
 from tautolog.campaign.faults import draw_fault, kinds_of
@@ -33,11 +34,8 @@ def plans(draw: st.DrawFn, profile: str = "cluster", *, seconds: int = 2, withou
         without: protections of the brokers that are switched off.
 
     """
-    if profile not in PROFILES:
-        raise ValueError(f"there is no profile {profile!r}; choose one of {', '.join(PROFILES)}")
-    chosen = PROFILES[profile]
-    clients = _clients(chosen)
-    fsync = Fsync(chosen.fsync or Fsync.ALWAYS)
+    plan = empty_plan(profile, draw(st.integers(0, 1000)), seconds, without)
+    chosen, clients, fsync = PROFILES[profile], plan.workload["clients"], Fsync(plan.settings["fsync"])
     kinds = [kind for kind in kinds_of(chosen, fsync) if kind != "rolling-restart"]
     brokers = [f"broker-{number}" for number in range(1, chosen.brokers + 1)]
 
@@ -46,12 +44,20 @@ def plans(draw: st.DrawFn, profile: str = "cluster", *, seconds: int = 2, withou
         stream = DrawnStream("faults", lambda _, bound: draw(st.integers(0, bound - 1)))
         return draw_fault(stream, stream.pick(kinds), stream.below(seconds * 1000), brokers, clients)
 
+    return attrs.evolve(plan, faults=draw(st.lists(faults(), max_size=chosen.most_faults)) if kinds else [])
+
+
+def empty_plan(profile: str, seed: int, seconds: int, without: Sequence[str]) -> Plan:
+    """A plan with few clients and no faults."""
+    if profile not in PROFILES:
+        raise ValueError(f"there is no profile {profile!r}; choose one of {', '.join(PROFILES)}")
+    chosen = PROFILES[profile]
     return Plan(
-        seed=draw(st.integers(0, 1000)),
-        faults=draw(st.lists(faults(), max_size=chosen.most_faults)) if kinds else [],
-        settings={"fsync": str(fsync), "constant": list(STREAMS)},
+        seed=seed,
+        faults=[],
+        settings={"fsync": str(chosen.fsync or Fsync.ALWAYS), "constant": list(STREAMS)},
         without=tuple(without),
-        workload={"profile": profile, "brokers": chosen.brokers, "seconds": seconds, "clients": clients},
+        workload={"profile": profile, "brokers": chosen.brokers, "seconds": seconds, "clients": _clients(chosen)},
     )
 
 
@@ -63,7 +69,7 @@ def _clients(profile: Profile) -> list[str]:
 
 
 def assert_plan_holds(plan: Plan) -> None:
-    """Run a plan. If it does not hold, save it in `tautolog-simulation/`, and raise `AssertionError`.
+    """Run a plan. If it does not hold, save it and its history in `tautolog-simulation/`, and raise `AssertionError`.
 
     Hypothesis runs the smallest plan that fails last. So this plan stays in the file.
     """
@@ -74,11 +80,13 @@ def assert_plan_holds(plan: Plan) -> None:
     FOLDER.mkdir(exist_ok=True)
     path = FOLDER / f"{'-'.join([result.profile, *plan.without])}.json"
     path.write_text(result.plan.text(), encoding="utf-8")
+    path.with_suffix(".jsonl").write_bytes(result.history)
     raise AssertionError(
         "\n".join(
             [
                 *explain(result.verdict),
                 *map(str, result.plan.faults),
+                f"history: {path.with_suffix('.jsonl')}",
                 f"replay: tautolog replay {shlex.quote(str(path))}",
             ]
         )

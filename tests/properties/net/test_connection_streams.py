@@ -17,7 +17,7 @@ from tautolog.core.runtime.node import Reply
 from tautolog.core.runtime.ports import Instant
 from tautolog.net.server.connection import Connection
 from tautolog.net.server.listener import Limits, Listener
-from tautolog.net.server.node import Driver, Fsync
+from tautolog.net.server.node import Driver, Fsync, LoopClock
 from tautolog.net.server.receiving import ReceiveBuffer
 from tautolog.protocol.codec import decode_response, encode_request
 from tautolog.protocol.messages.heartbeat import HeartbeatRequest, HeartbeatResponse
@@ -122,7 +122,7 @@ class SingleConnection:
             Storage(),
             fsync=Fsync.NEVER,
             interval_ms=0,
-            now=lambda: Instant(0, 0),
+            clock=LoopClock(lambda: Instant(0, 0)),
             say=say,
             failed=self.lines.append,
         )

@@ -8,7 +8,7 @@ from hypothesis import Phase, given, settings
 from tautolog.campaign.plans import run_plan
 from tautolog.cli.evidence.replay import replay
 from tautolog.sim.faults import Fault
-from tautolog.testing import assert_plan_holds, plans
+from tautolog.testing import Scenario, assert_plan_holds, plans
 
 
 @pytest.mark.slow
@@ -54,3 +54,25 @@ def test_unknown_profile_is_refused():
 
     with pytest.raises(ValueError, match="there is no profile 'none'; choose one of default, "):
         check()
+
+
+@pytest.mark.slow
+def test_scenario_of_the_readme_holds_with_its_protection():
+    scenario = Scenario(brokers=5)
+    for _ in range(3):
+        scenario.fault("kill", "@leader", for_ms=2000)
+        scenario.wait(600)
+    scenario.assert_holds()
+
+
+@pytest.mark.parametrize(
+    ("step", "text"),
+    [
+        (lambda scenario: scenario.fault("explode", "broker-1", for_ms=1), "no fault 'explode'"),
+        (lambda scenario: scenario.fault("cut", "broker-1", for_ms=1), "cut"),
+        (lambda scenario: scenario.wait(-1), "cannot go back"),
+    ],
+)
+def test_wrong_step_of_a_scenario_is_refused_at_once(step, text):
+    with pytest.raises(ValueError, match=text):
+        step(Scenario())

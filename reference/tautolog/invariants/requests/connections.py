@@ -47,7 +47,8 @@ class Connections(Check):
     def _problems(self, server: Server, broker: Broker) -> Iterator[str]:
         driver, wake_ms = server.driver, broker.next_wake()
         calls, durability = probes.calls_of(server), probes.durability_of(driver)
-        if wake_ms is not None and (probes.wake_timer_of(driver) is None or probes.wake_ms_of(driver) > wake_ms):
+        timer_ms = probes.wake_ms_of(driver)
+        if wake_ms is not None and (timer_ms is None or timer_ms > wake_ms):
             yield "the server does not wake the node for its next timer"
         held = (*probes.held_for_metadata_of(durability), *probes.held_for_all_of(durability))
         known = {effect.number for _, _, effect in held if type(effect) is Call}

@@ -16,6 +16,7 @@ import traceback
 from collections import deque
 from collections.abc import Callable, Hashable
 from enum import StrEnum
+from functools import partial
 from typing import Any, Protocol
 
 from tautolog.core.errors import InvariantBroken
@@ -45,7 +46,8 @@ from tautolog.core.runtime.store_calls import StoreOutcome
 from tautolog.net.monitor.meter import Meter
 from tautolog.net.server.durability import SyncedStorage
 from tautolog.net.server.envelopes import opened
-from tautolog.net.server.syncs import Syncs
+from tautolog.net.server.ports import Clock, Network, Timer
+from tautolog.net.server.syncs import InThreads, Syncing, Syncs
 from tautolog.protocol.errors import ProtocolError
 from tautolog.protocol.messages.api_keys import ENVELOPE
 
@@ -104,12 +106,24 @@ Now = Callable[[], Instant]
 Say = Callable[[str, str], None]
 
 
-class Driver:
-    """One node and its storage, on the running event loop.
+class LoopClock:
+    """The `Clock` of a server: `now` reads the time, and the running event loop has the timers."""
 
-    `now()` reads the clocks. `say(level, text)` writes a line to the operator's log. `failed(error)` is called once with the error
+    def __init__(self, now: Now) -> None:
+        self.now = now
+        self._loop = asyncio.get_running_loop()
+
+    def call_later(self, delay_ms: int, action: Callable[[], None]) -> Timer:
+        """See `Clock.call_later`."""
+        return self._loop.call_later(delay_ms / 1000, action)
+
+
+class Driver:
+    """One node on a clock, a disk and a `network`. Its syncs run in threads beside the event loop, unless it gets another `syncing`.
+
+    `say(level, text)` writes a line to the operator's log. `failed(error)` is called once with the error
     that stopped the node, which is also in `failure`. The server sets the functions for the other effects: `disconnect(peer,
-    reason)`, `call(call)`, `call_store(call)`, `read_disk(read)`, `ready()` and `left()`.
+    reason)`, `call_store(call)`, `read_disk(read)`, `ready()` and `left()`.
     """
 
     def __init__(
@@ -119,16 +133,17 @@ class Driver:
         *,
         fsync: Fsync,
         interval_ms: int,
-        now: Now,
+        clock: Clock,
         say: Say,
         failed: Callable[[BaseException], None],
+        syncing: Syncing | None = None,
     ) -> None:
-        self.now = now
+        self.now: Now = clock.now
         self.say = say
         self.failure: BaseException | None = None
         self.disconnect: Callable[[Peer, str], None] = lambda _peer, _reason: None
         self.mute: Callable[[Peer, int], None] = lambda _peer, _milliseconds: None
-        self.call: Callable[[Call], None] = lambda _call: None
+        self.network: Network | None = None
         self.call_store: Callable[[StoreCall], None] = lambda _call: None
         self.read_disk: Callable[[DiskRead], None] = lambda _read: None
         self.ready: Callable[[], None] = lambda: None
@@ -155,11 +170,11 @@ class Driver:
         self._always = fsync is Fsync.ALWAYS
         self._interval_ms = interval_ms
         self._failed = failed
-        self._loop = asyncio.get_running_loop()
-        self._syncs = Syncs(storage, self._release, self.fail, always=self._always)
+        self._clock = clock
+        self._syncs = Syncs(storage, syncing or InThreads(), self._release, self.fail, always=self._always)
         self._durability = self._syncs.durability
-        self._wake: asyncio.TimerHandle | None = None
-        self._wake_ms = 0
+        self._wake: Timer | None = None
+        self._wake_ms: int | None = None
         self._marks: deque[Any] = deque()
         self._stopped = False
 
@@ -169,7 +184,7 @@ class Driver:
         self._take_effects()
         self.settle()
         if self._fsync is Fsync.INTERVAL:
-            self._loop.call_later(self._interval_ms / 1000, self._sync_again)
+            self._clock.call_later(self._interval_ms, self._sync_again)
 
     def receive(self, now: Instant, peer: Peer, request: Request) -> None:
         """Pass one request to the node. The caller calls `settle` after the last of several requests."""
@@ -227,12 +242,12 @@ class Driver:
         if self.queues.records.freed:
             self.queues.records.wake()
         deadline = self._node.next_wake()
-        if deadline is not None and (self._wake is None or deadline < self._wake_ms):
+        if deadline is not None and (self._wake_ms is None or deadline < self._wake_ms):
             if self._wake is not None:
                 self._wake.cancel()
             self._wake_ms = deadline
             delay_ms = max(0, deadline - self.now().monotonic_ms)
-            self._wake = self._loop.call_later(delay_ms / 1000, self._on_wake)
+            self._wake = self._clock.call_later(delay_ms, partial(self._on_wake, deadline))
         if self._always and self._storage.dirty:
             self._durability.want_all()
 
@@ -320,15 +335,16 @@ class Driver:
         else:
             self.settle()
 
-    def _on_wake(self) -> None:
-        self._wake = None
-        self._step(self._node.wake)
+    def _on_wake(self, deadline: int) -> None:
+        if deadline == self._wake_ms:  # otherwise the clock could not cancel this timer
+            self._wake = self._wake_ms = None
+            self._step(self._node.wake)
 
     def _sync_again(self) -> None:
         """For `Fsync.INTERVAL`: sync the writes since the last sync."""
         if not self._stopped:
             self._durability.want_all()
-            self._loop.call_later(self._interval_ms / 1000, self._sync_again)
+            self._clock.call_later(self._interval_ms, self._sync_again)
 
     # effects
 
@@ -358,7 +374,8 @@ class Driver:
             elif type(effect) is Report:
                 self.say(effect.level, effect.text)
             elif type(effect) is Call:
-                self.call(effect)
+                assert self.network is not None, "a node that calls others has a network"
+                self.network.send(effect)
             elif type(effect) is Synced:
                 marks.append(effect.mark)
             elif type(effect) is FirstReplies:

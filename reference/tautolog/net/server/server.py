@@ -23,7 +23,7 @@ from tautolog.net.server.calls import Calls, Secured
 from tautolog.net.server.connection import Connection
 from tautolog.net.server.durability import SyncedStorage
 from tautolog.net.server.listener import Accept, Limits, Listener, Served
-from tautolog.net.server.node import Driver, Fsync, Now, Say, ServedNode
+from tautolog.net.server.node import Driver, Fsync, LoopClock, Now, Say, ServedNode
 from tautolog.net.server.read_threads import ReadingStorage, ReadThreads
 from tautolog.net.server.store_calls import Backend, StoreCalls
 
@@ -77,14 +77,14 @@ class Server:
         self._failure: asyncio.Future[BaseException] = loop.create_future()
         self._left: asyncio.Future[None] = loop.create_future()
         self._driver = Driver(
-            node, storage, fsync=fsync, interval_ms=fsync_interval_ms, now=now, say=say, failed=self._fail
+            node, storage, fsync=fsync, interval_ms=fsync_interval_ms, clock=LoopClock(now), say=say, failed=self._fail
         )
         self._calls = Calls(self._driver.answered, secured)
         self._calls.progress = self._driver.progress
         self._calls.contain = self._driver.contain
         self._driver.disconnect = self._disconnect
         self._driver.mute = self._mute
-        self._driver.call = self._calls.send
+        self._driver.network = self._calls
         self._store_calls = object_store and StoreCalls(object_store, self._driver.store_answered)
         if self._store_calls:
             self._driver.call_store = self._store_calls.send

@@ -6,11 +6,52 @@ import asyncio
 from collections.abc import Callable
 from concurrent.futures import ThreadPoolExecutor
 from functools import partial
+from typing import Protocol
 
 from tautolog.core.errors import InvariantBroken
 from tautolog.core.runtime.node import Effect
 from tautolog.core.runtime.ports import SyncFailed
 from tautolog.net.server.durability import Durability, RunningSync, Series, SyncedStorage
+
+
+class Syncing(Protocol):
+    """Where and when syncs run."""
+
+    def soon(self, action: Callable[[], None]) -> None:
+        """Call `action` after the current callback."""
+
+    def run(self, series: Series, sync: RunningSync, ended: Callable[[BaseException | None], None], /) -> None:
+        """Run a sync, and later call `ended` with its error, or with None."""
+
+    def close(self) -> None:
+        """Do not wait for a running sync."""
+
+
+class InThreads:
+    """The `Syncing` of a server: each series has a thread beside the running event loop."""
+
+    def __init__(self) -> None:
+        self._loop = asyncio.get_running_loop()
+        self._threads: dict[Series, ThreadPoolExecutor] = {}
+
+    def soon(self, action: Callable[[], None]) -> None:
+        """See `Syncing.soon`."""
+        self._loop.call_soon(action)
+
+    def run(self, series: Series, sync: RunningSync, ended: Callable[[BaseException | None], None]) -> None:
+        """See `Syncing.run`."""
+        thread = self._threads.get(series)
+        if thread is None:
+            thread = self._threads[series] = ThreadPoolExecutor(1, "sync")
+        running = self._loop.run_in_executor(thread, sync.run)
+        running.add_done_callback(
+            lambda done: ended(asyncio.CancelledError() if done.cancelled() else done.exception())
+        )
+
+    def close(self) -> None:
+        """See `Syncing.close`."""
+        for thread in self._threads.values():
+            thread.shutdown(wait=False)
 
 
 class Syncs:
@@ -23,6 +64,7 @@ class Syncs:
     def __init__(
         self,
         storage: SyncedStorage,
+        syncing: Syncing,
         release: Callable[[list[Effect]], None],
         failed: Callable[[BaseException], None],
         *,
@@ -31,10 +73,9 @@ class Syncs:
         self._storage = storage
         self._release = release
         self._failed = failed
-        self._loop = asyncio.get_running_loop()
+        self._syncing = syncing
         # A sync begins after the current callback, so that it covers all requests that have arrived together.
-        self.durability = Durability(storage, lambda series: self._loop.call_soon(self._begin, series), always=always)
-        self._threads: dict[Series, ThreadPoolExecutor] = {}
+        self.durability = Durability(storage, lambda series: syncing.soon(partial(self._begin, series)), always=always)
         self._closed = False
         self._progress = asyncio.Event()
 
@@ -49,8 +90,7 @@ class Syncs:
         """Release no more effects, and do not wait for a running sync."""
         self._closed = True
         self._progress.set()
-        for thread in self._threads.values():
-            thread.shutdown(wait=False)
+        self._syncing.close()
 
     def _begin(self, series: Series) -> None:
         if self._closed:
@@ -59,18 +99,14 @@ class Syncs:
         if sync is None:
             self._end(series)
             return
-        thread = self._threads.get(series)
-        if thread is None:
-            thread = self._threads[series] = ThreadPoolExecutor(1, "sync")
-        self._loop.run_in_executor(thread, sync.run).add_done_callback(partial(self._synced, series, sync))
+        self._syncing.run(series, sync, partial(self._synced, series, sync))
 
-    def _synced(self, series: Series, sync: RunningSync, done: asyncio.Future[None]) -> None:
+    def _synced(self, series: Series, sync: RunningSync, error: BaseException | None) -> None:
         if not self._storage.end_sync(sync):
-            self._loop.call_soon(self._synced, series, sync, done)
+            self._syncing.soon(partial(self._synced, series, sync, error))
             return
-        if self._closed or done.cancelled():
+        if self._closed or isinstance(error, asyncio.CancelledError):
             return
-        error = done.exception()
         if error is None:
             self._end(series)
         elif isinstance(error, (SyncFailed, InvariantBroken)):

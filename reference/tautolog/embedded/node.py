@@ -1,0 +1,272 @@
+"""One run of a broker on the user's clock, network and disk. The server's `Driver` runs it, so it waits for syncs as a server does."""
+
+from __future__ import annotations
+
+import itertools
+from collections.abc import Callable, Iterable, Mapping
+from functools import partial
+from typing import Any, Final, Generic, TypeVar
+
+import attrs
+
+from tautolog.core.broker import Broker
+from tautolog.core.configs.broker import BrokerConfig
+from tautolog.core.quorum.records import Voter, VoterEndpoint
+from tautolog.core.runtime.node import CONTROLLERS, ITSELF, Answer, Call, Failure, FailureKind, Outcome, Peer, Request
+from tautolog.core.runtime.ports import StorageError, SyncFailed
+from tautolog.core.runtime.protections import Protection
+from tautolog.core.runtime.store_calls import URL
+from tautolog.core.services import CLIENTS
+from tautolog.net.server.durability import RunningSync, Series
+from tautolog.net.server.node import Driver, Fsync
+from tautolog.net.server.ports import Clock, Disk, Network
+from tautolog.protocol.errors import ErrorCode
+from tautolog.protocol.messages._base import Message
+from tautolog.protocol.records.record import build, records
+from tautolog.sim import requests
+from tautolog.sim.choices import Seeded
+from tautolog.sim.clients.scripts import key_of
+from tautolog.sim.cluster import CLUSTER_ID, NODE_PORT, PORT
+from tautolog.sim.stepped.cluster import directory_id, host_of
+
+T = TypeVar("T")
+
+SYNC_MS: Final = 1
+"""A sync takes time, so that a power cut can meet it."""
+TIMEOUT_MS: Final = 5000
+"""How long the broker may work on a request of a client."""
+
+
+@attrs.define
+class Response(Generic[T]):
+    """The response to a request. It is filled while the clock runs, and never if the node is killed first.
+
+    Attributes:
+        value: the result. It is None until the request has succeeded.
+        error: Kafka's name of the error, such as `NOT_LEADER_OR_FOLLOWER`, or an empty text.
+
+    """
+
+    value: T | None = None
+    error: str = ""
+
+
+class Node:
+    """A broker that is a controller, too. After `kill`, a new `Node` on the same disk is its restart.
+
+    A bug in the broker is raised by an action of the clock.
+
+    Args:
+        node_id: its id, from 1 to 255.
+        voters: the ids of all nodes of the cluster.
+        clock: its time.
+        network: it gets the requests of this node, for which `callee_of` gives the id of the other node. It may delay, reorder and drop
+            them. A request that has no outcome in time fails by itself.
+        disk: its files.
+        settings: broker configs with Kafka's names. Tiered storage is refused, because there is no object store.
+        fsync: as for `tautolog serve --fsync`.
+        without: protections that are switched off (`tautolog simulate --without list`).
+        seed: it decides the random numbers, together with the id and the time.
+
+    Attributes:
+        ready: whether it has joined its cluster, and serves clients.
+        failure: the error that has stopped it, such as a failed sync.
+        log: the lines of its log.
+
+    """
+
+    def __init__(
+        self,
+        node_id: int,
+        voters: Iterable[int],
+        *,
+        clock: Clock,
+        network: Network,
+        disk: Disk,
+        settings: Mapping[str, str] | None = None,
+        fsync: str = "always",
+        without: Iterable[str] = (),
+        seed: int = 0,
+    ) -> None:
+        voters, settings = list(voters), dict(settings or {})
+        if node_id not in voters or not all(0 < one < 256 for one in voters):
+            raise ValueError(f"the voters must be ids from 1 to 255, and include the node {node_id}: {voters}")
+        if wrong := BrokerConfig.check(settings) or (URL in settings and f"{URL}: a node has no object store"):
+            raise ValueError(wrong)
+        self.ready = False
+        self.failure: BaseException | None = None
+        self.log: list[str] = []
+        self._clock, self._disk = clock, disk
+        self._running = self._started = False
+        self._connections = itertools.count(1)
+        self._calls = _TimedCalls(clock, network, self.answered)
+        broker = Broker(
+            disk,
+            Seeded(seed).stream(f"{node_id} at {clock.now().monotonic_ms}"),
+            node_id=node_id,
+            cluster_id=CLUSTER_ID,
+            endpoint=(host_of(node_id), PORT),
+            node_endpoint=(host_of(node_id), NODE_PORT),
+            voters=[Voter(one, bytes(16), [VoterEndpoint(CONTROLLERS, host_of(one), NODE_PORT)]) for one in voters],
+            directory_id=directory_id(node_id),
+            syncs_always=Fsync(fsync) is Fsync.ALWAYS,
+            settings=settings,
+            without=frozenset(map(Protection, without)),
+        )
+        self._driver = driver = Driver(
+            broker,
+            disk,
+            fsync=Fsync(fsync),
+            interval_ms=1000,
+            clock=clock,
+            say=lambda level, text: self.log.append(f"{level}: {text}"),
+            failed=self._failed,
+            syncing=_TimedSyncs(clock, lambda: self._running),
+        )
+        driver.network, driver.stops_on_bugs = self._calls, True
+        driver.ready = partial(setattr, self, "ready", True)  # noqa: FBT003  # the value of the attribute
+        driver.read_disk = self._read_again
+
+    def start(self) -> None:
+        """Recover from the disk, and begin to join the cluster."""
+        if self._started:
+            raise RuntimeError("a node starts only once; create a new one on its disk")
+        self._running = self._started = True
+        self._driver.start()
+
+    def kill(self) -> None:
+        """End the node at once, without a sync."""
+        if self._running:
+            self._running = self.ready = False
+            self._driver.close()
+            self._disk.close()
+
+    # the network
+
+    def serve(self, call: Call, reply: Callable[[Outcome], object]) -> None:
+        """Execute the call of another node. `reply` gets the outcome: at once, later, or never. A node that does not run refuses it."""
+        if not self._running:
+            reply(Failure(FailureKind.REFUSED))
+            return
+        peer = Peer(next(self._connections), "/node", CLIENTS if call.to[1] == PORT else CONTROLLERS)
+        if call.client is not None and call.client != ITSELF:
+            peer = Peer(peer.connection, call.client.host, peer.listener, call.client.principal, peer)
+        version = call.versions[1]
+        self._receive(peer, call.key, version, call.body, lambda message: reply(Answer(version, message)))
+
+    def answered(self, call: Call, outcome: Outcome) -> None:
+        """Take the outcome of a call of this node. One that comes too late or a second time is dropped."""
+        if self._calls.end(call):
+            self._driver.answered(call.number, outcome)
+
+    # clients
+
+    def create_topic(self, name: str, partitions: int = 1) -> Response[str]:
+        """Create a topic with the `default.replication.factor` of the settings. The value is its name."""
+        request = requests.create_topic(name, partitions, timeout_ms=TIMEOUT_MS)
+        return self._ask(request, 7, lambda answer: answer.topics[0], lambda topic: topic.name)
+
+    def produce(self, topic: str, value: bytes, partition: int = 0, *, acks: int = -1) -> Response[int]:
+        """Send one record to this node, with `acks` -1 (all) or 1. The value is its offset."""
+        if acks not in {-1, 1}:
+            raise ValueError(f"acks must be -1 or 1, not {acks}")
+        batch = build([(None, value)], timestamp=self._clock.now().wall_ms)
+        request = requests.produce(topic, batch, partition, acks=acks, timeout_ms=TIMEOUT_MS)
+        return self._ask(
+            request, 9, lambda answer: answer.responses[0].partition_responses[0], lambda part: part.base_offset
+        )
+
+    def fetch(self, topic: str, offset: int = 0, partition: int = 0) -> Response[dict[int, bytes | None]]:
+        """Read committed records from this node, as a consumer does, up to about 1 MiB. The value has them by their offsets."""
+
+        def values(part: Any) -> dict[int, bytes | None]:
+            found = (record for record in records(part.records or b"") if record.offset >= offset)
+            return {record.offset: None if record.value is None else bytes(record.value) for record in found}
+
+        return self._ask(
+            requests.fetch(topic, offset, partition), 12, lambda one: one.responses[0].partitions[0], values
+        )
+
+    def _ask(self, body: Message, version: int, part: Callable[[Any], Any], value: Callable[[Any], T]) -> Response[T]:
+        if not self.ready:
+            return Response(error=ErrorCode.BROKER_NOT_AVAILABLE.name)
+        response: Response[T] = Response()
+
+        def fill(answer: Any) -> None:
+            if code := part(answer).error_code:
+                response.error = ErrorCode(code).name
+            else:
+                response.value = value(part(answer))
+
+        self._receive(Peer(next(self._connections), "/client"), key_of(type(body)), version, body, fill)
+        return response
+
+    def _receive(self, peer: Peer, key: int, version: int, body: Message, then: Callable[[Any], object]) -> None:
+        self._driver.receive(self._clock.now(), peer, Request(key, version, "embedded", body, _Token(then)))
+        self._driver.settle()
+
+    def _read_again(self, read: Any) -> None:
+        """The disk has raised `NotCached`. No thread reads for it, so the node just tries again."""
+        self._clock.call_later(1, partial(self._driver.disk_answered, read.extent, timed_out=False))
+
+    def _failed(self, error: BaseException) -> None:
+        """The driver would contain an exception from here, so the clock raises it."""
+
+        def fail() -> None:
+            raise error
+
+        self.failure = error
+        self.kill()
+        if not isinstance(error, StorageError | SyncFailed):
+            self._clock.call_later(0, fail)
+
+
+@attrs.frozen
+class _Token:
+    answer: Callable[[Any], object]
+
+    def decide(self, message: Any) -> None:
+        """The answer waits for a sync. Only a connection needs to know that."""
+
+
+class _TimedCalls:
+    """Gives each call exactly one outcome, so that a user's network may simply drop it."""
+
+    def __init__(self, clock: Clock, network: Network, answered: Callable[[Call, Outcome], None]) -> None:
+        self._clock, self._network, self._answered = clock, network, answered
+        self._open: dict[int, Call] = {}
+
+    def send(self, call: Call) -> None:
+        self._open[call.number] = call
+        self._clock.call_later(call.timeout_ms, partial(self._answered, call, Failure(FailureKind.TIMED_OUT)))
+        self._network.send(call)
+
+    def end(self, call: Call) -> bool:
+        """Whether the call was open. An earlier run of this node has used the same numbers."""
+        return self._open.get(call.number) is call and self._open.pop(call.number) is call
+
+
+@attrs.frozen
+class _TimedSyncs:
+    """A `Syncing` without threads. A killed node finishes no sync, because its disk may belong to its successor."""
+
+    clock: Clock
+    is_running: Callable[[], bool]
+
+    def soon(self, action: Callable[[], None]) -> None:
+        self.clock.call_later(0, action)
+
+    def run(self, _series: Series, sync: RunningSync, ended: Callable[[BaseException | None], None]) -> None:
+        def finish() -> None:
+            if self.is_running():
+                try:
+                    sync.run()
+                except Exception as error:  # noqa: BLE001  # `ended` stops the node
+                    ended(error)
+                else:
+                    ended(None)
+
+        self.clock.call_later(SYNC_MS, finish)
+
+    def close(self) -> None:
+        """It has nothing to close."""

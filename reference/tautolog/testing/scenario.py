@@ -1,0 +1,57 @@
+"""`Scenario`: the rules of a Hypothesis state machine choose the faults of a simulated cluster, one after the other."""
+
+from __future__ import annotations
+
+from collections.abc import Sequence
+from typing import Final
+
+import attrs
+
+from tautolog.sim.faults import FAULTS, Fault
+from tautolog.sim.plan import from_json
+from tautolog.testing.drawn_plans import assert_plan_holds, empty_plan
+
+START_MS: Final = 500
+"""By then the topics exist, and the clients work."""
+
+
+class Scenario:
+    """The steps that happen to simulated brokers while clients send and read.
+
+    The cluster runs when all steps are known, from a plan that has them. So `tautolog replay` repeats a failure exactly. For rules that
+    look at the brokers between two steps, use `tautolog.embedded`.
+
+    Args:
+        profile: the profile of `tautolog simulate` that gives the brokers and the clients.
+        brokers: the number of brokers, instead of that of the profile.
+        seed: the seed of the run.
+        without: protections of the brokers that are switched off.
+
+    """
+
+    def __init__(
+        self, profile: str = "cluster", *, brokers: int | None = None, seed: int = 0, without: Sequence[str] = ()
+    ) -> None:
+        self._plan = empty_plan(profile, seed, 1, without)
+        if brokers is not None:
+            self._plan = attrs.evolve(self._plan, workload={**self._plan.workload, "brokers": brokers})
+        self._now_ms = START_MS
+
+    def fault(self, kind: str, *machines: str, for_ms: int, amount: int = 0) -> None:
+        """Begin a fault now, such as `fault("kill", "broker-1", for_ms=100)`. A machine can also be a role, such as `@leader`."""
+        if kind not in FAULTS:
+            raise ValueError(f"there is no fault {kind!r}; choose one of {', '.join(FAULTS)}")
+        faults = [*self._plan.faults, Fault(self._now_ms, kind, machines, for_ms, amount)]
+        self._plan = from_json(attrs.evolve(self._plan, faults=faults).as_json())  # it refuses a wrong fault
+
+    def wait(self, ms: int) -> None:
+        """Let time pass before the next fault."""
+        if ms < 0:
+            raise ValueError(f"time cannot go back: {ms} ms")
+        self._now_ms += ms
+
+    def assert_holds(self) -> None:
+        """Run the steps, end all faults, and check the history, as `assert_plan_holds` does."""
+        __tracebackhide__ = True
+        end_ms = max([self._now_ms, *(fault.at_ms + fault.for_ms for fault in self._plan.faults)])
+        assert_plan_holds(attrs.evolve(self._plan, workload={**self._plan.workload, "seconds": -(-end_ms // 1000)}))
