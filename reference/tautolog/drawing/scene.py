@@ -216,6 +216,7 @@ def _operations(history: History, result: Result, clients: Sequence[str]) -> Ite
         if operation.index in witness and operation.completed is not None:
             client = clients[operation.invoked.process]
             text = f"{client}: {operation_text(operation, key=None if cause is None else cause.key)}"
+            text += {"ok": "", "fail": " (failed)", "info": " (result unknown)"}[operation.type]
             yield Moment(
                 operation.completed.time or 0, "operation", text, (client,), "this operation shows the violation"
             )

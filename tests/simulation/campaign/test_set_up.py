@@ -6,12 +6,15 @@ from tautolog.core.controller import creation
 from tautolog.net.server.node import Fsync
 from tautolog.protocol.errors import ErrorCode
 from tautolog.sim.choices import Seeded
+from tautolog.sim.clients.admin import Admin
 
 
 def test_topic_that_comes_before_the_last_broker_is_created_later(monkeypatch):
-    refusals, place = [creation.Refusal(ErrorCode.INVALID_REPLICATION_FACTOR, "too few brokers")], creation._place
-    monkeypatch.setattr(creation, "_place", lambda *arguments: refusals.pop() if refusals else place(*arguments))
-    run = Run(Seeded(1), PROFILES["cluster"], Fsync.ALWAYS)
+    run, asked = Run(Seeded(1), PROFILES["cluster"], Fsync.ALWAYS), []
+    topics, create, place = run.participants.topics(), Admin.create_topic, creation._place
+    early = creation.Refusal(ErrorCode.INVALID_REPLICATION_FACTOR, "too few brokers")
+    monkeypatch.setattr(Admin, "create_topic", lambda *arguments: asked.append(arguments[2]) or create(*arguments))
+    monkeypatch.setattr(creation, "_place", lambda *arguments: place(*arguments) if asked[len(topics) :] else early)
     run._set_up()
-    assert not refusals
-    assert set(run.participants.topics()) <= set(run.participants.brokers[0].node.metadata.image.topics)
+    assert sorted(asked) == sorted([*topics, *topics])
+    assert set(topics) <= set(run.participants.brokers[0].node.metadata.image.topics)
