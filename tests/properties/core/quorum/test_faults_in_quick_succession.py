@@ -59,11 +59,12 @@ class Quorum:
         self.nodes.on_step = self._stepped
         for node_id, process in self.nodes.processes.items():
             process.disk.observers.append(partial(self._written, node_id))
-            process.start()
         self._terms, self._confirmed, self._changes = {}, {}, 0
         self._moments = {}
         """The rare steps since the last wait began, each with its node."""
         self._has_faults = True
+        for process in self.nodes.processes.values():
+            process.start()
         self.settle()
 
     def faults(self):

@@ -49,12 +49,14 @@ class Broker(TieredBroker):
             self.delete_records(segment.end_offset)
 
     def lose_copy(self):
-        data, segment = self.objects.data, self.draws.pick(self.remote.segments[-2:])
+        """A full disk begins an upload, so then the last index stays. `lose_last_index` has that case."""
+        is_full = self._whether("the disk is full")
+        data, segment = self.objects.data, self.remote.segments[-1 - is_full]
         key = self.draws.choose("object", objects_of(self.folder, segment))
         lost = {key: data.pop(key)}
         if self._whether("it is only shorter"):
             data[key] = lost[key][:-1]
-        self.tiering.tell_disk(full=self._whether("the disk is full"))
+        self.tiering.tell_disk(full=is_full)
         self._expect_local(segment.base_offset)
         self.tiering.tell_disk(full=False)
         self._reported("keeps local segments")
