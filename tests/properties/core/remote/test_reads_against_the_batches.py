@@ -163,7 +163,8 @@ def test_search_returns_no_record_that_is_deleted_while_it_waits_for_the_store(d
     times = [0] * (searching.AT_ONCE + 1)
     results = broker.search(times)
     broker.run(20)
-    broker.delete_records(draws.choose("delete the records below", range(1, broker.remote.end_offset + 1)))
+    # If the first local record goes too, the client is told to repeat its request.
+    broker.delete_records(draws.choose("delete the records below", range(1, broker.log.start_offset + 1)))
     broker.run(300)
     broker.release()
     broker.expect_found(results, times)
