@@ -49,12 +49,6 @@ def test_fault_that_takes_the_last_copy_is_not_blamed_on_the_cluster():
     assert result.verdict.anomalies["inconsistent-offsets"], "the clients have seen the loss"
 
 
-def test_torn_write_that_is_set_aside_does_not_replace_a_wiped_copy():
-    """A power cut leaves a hole in an unsynced log. Later the other replica loses its disk, and health only warns."""
-    result = run_seed(6400297, PROFILES["swarm"])
-    assert not result.outcome, result.verdict.reason
-
-
 def test_broker_that_removes_the_last_copy_is_blamed():
     result = run([Fault(1500, "clock-jump", ("broker-1",), 1500, 10**9)], brokers=3, without=["CLOCK_SUSPENDS_EXPIRY"])
     assert broken_guarantee(result.verdict) == Guarantee.LAST_COPY

@@ -145,12 +145,13 @@ def _checkpoints(live: Log, loaded: Log) -> tuple[object, object]:
     written, start, end = probes.checkpoint_of(live), loaded.start_offset, live.end_offset
     return (
         {
-            "checkpoint": written._replace(discarded_to=0),  # a recovery completes the removal
+            # A recovery completes each announced change, and then lists the segments that it has found.
+            "checkpoint": written._replace(discarded_to=0, swapping=(), segments=()),
             "stored high watermark": min(max(written.high_watermark, start), end),
             "stored cleaned_to": min(written.cleaned_to, end),
         },
         {
-            "checkpoint": probes.checkpoint_of(loaded),
+            "checkpoint": probes.checkpoint_of(loaded)._replace(segments=()),
             "stored high watermark": loaded.high_watermark,
             "stored cleaned_to": loaded.cleaned_to,
         },

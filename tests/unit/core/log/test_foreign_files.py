@@ -1,5 +1,7 @@
 """A directory that was copied in two passes has files that its log has given up. They must not hide or replace records."""
 
+from functools import partial
+
 import pytest
 
 from support.logs import FOLDER, Seeded, TryLog, at, everything
@@ -161,7 +163,7 @@ def test_power_cut_in_a_round_of_the_cleaner_leaves_no_foreign_or_missing_file(s
         tried = compacted()
         write(tried, range(12))
         clean(tried)
-        done = tried.cut_short(calls, Seeded(seed + calls).below(1 << 30), lambda: merge(tried))  # noqa: B023
+        done = tried.cut_short(calls, Seeded(seed + calls).below(1 << 30), partial(merge, tried))
         assert {b"key-%d" % number for number in range(12)} <= {bytes(one.key) for _, _, one in everything(tried.log)}
         assert not [text for _, text in tried.reports if "no part of the log" in text or "are missing" in text]
         calls += 1
