@@ -132,7 +132,7 @@ def checked_record(
     pairs = list(headers)
     if not all(type(name) is str and isinstance(content, bytes | None) for name, content in pairs):
         raise TypeError("a header of a record is a name and bytes")
-    if partition is not None and (type(partition) is not int or partition < 0):
+    if partition is not None and (type(partition) is not int or not 0 <= partition < 1 << 31):
         raise ValueError(f"partition={partition!r}: give a number from 0")
     pairs = [(writable(name), content) for name, content in pairs if name != GROUP_HEADER]
     return Record(topic, {"value": encode(value), "key": encode(key), "headers": pairs, "partition": partition})

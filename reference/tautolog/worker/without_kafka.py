@@ -31,7 +31,7 @@ from tautolog.worker.monitoring.counters import Counters
 from tautolog.worker.options import Options
 from tautolog.worker.sending.sending import Outgoing
 from tautolog.worker.store import Known, Partition
-from tautolog.worker.store.outbox import StoredOutbox, headers_of
+from tautolog.worker.store.outbox import Row, StoredOutbox
 from tautolog.worker.store.retrying import RetryingStore
 from tautolog.worker.worker import Worker, options_of
 
@@ -204,9 +204,14 @@ class WithoutKafka:
         while self._outbox and (topics := await self._outbox.topics()):
             pages = {topic: await self._outbox.read(topic) for topic in topics}
             for row, topic in sorted((row, topic) for topic, rows in pages.items() for row in rows):
-                self._written(Record(topic, {"key": row.key, "value": row.value, "headers": headers_of(row.headers)}))
+                self._relayed(topic, row)
             for topic, rows in pages.items():
                 await self._outbox.remove(topic, rows)
+
+    def _relayed(self, topic: str, row: Row) -> None:
+        headers, timestamp = row.headers_and_timestamp(self.now_ms())
+        fields = {"key": row.key, "value": row.value, "headers": headers, "partition": row.partition}
+        self._written(Record(topic, {**fields, "timestamp_ms": timestamp}))
 
     def _due_later(self, partition: Assigned, message: Message) -> int | None:
         now = self.now_ms()
@@ -311,10 +316,11 @@ class WithoutKafka:
             raise
 
     def _written(self, record: Record) -> None:
-        now = self.now_ms()
-        self.sent.append(_message(Message, record, self._next_offset(record.topic), now))
+        if (timestamp := record.fields.get("timestamp_ms")) is None:
+            timestamp = self.now_ms()
+        self.sent.append(_message(Message, record, self._next_offset(record.topic), timestamp))
         if record.topic in self._worker.subscriptions:
-            self._arrived.append((record, now))
+            self._arrived.append((record, timestamp))
 
     def _dead(self, record: Record) -> None:
         letter = _message(Letter, record, self._next_offset(record.topic), self.now_ms())

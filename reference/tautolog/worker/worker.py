@@ -9,7 +9,7 @@ import logging
 import math
 import sys
 from collections.abc import Callable, Coroutine, Mapping
-from datetime import timedelta
+from datetime import datetime, timedelta
 from functools import partial
 from typing import Any, TypeVar
 
@@ -204,6 +204,8 @@ class Worker:
         key: bytes | str | None = None,
         headers: GivenHeaders = (),
         delay: float | timedelta | None = None,
+        partition: int | None = None,
+        timestamp: int | datetime | None = None,
         transaction: object = None,
     ) -> Coroutine[Any, Any, None]:
         """Send a record: `await worker.send(…)` in an async function, and `worker.send(…)` in a plain one.
@@ -217,11 +219,13 @@ class Worker:
             key: Bytes or text. It chooses the same partition as in Kafka's Java client.
             headers: A mapping, or (name, value) pairs. The values are bytes or text.
             delay: Seconds or a `timedelta`. A handler with `delayed=True` gets the message after this time.
+            partition: The partition, instead of the one that the key chooses. Kafka refuses the record if the topic lacks it.
+            timestamp: Milliseconds since 1970, or a `datetime` with a time zone. By default it is the time of this call.
             transaction: Your own connection to the database of the store (psycopg, sqlite3, SQLAlchemy or Django), or a session
                 of SQLAlchemy. The record goes into the outbox, and the workers send it if and only if you commit.
 
         """
-        record = record_of(topic, value, key, headers, delay, self.outgoing.clock_ms())
+        record = record_of(topic, value, key, headers, delay, self.outgoing.clock_ms(), partition, timestamp)
         if transaction is None or own_transactions.is_of_run(transaction, self.outgoing):
             return self.outgoing.send(record)
         return own_transactions.add(transaction, self.group, record) or Sent()

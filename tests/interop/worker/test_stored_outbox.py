@@ -7,6 +7,7 @@ import contextlib
 import sqlite3
 import urllib.request
 from concurrent.futures import ThreadPoolExecutor
+from datetime import datetime
 from unittest import mock
 
 import psycopg
@@ -20,7 +21,7 @@ from tautolog.cli.workers.work_status import show
 from tautolog.local.ports import free_port
 from tautolog.worker import Reject, SendError, TestClient, Worker, settings
 from tautolog.worker.connections.cluster import KnownCluster
-from tautolog.worker.sending import relay, relay_writer
+from tautolog.worker.sending import relay, relay_topic, relay_writer
 from tautolog.worker.store import Partition, Progress, open_store, outbox
 from tautolog.worker.store import redis as redis_store
 from tautolog.worker.store.outbox import Entry
@@ -41,7 +42,7 @@ def schema(postgresql):
 
 @pytest.fixture
 def quick(monkeypatch):
-    monkeypatch.setattr(relay, "REFUSED_SECONDS", 0.3)
+    monkeypatch.setattr(relay_topic, "REFUSED_SECONDS", 0.3)
     monkeypatch.setattr(relay_writer, "CREATE_SECONDS", 0.2)
 
 
@@ -398,10 +399,10 @@ def test_store_returns_its_records_in_pages(url, run):
             assert (await store.outbox.topics(), await other.outbox.topics()) == (["a", "b", "c"], [])
             first, second = await store.outbox.read("a")
             assert [row[2:] for row in (first, *await store.outbox.read("b"), second)] == [one[1:] for one in entries]
-            assert await store.outbox.read("a", [b"k"]) == [first]
-            assert await store.outbox.read("a", [], [first.place]) == [second]
+            assert await store.outbox.read("a", most=1) == [first]
+            assert await store.outbox.read("a", first.place) == [second]
+            assert (await store.outbox.ends("a"))[1] >= second.place
             assert 0 < len(await store.outbox.read("c")) <= 40
-            assert len(await store.outbox.read("c", [one.key for one in large[:-1]])) == 1
             await store.outbox.remove("a", [first, second._replace(written=1)])  # as after a failover
             await store.outbox.refuse("a", second, "no 'way'")
             assert [one._replace(seconds=0) for one in await store.outbox.backlog()][:2] == [
@@ -492,16 +493,16 @@ def test_row_that_cannot_be_read_is_refused_like_any_other(broker, tmp_path):
 
 def test_paused_relay_sends_nothing_after_its_lease(broker, url, monkeypatch):
     env = Environment(broker.bootstrap)
-    monkeypatch.setattr(relay, "LEASE_SECONDS", 1.0)
-    paused, resumed, leaders = asyncio.Event(), asyncio.Event(), relay_writer.RelayWriter._leaders
+    monkeypatch.setattr(relay_topic, "LEASE_SECONDS", 1.0)
+    paused, resumed, send = asyncio.Event(), asyncio.Event(), relay_topic.TopicRelay._send
 
-    async def pausing(self):
+    async def pausing(self, rows):
         if not paused.is_set():
             paused.set()
             await resumed.wait()
-        return await leaders(self)
+        return await send(self, rows)
 
-    monkeypatch.setattr(relay_writer.RelayWriter, "_leaders", pausing)
+    monkeypatch.setattr(relay_topic.TopicRelay, "_send", pausing)
 
     async def scenario():
         await env.create()
@@ -518,6 +519,158 @@ def test_paused_relay_sends_nothing_after_its_lease(broker, url, monkeypatch):
         return await env.read(env.topic, 3)
 
     assert values(asyncio.run(scenario())) == ["1", "2", "end"]
+
+
+@pytest.mark.parametrize("early", [1, 2])
+@pytest.mark.parametrize("immediate_from_the_start", [False, True])
+def test_set_constraints_does_not_change_the_order(schema, early, immediate_from_the_start):
+    worker = Worker("shop")
+    worker.on("orders")(print)
+    with TestClient(worker, store=schema.url) as client, psycopg.connect(schema.url) as first:
+        if immediate_from_the_start:
+            first.execute("SET CONSTRAINTS ALL IMMEDIATE")
+        for value in "bc":
+            worker.send("out", value, key="k", transaction=first)
+        for _ in range(early):
+            first.execute("SET CONSTRAINTS ALL IMMEDIATE")
+        worker.send("out", "d", key="k", transaction=first)
+        first.execute("SET CONSTRAINTS ALL DEFERRED")
+        worker.send("out", "e", key="k", transaction=first)
+        with psycopg.connect(schema.url) as second:
+            worker.send("out", "a", key="k", transaction=second)
+        first.commit()
+        assert schema.ask("SELECT DISTINCT at_commit, refused FROM tautolog_outbox") == [(True, None)]
+        client.advance(0)
+    assert values(client.sent) == list("abcde")
+
+
+def test_idle_relay_reads_no_deleted_rows_beside_an_old_snapshot(schema, run):
+    async def pages(store):
+        """The statistics of the store's own transaction are exact at once."""
+        count = "SELECT sum(pg_stat_get_xact_blocks_fetched(id)) FROM unnest('{tautolog_outbox,tautolog_outbox_pkey}'::regclass[]) id"
+        rows, total = store.outbox._rows, 0
+
+        async def counting(statements):
+            nonlocal total
+            before = f"SELECT set_config('test.before', ({count})::text, true)"
+            total += int(
+                (await rows(f"{before}; {statements}; SELECT ({count}) - current_setting('test.before')::int"))[0][0]
+            )
+            return await rows(statements)
+
+        with mock.patch.object(store.outbox, "_rows", counting):
+            assert (await store.outbox.topics(), await store.outbox.backlog()) == ([], [])
+        return total
+
+    async def scenario():
+        async with open_store(schema.url, "shop") as store:
+            with psycopg.connect(schema.url) as report:
+                report.execute("SET TRANSACTION ISOLATION LEVEL REPEATABLE READ; SELECT 1")
+                await commit(store, *[Entry("out", None, bytes(500), "[]")] * 3000)
+                await store.outbox.topics()
+                await store.outbox.remove("out", await store.outbox.read("out"))
+                return [await pages(store) for _ in range(2)]
+
+    first, later = run(scenario())
+    assert first > 200
+    assert later < 20
+
+
+def test_floor_stays_below_a_transaction_that_commits_late(schema, run):
+    """A handler draws its places before its commit, and may then wait for a disk or a standby."""
+
+    async def scenario():
+        async with open_store(schema.url, "shop") as store:
+            with psycopg.connect(schema.url) as late:
+                late.execute(store.outbox.adding([Entry(topic, None, b"late", "[]") for topic in ("new", "out")]))
+                await commit(store, Entry("out", None, b"early", "[]"))
+                for _ in range(4):
+                    await store.outbox.topics()
+                    await store.outbox.remove("out", await store.outbox.read("out"))
+            found = [await store.outbox.topics(), values(await store.outbox.read("out"))]
+            schema.ask("DELETE FROM tautolog_outbox")
+            for _ in range(3):
+                await store.outbox.topics()
+            schema.ask("TRUNCATE tautolog_outbox RESTART IDENTITY")
+            await commit(store, *[Entry("out", None, b"again", "[]")] * 3)
+            return [*found, await store.outbox.topics(), values(await store.outbox.read("out"))]
+
+    assert run(scenario()) == [["new", "out"], ["late"], ["out"], ["again"] * 3]
+
+
+def test_relay_empties_a_full_redis(broker, empty_redis):
+    env = Environment(broker.bootstrap)
+
+    async def scenario():
+        await env.create()
+        async with open_store(empty_redis.url, "shop") as store:
+            await commit(store, Entry(env.topic, b"a", b"1", "{no"), Entry(env.topic, b"b", b"2", "[]"))
+        empty_redis.ask("CONFIG", "SET", "maxmemory", "1")
+        async with open_store(empty_redis.url, "shop") as store:
+            async with relay_of(env, store).running(lambda: None):
+                await env.read(env.topic, 1)
+            return await store.outbox.backlog()
+
+    try:
+        (backlog,) = asyncio.run(scenario())
+    finally:
+        empty_redis.ask("CONFIG", "SET", "maxmemory", "0")
+    assert (backlog.records, backlog.refused) == (1, 1)
+
+
+def test_record_above_the_limit_of_a_request_holds_back_only_its_key(serve, tmp_path):
+    env = Environment(serve(settings={"socket.request.max.bytes": "100000"}).bootstrap)
+    others = [Entry(env.topic, b"%d" % number, bytes(30_000), "[]") for number in range(10)]
+
+    async def scenario():
+        await env.create()
+        async with open_store(f"sqlite:///{tmp_path}/db", "shop") as store:
+            await commit(store, *(Entry(env.topic, b"k", bytes(size), "[]") for size in (200_000, 1)), *others)
+            async with relay_of(env, store).running(lambda: None):
+                await env.read(env.topic, 10)
+            return await store.outbox.backlog()
+
+    (backlog,) = asyncio.run(scenario())
+    assert (backlog.records, backlog.refused) == (2, 1)
+    assert "socket.request.max.bytes (place 1)" in backlog.reason
+
+
+def test_record_keeps_its_partition_and_its_time(broker, tmp_path):
+    env, url = Environment(broker.bootstrap, partitions=3), f"sqlite:///{tmp_path}/db"
+    worker, noon = env.worker(store=url), datetime.fromisoformat("2026-01-01T12:00:00.007Z")
+    worker.outgoing.clock_ms = lambda: 1_700_000_000_000
+
+    async def scenario():
+        await env.create()
+        async with open_store(url, env.group) as store:
+            with contextlib.closing(sqlite3.connect(tmp_path / "db")) as own, own:
+                for way in (None, own):
+                    await worker.send(env.topic, "call", key="k", partition=0, transaction=way)
+                    await worker.send(env.topic, "given", key="k", partition=1, timestamp=noon, transaction=way)
+                await worker.send(env.topic, "nowhere", partition=3, transaction=own)
+                own.execute(  # as release 0.4 has stored it
+                    "INSERT INTO tautolog_outbox (grp, topic, written, key, value, headers) VALUES (?, ?, ?, ?, ?, '[]')",
+                    (env.group, env.topic, 1_600_000_000_000_000, b"k", b"old"),
+                )
+            with pytest.raises(SendError, match="no partition 3"):
+                await worker.send(env.topic, "nowhere", partition=3)
+            async with relay_of(env, store).running(lambda: None):
+                return await env.read(env.topic, 5)
+
+    records = asyncio.run(scenario())
+    assert sorted((one.value, one.timestamp) for one in records) == [
+        *[(b"call", 1_700_000_000_000)] * 2,
+        *[(b"given", 1_767_268_800_007)] * 2,
+        (b"old", 1_600_000_000_000),
+    ]
+    assert {(one.value, one.partition) for one in records} > {(b"call", 0), (b"given", 1)}
+    assert len({(one.value, one.partition) for one in records}) == 3
+    assert {name for one in records for name, _ in one.headers} == {"tautolog.id", "tautolog.id.topic"}
+    with contextlib.closing(sqlite3.connect(tmp_path / "db")) as own:
+        assert "no partition 3" in own.execute("SELECT refused FROM tautolog_outbox").fetchone()[0]
+    for wrong in (1.5, -1, noon.replace(tzinfo=None)):
+        with pytest.raises(ValueError, match="timestamp="):
+            worker.send(env.topic, "x", timestamp=wrong)
 
 
 def test_relay_closes_the_connections_of_a_topic_without_records(broker, tmp_path, monkeypatch):

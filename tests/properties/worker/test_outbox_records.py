@@ -20,7 +20,7 @@ from support.worker_world.kafka import GROUP, PARTITIONS
 from support.worker_world.scenario import SOURCE, Scenario, named
 from support.worker_world.served import ServedKafka
 from tautolog.worker import Message, Worker
-from tautolog.worker.sending import relay
+from tautolog.worker.sending import relay_topic
 
 pytestmark = pytest.mark.slow
 
@@ -74,7 +74,7 @@ class Outbox(Scenario):
 
     def script(self) -> None:
         draws = self.draws
-        self.shorten(relay, REFUSED_SECONDS=1)  # `test_relay_problems.py` has the default
+        self.shorten(relay_topic, REFUSED_SECONDS=1)  # `test_relay_problems.py` has the default
         self.kafka.create(_TARGET, {"max.message.bytes": str(_MOST_BYTES)})
         for _ in range(1 + (self.store != "sqlite") * draws.below(2)):
             self.start()

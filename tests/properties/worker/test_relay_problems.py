@@ -29,7 +29,7 @@ from tautolog.protocol.errors import ErrorCode
 from tautolog.protocol.messages import api_keys
 from tautolog.worker.connections.cluster import KnownCluster
 from tautolog.worker.errors import WorkerError
-from tautolog.worker.sending import relay, relay_writer
+from tautolog.worker.sending import relay, relay_topic, relay_writer
 from tautolog.worker.store import StoreError
 from tautolog.worker.store.outbox import Row
 
@@ -63,7 +63,8 @@ class Relays(PartScenario):
         self.settings["kafka"]["compression_type"] = draws.pick([None, "gzip"])
         self.cluster.create(_TARGET, self._partitions[_TARGET], {SIZE: str(_MOST_BYTES)})
         self.shorten(relay_writer, BATCH_BYTES=1 if self.variant in {"slow", "errors"} else draws.pick([1200, 1 << 19]))
-        self.shorten(relay, IDLE_SECONDS=idle_ms / 1000, MOST_REFUSED=3 if self.variant == "many records" else 100)
+        self.shorten(relay, IDLE_SECONDS=idle_ms / 1000)
+        self.shorten(relay_topic, MOST_TRIED=3 if self.variant == "many records" else 100)
         async with AsyncExitStack() as relays:
             await relays.enter_async_context(self._relay())
             await asyncio.sleep(0.03)
@@ -134,7 +135,8 @@ class Relays(PartScenario):
     def _add(
         self, topic: str, count: int, length: int = 0, keys: tuple[bytes | None, ...] = _KEYS, headers: str = "[]"
     ) -> list[int]:
-        places = list(range(len(self._rows), len(self._rows) + count))
+        places = list(range(len(self._rows) + 1, len(self._rows) + 1 + count))
+        self._database.places = places[-1]
         for place in places:
             key, value = self.draws.pick(keys), (b"%d" % place).ljust(length or self.draws.pick([0, 0, 400]))
             partition = None if key is None else DefaultPartitioner()(key, range(self._partitions[topic]), ())
@@ -213,10 +215,9 @@ class Relays(PartScenario):
             await asyncio.sleep(0.25 * (len(large) == 1))  # a batch of only these two
             places += self._add(_TARGET, 4)
             await asyncio.sleep(self.draws.pick([0, 0.3]))
-        if self.variant == "records":
-            keyed = [(one, key) for one in large if (key := self._rows[one][1]) is not None]
-            free = [n for n in places if not any(n > one and self._rows[n][1] == key for one, key in keyed)]
-            await self._sent(free, _PROMPT_MS)
+        keyed = [(one, key) for one in large if (key := self._rows[one][1]) is not None]
+        free = [n for n in places if not any(n > one and self._rows[n][1] == key for one, key in keyed)]
+        await self._sent(free, _PROMPT_MS)
         await self._lasts(60)
         self.expect("the set of the other rows that count as refused", {*self._database.refusals} & {*places}, set())
         if not 1 <= (tries := self._database.refusals.count(large[0])) <= 3:

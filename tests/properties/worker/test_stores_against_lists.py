@@ -278,10 +278,10 @@ class Stores(PartScenario):
                     self.broken(f"{where} {how}: it counts {queue.records}, but {len(expected)} were committed")
                 self.expect(f"the number of the refused records in {where}", queue.refused, 1)
                 self.expect(f"the reason for the refusal in {where}", queue.reason, "too large")
-                free = [one for one in expected[1:] if first.key is None or one.key != first.key]
-                rows = await _take(outbox, topic, [] if first.key is None else [first.key], [first.place])
-                self._expect_records(f"a read behind a refused record in {where}", rows, free)
-                page = sorted(rows + await _take(outbox, topic, [], []))
+                self.expect(f"a read of one row of {where}", await outbox.read(topic, most=1), [first])
+                rows = await _take(outbox, topic, first.place)
+                self._expect_records(f"a read behind a refused record in {where}", rows, expected[1:])
+                page = sorted(rows + await _take(outbox, topic))
             self._expect_records(where, page, expected)
         for topic in await outbox.topics():
             self.broken(f"the outbox still lists topic {topic} after the removal of all its records")
@@ -297,10 +297,10 @@ class Stores(PartScenario):
                 for headers in given:
                     await self.worker().send(_TOPICS[0], b"value", key="key", headers=headers, transaction=connection)
                 end()
-        rows = await _take(store.outbox, _TOPICS[0], [], [], keep=1)
+        rows = await _take(store.outbox, _TOPICS[0])
         what = "an application's own transaction"
         self.expect(f"the number of the records of {what}", len(rows), len(given))
-        found = [headers_of(row.headers) for row in rows]
+        found = [row.headers_and_timestamp(0)[0] for row in rows]
         for place, (row, its) in enumerate(zip(rows, found, strict=True)):
             self.expect(f"{what} changes a record: its key with its value", (row.key, row.value), (b"key", b"value"))
             beside = [("tautolog.id.topic", _TOPICS[0].encode())] if place else []
@@ -336,11 +336,11 @@ def _first_of(items: Counter[str]) -> str:
     return next(iter(items)) + (f" and {items.total() - 1} more" if items.total() > 1 else "")
 
 
-async def _take(outbox: StoredOutbox, topic: str, keys: list[bytes], places: list[int], keep: int = 0) -> list[Row]:
-    """Read page after page, and remove all rows but the first `keep` ones."""
+async def _take(outbox: StoredOutbox, topic: str, after: int = 0) -> list[Row]:
+    """Read and remove page after page."""
     rows: list[Row] = []
-    while len(rows) < 100 and (page := await outbox.read(topic, keys, [*places, *(row.place for row in rows[:keep])])):
-        await outbox.remove(topic, page[0 if rows else keep :])
+    while len(rows) < 100 and (page := await outbox.read(topic, after)):
+        await outbox.remove(topic, page)
         rows += page
     return rows
 

@@ -14,6 +14,7 @@ from support.unruly.scenario import BROKER
 from support.unruly.shop import KAFKA
 from tautolog.testing import simulated
 from tautolog.worker import Worker
+from tautolog.worker.sending import relay_topic
 from tautolog.worker.sending.relay_writer import RelayWriter
 
 ORDERS, KEYS = 40, 4
@@ -28,12 +29,14 @@ async def bill(world, monkeypatch):
     url = (await world.redis()).url
     runs, write = [], WRITE
 
-    async def slow_write(self, rows, _allowed, most):
+    async def slow_write(self, node, queues, outcomes, _allowed, *, apart):
         """Some relays stand still for longer than their lease, and do not notice."""
         if choose.random() < 0.1:
             await asyncio.sleep(8)
-        return await write(self, rows, lambda: True, most)
+        return await write(self, node, queues, outcomes, lambda: True, apart=apart)
 
+    monkeypatch.setattr(relay_topic, "RENEWED_SHARE", 100)
+    monkeypatch.setattr(relay_topic, "USED_SHARE", 100)
     monkeypatch.setattr(RelayWriter, "write", slow_write)
 
     async def billing():

@@ -126,10 +126,14 @@ class _Outbox(StoredOutbox):
         await self._database.reach()
         return sorted(topic for topic, rows in self._database.rows.items() if rows)
 
-    async def read(self, topic: str, keys: Collection[bytes] = (), places: Collection[int] = ()) -> list[Row]:
+    async def read(self, topic: str, after: int = 0, most: int | None = None) -> list[Row]:
         await self._database.reach()
         rows = self._database.rows.get(topic, [])
-        return [row for row in rows if row.key not in keys and row.place not in places][: self._database.page_rows]
+        return [row for row in rows if row.place > after][: most or self._database.page_rows]
+
+    async def ends(self, topic: str) -> tuple[int, int]:
+        await self._database.reach()
+        return self._database.places, self._database.places
 
     async def remove(self, topic: str, rows: Sequence[Row]) -> None:
         await self._database.reach()

@@ -21,9 +21,10 @@ from typing import Any, TypeVar
 from aiokafka import AIOKafkaProducer
 from aiokafka.errors import KafkaError, MessageSizeTooLargeError, UnknownError
 
+from tautolog.protocol.errors import ErrorCode
 from tautolog.worker.connections import kafka
 from tautolog.worker.connections.cluster import WARN_SECONDS, KnownCluster
-from tautolog.worker.connections.refusals import DENIED, describe
+from tautolog.worker.connections.refusals import DENIED, AnswerError, describe
 from tautolog.worker.errors import SendError
 from tautolog.worker.handling.dead_letters import UNKNOWN_SECONDS, UNKNOWN_TRIES, may_be_refusal
 from tautolog.worker.message import Record
@@ -43,6 +44,12 @@ Result = TypeVar("Result")
 
 class Refused(SendError):  # noqa: N818  # the state of a record
     """Kafka will never accept this record."""
+
+
+class _NoPartitionError(AnswerError):
+    """The sender has chosen a partition that the topic does not have. aiokafka would only assert."""
+
+    errno = ErrorCode.INVALID_RECORD  # so it counts as a refusal
 
 
 class _Producers:
@@ -240,8 +247,9 @@ async def _hand_over(producer: AIOKafkaProducer, record: Record, settled: Settle
     """Give the record to the producer, and return the future of its answer."""
     answer: asyncio.Future[object]
     try:
+        await _check_partition(producer, record)
         answer = await producer.send(record.topic, **record.fields)
-    except MessageSizeTooLargeError as error:
+    except (MessageSizeTooLargeError, _NoPartitionError) as error:
         if settled is None:
             raise
         answer = asyncio.get_running_loop().create_future()
@@ -249,3 +257,11 @@ async def _hand_over(producer: AIOKafkaProducer, record: Record, settled: Settle
     if settled is not None:  # at once, because another partition may have no leader
         answer.add_done_callback(lambda done: done.cancelled() or done.exception() or settled(record, None))
     return answer
+
+
+async def _check_partition(producer: AIOKafkaProducer, record: Record) -> None:
+    if (number := record.fields.get("partition")) is None or number in await producer.partitions_for(record.topic):
+        return
+    await producer.client.force_metadata_update()  # the topic may have grown
+    if number not in await producer.partitions_for(record.topic):
+        raise _NoPartitionError(f"it has no partition {number}")

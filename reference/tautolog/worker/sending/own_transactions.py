@@ -35,7 +35,8 @@ NOT_IN_RUN = (
 def entry_of(record: Record) -> Entry:
     """A record as the stores keep it."""
     fields = record.fields
-    return Entry(record.topic, fields["key"], fields["value"], stored_headers(fields["headers"]))
+    headers = stored_headers(fields["headers"], fields.get("partition"), fields.get("timestamp_ms"))
+    return Entry(record.topic, fields["key"], fields["value"], headers)
 
 
 def is_of_run(transaction: Any, outgoing: object) -> bool:

@@ -1,4 +1,4 @@
-"""Writes a page of the outbox to its topic, with one batch under way for each partition.
+"""Writes rows of the outbox to their topic, with one batch under way for each partition.
 
 Kafka takes a batch whole or not at all, so a record never overtakes an earlier one of its key. A producer of aiokafka could not promise
 this after a refusal, and would go on repeating its batches when the relay has lost its lease.
@@ -7,9 +7,10 @@ this after a refusal, and would go on repeating its batches when the relay has l
 from __future__ import annotations
 
 import asyncio
-from collections import defaultdict
+import math
 from collections.abc import Callable, Sequence
 from functools import lru_cache
+from typing import Protocol
 
 from aiokafka.errors import KafkaError
 from aiokafka.partitioner import DefaultPartitioner
@@ -22,9 +23,9 @@ from tautolog.protocol.messages.metadata import MetadataRequest, MetadataRequest
 from tautolog.protocol.messages.produce import PartitionProduceData, ProduceRequest, TopicProduceData
 from tautolog.protocol.records import batch, codecs, record
 from tautolog.worker.connections.cluster import ASK_SECONDS, KnownCluster
-from tautolog.worker.connections.refusals import AnswerError, describe, topic_error
+from tautolog.worker.connections.refusals import AnswerError, NoAnswerError, describe, topic_error
 from tautolog.worker.handling.times import now_ms
-from tautolog.worker.store.outbox import Row, headers_of
+from tautolog.worker.store.outbox import Row
 
 PRODUCE = Api(api_keys.PRODUCE, 3, 11)
 """Later versions name a topic by its id, or belong to another protocol for transactions."""
@@ -50,97 +51,148 @@ CREATE_SECONDS = 3.0
 """A broker that creates topics has done so within this time."""
 LARGE_BYTES = 1 << 20
 """A request gets one more second for each of these."""
+SMALL_BYTES = 16 << 10
+"""No broker closes a connection because of the size of such a request."""
+LIMIT_SECONDS = 300.0
+"""For this time, requests stay below a size at which a broker has closed the connection."""
 
 
 class TopicRefused(AnswerError):  # noqa: N818  # the state of a topic
     """Kafka takes no record for this topic until an operator acts."""
 
 
+class Outcomes(Protocol):
+    """Hears what has become of rows, as soon as Kafka has answered."""
+
+    def written(self, rows: Sequence[Row]) -> None:
+        """All in-sync replicas have these rows."""
+
+    def refused(self, row: Row, why: str, behind: Sequence[Row] = ()) -> None:
+        """Kafka does not take this row. Those `behind` it have its key, and were not sent."""
+
+    def failed(self, partition: int, rows: Sequence[Row], error: KafkaError) -> None:
+        """These rows were not sent, or not acknowledged, for a reason that concerns their whole partition."""
+
+
 @define
-class Result:
-    """What became of a page. The other rows were not sent, or got no answer. `error` is a reason that may pass."""
-
-    written: list[Row] = Factory(list)
-    refused: list[tuple[Row, str]] = Factory(list)
-    error: KafkaError | None = None
-
-
-@define
-class _Queue:
-    """The rows for one partition. `most` limits the rows of a batch: it is halved until a refused record is alone."""
+class Queue:
+    """The rows for one partition without an outcome. `most` limits the rows of a batch: it is halved until a refused record is alone."""
 
     rows: list[Row] = Factory(list)
     most: int = 1 << 30
 
-    def next_batch(self) -> list[Row]:
+    def next_batch(self, most_bytes: float) -> list[Row]:
+        """The first rows, and at least one."""
         size = 0
         for count, row in enumerate(self.rows):
             size += _size(row) + RECORD_BYTES
-            if count and (count >= self.most or size > BATCH_BYTES):
+            if count and (count >= self.most or size > most_bytes):
                 return self.rows[:count]
         return self.rows[:]
 
-    def refuse(self, row: Row) -> None:
-        """Drop the row, and the later ones of its key."""
-        self.rows = [one for one in self.rows if one is not row and (row.key is None or one.key != row.key)]
+    def refuse(self, why: str, outcomes: Outcomes) -> None:
+        """Drop the first row, and the later ones of its key."""
+        row, *rest = self.rows
+        self.rows = [one for one in rest if row.key is None or one.key != row.key]
+        outcomes.refused(row, why, [one for one in rest if row.key is not None and one.key == row.key])
+
+    def fail(self, partition: int, error: KafkaError, outcomes: Outcomes) -> None:
+        """Drop all rows."""
+        rows, self.rows = self.rows, []
+        outcomes.failed(partition, rows, error)
 
 
 class RelayWriter:
-    """Writes to one topic, which `cluster` knows."""
+    """Writes to one topic, which `cluster` knows. `leaders` has the broker of each partition, or -1."""
 
     def __init__(self, cluster: KnownCluster, topic: str) -> None:
         self.topic = topic
+        self.leaders: dict[int, int] = {}
         self.close, self.warn = cluster.close, cluster.warn
         self._cluster = cluster
         self._codec = codecs.Codec[cluster.settings.get("compression_type") or "uncompressed"]
-        self._fresh_until = 0.0
+        self._now = asyncio.get_running_loop().time
+        self._fresh_until = self._limited_until = 0.0
+        self._request_bytes = math.inf
         self._turn = 0
 
     def report(self, error: KafkaError) -> None:
         """Log why records have to wait."""
         self.warn(f"the outbox for {self.topic} waits for Kafka: {describe(error)}")
 
-    async def write(self, rows: Sequence[Row], allowed: Callable[[], bool], most_refused: int) -> Result:
-        """Send batches while `allowed()`. Raises `KafkaError` only if no row is written."""
-        leaders = await self._leaders()
-        queues = defaultdict[int, _Queue](_Queue)
-        alive = [number for number, node in leaders.items() if node >= 0] or list(leaders)
-        for row in rows:
-            self._turn += row.key is None
-            number = alive[self._turn % len(alive)] if row.key is None else _partition(row.key, len(leaders))
-            queues[number].rows.append(row)
-        by_leader = defaultdict[int, dict[int, _Queue]](dict)
-        for number, queue in queues.items():
-            by_leader[leaders[number]][number] = queue
-        result = Result()
+    def partition_of(self, row: Row) -> int | None:
+        """The partition that the sender or the key has chosen, or None if any will do."""
+        if (chosen := row.partition) is not None or row.key is None:
+            return chosen
+        return _partition(row.key, len(self.leaders))
 
-        async def write_to(node: int, its: dict[int, _Queue]) -> None:
+    def any_of(self, partitions: Sequence[int]) -> int:
+        """Take turns."""
+        self._turn += 1
+        return partitions[self._turn % len(partitions)]
+
+    async def know_leaders(self) -> None:
+        """Ask for the leaders if they are unknown or old. Raises `KafkaError`."""
+        if self._now() >= self._fresh_until:
+            await self.refresh()
+
+    async def refresh(self, *, another_broker: bool = False) -> None:
+        """Ask for the leaders. Raises `KafkaError`."""
+        cluster = self._cluster
+        if another_broker:
+            cluster.ask_another_broker_next()
+        await cluster.refresh()
+        if self.topic in cluster.missing:
+            await self._create()
+        if (code := cluster.errors.get(self.topic)) in OF_TOPIC:
+            raise TopicRefused(describe(topic_error(code or 0, self.topic)))
+        if self.topic not in cluster.topics or not cluster.topics[self.topic].leaders:
+            raise topic_error(code or ErrorCode.LEADER_NOT_AVAILABLE, self.topic)
+        self._fresh_until = self._now() + cluster.settings["metadata_max_age_ms"] / 1000
+        self.leaders = {number: leader.node for number, leader in cluster.topics[self.topic].leaders.items()}
+
+    async def write(
+        self, node: int, queues: dict[int, Queue], outcomes: Outcomes, allowed: Callable[[], bool], *, apart: bool
+    ) -> None:
+        """Send batches to this broker while `allowed()`. `apart` uses a connection on which no other request waits."""
+        while allowed() and (batches := self._next_batches(queues)):
             try:
-                while any(one.rows for one in its.values()) and allowed() and len(result.refused) < most_refused:
-                    await self._request(node, its, result)
+                await self._request(node, queues, batches, outcomes, apart=apart)
             except KafkaError as error:
-                result.error = error
+                if not await self._was_too_large(node, queues, batches, outcomes, error):
+                    for number in [number for number, queue in queues.items() if queue.rows]:
+                        queues[number].fail(number, error, outcomes)
 
-        await asyncio.gather(*(write_to(node, its) for node, its in by_leader.items()))
-        if result.error is not None:
-            self._fresh_until = 0.0
-            self._cluster.ask_another_broker_next()
-            if not result.written and not result.refused:
-                raise result.error
-        return result
+    def _next_batches(self, queues: dict[int, Queue]) -> dict[int, list[Row]]:
+        room = self._request_bytes if self._now() < self._limited_until else math.inf
+        batches: dict[int, list[Row]] = {}
+        for number, queue in queues.items():
+            if queue.rows:
+                rows = queue.next_batch(min(BATCH_BYTES, room))
+                if room < math.inf and (room := room - _total(rows)) < 0 and batches:
+                    break
+                batches[number] = rows
+        return batches
 
-    async def _leaders(self) -> dict[int, int]:
-        cluster, now = self._cluster, asyncio.get_running_loop().time
-        if now() >= self._fresh_until:
-            await cluster.refresh()
-            if self.topic in cluster.missing:
-                await self._create()
-            if (code := cluster.errors.get(self.topic)) in OF_TOPIC:
-                raise TopicRefused(describe(topic_error(code or 0, self.topic)))
-            if self.topic not in cluster.topics or not cluster.topics[self.topic].leaders:
-                raise topic_error(code or ErrorCode.LEADER_NOT_AVAILABLE, self.topic)
-            self._fresh_until = now() + cluster.settings["metadata_max_age_ms"] / 1000
-        return {number: leader.node for number, leader in cluster.topics[self.topic].leaders.items()}
+    async def _was_too_large(
+        self, node: int, queues: dict[int, Queue], batches: dict[int, list[Row]], outcomes: Outcomes, error: KafkaError
+    ) -> bool:
+        """A broker gives no reason when it closes the connection of a request above its limit. But it answers a small one at once."""
+        size = sum(map(_total, batches.values()))
+        was_closed = isinstance(error, NoAnswerError) and isinstance(error.__cause__, EOFError | ConnectionError)
+        if size <= SMALL_BYTES or not was_closed:
+            return False
+        try:
+            await self._cluster.refresh(node)
+        except KafkaError:
+            return False
+        (number, rows), *others = batches.items()
+        if others or len(rows) > 1:
+            self._request_bytes, self._limited_until = size / 2, self._now() + LIMIT_SECONDS
+        else:
+            why = f"the broker closes the connection for a record of {size} bytes: see its socket.request.max.bytes"
+            queues[number].refuse(why, outcomes)
+        return True
 
     async def _create(self) -> None:
         """Let a broker that creates topics for producers do so."""
@@ -158,8 +210,9 @@ class RelayWriter:
                 raise TopicRefused(f"topic {self.topic} does not exist")
             await asyncio.sleep(CREATE_SECONDS / 15)
 
-    async def _request(self, node: int, queues: dict[int, _Queue], result: Result) -> None:
-        batches = {number: queue.next_batch() for number, queue in queues.items() if queue.rows}
+    async def _request(
+        self, node: int, queues: dict[int, Queue], batches: dict[int, list[Row]], outcomes: Outcomes, *, apart: bool
+    ) -> None:
         data, codes = [], dict[int, int]()
         for number, rows in batches.items():
             try:
@@ -167,39 +220,37 @@ class RelayWriter:
             except (ValueError, TypeError, AttributeError):  # someone has written headers into the table by hand
                 codes[number] = ErrorCode.INVALID_RECORD
         if data:
-            codes |= await self._produce(node, data)
-        self._settle(queues, batches, codes, result)
+            codes |= await self._produce(node, data, apart=apart)
+        for number, rows in batches.items():
+            self._settle(number, queues[number], rows, codes.get(number, ErrorCode.UNKNOWN_SERVER_ERROR), outcomes)
 
-    async def _produce(self, node: int, data: list[PartitionProduceData]) -> dict[int, int]:
+    async def _produce(self, node: int, data: list[PartitionProduceData], *, apart: bool) -> dict[int, int]:
         seconds = min(ASK_SECONDS, self._cluster.settings["request_timeout_ms"] / 1000)
         request = ProduceRequest(None, -1, int(seconds * 900), [TopicProduceData(self.topic, partition_data=data)])
         large = sum(len(one.records or b"") for one in data) // LARGE_BYTES
-        _, answer = await self._cluster.ask(node, PRODUCE, request, large or None)
+        _, answer = await self._cluster.ask(node, PRODUCE, request, max(large, apart) or None)
         return {one.index: one.error_code for topic in answer.responses for one in topic.partition_responses}
 
-    def _settle(
-        self, queues: dict[int, _Queue], batches: dict[int, list[Row]], codes: dict[int, int], result: Result
-    ) -> None:
-        for number, rows in batches.items():
-            queue, code = queues[number], codes.get(number, ErrorCode.UNKNOWN_SERVER_ERROR)
-            if not code:
-                result.written += rows
-                del queue.rows[: len(rows)]
-                queue.most = max(queue.most, 2 * len(rows))
-            elif code in OF_RECORD and len(rows) > 1:
-                queue.most = len(rows) // 2
-            elif code in OF_RECORD:
-                why = f"topic {self.topic} refuses a record of {_size(rows[0])} bytes: {name_of_code(code)}"
-                result.refused.append((rows[0], why))
-                queue.refuse(rows[0])
-            else:
-                error = topic_error(code, self.topic)
-                result.error = TopicRefused(describe(error)) if code in OF_TOPIC else error
-                queue.rows.clear()
+    def _settle(self, number: int, queue: Queue, rows: list[Row], code: int, outcomes: Outcomes) -> None:
+        if not code:
+            del queue.rows[: len(rows)]
+            queue.most = max(queue.most, 2 * len(rows))
+            outcomes.written(rows)
+        elif code in OF_RECORD and len(rows) > 1:
+            queue.most = len(rows) // 2
+        elif code in OF_RECORD:
+            why = f"topic {self.topic} refuses a record of {_size(rows[0])} bytes: {name_of_code(code)}"
+            queue.refuse(why, outcomes)
+        else:
+            error = topic_error(code, self.topic)
+            queue.fail(number, TopicRefused(describe(error)) if code in OF_TOPIC else error, outcomes)
 
     def _encoded(self, rows: Sequence[Row]) -> bytes:
-        now = now_ms()
-        built = record.build([record.Record(0, now, row.key, row.value, headers_of(row.headers)) for row in rows])
+        now, records = now_ms(), []
+        for row in rows:
+            headers, timestamp = row.headers_and_timestamp(now)
+            records.append(record.Record(0, timestamp, row.key, row.value, headers))
+        built = record.build(records)
         return bytes(codecs.packed(built, batch.parse(built), self._codec)[0])
 
 
@@ -211,3 +262,7 @@ def _partition(key: bytes, partitions: int) -> int:
 
 def _size(row: Row) -> int:
     return len(row.key or b"") + len(row.value or b"") + len(row.headers)
+
+
+def _total(rows: Sequence[Row]) -> int:
+    return sum(map(_size, rows)) + RECORD_BYTES * len(rows)

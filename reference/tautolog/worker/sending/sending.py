@@ -15,7 +15,7 @@ import time
 from collections import Counter
 from collections.abc import AsyncIterator, Callable, Container, Coroutine, Generator, Iterable, Mapping, Sequence
 from contextvars import Context
-from datetime import timedelta
+from datetime import datetime, timedelta
 from functools import partial
 from hashlib import blake2b
 from typing import Any, ClassVar
@@ -53,6 +53,8 @@ def record_of(
     headers: GivenHeaders,
     delay: float | timedelta | None,
     now: float,
+    partition: int | None = None,
+    timestamp: int | datetime | None = None,
 ) -> Record:
     """The record for the arguments of `Worker.send`, at the time `now` in milliseconds. Raises `TypeError` and `ValueError`."""
     given = headers.items() if isinstance(headers, Mapping) else headers
@@ -63,7 +65,17 @@ def record_of(
             raise ValueError(f"delay={delay!r}: give a number of seconds or a timedelta")
         due_ms = math.ceil(now + max(seconds, 0) * 1000)
         pairs = [*(one for one in pairs if one[0] != DELIVER_AT), (DELIVER_AT, b"%d" % due_ms)]
-    return checked_record(topic, value, key, pairs, None)
+    record = checked_record(topic, value, key, pairs, partition)
+    record.fields["timestamp_ms"] = int(now) if timestamp is None else _milliseconds(timestamp)
+    return record
+
+
+def _milliseconds(timestamp: int | datetime) -> int:
+    is_aware = isinstance(timestamp, datetime) and timestamp.utcoffset() is not None
+    number = round(timestamp.timestamp() * 1e6) // 1000 if isinstance(timestamp, datetime) and is_aware else timestamp
+    if type(number) is not int or not 0 <= number < 1 << 63:
+        raise ValueError(f"timestamp={timestamp!r}: give whole milliseconds since 1970, or a datetime with a time zone")
+    return number
 
 
 def add_ids(records: Sequence[Record], group: str, causes: Sequence[Message]) -> None:

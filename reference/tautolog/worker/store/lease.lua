@@ -3,6 +3,8 @@
 -- `lease:NAME` expires. `holder:NAME` stays, and changes only with the holder: transactions watch it.
 local group, owner, milliseconds, force = KEYS[1], ARGV[1], ARGV[2], ARGV[3] == '1'
 local tokens = {}
+-- Only a relay can free the memory of a full outbox. A full Redis lets a script go on that has begun with a deletion.
+if string.sub(ARGV[4], 1, 7) == 'outbox:' then redis.call('DEL', group .. 'nothing') end
 for place = 4, #ARGV do
   local lease, holder = group .. 'lease:' .. ARGV[place], group .. 'holder:' .. ARGV[place]
   local token, name = string.match(redis.call('GET', holder) or '', '^(%d+) (.*)$')

@@ -4,7 +4,7 @@
 local group, action, topic = KEYS[1], ARGV[1], ARGV[2]
 local queue, refused = group .. 'outbox:' .. topic, group .. 'refused:' .. topic
 
--- The limit for a read: the first place that is held.
+-- The last place that may be read: the one before the first that is held.
 local function limit()
   local holds, clock, lowest = redis.call('HGETALL', group .. 'holds'), redis.call('TIME'), nil
   for index = 1, #holds, 2 do
@@ -15,31 +15,29 @@ local function limit()
       lowest = first
     end
   end
-  return lowest and '(' .. lowest or '+inf'
+  return lowest and tonumber(lowest) - 1 or tonumber(redis.call('GET', group .. 'place') or 0)
 end
 
 local function at(place) return redis.call('ZRANGEBYSCORE', queue, place, place)[1] end
 
--- ARGV: the place after which to read, the most members and bytes, and the keys and #places to leave out.
--- The first part of the answer is the place after which to read on, or '' at the end.
+if action == 'end' then return limit() end
+
+-- ARGV: the place after which to read, and the most members and bytes.
 if action == 'read' then
-  local answer, members, bytes, left_out = {ARGV[3]}, tonumber(ARGV[4]), tonumber(ARGV[5]), {}
-  for index = 6, #ARGV do left_out[ARGV[index]] = true end
-  local last = limit()
+  local answer, after, members, bytes = {}, ARGV[3], tonumber(ARGV[4]), tonumber(ARGV[5])
+  local last = string.format('%.0f', limit())
   while members > 0 and bytes > 0 do
-    local page = redis.call('ZRANGEBYSCORE', queue, '(' .. answer[1], last, 'LIMIT', 0, 20)
+    local page = redis.call('ZRANGEBYSCORE', queue, '(' .. after, last, 'LIMIT', 0, math.min(members, 20))
     if #page == 0 then
       if redis.call('EXISTS', queue) == 0 then -- an operator or 'end hold' has deleted the members
         redis.call('SREM', group .. 'outbox', topic)
         redis.call('DEL', refused)
       end
-      answer[1] = ''
       break
     end
     for _, member in ipairs(page) do
-      local place, key = string.match(member, '^(%d+) %d+ (%S*)')
-      if not left_out[key] and not left_out['#' .. place] then answer[#answer + 1] = member end
-      answer[1], members, bytes = place, members - 1, bytes - #member
+      answer[#answer + 1] = member
+      after, members, bytes = string.match(member, '^%d+'), members - 1, bytes - #member
     end
   end
   return answer
@@ -71,7 +69,10 @@ if action == 'end hold' then
 end
 
 -- ARGV: the place, the reason.
-if action == 'refuse' and at(ARGV[3]) then redis.call('HSET', refused, ARGV[3], ARGV[4]) end
+if action == 'refuse' and at(ARGV[3]) then
+  redis.call('HDEL', refused, ARGV[3]) -- a full Redis lets a script go on that has begun with a deletion
+  redis.call('HSET', refused, ARGV[3], ARGV[4])
+end
 
 if action == 'count' then
   local oldest = redis.call('ZRANGE', queue, 0, 0)[1]

@@ -1,19 +1,24 @@
 """The outbox of a store: the records of committed transactions that Kafka has not acknowledged yet.
 
 Each topic is a queue of its own, so a topic that Kafka refuses holds back no other. A record gets its place in the queue when its
-transaction commits. A reader always begins at the lowest place, and keeps no position. So it cannot skip a record that becomes
-visible after one with a higher place.
+transaction commits. A record can become visible after one with a higher place, so a reader begins at the lowest place, unless
+the store tells it that none can come below a certain one.
+
+The partition and the timestamp of a record are stored as its last headers, because workers of 0.4 may share the tables.
 """
 
 from __future__ import annotations
 
 import json
+import re
 from abc import ABC, abstractmethod
-from collections.abc import Callable, Collection, Container, Iterable, Sequence
+from collections.abc import Callable, Container, Iterable, Sequence
 from typing import NamedTuple
 
 PAGE_RECORDS, PAGE_BYTES = 5000, 8 << 20
 """A read returns at most these, but always one record."""
+PARTITION_HEADER, TIMESTAMP_HEADER = "tautolog.outbox.partition", "tautolog.outbox.timestamp"
+_PARTITION = re.compile(rf'\["{re.escape(PARTITION_HEADER)}", "(\d{{1,10}})"\]')
 
 
 class Entry(NamedTuple):
@@ -36,6 +41,21 @@ class Row(NamedTuple):
     key: bytes | None
     value: bytes | None
     headers: str
+
+    @property
+    def partition(self) -> int | None:
+        """The partition that the sender has chosen."""
+        found = _PARTITION.search(self.headers)
+        return int(found[1]) if found else None
+
+    def headers_and_timestamp(self, now_ms: int) -> tuple[list[tuple[str, bytes | None]], int]:
+        """A record of 0.4 has only the time of the store, whose clock may be ahead. Raises `ValueError` for a row that was made by hand."""
+        headers, timestamp = headers_of(self.headers), min(self.written // 1000, now_ms)
+        while headers and headers[-1][0] in {PARTITION_HEADER, TIMESTAMP_HEADER}:
+            name, value = headers.pop()
+            if name == TIMESTAMP_HEADER:
+                timestamp = int(value or b"")
+        return headers, timestamp
 
 
 class OutboxQueue(NamedTuple):
@@ -80,8 +100,15 @@ class StoredOutbox(ABC):
         """Return the topics that have records. This is cheap, however many they have."""
 
     @abstractmethod
-    async def read(self, topic: str, keys: Collection[bytes] = (), places: Collection[int] = ()) -> list[Row]:
-        """Return the first rows of a topic in the order of their places, except those with these keys or places."""
+    async def read(self, topic: str, after: int = 0, most: int | None = None) -> list[Row]:
+        """Return a page of the rows after a place, in the order of their places."""
+
+    @abstractmethod
+    async def ends(self, topic: str) -> tuple[int, int]:
+        """Return two places. No row can become visible any more up to the first, and none that is visible now lies beyond the second.
+
+        A transaction that begins its commit after this call gets places beyond both.
+        """
 
     @abstractmethod
     async def remove(self, topic: str, rows: Sequence[Row]) -> None:
@@ -160,13 +187,17 @@ def follows(handled: BaseException | None, error: BaseException | None) -> bool:
     return any(error is one for one in chain)
 
 
-def stored_headers(headers: Iterable[tuple[str, bytes | None]]) -> str:
+def stored_headers(
+    headers: Iterable[tuple[str, bytes | None]], partition: int | None = None, timestamp: int | None = None
+) -> str:
     r"""The headers as JSON in ASCII. Each byte of a value is one character.
 
     >>> headers_of(stored_headers([("é", b"\xff\0"), ("empty", None)]))
     [('é', b'\xff\x00'), ('empty', None)]
     """
-    return json.dumps([(name, None if value is None else value.decode("latin-1")) for name, value in headers])
+    own = {PARTITION_HEADER: partition, TIMESTAMP_HEADER: timestamp}
+    pairs = [(name, None if value is None else value.decode("latin-1")) for name, value in headers if name not in own]
+    return json.dumps([*pairs, *((name, str(number)) for name, number in own.items() if number is not None)])
 
 
 def headers_of(text: str) -> list[tuple[str, bytes | None]]:

@@ -59,11 +59,13 @@ from tautolog.worker.store.postgresql_text import literal, numbers, stored, text
 log = logging.getLogger("tautolog.worker")
 
 SCHEMA = Path(__file__).with_name("postgresql.sql")
-VERSION, REVISION = 1, 2
+VERSION, REVISION = 1, 3
 """The results of `tautolog_version()` and `tautolog_revision()` in `SCHEMA`. A worker refuses another version.
 
 A revision only adds to the tables, so workers of earlier releases can still run and start.
 """
+OUTBOX_REVISION = 2
+"""It has added the outbox, and the claims of ids."""
 FIRST_TABLES = {f"tautolog_{name}" for name in ("partitions", "commits", "ids", "leases", "workers")}
 OLDEST_SERVER = 14
 OWN_CONNECTIONS = 3
@@ -343,11 +345,13 @@ class PostgresqlStore(Store):
         missing = (FIRST_TABLES | {"tautolog_outbox"}) - tables.keys()
         reason: BaseException | None = None
         if revision < REVISION or (missing and revision == REVISION):
-            dropped = sorted(missing if revision == REVISION else missing & FIRST_TABLES) if revision else []
+            dropped = sorted(missing if revision >= OUTBOX_REVISION else missing & FIRST_TABLES) if revision else []
             try:
                 await self._rows(SCHEMA.read_text(encoding="utf-8"))
             except StoreUnavailable as error:
-                if not revision or dropped or getattr(error.__cause__, "sqlstate", None) != READ_ONLY:
+                # A standby, or a long transaction that has sent a record: a later start adds the revision.
+                later = {READ_ONLY, *(TIMED_OUT if revision >= OUTBOX_REVISION else ())}
+                if not revision or dropped or getattr(error.__cause__, "sqlstate", None) not in later:
                     raise
             except StoreError as error:
                 reason = error.__cause__
@@ -360,7 +364,7 @@ class PostgresqlStore(Store):
                 f"let an administrator run {SCHEMA}"
             )
         self._fenced = f"{self._group},'{_lock(self._schema, self._group, '')}'"
-        self.claims_ids = revision >= REVISION
+        self.claims_ids = revision >= OUTBOX_REVISION
         if (rights := tables.get("tautolog_outbox", "")).startswith("r"):
             self.outbox = PostgresqlOutbox(self._rows, self._schema, self._group, writable=rights == "rw")
 

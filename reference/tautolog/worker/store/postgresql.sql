@@ -10,7 +10,7 @@ SELECT set_config('search_path', pronamespace::regnamespace::text, true) FROM pg
 WHERE proname = 'tautolog_version' AND pg_function_is_visible(oid);
 
 CREATE OR REPLACE FUNCTION tautolog_version() RETURNS integer LANGUAGE sql AS 'SELECT 1';
-CREATE OR REPLACE FUNCTION tautolog_revision() RETURNS integer LANGUAGE sql AS 'SELECT 2';
+CREATE OR REPLACE FUNCTION tautolog_revision() RETURNS integer LANGUAGE sql AS 'SELECT 3';
 
 -- `unfinished` has the keys attempts:OFFSET, dead:OFFSET and notes:OFFSET.
 CREATE TABLE IF NOT EXISTS tautolog_partitions (
@@ -46,9 +46,24 @@ CREATE TABLE IF NOT EXISTS tautolog_workers (
 
 -- Gives a record of an application a new place when its transaction commits. With the place of its INSERT, it would come before the
 -- records of transactions that have committed in between. `ctid` reads no index, so serializable transactions get no conflict.
+--
+-- SET CONSTRAINTS fires this trigger before the commit. Its UPDATE tells when that has happened, because tautolog_again then fires within
+-- it. That defers itself and begins a new round, and each record of an earlier round waits for it once more. `refused` has its round meanwhile.
 CREATE OR REPLACE FUNCTION tautolog_place() RETURNS trigger LANGUAGE plpgsql SECURITY DEFINER AS $$
+DECLARE
+    placed tid;
+    round text;
 BEGIN
-    UPDATE tautolog_outbox SET place = DEFAULT, at_commit = true WHERE ctid = NEW.ctid;
+    IF NOT NEW.at_commit THEN
+        UPDATE tautolog_outbox SET place = DEFAULT, at_commit = true, refused = NULL WHERE ctid = NEW.ctid RETURNING ctid INTO placed;
+        round := nullif(current_setting('tautolog.round', true), '');
+        IF round IS NOT NULL AND round IS DISTINCT FROM NEW.refused THEN
+            UPDATE tautolog_outbox SET at_commit = false, refused = round WHERE ctid = placed;
+        END IF;
+    ELSIF pg_trigger_depth() > 1 THEN
+        SET CONSTRAINTS tautolog_again DEFERRED;
+        round := set_config('tautolog.round', gen_random_uuid()::text, true);
+    END IF;
     RETURN NULL;
 END $$;
 REVOKE EXECUTE ON FUNCTION tautolog_place FROM PUBLIC;
@@ -75,6 +90,20 @@ BEGIN
     END LOOP;
 EXCEPTION WHEN duplicate_table THEN
     NULL;
+END $$;
+
+-- Revision 3. A relay reads the counter of the places. The trigger needs a lock, for which no sender must wait long.
+DO $$
+DECLARE
+    usual text := current_setting('lock_timeout');
+BEGIN
+    IF NOT EXISTS (SELECT FROM pg_trigger WHERE tgrelid = 'tautolog_outbox'::regclass AND tgname = 'tautolog_again') THEN
+        SET LOCAL lock_timeout = 1000;
+        CREATE CONSTRAINT TRIGGER tautolog_again AFTER UPDATE OF at_commit ON tautolog_outbox DEFERRABLE INITIALLY DEFERRED
+        FOR EACH ROW EXECUTE FUNCTION tautolog_place();
+        EXECUTE format('GRANT SELECT ON SEQUENCE %s TO PUBLIC', pg_get_serial_sequence('tautolog_outbox', 'place'));
+        PERFORM set_config('lock_timeout', usual, true);
+    END IF;
 END $$;
 
 -- A `lock` is the key of an advisory lock, which the worker derives from the name of the group or of a partition. Calls that each

@@ -21,15 +21,18 @@ class RedisOutbox(StoredOutbox):
         """Read the set."""
         return sorted(await self._topics())
 
-    async def read(self, topic: str, keys: Collection[bytes] = (), places: Collection[int] = ()) -> list[Row]:
-        """Read one page. A script stops all other clients, so it looks at a limited number of members."""
-        rows: list[Row] = []
-        after, left_out = "0", [*map(_text, keys), *(f"#{place}" for place in places)]
-        while after and not rows:
-            after, *members = await self._run("read", topic, after, PAGE_RECORDS, PAGE_BYTES, *left_out)
-            for place, written, key, value, headers in (member.split(" ", 4) for member in members):
-                rows.append(Row(int(place), int(written), _bytes(key), _bytes(value), headers))
-        return rows
+    async def read(self, topic: str, after: int = 0, most: int | None = None) -> list[Row]:
+        """Read one page."""
+        members = await self._run("read", topic, after, most or PAGE_RECORDS, PAGE_BYTES)
+        return [
+            Row(int(place), int(written), _bytes(key), _bytes(value), headers)
+            for place, written, key, value, headers in (member.split(" ", 4) for member in members)
+        ]
+
+    async def ends(self, topic: str) -> tuple[int, int]:
+        """Read the counter of the places, or the place before the first one that is held."""
+        last = await self._run("end", topic)
+        return last, last
 
     async def remove(self, topic: str, rows: Sequence[Row]) -> None:
         """Delete the members."""

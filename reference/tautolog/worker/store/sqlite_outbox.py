@@ -2,7 +2,7 @@
 
 from __future__ import annotations
 
-from collections.abc import Awaitable, Callable, Collection, Iterable, Sequence
+from collections.abc import Awaitable, Callable, Iterable, Sequence
 from contextlib import closing
 from sqlite3 import Cursor
 from typing import Any
@@ -49,25 +49,29 @@ class SqliteOutbox(StoredOutbox):
         """
         return [topic for (topic,) in await self._select(select)]
 
-    async def read(self, topic: str, keys: Collection[bytes] = (), places: Collection[int] = ()) -> list[Row]:
+    async def read(self, topic: str, after: int = 0, most: int | None = None) -> list[Row]:
         """Read one page."""
-        select = f"""
+        select = """
             SELECT place, written, key, value, headers FROM tautolog_outbox
-            WHERE grp = ? AND topic = ? AND (key IS NULL OR key NOT IN ({",".join("?" * len(keys))}))
-                AND place NOT IN ({",".join("?" * len(places))})
-            ORDER BY place LIMIT {PAGE_RECORDS}
-        """  # noqa: S608  # only placeholders
+            WHERE grp = ? AND topic = ? AND place > ? ORDER BY place LIMIT ?
+        """
 
         def page() -> list[Row]:
             rows, size = [], 0
             with closing(self._cursor()) as cursor:
-                for row in map(Row._make, cursor.execute(select, (self._group, topic, *keys, *places))):
+                for row in map(Row._make, cursor.execute(select, (self._group, topic, after, most or PAGE_RECORDS))):
                     rows.append(row)
                     if (size := size + len(row.key or b"") + len(row.value or b"") + len(row.headers)) >= PAGE_BYTES:
                         break
             return rows
 
         return list(await self._do(page, "DEFERRED"))
+
+    async def ends(self, topic: str) -> tuple[int, int]:  # noqa: ARG002  # all topics share the counter
+        """Read the counter of the places."""
+        select = "SELECT coalesce(max(seq), 0) FROM sqlite_sequence WHERE name = 'tautolog_outbox'"
+        ((last,),) = await self._do(lambda: self._cursor().execute(select).fetchall(), "DEFERRED")
+        return last, last
 
     async def remove(self, topic: str, rows: Sequence[Row]) -> None:  # noqa: ARG002  # a place is unique
         """Delete the rows."""
