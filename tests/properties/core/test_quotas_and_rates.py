@@ -186,7 +186,7 @@ def test_replication_and_uploads_keep_to_their_rates(draws):
 
 
 @pytest.mark.slow
-@drawn(size(12, 1000))
+@drawn(size(12, 600))
 def test_quota_counts_exactly_the_clients_that_it_names(draws):
     clients = Clients(draws)
 

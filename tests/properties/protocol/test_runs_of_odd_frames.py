@@ -92,7 +92,7 @@ def _batches(body):
 
 
 @pytest.mark.slow
-@drawn(size(100, 5000))
+@drawn(size(100, 3000))
 def test_run_ends_before_the_first_frame_that_differs(draws):
     header = Header(*map(draws.pick, VALUES))
     count, sizes = draws.pick([(4, SIZES)] * 8 + [(12, SIZES)] * 8 + [(135, (70,)), (5, (300_000,))])

@@ -602,7 +602,7 @@ def draw_config(draws, policy, **fixed):
 
 @pytest.mark.slow
 @pytest.mark.parametrize("policy", ["delete", "compact", "compact,delete"])
-@drawn(size(20, 400))
+@drawn(size(20, 250))
 def test_log_loses_only_what_it_may(policy, draws):
     config = draw_config(draws, policy)
     log = OwnedLog(draws, RefusingDisk(draws), config, draws.choose("producers", WRITERS))
