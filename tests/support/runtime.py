@@ -9,7 +9,6 @@ from tautolog.core.log.work import RecoveryWork
 from tautolog.core.metadata import data_version
 from tautolog.core.metadata.publisher import Metadata
 from tautolog.core.metadata.records import Endpoint, RegisterBrokerRecord, SupportedFeature
-from tautolog.core.partition import leftovers
 from tautolog.core.partition.folders import folder_of
 from tautolog.core.partition.partition import Partition
 from tautolog.core.runtime.limits import SHIPPED
@@ -60,7 +59,6 @@ class FakeRuntime(Runtime):
         endpoints = [Endpoint(CONTROLLERS, "node", node_id)]
         features = [
             SupportedFeature(data_version.FEATURE, 1, data_version.CURRENT),
-            SupportedFeature(leftovers.FEATURE, 1, 1),
         ]
         self.metadata.image.apply(RegisterBrokerRecord(node_id, bytes(16), broker_epoch, endpoints, features, None))
 

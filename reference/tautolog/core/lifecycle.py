@@ -19,7 +19,6 @@ from tautolog.core.channel import ControllerChannel
 from tautolog.core.configs.broker import BrokerConfig
 from tautolog.core.metadata import cordons, data_version, disks, displaced
 from tautolog.core.metadata.publisher import Changes, Metadata
-from tautolog.core.partition import leftovers
 from tautolog.core.runtime.control import HEARTBEATS
 from tautolog.core.runtime.node import METADATA_FOLDER, Answer, Outcome, Ready
 from tautolog.core.runtime.ports import StorageError
@@ -82,7 +81,7 @@ class Lifecycle:
         self._directory_id = directory_id
         self._listeners = listeners
         self._features = [*features, Feature(data_version.FEATURE, data_version.FIRST, data_version.CURRENT)]
-        self._features += [Feature(displaced.FEATURE, 1, 1), Feature(leftovers.FEATURE, 1, 1)]
+        self._features.append(Feature(displaced.FEATURE, 1, 1))
         if cordons.entries(config.text(cordons.CONFIG) or ""):
             self._features.append(Feature(cordons.FEATURE, 1, 1))
         self._kept_data = kept_data

@@ -9,7 +9,7 @@ from __future__ import annotations
 from collections.abc import Sequence
 from typing import Final
 
-from tautolog.core.metadata.image import Image
+from tautolog.core.metadata.image import Image, RegisteredBroker
 
 FIRST: Final = 1
 """The version of a directory or a broker that names none."""
@@ -39,8 +39,9 @@ def too_old(image: Image, values: Sequence[bytes]) -> list[int]:
 
 def older_than(image: Image, needed: int) -> list[int]:
     """Return the registered brokers with a data version below `needed`. A stopped broker counts, because it may return."""
-    return [
-        node_id
-        for node_id, broker in image.brokers.items()
-        if next((known.max_supported_version for known in broker.features if known.name == FEATURE), FIRST) < needed
-    ]
+    return [node_id for node_id, broker in image.brokers.items() if of(broker) < needed]
+
+
+def of(broker: RegisteredBroker) -> int:
+    """Return the data version of a broker."""
+    return next((known.max_supported_version for known in broker.features if known.name == FEATURE), FIRST)

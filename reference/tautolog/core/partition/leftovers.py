@@ -25,6 +25,7 @@ from tautolog.core.log.config import LogConfig
 from tautolog.core.log.epochs import EpochCache
 from tautolog.core.log.integrity import Watch
 from tautolog.core.log.log import Log
+from tautolog.core.metadata import data_version
 from tautolog.core.metadata.image import PartitionImage, RegisteredBroker, Topic
 from tautolog.core.metadata.publisher import Metadata
 from tautolog.core.partition.aside_records import AsideRecords
@@ -49,8 +50,8 @@ CHANNEL: Final = "leftovers"
 ANSWER_MS: Final = 2000
 AGAIN_MS: Final = 200
 AT_ONCE: Final = 500
-FEATURE: Final = "tautolog.durable.copies"
-"""A broker that registers with it syncs its log before it tells a former replica what it has."""
+SYNCS_SINCE_VERSION: Final = 5
+"""The data version from which a leader syncs its log before it tells a former replica what it has."""
 
 
 @attrs.define
@@ -66,7 +67,7 @@ class _Log:
     shared_to: int
     """The leader lacks the records from this offset on. The next question is about the epoch before it."""
     unsynced_in: int = -1
-    """The broker epoch of a leader without `FEATURE` that has these records. To ask it again would add nothing."""
+    """The broker epoch of a leader of an older release that has these records. To ask it again would add nothing."""
 
 
 class Leftovers:
@@ -276,7 +277,7 @@ class Leftovers:
         self._records.add(SetAsideRecords(folder, *_named(folder), first_offset, log.end_offset, why, committed))
 
     def _confirmed(self, folder: str, log: _Log, leader: RegisteredBroker) -> None:
-        if any(feature.name == FEATURE for feature in leader.features):
+        if data_version.of(leader) >= SYNCS_SINCE_VERSION:
             self._delete(folder)
         else:
             log.unsynced_in = leader.epoch

@@ -7,7 +7,7 @@ import pytest
 
 from support.cluster_world import ClusterWorld
 from support.stepper import WALL_MS
-from tautolog.core.partition import leftovers
+from tautolog.core.metadata import data_version
 from tautolog.protocol.records.record import build
 from tautolog.sim import requests
 
@@ -66,7 +66,7 @@ def test_folder_stays_until_a_leader_of_an_older_release_is_upgraded(monkeypatch
     world = Moving()
     world.processes[2].stop()
     with monkeypatch.context() as patched:
-        patched.setattr(leftovers, "FEATURE", "another")
+        patched.setattr(data_version, "CURRENT", 4)
         world.processes[2].start()
     assert world.run(5000, lambda: world.processes[2].ready)
     world.move(2)
