@@ -23,6 +23,7 @@ from tautolog.core.controller.by_logs import AT_ONCE, ByLogs
 from tautolog.core.controller.controller import Controller
 from tautolog.core.controller.disks import handed_over
 from tautolog.core.controller.elections import Rules
+from tautolog.core.controller.last_followers import LastFollowers
 from tautolog.core.metadata import data_version, disks, features
 from tautolog.core.metadata.doubts import SINCE_VERSION, Loss, LostReplica
 from tautolog.core.metadata.image import PartitionImage, RegisteredBroker, Topic
@@ -85,6 +86,7 @@ class Brokers:
         self._controller = controller
         self._runtime = controller.runtime
         self.by_logs = ByLogs(controller, self.rules)
+        self._last_followers = LastFollowers(controller, self.rules)
         self._sessions: dict[int, BrokerSession] = {}
         self._stopping: dict[int, int] = {}
         """The brokers in controlled shutdown, with the metadata offset that moved their partitions to other leaders."""
@@ -100,6 +102,7 @@ class Brokers:
                 self._expect(broker.node_id, broker.epoch)
                 if broker.node_id != self._controller.quorum.node_id:
                     self._probe(broker.node_id, broker.epoch)
+        self._last_followers.lead()
 
     def step_down(self) -> None:
         """Forget all sessions."""
@@ -108,6 +111,7 @@ class Brokers:
         self._sessions.clear()
         self._stopping.clear()
         self.by_logs.step_down()
+        self._last_followers.step_down()
 
     def _expect(self, node_id: int, epoch: int) -> BrokerSession:
         """Create the session of a broker, or restart its timeout."""
@@ -172,6 +176,7 @@ class Brokers:
             elsewhere = False
         if alive and known is not None and (known.log_dirs != body.log_dirs or elsewhere):
             return ErrorCode.DUPLICATE_BROKER_REGISTRATION
+        self._last_followers.settle()
         clean = known is not None and body.previous_broker_epoch == known.epoch
         if known is not None and not clean:
             self._runtime.reached.add(Situation.UNCLEAN_SHUTDOWN)
@@ -294,8 +299,12 @@ class Brokers:
         broker = self._controller.image.brokers.get(node_id)
         if broker is None:
             return ErrorCode.BROKER_ID_NOT_REGISTERED
-        changes = [*self._doubts(node_id, [], crashed=True), *self._moved_away(node_id, lost=[node_id])]
-        refusal = self._write([], changes) or self._write([UnregisterBrokerRecord(node_id, broker.epoch)], [])
+        self._last_followers.settle()
+        refusal = (
+            self._write([], self._doubts(node_id, [], crashed=True))
+            or self._write([], self._moved_away(node_id, lost=[node_id]))
+            or self._write([UnregisterBrokerRecord(node_id, broker.epoch)], [])
+        )
         if not refusal:
             self._forget(node_id)
         return refusal
@@ -341,6 +350,7 @@ class Brokers:
         if self._controller.quorum.leader is None or broker is None or broker.epoch != epoch or broker.fenced:
             return
         self._runtime.report("warning", f"broker {node_id} {why}: it is fenced")
+        self._last_followers.settle()
         moved = self._moved_away(node_id)
         if self._write([BrokerRegistrationChangeRecord(node_id, epoch, fenced=1)], moved):
             self._expect(node_id, epoch)  # the write failed: try again after another session timeout
@@ -367,6 +377,7 @@ class Brokers:
         if session is not None:
             session.timer.cancel()
         self._stopping.pop(node_id, None)
+        self._last_followers.forget(node_id)
 
     # partitions
 
@@ -442,7 +453,7 @@ class Brokers:
             outcome = self._elect(partition, rules(topic), isr=isr, lost=lost, last_leader=heir)
             change = elections.change_record(topic.topic_id, index, partition, outcome, last_leader=heir)
             if change is not None:
-                changes.append(change)
+                changes += [*self._last_followers.note(topic, index, node_id, outcome, rules(topic)), change]
         return changes
 
     def _elect(

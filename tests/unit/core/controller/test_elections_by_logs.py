@@ -1133,3 +1133,47 @@ def test_election_waits_for_an_in_sync_replica_that_stops():
     world.restart(1, 2)
     world.in_sync(1, 2, 3)
     assert world.values(3) == numbers(5)
+
+
+def after_power_cut_without_its_last_leader(least, voters):
+    """All replicas were in sync when their power failed. The controller takes broker 3 out last, and that one never returns."""
+    world = World(min_insync_replicas=least, unclean_recovery_timeout_ms=5000, voters=voters)
+    world.write(3)
+    for node_id in (1, 2, 3):
+        world.processes[node_id].power_off(silent=True)
+    world.restart(1, 2)
+    return world
+
+
+@pytest.mark.parametrize("voters", [(OTHER,), (1, 2, OTHER)], ids=["controller stays", "controller is elected"])
+@pytest.mark.parametrize("least", [1, 2])
+def test_complete_replica_leads_after_a_power_cut_although_one_machine_never_returns(least, voters):
+    world = after_power_cut_without_its_last_leader(least, voters)
+    assert not world.run(4500, lambda: world.state.leader in {1, 2})
+    assert world.run(2 * SESSION_MS, lambda: world.state.leader in {1, 2})
+    assert world.values(world.state.leader) == numbers(3)
+
+
+def test_next_controller_knows_that_the_last_leader_has_never_been_alone():
+    world = after_power_cut_without_its_last_leader(1, (OTHER,))
+    world.kill(OTHER)
+    world.restart(OTHER)
+    assert world.run(5000 + 2 * SESSION_MS, lambda: world.state.leader in {1, 2})
+
+
+@pytest.mark.parametrize("controller_restarts", [False, True])
+def test_replica_is_not_elected_if_the_last_leader_has_gone_on_without_it(controller_restarts):
+    world = World((1, 2), min_insync_replicas=1, unclean_recovery_timeout_ms=1000)
+    world.write(2)
+    world.processes[2].kill()
+    if controller_restarts:
+        world.processes[1].paused = True
+        assert world.run(1000, lambda: world.state.doubts.crashed == [2])
+        world.kill(OTHER)
+        world.restart(OTHER)
+        world.processes[1].resume()
+    world.run(1000)
+    world.write(2)
+    world.kill(1)
+    world.restart(2)
+    assert not world.run(3 * SESSION_MS, lambda: world.state.leader >= 0)

@@ -1,0 +1,104 @@
+"""Keeps the last replica that leaves the in-sync replicas as a possible leader, until the one that stays has shown that it is alive.
+
+After a power cut of all machines, the controller takes the replicas out one after the other, in the order in which they register or
+their sessions end. With `min.insync.replicas=1`, the last one may commit alone, so the others count as behind. If its machine never
+returns, the partition would wait for ever, although that replica has been dead all the time.
+
+A leader commits without a follower only after it has read that change in the metadata. So the change also notes the follower in
+`Doubts.crashed`, which lets `by_logs` elect it after `unclean.recovery.timeout.ms`. The note goes as soon as the leader has fetched it.
+
+A leader that reads the note and then loses its connection to the controller before its next fetch can still commit alone. If it stays away
+for that timeout, the follower leads without these records, and the old leader sets them aside when it returns.
+"""
+
+from __future__ import annotations
+
+from collections.abc import Callable
+from typing import Final
+
+from tautolog.core.controller.controller import Controller
+from tautolog.core.controller.elections import Outcome, Rules
+from tautolog.core.metadata import data_version
+from tautolog.core.metadata.image import PartitionImage, Topic
+from tautolog.core.metadata.records import MetadataRecord, PartitionDoubtsRecord
+from tautolog.core.runtime.reloading import Part
+from tautolog.core.runtime.timers import Timer
+
+CHANGES = Part.QUORUM
+
+SINCE_VERSION: Final = 5
+"""A controller of an older release would never remove the notes."""
+LOOK_MS: Final = 10
+
+
+class LastFollowers:
+    """These notes on the active controller. `rules` returns the rules of a topic."""
+
+    def __init__(self, controller: Controller, rules: Callable[[Topic], Rules]) -> None:
+        self._controller = controller
+        self._rules = rules
+        self._unheard: dict[int, int] = {}
+        """The leaders of partitions with a note, each with the metadata offset of the first one."""
+        self._timer: Timer | None = None
+
+    def lead(self) -> None:
+        """Go on with the notes of the last controller."""
+        for topic in self._controller.image.topics.values():
+            for partition in topic.partitions:
+                if partition.doubts.crashed and _commits_alone(partition, self._rules(topic)):
+                    self._wait_for(partition.leader, self._controller.next_offset - 1)  # the first record of this epoch
+
+    def step_down(self) -> None:
+        """Forget the leaders."""
+        self._unheard.clear()
+        if self._timer is not None:
+            self._timer.cancel()
+        self._timer = None
+
+    def note(self, topic: Topic, index: int, node_id: int, outcome: Outcome, rules: Rules) -> list[MetadataRecord]:
+        """Return the records that come before the change in which the controller takes `node_id` out of the in-sync replicas."""
+        controller, partition = self._controller, topic.partitions[index]
+        if node_id not in partition.isr or outcome.isr != [outcome.leader] or rules.min_isr > 1:
+            return []
+        if outcome.leader == controller.quorum.node_id or data_version.older_than(controller.image, SINCE_VERSION):
+            return []
+        self._wait_for(outcome.leader, controller.next_offset)
+        doubts = partition.doubts._replace(crashed=sorted({*partition.doubts.crashed, node_id}))
+        return [PartitionDoubtsRecord(topic.topic_id, index, doubts)]
+
+    def settle(self) -> None:
+        """Remove the notes that their leaders have fetched. Call it before a leader is replaced."""
+        heard = [node_id for node_id, offset in self._unheard.items() if self._has_fetched(node_id, offset)]
+        records: list[MetadataRecord] = [
+            PartitionDoubtsRecord(topic.topic_id, index, partition.doubts._replace(crashed=[]))
+            for topic in (self._controller.image.topics.values() if heard else ())
+            for index, partition in enumerate(topic.partitions)
+            if partition.doubts.crashed and partition.leader in heard and _commits_alone(partition, self._rules(topic))
+        ]
+        if not records or self._controller.write_in_batches(records) is None:
+            for node_id in heard:
+                self.forget(node_id)
+
+    def forget(self, node_id: int) -> None:
+        """Wait no longer for a broker. If it is fenced, the notes of its partitions stay until their next elections."""
+        self._unheard.pop(node_id, None)
+
+    def _has_fetched(self, node_id: int, offset: int) -> bool:
+        quorum = self._controller.quorum
+        progress = None if quorum.leader is None else quorum.leader.progress.get(node_id)
+        return node_id == quorum.node_id or (progress is not None and progress.end_offset > offset)
+
+    def _wait_for(self, leader: int, offset: int) -> None:
+        self._unheard.setdefault(leader, offset)
+        if self._timer is None:
+            self._timer = self._controller.runtime.after(LOOK_MS, self._look)
+
+    def _look(self) -> None:
+        self._timer = None
+        self.settle()
+        if self._unheard:
+            self._timer = self._controller.runtime.after(LOOK_MS, self._look)
+
+
+def _commits_alone(partition: PartitionImage, rules: Rules) -> bool:
+    return partition.leader >= 0 and len(partition.isr) >= min(rules.min_isr, len(partition.replicas))
