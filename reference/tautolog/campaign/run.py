@@ -31,10 +31,10 @@ from tautolog.campaign.swarm.clients import Swarm, rules_of
 from tautolog.campaign.swarm.ending import SwarmEnding
 from tautolog.campaign.swarm.faults import prepare_world
 from tautolog.campaign.swarm.features import Focus, Mix, draw_mix
+from tautolog.campaign.swarm.interruptions import Interruptions
 from tautolog.campaign.swarm.operators.topics import NO_BROKERS
 from tautolog.campaign.swarm.pairs import planned_mix
 from tautolog.campaign.swarm.tolerance import Tolerance
-from tautolog.campaign.swarm.undecidable import Undecidable
 from tautolog.campaign.workload import Workload
 from tautolog.core.broker import Broker
 from tautolog.core.configs.definitions import Resource
@@ -48,7 +48,6 @@ from tautolog.invariants import Check, Heard, Running, loading, steps
 from tautolog.invariants.basic import BasicChecks
 from tautolog.invariants.choice import Checks, Seldom
 from tautolog.invariants.log.tiering import RemoteObjects
-from tautolog.invariants.observer import Observer
 from tautolog.invariants.refinement.lines import why_shortened
 from tautolog.invariants.refinement.remote_storage import RemoteStorageTrace
 from tautolog.invariants.refinement.share import ShareTrace
@@ -220,20 +219,15 @@ class Run:
 
     def _make_checks(self) -> list[Check]:
         if isinstance(self.participants, Healing):
-            self._undecidable = Undecidable({}, syncs_always=self.fsync is Fsync.ALWAYS)  # the ledger knows the commits
-            return [self.participants.observer, self._undecidable]  # its faults go beyond the guarantees
+            return [self.participants.observer]  # its faults go beyond the guarantees
         if self.checks is Checks.DAMAGE:
             return [BasicChecks()]
         loads = loading.checks()
         if self.mix is None:  # such a run is many times longer, and would spend most of its time in loads
             loads = [Seldom(check, max(self.profile.seconds // 5, 1)) for check in loads]
         servers = Connections(self.participants.brokers)
-        checks = [*steps.checks(self.fsync), *loads, RemoteObjects(self.world.store), servers]
-        if isinstance(self.participants, Swarm):
-            committed = next((one.committed for one in checks if isinstance(one, Observer)), {})
-            self._undecidable = Undecidable(committed, syncs_always=self.fsync is Fsync.ALWAYS)
-            checks.append(self._undecidable)
-        return checks
+        self._observer = steps.observer(self.fsync, self.world.store, Interruptions)
+        return [self._observer, *loads, RemoteObjects(self.world.store), servers]
 
     def _watched(self, make_broker: Callable[..., Broker], disk: SimDisk, *arguments: Any, **options: Any) -> Broker:
         broker = make_broker(disk, *arguments, **options)
@@ -398,11 +392,11 @@ class Run:
         began_ns = self.world.now_ns
         waiting: list[str] = []
         if isinstance(self.participants, Healing):
-            ending = HealingEnding(self.participants, self.nemesis, self._undecidable)
+            ending = HealingEnding(self.participants, self.nemesis)
             self._check_cluster([lambda _: ending.run()])
         elif isinstance(self.participants, Swarm):
             look = partial(self._check_cluster, [check.before_restart for check in self._checks])
-            waiting = SwarmEnding(self.participants, self.nemesis, self._undecidable).run(look)
+            waiting = SwarmEnding(self.participants, self.nemesis, self._observer.rule(Interruptions)).run(look)
         else:
             waiting = Ending(self.participants, self.nemesis, committed_only=self.profile.transactions).run()
         if not waiting:

@@ -8,13 +8,14 @@ disk, and not the broker, whether data is durable. A run makes limits tiny by gi
 * After a fault that lets a disk return wrong bytes, the checks stay on, and read the intact batches of that disk.
 * A run ends only when the cluster is healthy, because the protections against data loss must not stop it after faults that its guarantees
   cover. Only records that are set aside after an unclean election or behind damaged bytes may wait for an operator, and those
-  of which no broker can know that they were uncommitted (`campaign/swarm/undecidable.py`).
+  of which no broker can know that they were uncommitted (`campaign/swarm/interruptions.py`).
 * With tiered storage, a run ends only when the store has each complete segment, one description of each partition, and no other object.
 
 All profiles have these checks, and `swarm` keeps them with `--without`. Only a fixed workload with a mistake on purpose has those of
 `basic.py` instead: a control, a run with `--without`, and `power-cut` without `--fsync always`.
 
-To add a check, write a `Rule` (`observer.py`) and list it in `steps.py`. Choose its guarantee from `sim/guarantees.py`, and add a bug
+To add a check, write a `Rule` (`observer.py`) and list it in `steps.py`, also in `NEED_ALL_HISTORY` if a lost record makes it untrue.
+Choose its guarantee from `sim/guarantees.py`, and add a bug
 that it finds to `benchmarks/bug_sets/steps.toml`. If it needs a method or a private field of the broker, add a line to `sim/probes.py`.
 """
 

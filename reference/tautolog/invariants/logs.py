@@ -207,7 +207,9 @@ class Committed(Entries):
         self.leader_epoch = -1
         """The newest epoch in which a leader has worked."""
         self.unclean: list[int] = []
-        """The leader epochs that have begun with an unclean election."""
+        """The leader epochs whose leader was not known to have all committed records."""
+        self.permitted: list[int] = []
+        """Those of them that an operator has allowed, with a config or a request."""
         self.since_epoch = 0
         """The epoch in which the list has begun."""
         self.known_from = 0

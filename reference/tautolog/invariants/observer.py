@@ -7,7 +7,7 @@ compares one subject with them.
 from __future__ import annotations
 
 from collections.abc import Callable, Iterable, Sequence
-from typing import Any, NoReturn, TypeAlias
+from typing import Any, NoReturn, TypeAlias, TypeVar
 
 from tautolog.core.broker import Broker
 from tautolog.core.metadata.image import Image
@@ -234,6 +234,8 @@ class Node:
             if self.request is not None:
                 self._handled(self.request)
                 self.request = None
+            for rule in observer.hooks["stepped"]:
+                rule(self)
 
         return run
 
@@ -304,6 +306,9 @@ class Rule:
     def stepping(self, node: Node, now: Instant, arguments: tuple[Any, ...]) -> None:
         """A step begins."""
 
+    def stepped(self, node: Node) -> None:
+        """A step has ended."""
+
     def received(self, node: Node, asked: Asked) -> None:
         """A request has arrived, and the broker has not seen it yet."""
 
@@ -350,6 +355,7 @@ class Rule:
         """After an unclean election, the committed records are those of the new leader."""
 
 
+R = TypeVar("R", bound=Rule)
 _HOOKS = [name for name, value in vars(Rule).items() if callable(value) and not name.startswith("_")]
 
 
@@ -398,6 +404,10 @@ class Observer(Check):
         for rule in self.hooks["watch"]:
             rule(node)
         self.nodes[broker.node_id] = node
+
+    def rule(self, kind: type[R]) -> R:
+        """The rule of this class."""
+        return next(rule for rule in self._rules if isinstance(rule, kind))
 
     def look(self, running: Running) -> None:
         """See `Check.look`."""

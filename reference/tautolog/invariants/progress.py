@@ -25,7 +25,6 @@ from tautolog.core.quorum import quorum as quorum_module
 from tautolog.core.runtime.node import Effect, Report, Synced
 from tautolog.core.runtime.ports import Instant
 from tautolog.core.transactions.transaction import DECIDED, State
-from tautolog.invariants.cluster.reported_logs import needs_reports
 from tautolog.invariants.observer import Due, Node, Observer, Replica, Rule
 from tautolog.protocol.errors import ErrorCode
 from tautolog.protocol.messages.fetch import FetchRequest
@@ -224,7 +223,7 @@ class Progress(Rule):
 
     def _of_controller(self, node: Node, config: Callable[[str], int]) -> Iterator[Due]:
         broker = node.broker
-        quorum, image = broker.quorum, broker.controller.image
+        quorum, image, nodes = broker.quorum, broker.controller.image, self.observer.nodes
         log = quorum.log
         limit = min(quorum.timing.snapshot_max_bytes, max(quorum_module.SNAPSHOT_AFTER_BYTES, 2 * log.snapshot_bytes))
         applied = broker.metadata.end_offset == log.end_offset
@@ -241,12 +240,13 @@ class Progress(Rule):
                     config("broker.session.timeout.ms"),
                 )
         active = [known.node_id for known in image.brokers.values() if known.active]
+        whole = [one for one in active if one not in nodes or not nodes[one].disk.lost_records]
         for topic in image.topics.values():
             for index, state in enumerate(topic.partitions):
-                if state.leader < 0 and (live := [one for one in active if one in (*state.isr, *state.elr)]):
+                if state.leader < 0 and (live := [one for one in whole if one in (*state.isr, *state.elr)]):
                     # A report may have to be sent again, and then the election waits for the replicas that are away.
                     # An in-sync replica whose broker stops is one of those.
-                    by_logs = set(live).isdisjoint(state.isr) and needs_reports(node, state)
+                    by_logs = set(live).isdisjoint(state.isr)
                     limit_ms = TRY_MS + config("broker.session.timeout.ms") + LOOK_MS if by_logs else 0
                     epochs = f"epoch {state.leader_epoch}, with the broker epochs {[image.brokers[one].epoch for one in live]}"
                     if by_logs:  # a controller that is elected again has forgotten the reports

@@ -2,9 +2,10 @@
 
 from __future__ import annotations
 
+from collections.abc import Callable
+from functools import partial
 from typing import Final
 
-from tautolog.invariants import Check
 from tautolog.invariants.cluster.confirmations import CoordinatorAnswers, ProducedRecords
 from tautolog.invariants.cluster.controller import Decisions
 from tautolog.invariants.cluster.membership import Lifecycles, Roles
@@ -26,15 +27,17 @@ from tautolog.invariants.log.reads import Fetches, Lookups, ShareFetches
 from tautolog.invariants.log.refusals import Refusals
 from tautolog.invariants.log.setting_aside import SettingAside
 from tautolog.invariants.log.tiering import RemoteRetention, Uploads
-from tautolog.invariants.observer import Observer
+from tautolog.invariants.observer import Observer, Rule
 from tautolog.invariants.progress import Progress
 from tautolog.invariants.replicas.copying import FollowerFetches, LeaderNews
 from tautolog.invariants.replicas.disks import Disks
+from tautolog.invariants.replicas.durable import DurableRecords
 from tautolog.invariants.replicas.replication import Replication
 from tautolog.invariants.replicas.terms import LeaderEpochs, Proposals
 from tautolog.invariants.requests.fatal_errors import FatalErrors
 from tautolog.invariants.requests.permissions import Permissions
 from tautolog.net.server.node import Fsync
+from tautolog.sim.object_store import Objects
 
 RULES: Final = (
     Decisions,  # it notes the unclean elections
@@ -87,7 +90,16 @@ RULES: Final = (
     Progress,
 )
 
+NEED_ALL_HISTORY: Final = (
+    # They assume that no committed metadata gets lost, and so that no epoch and no id returns.
+    *(Decisions, OwnMoves, Elections, MetadataLog),
+    # They assume the same of committed records, and compare with those that `Replication` collects.
+    *(Replication, RemoteRetention, Uploads, Fetches, ShareFetches, Lookups, ProducedRecords, CoordinatorAnswers),
+    *(Transactions, GroupRecords, FatalErrors),
+)
+"""The rules that an older copy of a directory makes untrue. Seeds with the focus `healing` run all others."""
 
-def checks(fsync: Fsync) -> list[Check]:
+
+def observer(fsync: Fsync, store: Objects, *more: Callable[[Observer], Rule]) -> Observer:
     """The checks of one run. All of them stay on when a protection is off."""
-    return [Observer(fsync, RULES)]
+    return Observer(fsync, [*RULES, partial(DurableRecords, store=store), *more])

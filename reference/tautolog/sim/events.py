@@ -35,6 +35,9 @@ class Occurrence(NamedTuple):
 
 Notify: TypeAlias = Callable[[str, Occurrence], None]
 
+RARE: Final = "rare"
+"""Any other event, if none of its kind has happened for `RARE_MS` on any node."""
+RARE_MS: Final = 700
 SENT, HANDLED = "sent:", "handled:"
 _APIS: Final = {
     key: name.lower().replace("_", "-") for name, key in vars(api_keys).items() if name.isupper() and type(key) is int
@@ -54,6 +57,7 @@ _OF_DISKS: Final = {
     "cleaning": ("create", "*.cleaned", "the cleaner begins to write a segment"),
     "swap": ("rename", "*.swap", "the cleaner begins to replace segments"),
     "renamed": ("rename", "*", "a file or a folder is renamed"),
+    "folder-deleted": ("rename", "*@*-delete*", "the folder of a replica or of records that were set aside is deleted"),
     "segment-truncated": ("truncate", "*.log", "a segment is truncated"),
     "segment-removed": ("remove", "*.log", "a segment is removed"),
 }
@@ -75,6 +79,7 @@ _OF_BROKERS: Final = {
     "isr-grows": "a leader proposes to add its peer to the in-sync replicas",
     "isr-shrinks": "a leader proposes to remove its peer from the in-sync replicas",
     "reassigning": "a broker learns of a change of a partition that is moving to other replicas",
+    "reassigned": "a broker learns that the move of a partition has ended",
     "loading": "a coordinator begins to load a partition",
     "group-record": "a group coordinator has written a record, which is not committed yet",
     "transaction-record": "a transaction coordinator has written a record",
@@ -87,7 +92,7 @@ _OF_STORE: Final = (*_STORE_ASKED.values(), *_STORE_CHANGED.values())
 """A put, a get or a deletion is on its way to the store. At `uploaded`, the store has the object, and its sender does not know it yet."""
 
 EVENTS: Final = frozenset(
-    [*_OF_DISKS, *_OF_BROKERS, *_OF_STORE, *map(str, Situation), *_SENT.values(), *_HANDLED.values()]
+    [RARE, *_OF_DISKS, *_OF_BROKERS, *_OF_STORE, *map(str, Situation), *_SENT.values(), *_HANDLED.values()]
 )
 """All names. `sent:end-txn` is a request on its way from the peer, and `handled:end-txn` is the step that has handled it."""
 
@@ -126,11 +131,10 @@ def _store_used(
 
 
 def _disk_called(host: str, wanted: Collection[str], notify: Notify, call: str, path: str) -> None:
-    for name in list(wanted):
-        event = _OF_DISKS.get(name)
+    for name, (its_call, pattern, _) in _OF_DISKS.items():
         # The folder of a partition has digits, too, so only the name of a segment shows that it is not the first one.
         subject = path.rpartition("/")[2] if name == "segment-rolled" else path
-        if event is not None and event[0] == call and fnmatchcase(subject, event[1]):
+        if its_call == call and name in wanted and fnmatchcase(subject, pattern):
             notify(name, Occurrence(host))
 
 
@@ -156,6 +160,7 @@ class _Observer:
         self._wanted = wanted
         self._notify = notify
         self._epochs = {partition: partition.leader_epoch for partition in broker.replicas.partitions.values()}
+        self._moving: set[Partition] = set()
 
     def attach(self) -> None:
         broker = self._broker
@@ -224,7 +229,11 @@ class _Observer:
                 self._report("leader-followed", partition.leader, partition)
         state = self._broker.image.partition(partition.topic, partition.index)
         if state is not None and (state.adding or state.removing):
+            self._moving.add(partition)
             self._report("reassigning", [*state.adding, *state.removing][0], partition)
+        elif partition in self._moving:
+            self._moving.remove(partition)
+            self._report("reassigned", partition.leader, partition)
 
     def _asks_controller(self, key: int, *_: Any) -> None:
         if key != api_keys.ALTER_PARTITION:

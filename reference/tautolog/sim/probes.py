@@ -26,7 +26,6 @@ from tautolog.core.broker import Broker
 from tautolog.core.channel import BrokerChannel, ControllerChannel
 from tautolog.core.configs.broker import BrokerConfig
 from tautolog.core.controller.brokers import Brokers
-from tautolog.core.controller.by_logs import ByLogs
 from tautolog.core.controller.controller import Controller
 from tautolog.core.controller.partitions import Partitions
 from tautolog.core.controller.spreading import Spreading
@@ -174,7 +173,6 @@ CONTROLLER_ALLOCATE_PRODUCER_IDS = Probe(Controller, Controller.allocate_produce
 CONTROLLER_TOPIC_RECORDS = Probe(Controller, Controller._topic_records)
 waiting_answers_of = Field(Controller, lambda it: it._waiting)
 BROKERS_REGISTER = Probe(Brokers, Brokers.register)
-BROKERS_UNREGISTER = Probe(Brokers, Brokers.unregister)
 BROKERS_HEARTBEAT = Probe(Brokers, Brokers.heartbeat)
 BROKERS_FENCE = Probe(Brokers, Brokers.fence)
 BROKERS_DUE = Probe(Brokers, Brokers._due)
@@ -185,7 +183,6 @@ PARTITIONS_ELECT = Probe(Partitions, Partitions.elect)
 PARTITIONS_REASSIGN = Probe(Partitions, Partitions.reassign)
 PARTITIONS_BALANCE = Probe(Partitions, Partitions._balance)
 rebalance_timer_of = Field(Partitions, lambda it: it._rebalance)
-BY_LOGS_REPORT = Probe(ByLogs, ByLogs.report)
 spreading_timer_of = Field(Spreading, lambda it: it._timer)
 
 # logs
@@ -360,10 +357,10 @@ reading_of = Field(Connection, lambda it: it._reading)
 # the simulator's own parts
 
 DISK_POWER_CUT = Probe(SimDisk, SimDisk.power_cut)
-DISK_EXCHANGE = Probe(SimDisk, SimDisk.exchange)
-DISK_WIPE = Probe(SimDisk, SimDisk.wipe)
-DISK_ROT = Probe(SimDisk, SimDisk.rot)
-DISK_SPOIL = Probe(SimDisk, SimDisk.spoil)
+DISK_REMOVALS = [Probe(SimDisk, call) for call in (SimDisk.remove, SimDisk.truncate, SimDisk.rename, SimDisk.overwrite)]
+"""The calls by which a broker takes stored bytes."""
+DISK_LOSSES = [Probe(SimDisk, call) for call in (SimDisk.exchange, SimDisk.wipe, SimDisk.rot, SimDisk.spoil)]
+"""With `power_cut`, the calls by which a fault takes them."""
 SIM_STORE_SEND = Probe(SimStore, SimStore.send)
 CONSUMER_TAKE_EVENTS = Probe(Consumer, Consumer.take_events)
 CONSUMER_POLL = Probe(Consumer, Consumer.poll)

@@ -11,7 +11,7 @@ from itertools import product
 
 import attrs
 
-from tautolog.sim.events import Occurrence, observe
+from tautolog.sim.events import EVENTS, RARE, RARE_MS, Occurrence, observe
 from tautolog.sim.faults import Fault
 from tautolog.sim.roles import hosts
 from tautolog.sim.scheduler import MICROSECOND, MILLISECOND
@@ -29,8 +29,12 @@ class Triggers:
         self._armed = True
         self._waiting: dict[str, list[tuple[Fault, int]]] = {}
         """For each event, the faults that wait for it, and how many more occurrences they skip."""
+        self._began_ms = world.now_ms
+        self._last_ms: dict[str, int] = {}
+        """When each event has happened last."""
+        self._wanted = set(EVENTS) if any(fault.on == RARE for fault in plan) else self._waiting
         if any(fault.on for fault in plan):
-            observe(world, self._waiting, self._happened)
+            observe(world, self._wanted, self._happened)
         for fault in plan:
             world.scheduler.at(fault.at_ms * MILLISECOND, self._arm, fault)
 
@@ -38,6 +42,7 @@ class Triggers:
         """Strike no more."""
         self._armed = False
         self._waiting.clear()
+        self._wanted.clear()
 
     def _arm(self, fault: Fault) -> None:
         if not self._armed:
@@ -51,10 +56,17 @@ class Triggers:
             self._strike(fault)
 
     def _happened(self, event: str, where: Occurrence) -> None:
-        waiting = self._waiting.pop(event, [])
+        last_ms, self._last_ms[event] = self._last_ms.get(event, self._began_ms), self._world.now_ms
+        self._count(event, event, where)
+        if self._world.now_ms - last_ms >= RARE_MS:
+            self._count(RARE, event, where)
+
+    def _count(self, awaited: str, event: str, where: Occurrence) -> None:
+        """A fault that strikes names the event itself, so the history says what was rare."""
+        waiting = self._waiting.pop(awaited, [])
         if later := [(fault, skip - 1) for fault, skip in waiting if skip]:
-            self._waiting[event] = later
-        if now := [fault for fault, skip in waiting if not skip]:
+            self._waiting[awaited] = later
+        if now := [attrs.evolve(fault, on=event) for fault, skip in waiting if not skip]:
             self._world.scheduler.after(0, self._trigger, (now, where))
 
     def _trigger(self, triggered: tuple[list[Fault], Occurrence]) -> None:

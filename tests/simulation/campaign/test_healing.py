@@ -10,9 +10,11 @@ from tautolog.campaign.profiles import PROFILES
 from tautolog.campaign.run import Run, run_seed
 from tautolog.campaign.swarm import ending
 from tautolog.campaign.swarm.features import Focus, draw_mix
+from tautolog.core.controller.last_followers import LastFollowers
 from tautolog.core.log.log import Log
 from tautolog.core.partition.synced_ends import SyncedEnds
 from tautolog.core.runtime.problems import OwnProblem, Problems
+from tautolog.invariants.replicas.durable import DurableRecords
 from tautolog.net.server.node import Fsync
 from tautolog.sim.choices import Seeded
 from tautolog.sim.faults import Fault
@@ -49,6 +51,17 @@ def test_fault_that_takes_the_last_copy_is_not_blamed_on_the_cluster():
     assert result.verdict.anomalies["inconsistent-offsets"], "the clients have seen the loss"
 
 
+def test_partition_that_waits_for_a_machine_that_never_returns_is_a_failure(monkeypatch):
+    faults = [Fault(2000, "power-off", (f"broker-{number}",), 10, lasting=number == 3) for number in (1, 2, 3)]
+    options = {"min_insync_replicas": 1, "unclean_recovery_timeout_ms": 600, "broker_session_timeout_ms": 2000}
+    result = run(faults, brokers=3, **options)
+    assert not result.outcome, result.verdict.reason
+    monkeypatch.setattr(LastFollowers, "note", lambda *_: [])
+    result = run(faults, brokers=3, **options)
+    assert broken_guarantee(result.verdict) == Guarantee.NO_OPERATOR
+    assert "gets no leader, although broker" in result.verdict.reason
+
+
 def test_broker_that_removes_the_last_copy_is_blamed():
     result = run([Fault(1500, "clock-jump", ("broker-1",), 1500, 10**9)], brokers=3, without=["CLOCK_SUSPENDS_EXPIRY"])
     assert broken_guarantee(result.verdict) == Guarantee.LAST_COPY
@@ -67,8 +80,9 @@ def test_records_that_a_healthy_cluster_does_not_serve_are_a_failure(monkeypatch
     opening = Log.opening
     monkeypatch.setattr(Log, "opening", hide_at_the_second_start)
     monkeypatch.setattr(SyncedEnds, "leads", lambda *_: None)  # else the metadata shows the loss
+    monkeypatch.setattr(DurableRecords, "due", lambda *_: ())  # it would name the hidden folder first
     result = run(faults)
-    assert broken_guarantee(result.verdict) == Guarantee.NO_SILENT_LOSS
+    assert broken_guarantee(result.verdict) == Guarantee.NO_SILENT_LOSS, result.verdict.reason
     assert "the cluster is healthy, but broker-1 cannot serve" in result.verdict.reason
 
 

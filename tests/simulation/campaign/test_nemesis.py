@@ -182,3 +182,16 @@ def test_new_voter_that_has_not_read_its_addition_lets_the_other_one_be_elected(
         world.run_for(1000)
         assert (len(leader.node.quorum.voters), other.node.quorum.is_voter) == (2, False)
         assert world.run_for(10_000, lambda: other.node.quorum.is_voter)
+
+
+def test_rare_event_is_one_whose_kind_has_not_happened_lately(setup):
+    start_ms = setup.world.now_ms
+    nemesis = setup.nemesis(Fault(start_ms + 5000, "isolate", ("@node",), 1, on="rare", skip=0))
+    while not nemesis.struck and setup.world.now_ms < start_ms + 6000:
+        setup.send()
+    assert {fault.on for fault in nemesis.struck} <= {"sent:broker-heartbeat"}, "sends and syncs happen all the time"
+    nemesis = setup.nemesis(*(Fault(0, "reset", ("@node", "@other"), on="rare", skip=skip) for skip in range(30)))
+    setup.world.run_for(1000)
+    setup.leader.kill()
+    setup.world.run_for(3000)
+    assert "leader-elected" in {fault.on for fault in nemesis.struck}

@@ -126,7 +126,7 @@ BUGS = [
 @pytest.mark.parametrize(("name", "owner", "attribute", "bug", "guarantee"), BUGS, ids=[bug[0] for bug in BUGS])
 def test_an_operator_finds_a_bug(monkeypatch, name, owner, attribute, bug, guarantee):
     # The checks inside the brokers would end the run before the operator sees the bug.
-    monkeypatch.setattr(steps, "checks", lambda _mix: [])
+    monkeypatch.setattr(steps, "RULES", ())
     monkeypatch.setattr(loading, "checks", list)
     monkeypatch.setattr(owner, attribute, bug(getattr(owner, attribute)))
     features = [Feature.LOGINS] * (guarantee is PERMISSIONS)

@@ -44,7 +44,7 @@ def test_known_bug_is_found_and_its_protection_raises_no_alarm(monkeypatch, name
 def test_checks_change_nothing_in_a_run(monkeypatch):
     two = Runs(brokers=2, features=["transactions", "consumer-group", "compaction", "retention"])
     checked = prepare(two, 1).execute()
-    monkeypatch.setattr(steps, "checks", lambda mix: [])
+    monkeypatch.setattr(steps, "observer", lambda fsync, _, *more: Observer(fsync, more))
     assert checked.outcome is Outcome.HOLDS
     assert checked.digest == prepare(two, 1).execute().digest
 

@@ -51,7 +51,7 @@ def test_trace_has_the_whole_life_of_a_record_and_conforms():
     ],
 )
 def test_model_alone_finds_a_known_bug(monkeypatch, name, action):
-    monkeypatch.setattr(steps, "checks", lambda _: [])
+    monkeypatch.setattr(steps, "RULES", ())
     monkeypatch.setattr(runs, "RemoteObjects", lambda _: Check())
     reasons = (run_plan(attrs.evolve(known_bug(name), seed=seed)).verdict.reason for seed in range(10))
     assert any(f"model remote-storage: {action}" in reason for reason in reasons)

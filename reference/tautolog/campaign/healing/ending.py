@@ -8,7 +8,8 @@ Only the replication throttles of the workload are removed (`swarm/obstacles.py`
   cut short during a power cut looks like a torn write, so the batches behind it are set aside with only a warning.
 * An offset is not given out twice in silence, unless a fault has left no evidence of the first time, or no client can have heard of it.
 * After outages alone, each partition has a leader again. The cluster is healthy, too, unless a power cut may have taken acknowledged
-  records, or a broker cannot know that its tail was uncommitted (`swarm/undecidable.py`).
+  records, or a broker cannot know that its tail was uncommitted (`swarm/interruptions.py`).
+* Before that, a machine may stay away, and the others must find leaders without it (`leaders.py`).
 """
 
 from __future__ import annotations
@@ -21,11 +22,13 @@ from typing import Final
 from tautolog.campaign.applications import Application
 from tautolog.campaign.faults import Nemesis
 from tautolog.campaign.healing.faults import OUTAGES
+from tautolog.campaign.healing.leaders import Leaders
 from tautolog.campaign.healing.ledger import Kept
 from tautolog.campaign.healing.workload import Healing
 from tautolog.campaign.swarm.health import errors
+from tautolog.campaign.swarm.interruptions import Interruptions
 from tautolog.campaign.swarm.obstacles import Obstacles
-from tautolog.campaign.swarm.undecidable import Undecidable
+from tautolog.core.controller.by_logs import TIMEOUT
 from tautolog.core.log import aside
 from tautolog.core.partition.partition import Partition
 from tautolog.core.runtime.ports import StorageError
@@ -49,11 +52,10 @@ _WITHOUT_EVIDENCE: Final = ("restore-directory", "missing-file", "shortened-file
 class HealingEnding:
     """The last phase of one seed."""
 
-    def __init__(self, participants: Healing, nemesis: Nemesis, undecidable: Undecidable) -> None:
+    def __init__(self, participants: Healing, nemesis: Nemesis) -> None:
         self._participants = participants
         self._brokers = participants.brokers
         self._nemesis = nemesis
-        self._undecidable = undecidable
         self._ledger = participants.ledger
         self._obstacles = Obstacles(participants, cache(self._start_admin))
 
@@ -66,6 +68,7 @@ class HealingEnding:
     def run(self) -> None:
         """End the faults, and wait until the cluster is healthy or does nothing more. Raises `CheckFailed`."""
         world, timeout_ms = self._participants.world, self._participants.mix.timeout_ms
+        self._go_on_without_a_machine()
         self._nemesis.heal()
         world.run_for(3 * timeout_ms)  # new records make the replicas compare their logs
         self._participants.shared.quiet = True
@@ -79,6 +82,28 @@ class HealingEnding:
         self._participants.shared.recorder.note("cluster", "health", {"errors": problems})
         if broken is not None:
             raise broken
+
+    def _had_only_outages(self) -> bool:
+        return all(fault.kind in OUTAGES for fault in self._nemesis.struck)
+
+    def _go_on_without_a_machine(self) -> None:
+        mix, gone = self._participants.mix, self._nemesis.gone
+        wait_ms = int(mix.settings[TIMEOUT])
+        if len(gone) != 1 or mix.brokers < 3 or wait_ms > _LONGEST_MS or not self._had_only_outages():
+            return
+        self._nemesis.heal(lasting=True)
+        leaders, back = (
+            self._participants.observer.rule(Leaders),
+            [one for one in self._brokers if one.name not in gone],
+        )
+        for _ in range((wait_ms + _LONGEST_MS) // _LOOK_MS):
+            self._participants.world.run_for(_LOOK_MS)
+            if all(one.is_serving for one in back) and not any(leaders.without_leader()):
+                return
+        stopped = (self._brokers.index(one) + 1 for one in back if not one.is_serving)
+        raise next(leaders.without_leader(), None) or CheckFailed(
+            next(stopped), "a majority is back, but this broker does not serve", Guarantee.NO_OPERATOR
+        )
 
     def _settled(self) -> list[str]:
         """Run until the problems of the cluster stay the same, and return them."""
@@ -114,25 +139,23 @@ class HealingEnding:
                 text = f"{one} is neither readable nor set aside, and its partition does not wait"
                 yield CheckFailed(1, text, Guarantee.NO_SILENT_LOSS)
         yield from self._silent_reuse(problems)
-        if all(fault.kind in OUTAGES for fault in self._nemesis.struck):
+        if self._had_only_outages():
             always = self._participants.mix.fsync is Fsync.ALWAYS
             may_lose = not always and any(fault.kind == "power-off" for fault in self._nemesis.struck)
-            may_doubt = may_lose or self._has_only_undecidable_tails()
+            may_doubt = may_lose or self._has_only_excused_entries()
             if left := [kind for kind in problems if not may_doubt or kind != "records-set-aside"]:
                 text = f"there were only outages, but these problems stay: {', '.join(left)}"
                 yield CheckFailed(1, text, Guarantee.NO_OPERATOR)
 
-    def _has_only_undecidable_tails(self) -> bool:
-        """Whether each entry that is set aside as an error ends in an uncommitted batch, of which its broker cannot know that."""
-        for process in (one for one in self._brokers if one.node is not None):
-            faults = {fault.kind for fault in self._nemesis.struck if process.name in fault.target}
-            for entry in (one for one in process.node.replicas.aside.entries.values() if one.acknowledged):
-                last = [*aside.batches(process.disk.copy(), entry)][-1:]
-                if any(self._ledger.is_committed(bytes(data[batch.position :][: batch.size])) for batch, data in last):
-                    return False
-                if not self._undecidable.explains(process.node, process.disk, entry, faults):
-                    return False
-        return True
+    def _has_only_excused_entries(self) -> bool:
+        interruptions = self._participants.observer.rule(Interruptions)
+        return all(
+            interruptions.excuses(process.disk, entry)
+            for process in self._brokers
+            if process.node is not None
+            for entry in process.node.replicas.aside.entries.values()
+            if entry.acknowledged
+        )
 
     def _silent_reuse(self, problems: list[str]) -> Iterator[CheckFailed]:
         hidden = _WITHOUT_EVIDENCE + ("power-off", "wipe") * (self._participants.mix.fsync is not Fsync.ALWAYS)

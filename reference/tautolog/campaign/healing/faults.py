@@ -23,8 +23,19 @@ _HOUR_MS: Final = 3_600_000
 
 
 def draw_mistakes(stream: Stream, mix: Mix, brokers: Sequence[str], *, after_ms: int) -> list[Fault]:
-    """Create the plan for the time with faults, which begins at `after_ms`. The faults are in the order of their times."""
-    return sorted(_Drawing(stream, mix, brokers, after_ms).faults(), key=lambda fault: fault.at_ms)
+    """Create the plan for the time with faults, which begins at `after_ms`."""
+    return _Drawing(stream, mix, brokers, after_ms).faults()
+
+
+def draw_lost_machine(stream: Stream, mix: Mix, brokers: Sequence[str], *, after_ms: int) -> list[Fault]:
+    """Create a plan in which several brokers end at about the same time, and one of them never returns."""
+    at_ms, spread_ms = after_ms + stream.between(2, 4) * mix.timeout_ms, stream.pick([1, 1, 30, mix.timeout_ms])
+    lost, faults = stream.pick(brokers), []
+    for broker in brokers:
+        if broker == lost or stream.below(5):
+            kind, for_ms = stream.pick(["power-off", "power-off", "kill"]), stream.between(1, 3 * mix.timeout_ms)
+            faults.append(Fault(at_ms + stream.below(spread_ms), kind, (broker,), for_ms, lasting=broker == lost))
+    return faults
 
 
 class _Drawing:

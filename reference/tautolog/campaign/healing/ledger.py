@@ -8,7 +8,7 @@ from __future__ import annotations
 
 import re
 from collections import defaultdict
-from collections.abc import Callable, Iterable, Sequence
+from collections.abc import Callable, Iterable
 from functools import partial
 from typing import Any, Final, NamedTuple
 
@@ -20,18 +20,10 @@ from tautolog.protocol.messages.offset_for_leader_epoch import OffsetForLeaderEp
 from tautolog.protocol.topic_partition import TopicIdPartition
 from tautolog.sim import probes
 from tautolog.sim.disk import SimDisk
-from tautolog.sim.probe import Probe
 from tautolog.sim.world import World
 
 _PARTITION: Final = re.compile(r"[^/]+@[\w-]{22}")
 """The name of a folder continues after this if its records are set aside, or deleted."""
-_FAULTS_OF_DISKS: Final[Sequence[Probe[SimDisk, Any]]] = (
-    probes.DISK_EXCHANGE,
-    probes.DISK_WIPE,
-    probes.DISK_ROT,
-    probes.DISK_SPOIL,
-)
-"""With `power_cut`, these are the methods of `SimDisk` by which a fault takes stored bytes."""
 
 
 class Kept(NamedTuple):
@@ -116,7 +108,7 @@ class Ledger(Rule):
         if disk not in self._torn:
             self._torn[disk] = set()
             probes.DISK_POWER_CUT.around(disk, lambda *call: self._power_cut(disk, *call))
-            for probe in _FAULTS_OF_DISKS:
+            for probe in probes.DISK_LOSSES:
                 probe.around(disk, lambda *call, **options: self._fault(disk, *call, **options))
 
     def answered(self, node: Node, asked: Asked, answer: Any) -> None:

@@ -11,17 +11,18 @@ from typing import Final
 
 from tautolog.campaign.applications import FILLER, Application, SendingApplication, SendingHabits, SharedState
 from tautolog.campaign.healing.brakes import Clones, Foundings, Successors
-from tautolog.campaign.healing.faults import draw_mistakes
+from tautolog.campaign.healing.faults import draw_lost_machine, draw_mistakes
+from tautolog.campaign.healing.leaders import Leaders
 from tautolog.campaign.healing.ledger import Ledger
+from tautolog.campaign.swarm.aiming import draw_aimed_faults
 from tautolog.campaign.swarm.clients import Swarm
 from tautolog.campaign.swarm.features import Feature, Mix
+from tautolog.campaign.swarm.interruptions import Interruptions
 from tautolog.campaign.transactional import COPIED
 from tautolog.core.broker import Broker
-from tautolog.invariants.log.appends import Appends, Checksums, FlushedRecords
-from tautolog.invariants.log.cleanup import Recovery, Retention
-from tautolog.invariants.log.producers import Sequences
-from tautolog.invariants.log.setting_aside import SettingAside
 from tautolog.invariants.observer import Observer
+from tautolog.invariants.replicas.durable import DurableRecords
+from tautolog.invariants.steps import NEED_ALL_HISTORY, RULES
 from tautolog.protocol.topic_partition import TopicPartition
 from tautolog.sim.choices import Stream
 from tautolog.sim.clients.admin import Admin
@@ -34,8 +35,6 @@ HEALING_RULES: Final = f"default,allow={'+'.join(('vanished', 'committed-unread'
 """The rules of the checkers. Clients see each loss as an anomaly, and cannot see whose fault it was."""
 _WITH_CLIENTS: Final = {Feature.TRANSACTIONS, Feature.CLASSIC_GROUP, Feature.READER, Feature.REASSIGNMENT}
 """A seed without these features has only one slow client of the history, so that it is cheap."""
-_OF_LOGS: Final = (Appends, FlushedRecords, Checksums, Sequences, Retention, Recovery, SettingAside)
-"""The checks of `swarm` that need only one log. The others assume that committed records and metadata never get lost."""
 
 
 class _Founder(Application):
@@ -108,7 +107,17 @@ class Healing(Swarm):
             return Successors(observer, self.ledger)
 
         self.observer = Observer(
-            mix.fsync, [self._ledger, successors, Foundings, partial(Clones, world=world), *_OF_LOGS]
+            mix.fsync,
+            [
+                self._ledger,
+                successors,
+                Foundings,
+                partial(Clones, world=world),
+                Leaders,
+                Interruptions,
+                *(rule for rule in RULES if rule not in NEED_ALL_HISTORY),
+                DurableRecords,
+            ],
         )
         self.said: list[str] = []
         """The warnings and the errors in the logs of the brokers."""
@@ -138,5 +147,9 @@ class Healing(Swarm):
 
     def faults(self, after_ms: int) -> list[Fault]:
         """Choose the faults of these processes."""
-        brokers = [one.name for one in self.brokers]
-        return draw_mistakes(self.world.choices.stream("faults"), self.mix, brokers, after_ms=after_ms)
+        brokers, stream = [one.name for one in self.brokers], self.world.choices.stream
+        loses_machine = len(brokers) >= 3 and stream("faults/lost-machine").happens(150_000)
+        draw = draw_lost_machine if loses_machine else draw_mistakes
+        faults = draw(stream("faults"), self.mix, brokers, after_ms=after_ms)
+        faults += draw_aimed_faults(stream("faults/aimed"), self.mix, after_ms=after_ms)
+        return sorted(faults, key=lambda fault: fault.at_ms)

@@ -23,6 +23,7 @@ from tautolog.campaign.applications import (
 )
 from tautolog.campaign.participants import Make, Participants
 from tautolog.campaign.swarm import repairs, settings, tiering
+from tautolog.campaign.swarm.aiming import draw_aimed_faults
 from tautolog.campaign.swarm.faults import draw_bad_disks, draw_faults, draw_new_disks
 from tautolog.campaign.swarm.features import Feature, Focus, Mix
 from tautolog.campaign.swarm.housekeeping import EXPIRING, FillingApplication, MovingApplication, TailingApplication
@@ -136,6 +137,7 @@ class Swarm(Participants):
         faults += tiering.draw_store_faults(
             self.world.choices.stream("faults/store"), self.mix, brokers, after_ms=after_ms
         )
+        faults += draw_aimed_faults(self.world.choices.stream("faults/aimed"), self.mix, after_ms=after_ms)
         return sorted(faults, key=lambda one: one.at_ms)
 
     def populate(self) -> None:

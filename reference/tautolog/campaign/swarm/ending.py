@@ -33,10 +33,10 @@ from tautolog.campaign.swarm import repairs, tiering
 from tautolog.campaign.swarm.clients import GROUPS, Swarm
 from tautolog.campaign.swarm.features import Feature
 from tautolog.campaign.swarm.health import errors
+from tautolog.campaign.swarm.interruptions import Interruptions
 from tautolog.campaign.swarm.obstacles import Obstacles
 from tautolog.campaign.swarm.operators.tiers import Tiers
 from tautolog.campaign.swarm.tolerance import has_vote
-from tautolog.campaign.swarm.undecidable import Undecidable
 from tautolog.campaign.transactional import COPIED
 from tautolog.core import peers
 from tautolog.core.broker import Broker
@@ -109,7 +109,7 @@ class SwarmEnding(Ending):
 
     finish_ms = 60_000
 
-    def __init__(self, participants: Swarm, nemesis: Nemesis, undecidable: Undecidable) -> None:
+    def __init__(self, participants: Swarm, nemesis: Nemesis, interruptions: Interruptions) -> None:
         super().__init__(participants, nemesis, committed_only=participants.mix.transactions)
         self._swarm = participants
         self._mix = participants.mix
@@ -121,7 +121,7 @@ class SwarmEnding(Ending):
         self._obstacles = Obstacles(participants, lambda: self._admin)
         self._restore_ns = 0
         self._replaced: set[int] = set()
-        self._undecidable = undecidable
+        self._interruptions = interruptions
 
     def _start(
         self, name: str, kind: Callable[..., Any], application: Callable[..., Any], **options: Any
@@ -178,11 +178,11 @@ class SwarmEnding(Ending):
 
         With a new disk, or after damage has taken its last batch, that must not lead by itself: offsets would repeat.
         """
-        struck = self._replaced | self._struck_by("wipe") | self._undecidable.damaged
+        struck = self._replaced | self._struck_by("wipe") | self._interruptions.damaged
         for partition, state in self._partitions() if self._brokers() else ():
             if partition == (Tiers.name, 0) and state.leader < 0:
                 holders = [node_id for node_id in state.replicas if node_id not in state.adding]
-                return len(holders) == 1 and holders[0] in struck and state.doubts.has_lost(holders[0])
+                return len(holders) == 1 and holders[0] in struck
         return False
 
     def _give_up(self, now: Any) -> None:
@@ -359,14 +359,13 @@ class SwarmEnding(Ending):
         """The errors of the cluster's health, except those that a broker must report because it knows less than the simulator."""
         kinds = [kind for kind in errors(self.participants.brokers) if kind != "records-set-aside"]
         for process in (one for one in self.participants.brokers if one.node is not None):
-            faults = {fault.kind for fault in self.nemesis.struck if process.name in fault.target}
             kinds += [
                 f"records-set-aside ({process.name}, {one.topic}-{one.partition}, {one.offsets}: {one.why})"
                 for one in process.node.replicas.aside.entries.values()
-                if one.acknowledged and not self._undecidable.explains(process.node, process.disk, one, faults)
+                if one.acknowledged and not self._interruptions.excuses(process.disk, one)
             ]
         # A broker cannot know that the synced records that damage has taken from it were not committed. The history shows whether they were.
-        damaged = self._undecidable.damaged
+        damaged = self._interruptions.damaged
         partitions = [
             one for broker in self._brokers() for topic in broker.image.topics.values() for one in topic.partitions
         ]
@@ -386,7 +385,9 @@ class SwarmEnding(Ending):
         least = int(self._mix.settings["min.insync.replicas"])
         return any(
             len(ids.intersection(state.replicas)) < min(max(least, 2), len(state.replicas))
-            or ids.isdisjoint(state.isr + [node_id for node_id in state.elr if not state.doubts.has_lost(node_id)])
+            or ids.isdisjoint(
+                state.isr + [node_id for node_id in state.elr if node_id not in self._interruptions.damaged]
+            )
             for _, state in self._partitions()
         )
 

@@ -1,17 +1,17 @@
-"""The decisions of the controller are legal (the model `replication-elr`), and it gives out no id twice.
+"""The controller keeps what it tells clients and brokers, and it gives out no id twice.
 
-* A new leader is an in-sync or eligible replica on a live broker, unless an unclean election is allowed.
-* If that replica is not in sync, it has reported the most complete log, and the controller has waited for the others (`reported_logs`).
-* A replica joins the ISR only by a proposal (see `proposals`). A partition without a leader gets one as soon as it may.
-* A broker that is fenced or has restarted leaves each ISR. After an unclean shutdown, it is not eligible either.
+* A leader is in sync, and neither it nor a replica that joins is fenced. A broker that is fenced or has restarted leaves each ISR.
 * Leader epochs and partition epochs grow, and a topic id is used once.
 * A broker is fenced for its silence only after `broker.session.timeout.ms`. It may stop only when others lead its partitions,
   and the other brokers know it.
 * A repeated registration changes nothing, and a second process with the id of a live broker is refused.
 * A new partition has different replicas on as many racks as possible, and those on live brokers are in sync.
 * A cordoned broker gets no replica.
-* A reassignment gets its replicas, and ends exactly when the new ones are in sync.
-* A change of `min.insync.replicas` ends the eligibility of replicas that are not in sync.
+* A confirmed election or reassignment takes effect, and no move removes a replica before the new ones are in sync.
+
+Whom the controller elects is not checked here, because such a check would repeat its reasons, and so its errors. `replicas/replication.py`
+checks that a leader and each replica that may be elected have the committed records, `campaign/healing/leaders.py` that there is a leader,
+and the trace of the model `replication-elr` the single steps.
 """
 
 from __future__ import annotations
@@ -29,7 +29,6 @@ from tautolog.core.metadata.image import Image, PartitionImage, Topic
 from tautolog.core.metadata.records import (
     NO_LEADER,
     BrokerRegistrationChangeRecord,
-    ConfigRecord,
     MetadataRecord,
     PartitionChangeRecord,
     PartitionRecord,
@@ -39,14 +38,12 @@ from tautolog.core.metadata.records import (
 )
 from tautolog.core.runtime.node import Failure, FailureKind
 from tautolog.core.runtime.ports import Instant
-from tautolog.invariants.cluster.reported_logs import ReportedLogs, needs_reports
 from tautolog.invariants.observer import Node, Observer, Rule
 from tautolog.invariants.replicas.proposals import ProposalCheck
 from tautolog.protocol.errors import ErrorCode
 from tautolog.protocol.messages.alter_partition import AlterPartitionRequest
 from tautolog.protocol.messages.broker_heartbeat import BrokerHeartbeatRequest
 from tautolog.protocol.messages.broker_registration import BrokerRegistrationRequest
-from tautolog.protocol.messages.report_logs import ReportLogsRequest
 from tautolog.sim import probes
 from tautolog.sim.guarantees import Guarantee
 
@@ -63,11 +60,7 @@ class Decisions(Rule):
         self._alive: set[tuple[int, int]] = set()
         """The epoch of the quorum and the broker epoch of each accepted heartbeat."""
         self._proposal: ProposalCheck | None = None
-        self._lost: int | None = None
-        self._emptied: int | None = None
-        """The broker whose records the current request declares as lost."""
         self._unclean = False
-        self._reported = ReportedLogs()
         self._refused = False
         """Whether the last call of any node has ended with a refused connection."""
         self._offsets: dict[tuple[Node, int], int] = {}
@@ -95,8 +88,6 @@ class Decisions(Rule):
         probes.CONTROLLER_ALLOCATE_PRODUCER_IDS.around(broker.controller, partial(_allocate, node))
         probes.CONTROLLER_TOPIC_RECORDS.around(broker.controller, partial(_place, node))
         probes.BROKERS_REGISTER.around(broker.brokers, partial(self._register, node))
-        probes.BY_LOGS_REPORT.around(broker.brokers.by_logs, partial(self._report, node))
-        probes.BROKERS_UNREGISTER.around(broker.brokers, self._unregister)
         probes.BROKERS_HEARTBEAT.around(broker.brokers, partial(self._heartbeat, node))
         probes.BROKERS_FENCE.around(broker.brokers, partial(self._fence, node))
 
@@ -143,11 +134,8 @@ class Decisions(Rule):
 
     def _register(self, node: Node, register: Callable[..., Any], body: BrokerRegistrationRequest) -> Any:
         known = node.broker.controller.image.brokers.get(body.broker_id)
-        self._lost = None if known is None or known.epoch == body.previous_broker_epoch else body.broker_id
         alive = known is not None and not known.fenced and (node.broker.quorum.epoch, known.epoch) in self._alive
-        self._emptied = body.broker_id if known is not None and known.log_dirs != body.log_dirs else None
         answer = register(body)
-        self._lost = self._emptied = None
         if answer is ErrorCode.DUPLICATE_BROKER_REGISTRATION and not (
             known and alive and known.log_dirs != body.log_dirs
         ):
@@ -163,38 +151,6 @@ class Decisions(Rule):
                 )
         elif alive and known.log_dirs != body.log_dirs:
             node.fail(f"a process with another disk replaces the live broker {body.broker_id}", Guarantee.UNIQUE_IDS)
-        return answer
-
-    def _report(self, node: Node, report: Callable[..., ErrorCode], body: ReportLogsRequest) -> ErrorCode:
-        named = list(self._reported.note(node, body))
-        error = report(body)
-        for topic, index in () if error else named:
-            self._check_waits(node, topic, index)
-        return error
-
-    def _check_waits(self, node: Node, topic: Topic, index: int) -> None:
-        unclean = _setting(node, topic, "unclean.leader.election.enable") == "true"
-        state = topic.partitions[index]
-        if needs_reports(node, state) and self._reported.must_have_leader(node, topic, index, unclean=unclean):
-            node.fail(f"{topic.name}-{index} gets no leader after the reports: {_described(state)}", Guarantee.PROGRESS)
-
-    def _check_has_leaders(self, node: Node, image: Image, node_id: int) -> None:
-        """A broker that returns leads the partitions that have waited for it."""
-        for topic in image.topics.values():
-            for index, state in enumerate(topic.partitions):
-                if state.leader != NO_LEADER or node_id not in state.replicas or not _is_active(image, node_id):
-                    continue
-                unclean = _setting(node, topic, "unclean.leader.election.enable") == "true"
-                if needs_reports(node, state):
-                    self._check_waits(node, topic, index)
-                elif unclean or node_id in ([*state.isr, *state.elr] or state.last_known_elr):
-                    text = f"{topic.name}-{index} gets no leader when broker {node_id} returns: {_described(state)}"
-                    node.fail(text, Guarantee.PROGRESS)
-
-    def _unregister(self, unregister: Callable[[int], Any], node_id: int) -> Any:
-        self._lost = node_id
-        answer = unregister(node_id)
-        self._lost = None
         return answer
 
     def _heartbeat(self, node: Node, heartbeat: Callable[..., Any], body: BrokerHeartbeatRequest, *rest: Any) -> Any:
@@ -261,22 +217,17 @@ class Decisions(Rule):
             if self._proposal is not None:
                 self._proposal.unwritten = True
             return refusal
-        configures = any(isinstance(record, ConfigRecord) for record in records)
         for topic, index, old in before:
-            self._check_change(node, topic, index, old, configures=configures)
+            self._check_change(node, topic, index, old)
         for record in others:
             if isinstance(record, TopicRecord):
                 self._topic_ids.add(record.topic_id)
             elif isinstance(record, PartitionRecord):
                 _check_new_partition(node, image, record)
-            elif isinstance(record, ConfigRecord) and record.name == "min.insync.replicas":
-                _check_nobody_is_eligible(node, image, record)
             elif isinstance(record, BrokerRegistrationChangeRecord) and record.in_controlled_shutdown:
                 controller = node.broker.controller
                 self._moved.setdefault((node, controller.quorum.epoch, record.broker_epoch), controller.next_offset - 1)
                 _check_stopping(node, image, record.broker_id, before)
-            elif isinstance(record, BrokerRegistrationChangeRecord) and record.fenced < 0:
-                self._check_has_leaders(node, image, record.broker_id)
             elif isinstance(record, (RegisterBrokerRecord, UnregisterBrokerRecord)) or (
                 isinstance(record, BrokerRegistrationChangeRecord) and record.fenced > 0
             ):
@@ -293,11 +244,8 @@ class Decisions(Rule):
                 if node_id in state.isr or node_id == state.leader:
                     text = f"{topic.name}-{index}: broker {node_id} is fenced or has restarted, and stays in sync"
                     node.fail(text, Guarantee.FENCED_BROKER)
-                if node_id == self._lost and node_id in state.elr:
-                    text = f"{topic.name}-{index}: broker {node_id} may have lost records, and stays eligible"
-                    node.fail(text, Guarantee.RECORDS_SURVIVE)
 
-    def _check_change(self, node: Node, topic: Topic, index: int, old: PartitionImage, *, configures: bool) -> None:
+    def _check_change(self, node: Node, topic: Topic, index: int, old: PartitionImage) -> None:
         image, new = node.broker.controller.image, topic.partitions[index]
 
         def fail(text: str, guarantee: Guarantee = Guarantee.RECORDS_SURVIVE) -> None:
@@ -314,53 +262,21 @@ class Decisions(Rule):
             fail("an epoch does not grow", Guarantee.UNIQUE_IDS)
         if problem := _wrong_move(old, new):
             fail(problem)
-        # A last leader with a new disk has nothing, so another replica takes its place.
-        heirs = {*old.replicas} - {*old.adding, self._emptied}
-        replaced = self._emptied in {old.leader, *old.isr, *old.last_known_elr} and bool(heirs)
-        by_logs = needs_reports(node, new if new.leader == NO_LEADER else old)
-        allowed = self._unclean or _setting(node, topic, "unclean.leader.election.enable") == "true"
-        if problem := _wrong_last_leader(image, old, new, self._lost, replaced=replaced, by_logs=by_logs):
-            fail(problem)
-        from_outside = by_logs and old.leader == NO_LEADER != new.leader and new.leader not in old.isr
-        compared = from_outside and not self._unclean and new.replicas == old.replicas
-        if compared and (problem := self._reported.wrong_election(node, topic, index, old, unclean=allowed)):
-            fail(problem)
-        if old.recovering and not new.recovering and self._proposal is None:
-            fail("the leader of an unclean election need not recover any more")
-        if old.leader != NO_LEADER and new.leader == NO_LEADER:
-            if old.leader in new.isr and not image.brokers[old.leader].fenced:
-                fail("a leader that stays in sync is deposed without a successor", Guarantee.PROGRESS)
-            if not new.isr and old.leader in new.replicas and new.last_known_elr != [old.leader] and not replaced:
-                fail("the last leader is forgotten")
-            live = [one for one in new.replicas if one != self._lost and _is_active(image, one)]
-            if live and allowed and not by_logs:
-                fail("no leader is elected, although an unclean election is allowed", Guarantee.PROGRESS)
-        complete = [one for one in (*old.isr, *old.elr) if one != self._lost]
-        if compared or (from_outside and self._unclean):
-            complete = [one for one in complete if not old.doubts.has_lost(one)]
         joined = [one for one in new.isr if one not in old.isr]
         for node_id in joined if new.leader in {old.leader, NO_LEADER} else [*joined, new.leader]:
-            if node_id not in image.brokers or not image.brokers[node_id].active:
+            if not _is_active(image, node_id):
                 fail(f"broker {node_id} is fenced or stops, but leads or joins the ISR", Guarantee.FENCED_BROKER)
-        if self._proposal is None and (set(joined) - {new.leader} or not set(new.elr) <= set(complete)):
-            fail("a replica becomes in sync or eligible without a proposal")
-        if self._proposal is None and new.leader != NO_LEADER and new.leader not in complete:
-            last_resort = not set(complete) & set(new.replicas) and (replaced or new.leader in old.last_known_elr)
-            if not last_resort and not allowed and not compared:
-                fail("the election is unclean, and no config or request allows it")
-            if not new.recovering:
-                fail("the leader of an unclean election does not have to recover")
-            if any(one in new.replicas and _is_active(image, one) for one in complete):
-                if by_logs:
-                    return  # it has a longer log. The election counts as clean, so `replication` demands all committed records
-                fail("the election is unclean, although a live replica has all committed records")
-            self.observer.committed_of(topic.name, topic.topic_id, index).unclean.append(new.leader_epoch)
-            return
-        if not configures:
-            enough = len(new.isr) >= min(int(_setting(node, topic, "min.insync.replicas")), len(new.replicas))
-            eligible = set() if enough else set(complete) & set(new.replicas) - set(new.isr)
-            if set(new.elr) != eligible:
-                fail(f"the eligible replicas should be {sorted(eligible)}")
+        if self._proposal is None and new.leader != NO_LEADER and new.leader not in old.isr:
+            self._note_election(node, topic, index, old)
+
+    def _note_election(self, node: Node, topic: Topic, index: int, old: PartitionImage) -> None:
+        """A leader from outside the ISR need not have all committed records, unless it is eligible and its disk has lost none."""
+        new, committed = topic.partitions[index], self.observer.committed_of(topic.name, topic.topic_id, index)
+        winner = self.observer.nodes.get(new.leader)
+        if new.leader not in old.elr or (winner is not None and winner.disk.lost_records):
+            committed.unclean.append(new.leader_epoch)
+            if self._unclean or _setting(node, topic, "unclean.leader.election.enable") == "true":
+                committed.permitted.append(new.leader_epoch)
 
 
 def _only_marks(image: Image, record: MetadataRecord) -> bool:
@@ -385,26 +301,6 @@ def _check_stopping(node: Node, image: Image, node_id: int, before: list[tuple[T
         for index, state in enumerate(topic.partitions):
             if node_id in state.isr and len(state.isr) > 1:
                 node.fail(f"{topic.name}-{index}: broker {node_id} stops, and stays in sync", Guarantee.FENCED_BROKER)
-
-
-def _wrong_last_leader(
-    image: Image, old: PartitionImage, new: PartitionImage, lost: int | None, *, replaced: bool, by_logs: bool
-) -> str | None:
-    """Why a partition without a leader might never get one again, or None."""
-    if new.leader != NO_LEADER:
-        return "a former leader stays the last known one" if new.last_known_elr else None
-    waited_for = [*new.isr, *new.elr] or new.last_known_elr
-    if any(_is_active(image, one) and one != lost for one in (new.isr if by_logs else waited_for)):
-        return "no leader is elected, although a live replica may lead"
-    if not set(waited_for) & set(new.replicas):
-        return "no replica that may lead is left"
-    if (
-        old.leader == NO_LEADER
-        and set(old.last_known_elr) & set(new.replicas) - set(new.last_known_elr)
-        and not replaced
-    ):
-        return "the last leader is forgotten"
-    return None
 
 
 def _may_stop(node: Node, node_id: int) -> None:
@@ -449,17 +345,6 @@ def _check_new_partition(node: Node, image: Image, record: PartitionRecord) -> N
         node.fail(f"{text}, but {live} are alive", Guarantee.FENCED_BROKER)
 
 
-def _check_nobody_is_eligible(node: Node, image: Image, record: ConfigRecord) -> None:
-    """With a smaller minimum, a leader commits records that the eligible replicas lack."""
-    for topic in image.topics.values():
-        own = record.resource_type == Resource.TOPIC
-        if topic.name == record.resource_name if own else record.name not in topic.configs:
-            for index, state in enumerate(topic.partitions):
-                if state.elr and state.leader != NO_LEADER:
-                    text = f"{topic.name}-{index}: {state.elr} stay eligible after a change of {record.name}"
-                    node.fail(text, Guarantee.RECORDS_SURVIVE)
-
-
 def _reassign(node: Node, reassign: Callable[..., Any], targets: Any, **options: Any) -> Any:
     states = {(topic, index): topic.partitions[index] for topic, index in targets}
     originals = {key: [one for one in state.replicas if one not in state.adding] for key, state in states.items()}
@@ -484,15 +369,12 @@ def _reassign(node: Node, reassign: Callable[..., Any], targets: Any, **options:
 
 
 def _wrong_move(old: PartitionImage, new: PartitionImage) -> str | None:
-    """Why a change ends a reassignment too early or too late, or None."""
+    """Why a change ends a reassignment too early, or None."""
     original = set(old.replicas) - set(old.adding)
     if original - set(new.replicas):
         needed = set(new.replicas) - (original if len(new.replicas) >= len(original) else set())
         if not needed <= {*old.isr, *new.isr}:
             return "the old replicas are removed before the new ones are in sync"
-    moves = new.adding or new.removing
-    if moves and set(new.isr) - set(old.isr) - {new.leader} and set(new.replicas) - set(new.removing) <= set(new.isr):
-        return "the reassignment does not end, although all new replicas are in sync"
     return None
 
 

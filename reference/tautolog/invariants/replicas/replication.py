@@ -5,6 +5,7 @@
 * A report counts only if it has the leader's epoch, and if the follower's last record is the leader's.
 * A follower is proposed for the ISR only when it has all committed records and those of earlier epochs.
 * All replicas commit the same batches, and each replica that the controller may elect has them.
+* No election loses committed records that a replica has synced, unless an operator has allowed it.
 """
 
 from __future__ import annotations
@@ -82,6 +83,7 @@ class Replication(Rule):
             committed.end = min(committed.end, replica.end)
             committed.replace(committed.between(0, committed.end))
         elif not _has_committed(replica):
+            self._may_lose(replica)
             committed.lost, committed.end = True, published
             committed.replace(committed.between(0, published))
         else:
@@ -89,6 +91,20 @@ class Replication(Rule):
         committed.since_epoch, committed.known_from = replica.leader_epoch, replica.end
         for rule in self.observer.hooks["began_again"]:
             rule(committed)
+
+    def _may_lose(self, leader: Replica) -> None:
+        """Without an operator's permission, an election loses only records that no replica has on its disk."""
+        committed = leader.committed
+        if any(epoch > committed.since_epoch for epoch in committed.permitted):
+            return
+        for node in self.observer.nodes.values():
+            other = node.replicas.get((committed.topic, committed.partition))
+            intact = node.disk.number == node.disk_number and not node.disk.lost_records
+            if other is None or other.committed is not committed or not intact:
+                continue
+            if _has_committed(other) and other.is_durable(committed.end):
+                text = f"broker {node.node_id} has synced the committed records below offset {committed.end}"
+                leader.fail(f"{text}, but the new leader lacks some", Guarantee.RECORDS_SURVIVE)
 
     def removing(self, replica: Replica) -> None:
         """A leader only moves its start forward. A replica that may be elected keeps its committed records."""
@@ -174,7 +190,7 @@ class Replication(Rule):
         if topic is None or committed.in_doubt or committed.partition >= len(topic.partitions):
             return []
         state = topic.partitions[committed.partition]
-        # A replica whose start has cut its log says so in its report, and no election takes it before that (`reported_logs.py`).
+        # A replica whose start has cut its log says so in its report, and no election takes it before that.
         knows_loss = replica.log.lost_end.former_end > replica.log.end_offset
         if knows_loss and not replica.partition.was_in_sync and not replica.leads:
             return [] if state.isr == [replica.node.node_id] else state.isr  # an only replica whose log has opened late

@@ -1,0 +1,70 @@
+"""Decides from the course of a run whether records that are set aside may wait for an operator, although no operator made a mistake.
+
+A broker cannot know that no disk was restored from an older copy, so it reports some uncommitted records as possibly acknowledged. A user
+can accept that only after an event that they could see, too. After plain failovers, health must be green by itself.
+
+    an error about records that are set aside may stay if
+    a fault has damaged the disk of their broker
+    an operator has allowed an unclean election, and their partition has had one
+    they end in a batch that was never committed, and their partition was moved, or all its replicas were away at once
+
+The reason that the broker gives does not count.
+"""
+
+from __future__ import annotations
+
+from collections.abc import Callable
+from functools import partial
+from typing import Any
+
+from tautolog.core.log import aside
+from tautolog.core.log.aside import SetAsideRecords
+from tautolog.core.metadata.records import NO_LEADER, PartitionChangeRecord
+from tautolog.invariants.observer import Node, Observer, Replica, Rule
+from tautolog.protocol.topic_partition import TopicIdPartition
+from tautolog.sim import probes
+from tautolog.sim.disk import SimDisk
+
+
+class Interruptions(Rule):
+    """Collects the events during a run, for its last phase. `damaged` has the brokers that have ever started on a damaged disk."""
+
+    def __init__(self, observer: Observer) -> None:
+        super().__init__(observer)
+        self.damaged: set[int] = set()
+        self._interrupted: set[TopicIdPartition] = set()
+        self._committed: dict[tuple[bytes, int, int], int] = {}
+        """For a partition and a leader epoch, the end of its committed records."""
+
+    def watch(self, node: Node) -> None:
+        """See each change of a partition, because one may end before the next look."""
+        if node.disk.lost_records:
+            self.damaged.add(node.node_id)
+        probes.CONTROLLER_WRITE.around(node.broker.controller, partial(self._write, node))
+
+    def _write(self, node: Node, write: Callable[..., Any], records: Any, *values: Any) -> Any:
+        for record in records:
+            if isinstance(record, PartitionChangeRecord):
+                topic = node.broker.controller.image.by_id[record.topic_id]
+                replicas = topic.partitions[record.partition_id].replicas
+                moves = record.replicas is not None and {*record.replicas} != {*replicas}
+                if moves or (record.leader == NO_LEADER and len(replicas) > 1):
+                    self._interrupted.add((record.topic_id, record.partition_id))
+        return write(records, *values)
+
+    def advanced(self, replica: Replica, before: int) -> None:
+        """See `Rule.advanced`."""
+        for entry in replica.between(before, replica.high_watermark) if replica.leads else ():
+            key = replica.partition.topic_id, replica.partition.index, entry.epoch
+            self._committed[key] = max(entry.end, self._committed.get(key, 0))
+
+    def excuses(self, disk: SimDisk, entry: SetAsideRecords) -> bool:
+        """Whether an entry on this disk may stay as an error."""
+        key = entry.topic_id, entry.partition
+        history = self.observer.committed.get(key)
+        if disk.lost_records or (history is not None and history.permitted):
+            return True
+        # An entry may begin with committed records, if the leader has deleted all that they could be compared with.
+        last = [batch for batch, _ in aside.batches(disk.copy(), entry)][-1:]
+        committed = any(batch.next_offset <= self._committed.get((*key, batch.leader_epoch), 0) for batch in last)
+        return key in self._interrupted and not committed
