@@ -53,7 +53,7 @@ class PipedBroker(Stepper):
         self.now, self.run_length, self.say = self.instant, self.node.run_length, lambda *_: None
         self.sharers, self.served = self.node.sharers, []
         """`served` has the connection and the correlation id of the first request of each step, or of all that share it."""
-        self.limits, self.queues = self.node.limits, Queues(self.node.kept_records)
+        self.limits, self.queues = self.node.limits, Queues(self.node)
         self.runs, self._turns, self._muted_until_ms = [], [], None
         self.step(self.node.start)
         self.settle()

@@ -11,7 +11,7 @@ from support.small_server import API_VERSIONS, FETCH, HEARTBEAT, PRODUCE, SmallS
 from tautolog.core.runtime.limits import SHIPPED, NodeLimits
 from tautolog.core.runtime.node import Disconnect, Mute
 from tautolog.net.server import listener as listener_module
-from tautolog.net.server.connection import SMALL_FETCH, Connection
+from tautolog.net.server.connection import Connection
 from tautolog.net.server.listener import Limits
 from tautolog.protocol.codec import encode_request
 from tautolog.protocol.messages.api_versions import ApiVersionsRequest
@@ -176,14 +176,22 @@ def test_produce_requests_are_served_after_their_producer_has_closed(run, wait):
     run(scenario())
 
 
-def test_request_behind_a_long_wait_keeps_no_closed_connection_open(run):
+@pytest.mark.parametrize("is_answered", [True, False])
+def test_peer_that_has_closed_its_side_gets_its_answers_if_they_come_in_time(run, monkeypatch, is_answered):
     async def scenario():
+        monkeypatch.setattr(listener_module, "SWEEP_MS", 10)
         async with SmallServer() as server:
             server.node.later.add("slow")
             client = await server.client()
-            client.heartbeat(1, "slow")
-            client.send(PRODUCE, 9, produce(acks=0))
+            sent = [client.heartbeat(1, "slow"), client.heartbeat(2)]
             client.writer.write_eof()
+            await server.served()
+            if is_answered:
+                server.answer_all()
+                await server.round()
+                assert [(await client.receive(one)).error_code for one in sent] == [1, 2]
+            else:
+                server.later_ms = listener_module.STALLED_MS + 1
             assert await client.reader.read() == b""
 
     run(scenario())
@@ -278,24 +286,9 @@ def test_peer_that_does_not_read_is_not_served(run):
     run(scenario())
 
 
-def test_fetches_return_less_while_many_bytes_are_unsent(run, monkeypatch):
+def test_unsent_bytes_above_the_ceiling_delay_fetches_and_close_blocked_peers(run, monkeypatch):
     async def scenario():
-        monkeypatch.setattr(NodeLimits, "answer_bytes", 1_500_000)
-        async with SmallServer() as server:
-            client, blocked = await server.client(), await server.client()
-            blocked.writer.transport.pause_reading()
-            for _ in range(20):
-                blocked.send(FETCH, 4, FetchRequest(max_bytes=1_000_000))
-            await server.served()
-            answer = await client.receive(client.send(FETCH, 4, FetchRequest(max_bytes=50_000_000)))
-            assert len(answer.responses[0].partitions[0].records) == SMALL_FETCH
-
-    run(scenario())
-
-
-def test_too_many_unsent_bytes_delay_fetches_and_close_blocked_peers(run, monkeypatch):
-    async def scenario():
-        monkeypatch.setattr(NodeLimits, "answer_bytes", 500_000)
+        monkeypatch.setattr(NodeLimits, "answer_bytes", 100_000)
         monkeypatch.setattr(listener_module, "SWEEP_MS", 10)
         async with SmallServer(listeners={"PLAINTEXT": Limits(), "CONTROLLER": Limits()}) as server:
             client, blocked, broker = await server.client(), await server.client(), await server.client("CONTROLLER")
@@ -308,10 +301,11 @@ def test_too_many_unsent_bytes_delay_fetches_and_close_blocked_peers(run, monkey
             assert await server.served() == [*before, HEARTBEAT], "the fetch waits, and what is behind it"
             assert (await broker.receive(broker.send(FETCH, 4, FetchRequest(max_bytes=10)))).responses
             assert not [line for line in server.said if "does not read its answers" in line[1]], "it may still read"
-            server.later_ms = 3001
+            while not any("does not read its answers" in text for _, text in server.said):  # the kernel takes some more
+                server.later_ms += 3001
+                await asyncio.sleep(0.02)
             assert (await client.receive(sent[1])).responses
             assert (await client.receive(sent[2])).error_code == 2
-            assert "does not read its answers" in server.said[-1][1]
 
     run(scenario())
 

@@ -1,62 +1,53 @@
-"""A queue of bytes stays within its limit, keeps room for connections that hold nothing, and forgets no connection that waits."""
+"""In any order of events, a queue stays bounded, forgets no waiting connection, and leaves each one its share."""
 
 from functools import partial
 
 from support.draws import drawn
-from support.sizes import size
-from tautolog.core.runtime.queues import ByteQueue, ReceiveQueue
+from support.sizes import size as sized
+from tautolog.core.runtime.queues import CEILING, ByteQueue, ReceiveQueue
 
-CONNECTIONS = range(5)
-MOST, SHARE, LARGEST = 20, 6, 9
+MOST = 2560
+SHARE = 10
 
 
-def play(draws, queue):
-    """Yield each question before its effect: the bytes of all connections, the one that asks, and whether it must wait."""
-    held, waiting = dict.fromkeys(CONNECTIONS, 0), set()
-
-    def release(connection, rest):
-        draws.step(f"connection {connection} keeps {rest} bytes")
-        held[connection] = rest
-        queue.put(connection, rest)
-
+def events(draws):
+    """Yield a connection with the size for which it asks, or with None if it gives all its bytes back."""
     for _ in range(60):
-        connection = draws.pick(CONNECTIONS)
-        if held[connection] and draws.below(2):
-            release(connection, draws.pick([0, draws.below(held[connection])]))
+        connection, size = draws.below(12), draws.pick([None, None, 1, SHARE, SHARE + 1, 300, 900])
+        draws.step(f"connection {connection}: {size}")
+        yield connection, size
+
+
+@drawn(sized(20, 3000))
+def test_requests_that_stay_until_they_are_served(draws):
+    queue, woken = ByteQueue(MOST, 1000), set()
+    for connection, size in events(draws):
+        if size is None:
+            queue.put(connection, 0)
+        elif queue.holds_back(connection, partial(woken.add, connection), size):
+            assert connection in queue.held or (size > SHARE and queue.total > MOST)
+            woken.discard(connection)
         else:
-            size = draws.between(1, LARGEST)
-            draws.step(f"connection {connection} wants {size} bytes")
-            waits = queue.holds_back(connection, partial(waiting.discard, connection))
-            yield held, connection, waits
-            if waits:
-                waiting.add(connection)
-            else:
-                waiting.discard(connection)
-                held[connection] += size
-                queue.put(connection, held[connection])
-        assert queue.total == sum(held.values())
-        assert not any(queue.admits(one) for one in waiting if not queue.full), "a connection waits without a reason"
-    for connection in CONNECTIONS:
-        release(connection, 0)
-    assert (waiting, queue.held) == (set(), {})
+            assert queue.total <= (MOST / 2 if connection in queue.held else MOST if size > SHARE else CEILING * MOST)
+            queue.add(connection, size)
+        assert queue.total == sum(queue.held.values())
+        assert all(one in woken for one, (_, wanted) in queue.waiting.items() if queue.admits(one, wanted))
 
 
-@drawn(size(20, 3000))
-def test_connections_that_hold_bytes_leave_half_of_the_queue_to_the_others(draws):
-    for held, connection, waits in play(draws, ByteQueue(MOST, SHARE)):
-        total = sum(held.values())
-        assert total <= MOST + LARGEST
-        if not held[connection]:
-            assert waits == (total > MOST)
-        elif not waits:
-            assert held[connection] < SHARE
-            assert total <= MOST / 2
-
-
-@drawn(size(20, 3000))
-def test_full_queue_lets_exactly_one_connection_finish_its_request(draws):
-    for held, _, waits in play(draws, queue := ReceiveQueue(MOST)):
-        if sum(held.values()) <= MOST:
-            assert not waits
+@drawn(sized(20, 3000))
+def test_somebody_may_always_finish_an_incomplete_request(draws):
+    queue = ReceiveQueue(MOST)
+    for connection, size in events(draws):
+        if size is None:
+            queue.leave(connection)
+            queue.put(connection, 0)
+            continue
+        if connection % 3:
+            queue.slow.add(connection)
+        if queue.holds_back(connection, lambda: None, size):
+            assert size > SHARE
+            assert queue.full or connection in queue.slow
         else:
-            assert sum(map(queue.admits, CONNECTIONS)) == 1
+            queue.put(connection, size)
+        assert queue.finishing or not queue.waiting
+        assert len(queue.finishing) <= 1 or sum(queue.finishing.values()) <= MOST / 10

@@ -19,10 +19,9 @@ from support.runtime import FakeNode
 from support.sizes import size
 from tautolog.core.runtime.limits import NodeLimits
 from tautolog.core.runtime.node import FirstReplies, Mute
-from tautolog.core.runtime.queues import ByteQueue
+from tautolog.core.runtime.queues import CEILING, ByteQueue
 from tautolog.core.services import CLIENTS
-from tautolog.net.server.connection import SMALL_FETCH
-from tautolog.net.server.listener import LINGER_MS, SWEEP_MS
+from tautolog.net.server.listener import LINGER_MS, STALLED_MS, SWEEP_MS
 from tautolog.net.server.node import Fsync
 from tautolog.net.server.server import Endpoint, Server
 from tautolog.net.server.shared_runs import SharedRun
@@ -147,11 +146,10 @@ class CrowdedNode(FakeNode):
     def fetch(self, peer, request, body):
         asked, queues = self.asked[body.session_id], self.queues
         self.arrived(asked, peer)
-        assert not queues.answers.full, "a fetch is served, although its queue is full"
+        assert queues.answers.total <= CEILING * self.limits.answer_bytes, "a fetch is served above the ceiling"
         assert len(asked.payload) < LARGE_BYTES or not queues.requests.full, (
             "a fetch is served, although its queue is full"
         )
-        assert (body.max_bytes == SMALL_FETCH) == queues.answers.crowded, "whether a fetch is made small"
 
         def answer():
             if self.fetches.pop(peer.connection, None) is not None:
@@ -226,7 +224,7 @@ class Crowd:
             receiving_bytes=draws.choose("receiving_bytes", [1000, 3000]),
             record_bytes=draws.choose("record_bytes", [1500, 6000]),
             record_share_bytes=1000,
-            answer_bytes=draws.choose("answer_bytes", [300, 2000]),
+            answer_bytes=draws.choose("answer_bytes", [75, 500]),
             requests_in_turn=draws.choose("requests_in_turn", [2, 64]),
             open_requests=draws.choose("open_requests", [3, 512]),
             large_request_bytes=LARGE_BYTES,
@@ -402,7 +400,7 @@ class Crowd:
             await self.sleep(20)
             self._send(client := draws.pick(healthy), None, LARGEST_BYTES)
             client.socket.deliver()
-        await self.sleep(4 * (LINGER_MS + SWEEP_MS) if stalls else 1500)
+        await self.sleep(STALLED_MS + 4 * (LINGER_MS + SWEEP_MS) if stalls else 1500)
         self.check_counts()
         assert not any(one.unanswered for one in healthy), "a request has no answer, although the server is idle"
         assert not any(one.unserved or not one.socket.is_closing() for one in self.closed_early), (

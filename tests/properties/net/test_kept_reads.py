@@ -20,14 +20,17 @@ DATA = b"0123456789"
 def test_result_stays_until_its_use_and_within_the_memory(draws):
     """A result counts with the length that was asked for, so short files can fill the memory."""
     kept, ages_ms, unused = KeptReads(), {}, set()
+    added, released = [], []
     for number in range(80):
         due = set()
         act = draws.pick(["add"] * 9 + ["find"] * 6 + ["age"] * 4 + ["forget"])
-        if act == "add" and kept.has_room:
+        if act == "add" and sum(one.size for one in unused) < KEPT_BYTES // 2:  # the queue of the reads sees to this
             extent = Extent(draws.pick("abc"), 100 * number, KEPT_BYTES // draws.pick([4, 8, 8]))
             (read := ColdRead(extent, len(DATA), lambda length: DATA[:length])).run()
             draws.step(f"keep {extent}")
+            read.released = partial(released.append, read)
             kept.add(read)
+            added.append(read)
             ages_ms[read] = 0
             unused.add(read)
         elif act == "find" and ages_ms:
@@ -56,6 +59,7 @@ def test_result_stays_until_its_use_and_within_the_memory(draws):
         )
         ages_ms = {one: age_ms for one, age_ms in ages_ms.items() if one in present}
         unused = {one for one in unused & present if ages_ms[one] < PROTECTED_MS}
+        assert Counter(released) == Counter(set(added) - unused), "each result gives its room back once"
 
 
 class Cold:

@@ -14,7 +14,8 @@ from support.draws import drawn
 from support.sizes import size
 from tautolog.core.runtime.disk_reads import DiskIterator, DiskReads, Pause, awaiting_disk
 from tautolog.core.runtime.ports import Extent, NotCached, StorageError
-from tautolog.net.disk.cold_reads import KEPT_MS, UNUSED_BYTES
+from tautolog.core.runtime.queues import ByteQueue
+from tautolog.net.disk.cold_reads import KEPT_MS
 from tautolog.net.server.read_threads import MOST_OF_A_FILE, MOST_THREADS, TIMEOUT_S, ReadThreads
 from tautolog.sim.choices import Seeded
 from tautolog.sim.page_cache import PageCache
@@ -22,6 +23,7 @@ from tautolog.sim.world import World
 
 PATHS = ("a/1", "a/2", "b/1")
 STUCK = "stuck/1"
+ROOM_BYTES = 64 << 20
 PIECE = 40_000
 """A thread reads more than this, so one result serves a piece and a part of the next."""
 
@@ -59,7 +61,7 @@ class Readers:
         self.disk.close()  # a system without `nowait` takes its own new bytes for cached
         self.disk.open()
         self.disk.system.page_cache = self.cache
-        threads = ReadThreads(self.disk, self.ended, lambda _line: None)
+        threads = ReadThreads(self.disk, room := ByteQueue(ROOM_BYTES), self.ended, lambda _line: None)
         self.reads = DiskReads(self.disk, threads.send)
         await situation(self)
         await self.finished(3, "")
@@ -68,6 +70,7 @@ class Readers:
         )
         await asyncio.sleep(KEPT_MS / 1000 + 2)
         assert not self.disk.age_reads(0), "whether an idle storage keeps results"
+        assert room.total == 0
         threads.close()
 
     # the situations
@@ -118,11 +121,13 @@ class Readers:
         """Results that nobody uses fill the memory, because each counts with the length that was asked for."""
         self.cache.cold_percent, self.cache.fixed_ms = 100, lambda _path: 1
         for position in range(3 * MOST_OF_A_FILE):
-            self.reads.begin(NotCached(Extent(STUCK, position, UNUSED_BYTES // 2)))
+            self.reads.begin(NotCached(Extent(STUCK, position, ROOM_BYTES // 4)), connection=7)
         await asyncio.sleep(0.02)
         for path in PATHS:
             self.start(path, self.walking(path))
-        await self.finished(10, "")
+        await asyncio.sleep(0.2)
+        assert not self.open, "a reader waits for the results of another connection"
+        await asyncio.sleep(10)
 
     async def finished(self, seconds, besides):
         for _ in range(10 * seconds):

@@ -182,6 +182,10 @@ def test_stuck_file_holds_neither_other_reads_nor_the_stop():
         assert lab.fetch(topic="other", limit_ms=20) == [b"b"]
         assert lab.fetch() == []
         (broker,) = lab.brokers
+        assert not broker.node.problems.now()
+        lab.run(1000 * TIMEOUT_S)
+        (problem,) = broker.node.problems.now()
+        assert (problem.kind, problem.text[:45]) == ("reads-stalled", "has 4 of its 32 read threads stuck in the dis")
         broker.stop()
         assert lab.until(lambda: not broker.is_alive, 1000)
         assert not lab.waits

@@ -10,6 +10,7 @@ from support.extremes.lab import Lab, Socket
 from tautolog.core.runtime import queues
 from tautolog.core.runtime.limits import SHIPPED, NodeLimits
 from tautolog.net.server import calls
+from tautolog.net.server.listener import STALLED_MS, SWEEP_MS
 from tautolog.net.server.node import Fsync
 from tautolog.protocol import runs
 from tautolog.protocol.codec import decode_response, encode_request
@@ -192,7 +193,7 @@ def test_log_says_that_a_connection_has_ended_with_records_that_nobody_sends_aga
         socket = at.send(produce(0, acks, SMALL) + fetch(1, 600_000) + produce(0, acks, SMALL))
         at.lab.run(100)
         socket.close()
-        at.lab.run(100)
+        at.lab.world.run_for(STALLED_MS + 2 * SWEEP_MS)
         assert at.partition(0).log_end_offset == 1
         assert ["records with acks=0 are not stored" in text for text in at.warnings] == [True] * (not acks)
 
@@ -225,7 +226,7 @@ def test_stop_says_that_it_has_discarded_records_that_nobody_sends_again(acks):
         assert ["1 connections of producers were not read" in text for text in at.warnings] == [True] * (not acks)
 
 
-def test_incomplete_requests_have_a_total_and_a_stalled_one_holds_nobody_up(monkeypatch):
+def test_incomplete_requests_have_a_total_and_a_stalled_one_loses_its_place(monkeypatch):
     large = produce(0, 1, build([(None, bytes(900_000))], timestamp=NOW))
     monkeypatch.setattr(NodeLimits, "receiving_bytes", len(large) // 2)
     with site() as at:

@@ -11,6 +11,7 @@ import pytest
 
 from tautolog.core.runtime.node import DiskRead
 from tautolog.core.runtime.ports import Extent, NotCached, StorageError
+from tautolog.core.runtime.queues import ByteQueue
 from tautolog.net.disk import cold_reads
 from tautolog.net.disk.storage import RECENT_BYTES, FileStorage
 from tautolog.net.server.read_threads import ReadThreads
@@ -170,21 +171,38 @@ def test_bytes_that_their_reader_refuses_are_read_again(storage):
     assert attempt(storage) is None
 
 
-def test_unused_results_stop_new_reads_and_used_ones_make_room(storage, monkeypatch):
-    monkeypatch.setattr(cold_reads, "UNUSED_BYTES", 2 * cold_reads.LEAST_BYTES)
+def test_unused_results_stay_and_used_ones_make_room(storage, monkeypatch):
     monkeypatch.setattr(cold_reads, "KEPT_BYTES", 2 * cold_reads.LEAST_BYTES)
     for name in "bc":
         storage.append(f"t/{name}", name.encode())
     in_thread(storage)
     in_thread(storage, path="t/b")
-    assert storage.begin_read(Extent("t/c", 0, 1)) is None
     assert attempt(storage, path="t/b") == b"b"
     in_thread(storage, path="t/c")
-    assert attempt(storage, path="t/b") is None
-    assert storage.begin_read(Extent("t/b", 0, 1)) is None
-    assert storage.age_reads(cold_reads.PROTECTED_MS)  # their readers have gone
-    in_thread(storage, path="t/b")
+    assert (attempt(storage), attempt(storage, path="t/b")) == (CONTENT[:1000], None)
+    assert storage.age_reads(cold_reads.PROTECTED_MS)
     assert not storage.age_reads(cold_reads.KEPT_MS)
+
+
+def test_unused_results_stop_only_the_reads_of_their_own_connection(storage):
+    room = ByteQueue(4 * cold_reads.LEAST_BYTES)
+
+    async def read_all():
+        ended = asyncio.Queue()
+        threads = ReadThreads(storage, room, lambda extent, _timed_out: ended.put_nowait(extent.path), pytest.fail)
+        for number, connection in enumerate([1] * 6 + [2]):
+            storage.append(f"t/{number}", b"x")
+            threads.send(DiskRead(Extent(f"t/{number}", 0, 1), again=False, connection=connection))
+        assert sorted([await ended.get() for _ in range(4)]) == ["t/0", "t/1", "t/2", "t/6"]
+        assert (room.total, room.limited) == (4 * cold_reads.LEAST_BYTES, 1)
+        assert attempt(storage, path="t/6") == b"x"
+        storage.remove("t/0")
+        storage.age_reads(cold_reads.PROTECTED_MS)  # their reader has gone
+        assert room.total == 0
+        assert sorted([await ended.get() for _ in range(3)]) == ["t/3", "t/4", "t/5"]
+        threads.close()
+
+    asyncio.run(read_all())
 
 
 def test_real_kernel_gives_the_bytes_of_a_file_whose_pages_were_dropped(tmp_path):
@@ -211,7 +229,9 @@ def test_read_does_not_look_at_all_others_that_wait_for_the_same_file(storage):
 
     async def read_all():
         ended = asyncio.Queue()
-        threads = ReadThreads(storage, lambda extent, _timed_out: ended.put_nowait(extent.position), pytest.fail)
+        threads = ReadThreads(
+            storage, ByteQueue(1 << 30), lambda extent, _timed_out: ended.put_nowait(extent.position), pytest.fail
+        )
         for position in range(200):
             threads.send(DiskRead(Looked("t/a", position, 1), again=False))
         positions = [await ended.get() for _ in range(200)]
@@ -226,6 +246,7 @@ STUCK = """
 import asyncio, pathlib, sys, threading
 from tautolog.core.runtime.node import DiskRead
 from tautolog.core.runtime.ports import Extent
+from tautolog.core.runtime.queues import ByteQueue
 from tautolog.net.disk.storage import FileStorage
 from tautolog.net.server.read_threads import ReadThreads
 
@@ -233,7 +254,7 @@ async def main():
     storage, began = FileStorage(pathlib.Path(sys.argv[1])), threading.Event()
     storage.append("a", b"x")
     storage._pread = lambda *_: (began.set(), threading.Event().wait())
-    threads = ReadThreads(storage, print, print)
+    threads = ReadThreads(storage, ByteQueue(1 << 30), print, print)
     threads.send(DiskRead(Extent("a", 0, 1), again=False))
     began.wait()
     threads.close()

@@ -151,7 +151,7 @@ class Fetches:
         fetch.rack = body.rack_id
         self._resolve(fetch)
         self._read(fetch)
-        fetch.min_bytes, fetch.deadlines_ms = min(body.min_bytes, max_bytes), (now_ms, now_ms + body.max_wait_ms)
+        fetch.min_bytes, fetch.deadlines_ms = min(body.min_bytes, fetch.max_bytes), (now_ms, now_ms + body.max_wait_ms)
         return None if self._waits(fetch, request.token) else self._answer(fetch)
 
     def _waits(self, fetch: Fetch, token: Token) -> bool:
@@ -214,6 +214,8 @@ class Fetches:
         Partitions without new records are left to `_with_idle`, because the fetch may wait, and its session may omit them.
         """
         partitions = self._replicas.partitions
+        if self._runtime.kept_answers.total:
+            fetch.max_bytes = self._runtime.kept_answers.room(fetch.peer.connection, fetch.max_bytes)
         left = fetch.max_bytes
         size = unused = 0
         found = fetch.found = []
@@ -270,6 +272,7 @@ class Fetches:
             fetch.loading,
             at_least_one=at_least_one and reader < 0,
             committed=fetch.committed,
+            connection=fetch.peer.connection,
             replica_id=fetch.replica_id,
             from_follower=fetch.version >= _FOLLOWERS_SINCE,
         )
@@ -334,7 +337,8 @@ class Fetches:
         response = fetch.asked.answer(found + fetch.erroneous, self._runtime.now.monotonic_ms)
         if fetch.follow_ups and 2 * fetch.size <= fetch.max_bytes:  # else the next answer may have other partitions
             for follow_up in fetch.follow_ups:
-                self._read_ahead.expect(*follow_up)
+                self._read_ahead.expect(fetch.peer.connection, *follow_up)
+        self._runtime.kept_answers.answering(fetch.peer, fetch.size)
         response.throttle_time_ms = self._quotas.count(CONSUMED, fetch.peer, fetch.client_id, fetch.size)
         if (traffic := self._runtime.traffic) is not None:
             for topic_id, size, messages in fetch.counts:

@@ -22,7 +22,7 @@ from tautolog.core.partition.partition import Partition
 from tautolog.core.partition.results import NO_DIVERGENCE, NO_LEADER, NO_SNAPSHOT, failed
 from tautolog.core.partition.throttles import Throttle, is_listed
 from tautolog.core.remote import switching_off
-from tautolog.core.runtime.node import Token
+from tautolog.core.runtime.node import OWN_WORK, Token
 from tautolog.core.runtime.ports import NotCached, StorageError
 from tautolog.core.runtime.protections import Protection
 from tautolog.core.runtime.runtime import Runtime
@@ -319,7 +319,9 @@ class Followers:
                 records = self._read(session, partition, wanted.fetch_offset, min(left, limit))
             except NotCached as missing:
                 records = b""
-                log.disk_reads.begin(missing).waiting[_AfterRead(session, partition)] = None
+                log.disk_reads.begin(missing, OWN_WORK - 1 - session.node_id).waiting[
+                    _AfterRead(session, partition)
+                ] = None
             except StorageError as error:
                 if not isinstance(error, DamagedData):  # the repair reports that once
                     self._runtime.report("error", f"{partition.log.folder} cannot be read for a follower: {error}")

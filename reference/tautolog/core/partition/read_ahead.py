@@ -29,20 +29,20 @@ class ReadAhead:
         self._runtime = runtime
         self._logs: dict[Log, None] = {}
 
-    def expect(self, log: Log, offset: int, max_bytes: int, end_offset: int) -> None:
+    def expect(self, connection: int, log: Log, offset: int, max_bytes: int, end_offset: int) -> None:
         """A fetch will probably ask for this read. Do it in the next step, so that the current answer leaves first."""
         if log in self._logs or len(self._logs) < MOST_LOGS:
             if not self._logs:
                 self._runtime.after(KEPT_MS, self._drop_all)
             self._logs[log] = None
-            self._runtime.after(0, partial(self._read, log, offset, max_bytes, end_offset))
+            self._runtime.after(0, partial(self._read, connection, log, offset, max_bytes, end_offset))
 
-    def _read(self, log: Log, offset: int, max_bytes: int, end_offset: int) -> None:
+    def _read(self, connection: int, log: Log, offset: int, max_bytes: int, end_offset: int) -> None:
         if log in self._logs:
             try:
                 log.read_ahead(offset, max_bytes, end_offset)
             except NotCached as missing:  # the fetch finds the result of this read, or waits for it
-                log.disk_reads.begin(missing)
+                log.disk_reads.begin(missing, connection)
             except StorageError:  # the fetch reads again, and reports it
                 pass
 

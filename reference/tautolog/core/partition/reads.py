@@ -23,6 +23,7 @@ from tautolog.core.remote.cache import NotLoaded, Unreadable
 from tautolog.core.remote.reading import RemoteReads
 from tautolog.core.remote.turns import RemoteTurns
 from tautolog.core.runtime.disk_reads import PendingRead
+from tautolog.core.runtime.node import OWN_WORK
 from tautolog.core.runtime.ports import NotCached, StorageError
 from tautolog.protocol.errors import ErrorCode
 from tautolog.protocol.messages._base import Buffer
@@ -77,6 +78,7 @@ def read_partition(
     *,
     at_least_one: bool,
     committed: bool,
+    connection: int = OWN_WORK,
     replica_id: int = -1,
     from_follower: bool = False,
 ) -> PartitionData:
@@ -127,7 +129,7 @@ def read_partition(
             loading.append(missing.entry)
         except NotCached as missing:
             if from_disk(loading) < MOST_LOADING:
-                loading.append(log.disk_reads.begin(missing))
+                loading.append(log.disk_reads.begin(missing, connection))
         except (DamagedData, Unreadable):  # both are reported once, and clients try again
             return failed(partition.index, ErrorCode.KAFKA_STORAGE_ERROR)
         except StorageError as failure:

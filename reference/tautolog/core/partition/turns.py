@@ -90,7 +90,7 @@ class Turns:
             try:
                 if (pause := (yield from _until_pause(work))) is not None:
                     self._paused[peer.connection] = self._line.pop(peer.connection)
-                    self._runtime.disk_reads.after(pause, partial(self._resume, peer.connection))
+                    self._runtime.disk_reads.after(pause, partial(self._resume, peer.connection), peer.connection)
                     continue
             except Exception as error:  # noqa: BLE001  # a failure ends only this request
                 then = partial(self._failed, peer, error)

@@ -18,7 +18,7 @@ from collections.abc import Callable, Iterator
 from typing import Any, Final, Generic, TypeAlias, TypeVar
 
 from tautolog.common.steps import FILE, Steps
-from tautolog.core.runtime.node import DiskRead
+from tautolog.core.runtime.node import OWN_WORK, DiskRead
 from tautolog.core.runtime.ports import Extent, NotCached, Storage, StorageError
 from tautolog.core.runtime.timers import Action
 
@@ -117,22 +117,22 @@ class DiskReads:
                 self._counts[reader] = count
             raise
 
-    def begin(self, missing: NotCached) -> PendingRead:
+    def begin(self, missing: NotCached, connection: int = OWN_WORK) -> PendingRead:
         """Let a thread read what an `attempt` has missed."""
-        read = self._read(missing.extent, again=missing.reader in self._counts)
+        read = self._read(missing.extent, connection, again=missing.reader in self._counts)
         read.readers[missing.reader] = None
         return read
 
-    def after(self, pause: Pause, then: Action) -> None:
+    def after(self, pause: Pause, then: Action, connection: int = OWN_WORK) -> None:
         """Let a thread read what some work has missed, and call `then` when the work can continue."""
-        pause.read = self._read(pause.extent, again=pause.again)
+        pause.read = self._read(pause.extent, connection, again=pause.again)
         pause.read.then.append(then)
 
-    def _read(self, extent: Extent, *, again: bool) -> PendingRead:
+    def _read(self, extent: Extent, connection: int, *, again: bool) -> PendingRead:
         read = self._pending.get(extent)
         if read is None:
             read = self._pending[extent] = PendingRead()
-            self._send(DiskRead(extent, again))
+            self._send(DiskRead(extent, again, connection))
         return read
 
     def end(self, extent: Extent, *, timed_out: bool) -> Iterator[Action]:

@@ -64,13 +64,15 @@ class NodeLimits(NamedTuple):
     """The last epoch that a producer gets. The next one can only end its transaction."""
 
     # queues: see `tautolog.core.runtime.queues`
-    receiving_bytes: int = 256 << 20
+    receiving_bytes: int = 640 << 20
     """The large receive buffers of all connections. That of one connection is limited by `socket.request.max.bytes`."""
     record_bytes: int = 64 << 20
     record_share_bytes: int = 2 << 20
     """Records that wait for their check or for the confirmation of their transaction: of all connections, and of one."""
-    answer_bytes: int = 96 << 20
+    answer_bytes: int = 256 << 20
     """Answers that wait for a sync or for a socket. A connection with such an answer is not served."""
+    disk_read_bytes: int = 64 << 20
+    """Reads of threads, from their begin until their first use. If results could evict each other before it, no reader might advance."""
 
     # one connection
     requests_in_turn: int = 64

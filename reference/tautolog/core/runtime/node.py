@@ -234,15 +234,21 @@ class StoreCall:
     after: Durable = Durable.NOTHING
 
 
+OWN_WORK: Final = 0
+"""In place of a connection, for the reads that a node does for itself. The numbers below it are those of its followers."""
+
+
 @attrs.frozen
 class DiskRead:
     """Let a thread read `extent` for the storage. The caller passes its one outcome to `disk_answered`, after a time limit at the latest.
 
-    A node has at most one open for each extent. `again` says that its reader has already waited for another one.
+    A node has at most one open for each extent. `again` says that its reader has already waited for another one. The reads of each
+    `connection` wait in a line of their own.
     """
 
     extent: Extent
     again: bool
+    connection: int = OWN_WORK
     after: Durable = Durable.NOTHING
 
 

@@ -21,6 +21,7 @@ CONFIG: Final = "tautolog.problems"
 SEVERITIES: Final = {
     "disk-full": "error",
     "disk-stalled": "error",
+    "reads-stalled": "error",
     "disk-failing": "error",
     "log-not-open": "error",
     "damaged-segment": "error",

@@ -1,12 +1,17 @@
 """The limits in bytes of everything that a server keeps for its clients.
 
 A client can send faster than the broker works, or read slower than it answers. A limit in entries does not help then: 512 requests can
-be 512 MB. So each queue counts bytes, for each connection and in total, and all of them have one rule:
+be 512 MB. So each queue counts the bytes that it holds for each connection.
 
-* A connection with its share of a queue adds nothing more. The server then stops reading from it, so TCP slows the client down.
-* Above half of the total, the share is one request. So clients that keep little are still served while others fill the queue.
-* Above the total, all connections wait, and are admitted in the order of their arrival.
+One limit for all would let the slowest clients set the pace: they keep their bytes longest, so soon they have all the room. So the room
+of each queue has three parts:
 
+* The *common part* is for anybody.
+* The *reserve* above it is only for quick connections, which give their bytes back soon.
+* Each connection has its *share* even if the queue is full: one request or answer of up to `SHARE_BYTES`. New connections bring new
+  shares, so these end at `CEILING` times the size of the queue.
+
+A connection without room waits, and the server stops reading from it, so TCP slows the client down. A fetch gets fewer records instead.
 A queue is checked before a request is served, so it can exceed each limit by one request. The listener for nodes has no limits, because
 votes and heartbeats must never wait for the data of clients, and each node has few requests open.
 """
@@ -19,33 +24,61 @@ from contextlib import suppress
 from typing import Final
 
 from tautolog.core.runtime.limits import SHIPPED, NodeLimits
+from tautolog.core.runtime.node import CONTROLLERS, Peer
 from tautolog.protocol.messages._base import Buffer
 from tautolog.protocol.messages.produce import ProduceRequest
 from tautolog.protocol.records.batch import parse
 from tautolog.protocol.records.errors import RecordsError
 
+SHARE_BYTES: Final = 256 << 10
+CEILING: Final = 4
+QUICK_MS: Final = 1000
+"""A connection is slow if one request needs longer to arrive, or if its last large answer has needed longer to leave."""
+QUICK_REQUEST_BYTES: Final = 16 << 20
+"""A larger request does not arrive in the reserve, because a few of them would fill it."""
 REQUEST_BYTES: Final = 128 << 20
 REQUEST_SHARE_BYTES: Final = 16 << 20
 """Large requests without an answer, which are parked, forwarded or run in slices: of all connections, and of one."""
 LINK_BYTES: Final = 32 << 20
 """Requests that wait for the socket of one connection to another node. Further calls on it fail."""
+UNLIMITED: Final = 1 << 40
+WARN_AGAIN_MS: Final = 60_000
 BATCH_BYTES: Final = 256
 """What the objects for one batch of a Produce request count, in the request and again in its answer."""
 
 
 class ByteQueue:
-    """The bytes of one queue. `held` has those of each connection that has any."""
+    """The bytes of one queue. `held` has those of each connection that has any. Here a connection is quick if it has none.
 
-    __slots__ = ("_most", "_share", "crowded", "freed", "full", "held", "total", "waiting")
+    The queue is `crowded` above its common part, and `full` above `most`. In the common part, one connection has at most `most_of_one`.
+    """
 
-    def __init__(self, most: float, share: float = math.inf) -> None:
+    __slots__ = (
+        "_common",
+        "_most",
+        "_most_of_one",
+        "_share",
+        "crowded",
+        "freed",
+        "full",
+        "held",
+        "limited",
+        "total",
+        "waiting",
+    )
+
+    def __init__(self, most: float, most_of_one: float = math.inf, *, common: float = 1 / 2) -> None:
         self._most = most
-        self._share = share
+        self._common = common * most
+        self._most_of_one = most_of_one
+        self._share = min(SHARE_BYTES, most / 256)  # the tiny queues of a simulation have tiny shares
         self.held: dict[int, int] = {}
         self.total = 0
         self.crowded = self.full = False
-        self.waiting: dict[int, Callable[[], None]] = {}
-        """The connections that were held back, in their order, each with the function that gives it a turn."""
+        self.limited = 0
+        """How often a connection had to wait, or got fewer records, while the queue was crowded."""
+        self.waiting: dict[int, tuple[Callable[[], None], float]] = {}
+        """The connections that were held back, in their order, each with the function that gives it a turn, and with its size."""
         self.freed = False
         """Whether the server must call `wake`. A step of the core calls nobody back."""
 
@@ -54,7 +87,7 @@ class ByteQueue:
         if own := self.held.pop(connection, 0) + size:
             self.held[connection] = own
         self.total += size
-        self.crowded, self.full = self.total > self._most / 2, self.total > self._most
+        self.crowded, self.full = self.total > self._common, self.total > self._most
         if size < 0 and self.waiting:
             self.freed = True
 
@@ -64,18 +97,22 @@ class ByteQueue:
         if self.freed:
             self.wake()
 
-    def admits(self, connection: int) -> bool:
-        """Whether a connection may add a request."""
-        return not self.full and self.held.get(connection, 0) < (1 if self.crowded else self._share)
+    def admits(self, connection: int, size: float = math.inf) -> bool:
+        """Whether a connection may add a request of this size."""
+        own = self.held.get(connection, 0)
+        if not self.crowded:
+            return own < self._most_of_one
+        return not own and (not self.full or (size <= self._share and self.total <= CEILING * self._most))
 
-    def holds_back(self, connection: int, resume: Callable[[], None]) -> bool:
+    def holds_back(self, connection: int, resume: Callable[[], None], size: float) -> bool:
         """Whether a connection has to wait. Then `resume` is called when it may try again, and it keeps its place until it succeeds."""
-        admitted = self.admits(connection)
-        if self.full or not admitted:
-            self.waiting.setdefault(connection, resume)
-        elif self.waiting:
-            self.waiting.pop(connection, None)
-        return not admitted
+        if self.admits(connection, size):
+            if self.waiting:
+                self.waiting.pop(connection, None)
+            return False
+        self.limited += self.crowded and connection not in self.waiting
+        self.waiting[connection] = resume, size
+        return True
 
     def leave(self, connection: int) -> None:
         """A connection gives up its place."""
@@ -85,25 +122,82 @@ class ByteQueue:
     def wake(self) -> None:
         """Give a turn to each waiting connection that is admitted now."""
         self.freed = False
-        for connection, resume in self.waiting.items():
-            if self.admits(connection):
+        for connection, (resume, size) in self.waiting.items():
+            if self.admits(connection, size):
                 resume()
 
 
 class ReceiveQueue(ByteQueue):
-    """Incomplete requests. Only reading more can free their bytes, so the first in line may read on even if the queue is full."""
+    """The buffers of incomplete requests. A connection asks before its buffer grows, and `size` is that of its whole request.
 
-    __slots__ = ()
+    Only reading more can free these bytes. So the first connections in the line may `finish` their requests, in half of the reserve.
+    """
 
-    def admits(self, connection: int) -> bool:
-        """Whether a connection may read more of a large request."""
-        return not self.full or next(iter(self.waiting), connection) == connection
+    __slots__ = ("finishing", "slow")
 
-    def wake(self) -> None:
-        """Also end the line with the shortage, because a first connection that needs nothing would hold up the next line."""
-        super().wake()
-        if not self.full:
-            self.waiting.clear()
+    def __init__(self, most: float) -> None:
+        super().__init__(most, common=4 / 5)
+        self.slow: set[int] = set()
+        """The connections whose present request has needed more than `QUICK_MS`."""
+        self.finishing: dict[int, float] = {}
+
+    def admits(self, connection: int, size: float = math.inf) -> bool:
+        """Whether the buffer of a connection may grow. A share needs no ceiling here, because it ends with its connection."""
+        if not self.crowded or size <= self._share or connection in self.finishing:
+            return True
+        return not self.full and connection not in self.slow and size <= QUICK_REQUEST_BYTES
+
+    def holds_back(self, connection: int, resume: Callable[[], None], size: float) -> bool:
+        """See `ByteQueue.holds_back`."""
+        if super().holds_back(connection, resume, size):
+            self._let_finish()
+        return connection in self.waiting
+
+    def leave(self, connection: int) -> None:
+        """The request of a connection has arrived, or never will."""
+        self.slow.discard(connection)
+        self.waiting.pop(connection, None)
+        self.finishing.pop(connection, None)
+        self._let_finish()
+
+    def _let_finish(self) -> None:
+        room = (self._most - self._common) / 2 - sum(self.finishing.values())
+        while self.waiting:
+            connection, (resume, size) = next(iter(self.waiting.items()))
+            if size > room and self.finishing:
+                return
+            del self.waiting[connection]
+            self.finishing[connection] = size
+            room -= size
+            resume()
+
+
+class AnswerQueue(ByteQueue):
+    """Answers that wait for a sync or for a socket. A fetch can be as small as needed, so it waits only above the ceiling."""
+
+    __slots__ = ("slow",)
+
+    def __init__(self, most: float) -> None:
+        super().__init__(most)
+        self.slow: set[int] = set()
+        """The connections whose last large answer has needed more than `QUICK_MS`."""
+
+    def admits(self, connection: int, size: float = math.inf) -> bool:  # noqa: ARG002  # it is the same for all
+        """Whether a fetch may be served."""
+        return self.total <= CEILING * self._most
+
+    def room(self, connection: int, wanted: int) -> int:
+        """Return how many of these bytes a fetch may get now, besides its first batch. It leaves half of the free room to the next ones."""
+        others = self.total - self.held.get(connection, 0)
+        free = (self._common if connection in self.slow else self._most) - others
+        room = max(free / 2, self._share)
+        self.limited += self.crowded and room < wanted
+        return int(min(room, wanted))
+
+    def answering(self, peer: Peer, size: int) -> None:
+        """The core has made an answer. It counts at once, because one append can end the waits of all consumers in one step."""
+        if size > SHARE_BYTES and peer.listener != CONTROLLERS:
+            self.add(peer.connection, size - self.held.get(peer.connection, 0))
 
 
 class RecordQueue(ByteQueue):
@@ -137,16 +231,39 @@ class RecordQueue(ByteQueue):
 
 
 class Queues:
-    """The queues that all listeners for clients share. Without the `records` of a node, nothing is limited."""
+    """The queues that all listeners for clients share. The node has two of them. Without `limited`, they only count."""
 
-    __slots__ = ("answers", "receiving", "records", "requests")
+    __slots__ = ("_told", "_told_ms", "answers", "disk_reads", "receiving", "records", "requests")
 
-    def __init__(self, records: RecordQueue | None, limits: NodeLimits = SHIPPED) -> None:
-        scale = math.inf if records is None else 1
+    def __init__(self, node: object = None, limits: NodeLimits = SHIPPED, *, limited: bool = True) -> None:
+        scale = 1 if limited else UNLIMITED
         self.receiving = ReceiveQueue(scale * limits.receiving_bytes)
-        self.records = records or RecordQueue(limits)
+        self.records: RecordQueue = getattr(node, "kept_records", None) or RecordQueue(limits)
         self.requests = ByteQueue(scale * REQUEST_BYTES, scale * REQUEST_SHARE_BYTES)
-        self.answers = ByteQueue(scale * limits.answer_bytes)
+        self.answers: AnswerQueue = getattr(node, "kept_answers", None) or AnswerQueue(scale * limits.answer_bytes)
+        self.disk_reads = ByteQueue(limits.disk_read_bytes)
+        self._told: dict[str, int] = {}
+        self._told_ms: int | None = None
+
+    def by_name(self) -> dict[str, ByteQueue]:
+        """The names are those of the log, the metrics and `docs/reference/limits.md`."""
+        return {
+            "receiving": self.receiving,
+            "records": self.records,
+            "requests": self.requests,
+            "responses": self.answers,
+            "disk-reads": self.disk_reads,
+        }
+
+    def warnings(self, now_ms: int) -> Iterator[str]:
+        """Yield a line for each queue that has limited clients since its last line. It does so at most once in `WARN_AGAIN_MS`."""
+        if self._told_ms is not None and now_ms - self._told_ms < WARN_AGAIN_MS:
+            return
+        for name, queue in self.by_name().items():
+            if count := queue.limited - self._told.get(name, 0):
+                self._told[name], self._told_ms = queue.limited, now_ms
+                holds = f"it holds {queue.total >> 20} MiB for {len(queue.held)} connections"
+                yield f"the queue '{name}' was crowded, and has slowed clients down {count} times; now {holds}"
 
 
 def count_records(body: ProduceRequest) -> int:

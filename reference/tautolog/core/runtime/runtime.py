@@ -37,7 +37,7 @@ from tautolog.core.runtime.node import (
 from tautolog.core.runtime.ports import Chance, Extent, Instant, NewerDataError, Storage, SyncFailed
 from tautolog.core.runtime.problems import Problems
 from tautolog.core.runtime.protections import Protection
-from tautolog.core.runtime.queues import RecordQueue
+from tautolog.core.runtime.queues import AnswerQueue, RecordQueue
 from tautolog.core.runtime.situations import Situation
 from tautolog.core.runtime.slices import Slices
 from tautolog.core.runtime.store_calls import StoreOutcome, StoreRequest
@@ -102,6 +102,8 @@ class Runtime:
         self.slices = Slices(self.timers, lambda: self.now, self.contain, self.recover, self.disk_reads)
         self.kept_records = RecordQueue(limits)
         """The server serves no Produce request of a connection that has too many here."""
+        self.kept_answers = AnswerQueue(limits.answer_bytes)
+        """It limits the size of each fetch. The server says when an answer has left."""
         self.loggers = Loggers()
         self.problems = Problems()
         self.traffic: defaultdict[bytes, Traffic] | None = None

@@ -239,7 +239,7 @@ class ShareFetches:
     def _acquire(self, fetch: ShareFetch, found: list[SharePartition]) -> None:
         """Read and acquire records, within the limits of the request."""
         body = fetch.request
-        left_bytes, left = body.max_bytes, body.max_records
+        left_bytes, left = self._runtime.kept_answers.room(fetch.peer.connection, body.max_bytes), body.max_records
         for shared in found:
             partition = shared.key.topic_id, shared.key.partition
             state = shared.in_flight
@@ -298,6 +298,7 @@ class ShareFetches:
         leaders = {part.current_leader.leader_id for topic in response.responses for part in topic.partitions}
         response.node_endpoints = [fetching.NodeEndpoint(*node) for node in self._nodes(leaders, fetch.peer.listener)]
         size = sum(len(part.records or b"") for part in data.values())
+        self._runtime.kept_answers.answering(fetch.peer, size)
         response.throttle_time_ms = self._quotas.count(CONSUMED, fetch.peer, fetch.client_id, size)
         self._runtime.reply(token, response)
 
@@ -358,6 +359,7 @@ def _read(shared: SharePartition, fetch: ShareFetch, max_bytes: int, remote: Rem
         fetch.loading,
         at_least_one=True,
         committed=fetch.committed,
+        connection=fetch.peer.connection,
     )
 
 

@@ -3,8 +3,8 @@
 The page cache cannot pass a result on to its reader: it may evict the pages at once, and some systems cannot say what it has. So the
 results are kept here. None is stale, because the storage drops those of each file that it cuts, overwrites, renames or removes.
 
-The memory is bounded. Results that nobody has used yet stay for `PROTECTED_MS`, and while they have `UNUSED_BYTES`, no read begins. The
-others go when all together have `KEPT_BYTES`, or after `KEPT_MS`.
+The memory is bounded. Results that nobody has used yet stay for `PROTECTED_MS`, and count in a queue that limits new reads
+(`tautolog.net.server.read_threads`). The others go when all together have `KEPT_BYTES`, or after `KEPT_MS`.
 """
 
 from __future__ import annotations
@@ -15,8 +15,7 @@ from typing import Final
 from tautolog.core.runtime.ports import Extent, StorageError
 from tautolog.protocol.messages._base import Buffer
 
-KEPT_BYTES: Final = 64 << 20
-UNUSED_BYTES: Final = 32 << 20
+KEPT_BYTES: Final = 96 << 20
 PROTECTED_MS: Final = 1000
 KEPT_MS: Final = 10_000
 LEAST_BYTES: Final = 64 << 10
@@ -26,7 +25,7 @@ LEAST_BYTES: Final = 64 << 10
 class ColdRead:
     """One read of a thread, and then its result. `read(length)` reads at the position of `extent`. The file has `available` bytes there."""
 
-    __slots__ = ("_length", "_read", "data", "ended_ms", "error", "extent", "size", "stale")
+    __slots__ = ("_length", "_read", "data", "ended_ms", "error", "extent", "released", "size", "stale")
 
     def __init__(self, extent: Extent, available: int, read: Callable[[int], Buffer]) -> None:
         self.extent = extent
@@ -35,6 +34,8 @@ class ColdRead:
         self.error = ""
         self.stale = False
         self.ended_ms = 0
+        self.released: Callable[[], None] = lambda: None
+        """Called once, when the result was used, or is no longer kept for its reader."""
         self._length = max(min(self.size, available), 0)
         self._read = read
 
@@ -56,19 +57,13 @@ class KeptReads:
         self.by_path: dict[str, dict[ColdRead, None]] = {}
         self._unused: dict[ColdRead, None] = {}  # both have the oldest first
         self._others: dict[ColdRead, None] = {}
-        self._unused_bytes = self._bytes = self._now_ms = 0
-
-    @property
-    def has_room(self) -> bool:
-        """Whether another read may begin. If results could evict each other before their use, no reader might advance."""
-        return self._unused_bytes < UNUSED_BYTES
+        self._bytes = self._now_ms = 0
 
     def add(self, read: ColdRead) -> None:
         """Keep the result of a read that has ended."""
         read.ended_ms = self._now_ms
         self.by_path.setdefault(read.extent.path, {})[read] = None
         self._unused[read] = None
-        self._unused_bytes += read.size
         self._bytes += read.size
         while self._bytes > KEPT_BYTES and self._others:
             self._drop(next(iter(self._others)))
@@ -106,8 +101,8 @@ class KeptReads:
     def _unprotect(self, read: ColdRead) -> None:
         if read in self._unused:
             del self._unused[read]
-            self._unused_bytes -= read.size
             self._others[read] = None
+            read.released()
 
     def _drop(self, read: ColdRead) -> None:
         self._unprotect(read)

@@ -290,7 +290,7 @@ class FileStorage:
     def begin_read(self, extent: Extent) -> ColdRead | None:
         """Prepare a read for a thread. None means that there is no room for it now. Raises `StorageError` without a file."""
         # With those of the syncs, some files must be left that can be closed.
-        if not self._kept.has_room or len(set(self._reads.values())) >= self._limit // 4:
+        if len(set(self._reads.values())) >= self._limit // 4:
             return None
         file = self._files.get(extent.path) or self._open(extent.path)
         file.pins += 1
@@ -301,7 +301,9 @@ class FileStorage:
     def end_read(self, read: ColdRead) -> None:
         """The thread of a read has ended. Keep its result, unless the file has changed since `begin_read`."""
         self._unpin(self._reads.pop(read))
-        if not read.stale:
+        if read.stale:
+            read.released()
+        else:
             self._kept.add(read)
 
     def age_reads(self, milliseconds: int) -> bool:

@@ -93,6 +93,7 @@ class Metrics:
         for part in (
             self._topics,
             self._requests,
+            self._queues,
             self._replicas,
             self._logs,
             self._remote,
@@ -132,6 +133,15 @@ class Metrics:
         yield Family("kafka_network_requestmetrics_requests_total", "Answered requests.", ["request"], counts)
         rows = [(times.name, (list(accumulate(times.counts)), 1000 * times.seconds)) for times in used]
         yield Family("kafka_network_requestmetrics_totaltimems", "Milliseconds until the answer.", ["request"], rows)
+
+    def _queues(self) -> Iterator[Family]:
+        queues = self._driver.queues.by_name().items()
+        rows = [(name, queue.total) for name, queue in queues]
+        yield Family("tautolog_queue_bytes", "Bytes that a queue holds for clients.", ["queue"], rows)
+        rows = [(name, queue.limited) for name, queue in queues]
+        yield Family(
+            "tautolog_queue_limited_total", "How often a crowded queue has slowed a client down.", ["queue"], rows
+        )
 
     def _replicas(self) -> Iterator[Family]:
         yield _single(

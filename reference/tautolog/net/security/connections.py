@@ -22,6 +22,7 @@ from tautolog.net.security.names import distinguished_name
 from tautolog.net.security.policy import Policy
 from tautolog.net.security.tls import explain
 from tautolog.net.server.connection import Connection, State, joined
+from tautolog.net.server.kernel import acknowledge_now
 from tautolog.net.server.listener import Listener
 from tautolog.protocol.messages._base import Buffer
 from tautolog.protocol.scram import LoginError
@@ -96,6 +97,8 @@ class SecureConnection(CheckedConnection):
         """The connection has ended on either side."""
         self._logins.pop(self, None)
         super().connection_lost(exc)
+        # The core may keep an open request, and with it this connection. The buffers of TLS have 80 KB or more.
+        self._tls, self._incoming, self._outgoing = None, ssl.MemoryBIO(), ssl.MemoryBIO()
 
     # the login
 
@@ -136,6 +139,7 @@ class SecureConnection(CheckedConnection):
     def _handshake(self, tls: ssl.SSLObject) -> None:
         tls.do_handshake()
         self._encrypted = True
+        acknowledge_now(self._transport)  # in TLS 1.3, no message of this side follows that could carry the ACK
         if not self._policy.protocol.sasl:
             assert self._loaded.rules is not None
             try:

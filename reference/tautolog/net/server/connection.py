@@ -12,6 +12,9 @@ Back-pressure limits the memory for one peer:
 
 While a request waits, little more is read, so TCP slows the peer down.
 
+A client that has closed only its sending side gets its answers. Nobody can tell it from a client that has gone, so the connection waits
+for at most `STALLED_MS`.
+
 Produce requests that have arrived together go to the node as one run (`tautolog.protocol.runs`). A single one may join those of other
 connections (`tautolog.net.server.shared_runs`).
 
@@ -27,12 +30,13 @@ from enum import Enum
 from typing import Final, cast
 
 from tautolog.core.runtime.limits import SHIPPED
-from tautolog.core.runtime.node import Peer, Request
+from tautolog.core.runtime.node import CONTROLLERS, Peer, Request
 from tautolog.core.runtime.ports import Instant
-from tautolog.core.runtime.queues import BATCH_BYTES, count_records
+from tautolog.core.runtime.queues import BATCH_BYTES, QUICK_MS, ByteQueue, count_records
 from tautolog.net.monitor.meter import Sample
 from tautolog.net.server.answers import FETCHES, Answers, OpenRequest, OpenRun, Throttled, UnknownVersion
-from tautolog.net.server.listener import LINGER_MS, Listener
+from tautolog.net.server.kernel import unsent_in_kernel
+from tautolog.net.server.listener import LINGER_MS, STALLED_MS, Listener
 from tautolog.net.server.receiving import ReceiveBuffer
 from tautolog.net.server.shared_runs import Sender
 from tautolog.protocol import runs
@@ -40,15 +44,12 @@ from tautolog.protocol.codec import decode_request
 from tautolog.protocol.errors import ErrorCode, ProtocolError
 from tautolog.protocol.frames import SIZE_BYTES, split
 from tautolog.protocol.messages._base import Buffer
-from tautolog.protocol.messages.api_keys import API_VERSIONS, ENVELOPE, FETCH, METADATA, PRODUCE
+from tautolog.protocol.messages.api_keys import API_VERSIONS, ENVELOPE, PRODUCE
 from tautolog.protocol.messages.api_versions import ApiVersionsRequest
 from tautolog.protocol.messages.envelope import EnvelopeResponse
-from tautolog.protocol.messages.fetch import FetchRequest
 from tautolog.protocol.messages.produce import ProduceRequest
 from tautolog.protocol.records.batch import HEADER_SIZE
 
-SMALL_FETCH: Final = 256 * 1024
-"""The most that a fetch returns while the queue of answers is crowded."""
 ORPHANED_MS: Final = 35_000
 """A request without an answer counts for this time after its connection has ended, because the node may still forward it."""
 
@@ -71,6 +72,7 @@ class Connection(asyncio.BufferedProtocol):
         "_ended",
         "_frame_limit",
         "_large",
+        "_left",
         "_limits",
         "_listener",
         "_muted",
@@ -78,6 +80,7 @@ class Connection(asyncio.BufferedProtocol):
         "_queues",
         "_read_enough",
         "_reading",
+        "_request_ms",
         "_run_limit",
         "_sample",
         "_sender",
@@ -112,12 +115,14 @@ class Connection(asyncio.BufferedProtocol):
         self._turn_due = False
         self._queues = listener.queues
         self._large = self._open_bytes = self._unsent = self._unsynced = 0  # what this connection counts in them
+        self._left = 0  # the unsent bytes at the last sweep
+        self._request_ms: int | None = None  # since when the first request in the buffer arrives
         self._read_enough = False
         self.peer = Peer(0, "")
         self.last_key = API_VERSIONS
         """The API key of the last request. Any peer may send ApiVersions, even without a login."""
         self.last_ms = 0
-        """The time of the last received bytes or the last answer."""
+        """The time of the last received bytes, of the last answer, or at which the peer was last seen to read."""
         self.blocked_ms: int | None = None
         """The time since when the socket is not writable, or None if it is."""
 
@@ -140,9 +145,11 @@ class Connection(asyncio.BufferedProtocol):
                 f"{self.name}: the connection has ended, and its last records with acks=0 are not stored"
             )
         self._leave_queues()
-        self._answers = Answers(self._limits)
+        # Both refer back to this connection, which would then stay until a full garbage collection.
+        self._answers, self._sender = Answers(self._limits), None
         if self._muted is not None:
             self._muted.cancel()
+            self._muted = None
         self._listener.disconnected(self)
 
     def get_buffer(self, sizehint: int) -> memoryview:  # noqa: ARG002  # the kernel tells how much there is
@@ -162,7 +169,7 @@ class Connection(asyncio.BufferedProtocol):
         """The peer has closed its side. Return whether the connection stays open for requests that it has sent before."""
         self._serve_shared()
         self._ended = True
-        return self._state is State.OPEN and self._buffer.begin < self._buffer.end and self._has_more_to_serve()
+        return self._state is State.OPEN and self._has_more_to_serve()
 
     def pause_writing(self) -> None:
         """The socket is not writable any more. Called while `_send` writes."""
@@ -172,6 +179,9 @@ class Connection(asyncio.BufferedProtocol):
 
     def resume_writing(self) -> None:
         """The socket is writable again, and all answers are written."""
+        slow, blocked_ms = self._queues.answers.slow, self.blocked_ms
+        is_slow = blocked_ms is not None and self._listener.now().monotonic_ms - blocked_ms > QUICK_MS
+        (slow.add if is_slow else slow.discard)(self.peer.connection)
         self.blocked_ms = None
         self._count_unsent(0)
         self.continue_soon()
@@ -224,18 +234,18 @@ class Connection(asyncio.BufferedProtocol):
         self._transport.abort()
 
     def blocks_others(self, now_ms: int) -> str | None:
-        """Why this connection keeps a full queue from moving, or None."""
-        queues, silent = self._queues, now_ms - self.last_ms > LINGER_MS
-        if queues.answers.full and self.blocked_ms is not None and now_ms - self.blocked_ms > LINGER_MS:
+        """Why this connection must give up its bytes in a crowded queue, or None. Only one that makes no progress must."""
+        queues, silent_ms = self._queues, now_ms - self.last_ms
+
+        def is_stalled(queue: ByteQueue) -> bool:
+            return queue.crowded and silent_ms > (LINGER_MS if queue.full and queue.waiting else STALLED_MS)
+
+        if self.blocked_ms is not None and is_stalled(queues.answers):
             return "does not read its answers"
-        if (
-            queues.receiving.full
-            and self._reading
-            and silent
-            and self._buffer.end - self._buffer.begin >= self._limits.unserved_bytes
-        ):
+        has_part = self._buffer.end - self._buffer.begin >= self._limits.unserved_bytes
+        if has_part and self._reading and is_stalled(queues.receiving):
             return "does not send the rest of its request"
-        if queues.requests.full and queues.requests.waiting and self._open_bytes and silent:
+        if self._open_bytes and queues.requests.full and queues.requests.waiting and is_stalled(queues.requests):
             return "has a large request without an answer"
         return None
 
@@ -324,16 +334,27 @@ class Connection(asyncio.BufferedProtocol):
 
     def sweep(self, now_ms: int, idle_ms: int) -> None:
         """Close a connection that has been idle for `idle_ms`, and release a buffer that has been empty for `LINGER_MS`."""
+        if self.blocked_ms is not None:
+            # The kernel takes more only when a third of its buffer is free, which can take a slow reader a minute.
+            before, self._left = self._left, self.unsent + unsent_in_kernel(self._transport)
+            if self._left != before:
+                self.last_ms = now_ms
         silent_ms = now_ms - self.last_ms
         if self._state is State.CLOSED:
             if silent_ms > LINGER_MS:
                 self.abort()
-        elif silent_ms > idle_ms and not self._answers.open:
+        elif (silent_ms > idle_ms and not self._answers.open) or (self._ended and self._has_gone(silent_ms)):
             self.close()
         elif silent_ms > LINGER_MS and self._buffer.begin == self._buffer.end:
             self._buffer.release()
             if self._large:
                 self._count_buffer()
+
+    def _has_gone(self, silent_ms: int) -> bool:
+        """Whether to give up on a peer that has closed its side. Records with `acks=0` may wait longer, for a quota or a queue."""
+        waiting = self._answers.open
+        waits_for_peer = self.blocked_ms is not None or (bool(waiting) and waiting[-1].key != PRODUCE)
+        return silent_ms > STALLED_MS and (waits_for_peer or not self._has_unserved_produce())
 
     # turns
 
@@ -396,20 +417,19 @@ class Connection(asyncio.BufferedProtocol):
             self.close()
 
     def _has_more_to_serve(self) -> bool:
-        """Whether a turn is due, or a Produce request waits for a quota, for a queue or for earlier requests.
+        """Whether a request has arrived, and its answer has not left.
 
-        A producer with `acks=0` closes as soon as it has sent its last request, and asks for metadata on the same connection. Other
-        waits, such as that of a fetch, can last as long as the peer has asked for, so they keep no connection open.
+        Another node never closes only one side, and the controller notices its crash by the end of its connection.
         """
-        if self._turn_due:
+        buffer = self._buffer
+        if self._turn_due and buffer.begin < buffer.end:
             return True
-        buffer, waiting = self._buffer, self._answers.open
-        waits_long = waiting and waiting[-1].key not in {PRODUCE, METADATA} and not waiting[-1].decided
-        if waits_long or not self._has_unserved_produce():
+        if self._listener.name == CONTROLLERS:
             return False
-        frame = buffer.data[buffer.begin + SIZE_BYTES : buffer.end]
-        key = int.from_bytes(frame[:2], "big")
-        return self._muted is not None or self._answers.hold_back(key) or self._waits_for_queue(key, frame)
+        if self._answers.open or self._answers.size or self.blocked_ms is not None:
+            return True
+        size = int.from_bytes(buffer.data[buffer.begin : buffer.begin + SIZE_BYTES], "big")
+        return buffer.end - buffer.begin >= SIZE_BYTES + size
 
     def _take_turn(self) -> None:
         """Serve requests, send answers, and decide whether to read more."""
@@ -424,9 +444,12 @@ class Connection(asyncio.BufferedProtocol):
             buffer.release()
             return
         buffer.settle()
-        if served and self._queues.receiving.full:
-            buffer.shrink()
-            self._queues.receiving.leave(self.peer.connection)
+        if served or self._request_ms is None:
+            self._request_ms = self.last_ms if buffer.end else None
+        if served and ((receiving := self._queues.receiving).crowded or receiving.finishing or receiving.slow):
+            if receiving.crowded:
+                buffer.shrink()
+            receiving.leave(self.peer.connection)
         if buffer.large != self._large:
             self._count_buffer()
         if served >= self._limits.requests_in_turn:
@@ -442,17 +465,28 @@ class Connection(asyncio.BufferedProtocol):
         )
         if self._read_enough:
             reading = False
-        elif (receiving := self._queues.receiving).full:
-            if reading and end - begin >= self._limits.unserved_bytes:
-                reading = not receiving.holds_back(self.peer.connection, self._read_again)
-            else:
-                receiving.leave(self.peer.connection)
+        elif reading and end - begin >= self._limits.unserved_bytes:
+            reading = self._has_room()
         if reading is not self._reading:
             self._reading = reading
             if reading:
                 self._transport.resume_reading()
             else:
                 self._transport.pause_reading()
+
+    def _has_room(self) -> bool:
+        """Whether the buffer can take the next bytes. It grows now if it must, so that the next connection finds it counted."""
+        size = self._buffer.outgrown(3 * self._limits.unserved_bytes // 2)  # TLS cannot stop in the middle of a read
+        if not size:
+            return True
+        receiving = self._queues.receiving
+        if receiving.crowded and self._request_ms is not None and self.last_ms - self._request_ms > QUICK_MS:
+            receiving.slow.add(self.peer.connection)
+        if receiving.holds_back(self.peer.connection, self._read_again, size):
+            return False
+        self._buffer.grow()
+        self._count_buffer()
+        return True
 
     def _read_again(self) -> None:
         """A turn counts as activity, so a connection that already reads gets none. Its peer may have stalled."""
@@ -518,7 +552,7 @@ class Connection(asyncio.BufferedProtocol):
 
     def _waits_for_queue(self, key: int, frame: memoryview) -> bool:
         """Whether a queue that this request would add to has no room. The connection gets a turn when it has."""
-        queues, place = self._queues, (self.peer.connection, self.continue_soon)
+        queues, place = self._queues, (self.peer.connection, self.continue_soon, len(frame))
         if key == PRODUCE:
             return queues.records.holds_back(*place) or (self._open_bytes > 0 and queues.requests.holds_back(*place))
         if key in FETCHES and queues.answers.holds_back(*place):
@@ -540,9 +574,6 @@ class Connection(asyncio.BufferedProtocol):
             request: OpenRequest = UnknownVersion(self, key, version, correlation_id)
         else:
             request = kind(self, key, version, correlation_id)
-            if key == FETCH and self._queues.answers.crowded:
-                fetch = cast("FetchRequest", body)
-                fetch.max_bytes = min(fetch.max_bytes, SMALL_FETCH)
         message = Request(key, version, client_id, body, request)
         size, buffer = len(frame), self._buffer
         message.size = size
@@ -607,6 +638,8 @@ class Connection(asyncio.BufferedProtocol):
             self._write(ready[0] if len(ready) == 1 else b"".join(ready))
         else:
             self._write_all(ready)
+            if self.blocked_ms is None:
+                self._count_unsent(0)  # the core has counted a large answer
         ready.clear()
         answers.size = 0
 
@@ -644,6 +677,7 @@ class Connection(asyncio.BufferedProtocol):
         queues = self._queues
         for queue in (queues.receiving, queues.records, queues.requests, queues.answers):
             queue.leave(self.peer.connection)
+        queues.answers.slow.discard(self.peer.connection)
         self._buffer.release()
         self._count_buffer()
         self._unsynced = 0

@@ -1,7 +1,7 @@
 """One listener: its connections, their limits and back-pressure, and its clean stop.
 
 A server may have several listeners. The listeners for clients share their limits of connections, and the listener for nodes has its own. A
-listener closes connections above a limit, idle connections, and connections that keep a full queue from moving
+listener closes connections above a limit, idle connections, and connections that make no progress in a crowded queue
 (`tautolog.core.runtime.queues`).
 """
 
@@ -30,6 +30,8 @@ WARNINGS: Final = 100, 60_000
 """So many warnings about peers are logged in this time, because each peer could otherwise fill the disk."""
 LINGER_MS: Final = 3000
 """The time for a closed connection to send its last answers, and the time until an empty buffer is released."""
+STALLED_MS: Final = 30_000
+"""A peer that neither sends nor reads for this time makes no progress. Clients give up a request after it."""
 POLL_MS: Final = 250
 """The interval at which a stop checks whether the last answers are sent."""
 
@@ -73,7 +75,7 @@ class Served(Protocol):
         """Of its last Produce request."""
 
     def blocks_others(self, now_ms: int) -> str | None:
-        """Why it keeps a full queue from moving."""
+        """Why it must give up its bytes in a crowded queue."""
 
     def mute(self, milliseconds: int) -> None:
         """Serve nothing for this time."""
@@ -124,7 +126,7 @@ class Listener:
         self.shared_buffer = memoryview(bytearray(driver.limits.shared_buffer_bytes))
         self.frame_limit = limits.socket_request_max_bytes
         self.client_limits = limits.of_clients
-        self.queues = Queues(None, driver.limits) if name == CONTROLLERS else driver.queues
+        self.queues = Queues(None, driver.limits, limited=False) if name == CONTROLLERS else driver.queues
         self.shared_runs = SharedRuns(driver, self.frame_limit)
         self.acks_seen: set[int] = set()
         """The values of `acks` that producers have used."""
@@ -253,9 +255,11 @@ class Listener:
             self._none_left.set()
 
     def _sweep(self) -> None:
-        """Close connections that are idle for too long, and those that keep a full queue from moving."""
+        """Close connections that are idle for too long, and those that make no progress in a crowded queue."""
         every_ms = max(10, min(SWEEP_MS, self._limits.connections_max_idle_ms // 2))
         self._next_sweep = self.loop.call_later(every_ms / 1000, self._sweep)
+        for text in self.queues.warnings(self.now().monotonic_ms):
+            self.say("warning", text)
         self._sweep_some(list(self._connections.values()), 0)
 
     def _sweep_some(self, connections: list[Served], first: int) -> None:
@@ -267,5 +271,5 @@ class Listener:
                 continue
             connection.sweep(now_ms, self._limits.connections_max_idle_ms)
             if (reason := connection.blocks_others(now_ms)) is not None:
-                self.warn(f"{connection.name}: {reason}, and too many are waiting; the connection is closed")
+                self.warn(f"{connection.name}: {reason}, and its queue is crowded; the connection is closed")
                 connection.abort()

@@ -41,7 +41,7 @@ from tautolog.core.runtime.node import (
     Synced,
 )
 from tautolog.core.runtime.ports import Extent, Instant, StorageError, SyncFailed
-from tautolog.core.runtime.queues import Queues, RecordQueue
+from tautolog.core.runtime.queues import Queues
 from tautolog.core.runtime.store_calls import StoreOutcome
 from tautolog.net.monitor.meter import Meter
 from tautolog.net.server.durability import SyncedStorage
@@ -157,7 +157,7 @@ class Driver:
         self.unreplicated: Callable[[], Callable[[], int]] = getattr(node, "unreplicated", lambda: lambda: 0)
         """`Broker.unreplicated`."""
         self.limits: NodeLimits = getattr(node, "limits", SHIPPED)
-        self.queues = Queues(getattr(node, "kept_records", None) or RecordQueue(self.limits), self.limits)
+        self.queues = Queues(node, self.limits)
         self.stops_on_bugs = False
         """Whether a contained exception stops the node, too, so that no test or simulation can miss it."""
         self.contained = 0

@@ -1,6 +1,9 @@
 """Carries out the `DiskRead` effects of a node: each in a thread, with a time limit and exactly one outcome.
 
 Nobody can stop a thread that waits for a disk. So one file gets only a few of the threads, and the process does not wait for them at its end.
+
+A consumer with a backlog asks for the reads of many partitions, and uses their results only with its next fetch. So the connections take
+turns at the threads, and a result counts for its connection in a `ByteQueue` until it is used.
 """
 
 from __future__ import annotations
@@ -8,14 +11,16 @@ from __future__ import annotations
 import _thread
 import asyncio
 from collections import Counter, OrderedDict
-from collections.abc import Callable
+from collections.abc import Callable, Iterator
 from concurrent.futures import Executor, Future
 from functools import partial
 from typing import Any, Final, Protocol, TypeVar
 
 from tautolog.core.runtime.node import DiskRead
 from tautolog.core.runtime.ports import Extent, StorageError
-from tautolog.net.disk.cold_reads import ColdRead
+from tautolog.core.runtime.problems import OwnProblem
+from tautolog.core.runtime.queues import ByteQueue
+from tautolog.net.disk.cold_reads import LEAST_BYTES, ColdRead
 
 MOST_THREADS: Final = 32
 MOST_OF_A_FILE: Final = 4
@@ -63,16 +68,24 @@ class ReadThreads:
     """The open reads of one node. `ended(extent, timed_out)` is never called inside of `send`. `warn` writes a line to the log."""
 
     def __init__(
-        self, storage: ReadingStorage, ended: Callable[[Extent, bool], None], warn: Callable[[str], None]
+        self,
+        storage: ReadingStorage,
+        room: ByteQueue,
+        ended: Callable[[Extent, bool], None],
+        warn: Callable[[str], None],
     ) -> None:
         self._storage = storage
+        self._room = room
         self._ended = ended
         self._warn = warn
         self._loop = asyncio.get_running_loop()
         self._deadlines_s: dict[Extent, float] = {}  # of the reads without an outcome, the earliest first
-        self._queue: OrderedDict[Extent, None] = OrderedDict()
+        self._queue: dict[Extent, int] = {}  # each with its connection
+        # The connection whose turn it is comes first. Each read has whether it has lacked room.
+        self._lines: OrderedDict[int, OrderedDict[Extent, bool]] = OrderedDict()
         self._queued: Counter[str] = Counter()  # for each file that has reads in the queue
         self._threads: dict[ColdRead, asyncio.Future[None]] = {}  # also those whose time is over
+        self._began_s: dict[ColdRead, float] = {}
         self._of_file: Counter[str] = Counter()
         self._timer: asyncio.TimerHandle | None = None
 
@@ -80,10 +93,13 @@ class ReadThreads:
         """Begin a read, or let it wait for its turn."""
         extent = effect.extent
         self._deadlines_s[extent] = self._loop.time() + TIMEOUT_S
-        self._queue[extent] = None
+        self._queue[extent] = effect.connection
+        line = self._lines.setdefault(effect.connection, OrderedDict())
+        line[extent] = False
         self._queued[extent.path] += 1
         if effect.again:  # behind a long queue, the results of its earlier reads would be gone
-            self._queue.move_to_end(extent, last=False)
+            line.move_to_end(extent, last=False)
+            self._lines.move_to_end(effect.connection, last=False)
         self._begin_next()
         self._look_later()
 
@@ -91,16 +107,39 @@ class ReadThreads:
         """Give up all reads, without outcomes."""
         self._deadlines_s.clear()
         self._queue.clear()
+        self._lines.clear()
         self._queued.clear()
         if self._timer is not None:
             self._timer.cancel()
         for future in self._threads.values():
             future.cancel()
 
+    def problems(self) -> Iterator[OwnProblem]:
+        """The threads that the disk has not answered in their time."""
+        stuck = [read for read, began_s in self._began_s.items() if self._loop.time() - began_s >= TIMEOUT_S]
+        if stuck:
+            text = f"has {len(stuck)} of its {MOST_THREADS} read threads stuck in the disk, first in {stuck[0].extent.path}"
+            yield OwnProblem(
+                "reads-stalled", text, "Check the disk and the kernel's log. Only the disk or a restart frees them."
+            )
+
+    def _next(self) -> Extent | None:
+        """Return the next read of the first connection that may begin one."""
+        for connection, line in self._lines.items():
+            extent = next((one for one in line if self._of_file[one.path] < MOST_OF_A_FILE), None)
+            if extent is not None:
+                if self._room.admits(connection, max(extent.length, LEAST_BYTES)):
+                    return extent
+                self._room.limited += not line[extent]
+                line[extent] = True
+        return None
+
     def _begin_next(self) -> None:
         # Thousands of consumers may wait for one file, so the files are asked before the queue is searched.
         while len(self._threads) < MOST_THREADS and any(self._of_file[path] < MOST_OF_A_FILE for path in self._queued):
-            extent = next(one for one in self._queue if self._of_file[one.path] < MOST_OF_A_FILE)
+            extent = self._next()
+            if extent is None:
+                return
             try:
                 read = self._storage.begin_read(extent)
             except StorageError:  # the next attempt of the reader meets this error itself, if it still needs the file
@@ -109,13 +148,21 @@ class ReadThreads:
                 continue
             if read is None:
                 return
+            connection = self._queue[extent]
+            self._lines.move_to_end(connection)
             self._dequeue(extent)
+            self._room.add(connection, read.size)
+            read.released = partial(self._room.add, connection, -read.size)
+            self._began_s[read] = self._loop.time()
             self._of_file[extent.path] += 1
             future = self._threads[read] = self._loop.run_in_executor(_Unjoined(), read.run)
             future.add_done_callback(partial(self._thread_ended, read))
 
     def _dequeue(self, extent: Extent) -> None:
-        del self._queue[extent]
+        connection = self._queue.pop(extent)
+        del self._lines[connection][extent]
+        if not self._lines[connection]:
+            del self._lines[connection]
         self._queued[extent.path] -= 1
         if not self._queued[extent.path]:
             del self._queued[extent.path]
@@ -123,7 +170,7 @@ class ReadThreads:
     def _thread_ended(self, read: ColdRead, future: asyncio.Future[None]) -> None:
         if future.cancelled():
             return
-        del self._threads[read]
+        del self._threads[read], self._began_s[read]
         self._of_file -= Counter([read.extent.path])
         self._storage.end_read(read)
         self._end(read.extent)

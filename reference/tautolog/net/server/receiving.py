@@ -64,7 +64,9 @@ class ReceiveBuffer:
             if len(self.data) < len(self._shared):
                 self.data = self._shared
         elif self.data is self._shared:
-            self._move(max(self._least_bytes, 2 * self.end))  # more bytes of this frame will follow
+            self._move(
+                max(self._least_bytes, min(2 * self.end, len(self._shared)))
+            )  # more bytes of this frame will follow
         elif self.begin > len(self.data) // 2:
             self._move_down()
 
@@ -80,18 +82,29 @@ class ReceiveBuffer:
         elif self.large > 2 * (self.end - self.begin):
             self._move(max(self._least_bytes, 2 * (self.end - self.begin)))
 
-    def _make_room(self) -> None:
-        """Make room in a full buffer: move the bytes to its beginning, or if they fill it, to a larger one.
+    def outgrown(self, margin: int) -> int:
+        """Return the size of the first frame if the next `margin` bytes of it need a new large buffer, and otherwise 0."""
+        size = len(self.data)
+        if 2 * size <= len(self._shared) or size - (self.end - self.begin) >= margin:
+            return 0
+        wanted = SIZE_BYTES + int(_size(self.data, self.begin)[0])
+        return wanted if wanted > size else 0
 
-        The new buffer has twice the size, or exactly the size of the frame if that is smaller. With the exact size, the next large
-        frame begins in an empty buffer, and needs no copy.
+    def grow(self) -> None:
+        """Move the bytes to a buffer of twice the size, or of exactly the size of the frame if that is smaller.
+
+        With the exact size, the next large frame begins in an empty buffer, and needs no copy.
         """
-        if self.begin:
-            self._move_down()
-            return
-        wanted = SIZE_BYTES + int(_size(self.data, 0)[0])
+        wanted = SIZE_BYTES + int(_size(self.data, self.begin)[0])
         size = 2 * len(self.data)
         self._move(wanted if len(self.data) < wanted < size else size)
+
+    def _make_room(self) -> None:
+        """Make room in a full buffer: move the bytes to its beginning, or if they fill it, to a larger one."""
+        if self.begin:
+            self._move_down()
+        else:
+            self.grow()
 
     def _move(self, size: int) -> None:
         """Copy the bytes to a new buffer."""

@@ -89,7 +89,14 @@ class Server:
         if self._store_calls:
             self._driver.call_store = self._store_calls.send
         # The storage of a node that reads nothing needs no methods for that.
-        self._reads = ReadThreads(cast("ReadingStorage", storage), self._driver.disk_answered, partial(say, "warning"))
+        self._reads = ReadThreads(
+            cast("ReadingStorage", storage),
+            self._driver.queues.disk_reads,
+            self._driver.disk_answered,
+            partial(say, "warning"),
+        )
+        if (problems := getattr(node, "problems", None)) is not None:
+            problems.watch(self._reads.problems)
         self._driver.read_disk = self._reads.send
         number = itertools.count(1).__next__
         self._listeners = {

@@ -46,6 +46,14 @@ def test_requests_just_before_the_end_of_tls_are_served(secured, tmp_path):
         assert other.end_offset(tmp_path.name) == 300
 
 
+def test_client_that_has_closed_its_side_gets_an_answer_that_waits(secured, tmp_path):
+    with secured.admin() as client:
+        client.create(tmp_path.name)
+        sent = client.send(FETCH, 11, requests.fetch(tmp_path.name, 0, min_bytes=1, max_wait_ms=200))
+        socket.socket.shutdown(client.socket, socket.SHUT_WR)  # that of TLS would also end the decryption
+        assert client.receive(sent).responses[0].partitions[0].error_code == 0
+
+
 def test_certificate_is_renewed_without_a_restart(secured):
     def serial():
         with secured.connect("RENEWED") as client:
@@ -213,5 +221,5 @@ def test_slow_clients_use_little_memory_and_are_closed(secured):
             assert client.log_in("admin", PASSWORD).error_code == 0
             assert client.end_offset("slow") > 0
         print(f"resident: {secured.resident_mb():.0f} MB")  # noqa: T201  # shown with -s
-        assert secured.resident_mb() < 300
+        assert secured.resident_mb() < 400  # each of those that never read keeps its share of 256 KiB
         assert slow.socket.recv(1) == b""

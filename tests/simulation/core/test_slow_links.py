@@ -1,0 +1,175 @@
+"""A slow client slows only itself: beside any number of them a quick one stays quick, and nobody who makes progress is disconnected."""
+
+import asyncio
+from contextlib import contextmanager
+from types import SimpleNamespace
+
+import pytest
+
+from conformance.batches import NOW
+from support.extremes.lab import Lab, Socket
+from support.sizes import seeds
+from tautolog.core.runtime.limits import NodeLimits
+from tautolog.net.server.listener import STALLED_MS, SWEEP_MS
+from tautolog.protocol.codec import decode_response, encode_request
+from tautolog.protocol.frames import split
+from tautolog.protocol.messages.api_keys import FETCH, PRODUCE
+from tautolog.protocol.records.record import build
+from tautolog.sim import requests
+from tautolog.sim.cluster import PORT
+
+MB = 1_000_000
+QUICK_MS = 100
+"""A quick client needs a few milliseconds, and a slow one many seconds."""
+
+
+class Neighbours:
+    """One broker with the topics `slow` and `quick`. Each slow client has a machine and a link of its own."""
+
+    def __init__(self, lab):
+        self.lab, self.warnings = lab, []
+        (self.broker,) = lab.brokers
+        lab.world.on_report = lambda _process, level, text: level == "warning" and self.warnings.append(text)
+        assert lab.ready()
+        for name in ("slow", "quick"):
+            lab.ask(requests.create_topic(name, timeout_ms=5000), 7)
+        self.queues = self.broker.server.driver.queues
+        self.most = dict.fromkeys(self.queues.by_name(), 0)
+        """The most bytes that each queue has had."""
+        self.until(lambda: self.broker.node.replicas.get("quick", 0))
+
+    def until(self, done, limit_ms=600_000):
+        def look():
+            for name in self.most:
+                self.most[name] = max(self.most[name], self.queues.by_name()[name].total)
+            return done()
+
+        assert self.lab.world.run_for(limit_ms, look) or done()
+
+    def wait(self, milliseconds):
+        end_ns = self.lab.world.now_ns + milliseconds * 1_000_000
+        self.until(lambda: self.lab.world.now_ns >= end_ns)
+
+    def slow(self, data, bytes_a_second):
+        """Send a request over a slow link."""
+        world = self.lab.world
+        process = world.add_application(f"slow-{len(world.processes)}", lambda _: asyncio.Event().wait())
+        process.start()
+        self.lab.run(10)
+        socket = Socket(SimpleNamespace(client=process, run=self.lab.run), (self.broker.host, PORT))
+        for ends in ((process.host, self.broker.host), (self.broker.host, process.host)):
+            world.network.link(*ends).bandwidth = bytes_a_second
+        socket.sendall(data)
+        return socket
+
+    def quickly(self, data):
+        """Send a request over a quick link. Return its connection, which has the answer."""
+        socket = Socket(self.lab, (self.broker.host, PORT))
+        socket.sendall(data)
+        self.until(lambda: has_answer(socket), QUICK_MS)
+        socket.close()
+        return socket
+
+
+@contextmanager
+def neighbours(seed):
+    lab = Lab(seed, {"min.insync.replicas": "1"})
+    lab.brokers[0].machine.site.kernel_bytes = 64 << 10
+    with lab:
+        yield Neighbours(lab)
+
+
+def produce(topic, size):
+    body = requests.produce(topic, build([(None, bytes(size))], timestamp=NOW), acks=1, timeout_ms=30_000)
+    return b"".join(encode_request(PRODUCE, 9, 1, "tests", body))
+
+
+def fetch(topic, **fields):
+    return b"".join(encode_request(FETCH, 11, 1, "tests", requests.fetch(topic, 0, limit=10 * MB, **fields)))
+
+
+def has_answer(socket):
+    return len(socket.data) >= 4 + int.from_bytes(socket.data[:4], "big")
+
+
+def answer_of(socket, key, version):
+    return decode_response(key, version, split(memoryview(bytes(socket.data)))[0][0])[1].responses[0]
+
+
+def fetched(socket):
+    return len(answer_of(socket, FETCH, 11).partitions[0].records)
+
+
+@pytest.mark.parametrize("seed", seeds(1, 10))
+def test_quick_producer_stays_quick_beside_slow_ones_that_need_more_than_the_queue(seed, monkeypatch):
+    monkeypatch.setattr(NodeLimits, "receiving_bytes", 16 * MB)
+    with neighbours(seed) as at:
+        slow = [at.slow(produce("slow", MB), at.lab.random.randint(40_000, 80_000)) for _ in range(24)]
+        while not all(map(has_answer, slow)):
+            at.quickly(produce("quick", at.lab.random.choice((1000, 300_000, MB))))
+            at.wait(2000)
+            assert not any(one.ended for one in slow)
+        assert {answer_of(one, PRODUCE, 9).partition_responses[0].error_code for one in slow} == {0}
+        assert at.most["receiving"] <= 16 * MB
+        assert "the queue 'receiving' was crowded" in at.warnings[0]
+
+
+@pytest.mark.parametrize("seed", seeds(1, 10))
+def test_quick_consumer_stays_quick_beside_slow_ones_that_one_append_wakes(seed, monkeypatch):
+    monkeypatch.setattr(NodeLimits, "answer_bytes", 4 * MB)
+    with neighbours(seed) as at:
+        at.quickly(produce("quick", 900_000))
+        for _ in range(9):
+            at.quickly(produce("slow", 300_000))
+        waiting = fetch("slow", min_bytes=3 * MB, max_wait_ms=60_000)
+        slow = [at.slow(waiting, at.lab.random.randint(20_000, 40_000)) for _ in range(16)]
+        at.wait(100)
+        at.quickly(produce("slow", 300_000))
+        while not all(map(has_answer, slow)):
+            assert fetched(at.quickly(fetch("quick"))) > 900_000
+            at.wait(4000)
+            assert not any(one.ended for one in slow)
+        assert min(map(fetched, slow)) > 300_000
+        assert at.most["responses"] <= 4 * MB + 16 * 301_000 + MB
+        assert "the queue 'responses' was crowded" in at.warnings[0]
+
+
+def test_consumers_that_are_known_to_be_slow_leave_large_answers_to_a_quick_one(monkeypatch):
+    monkeypatch.setattr(NodeLimits, "answer_bytes", 8 * MB)
+    with neighbours(0) as at:
+        for _ in range(20):
+            at.quickly(produce("quick", 100_000))
+        slow = [at.slow(fetch("quick") * 2, 100_000) for _ in range(8)]
+        at.until(lambda: all(map(has_answer, slow)))
+        at.wait(100)
+        assert at.queues.answers.slow
+        assert fetched(at.quickly(fetch("quick"))) > 1_500_000
+
+
+def test_peers_without_progress_lose_their_connections_only_in_a_crowded_queue(monkeypatch):
+    monkeypatch.setattr(NodeLimits, "answer_bytes", 3 * MB)
+    with neighbours(0) as at:
+        at.quickly(produce("slow", MB))
+
+        def not_reading():
+            socket = Socket(at.lab, (at.broker.host, PORT))
+            socket.transport.pause_reading()
+            socket.sendall(fetch("slow"))
+
+        not_reading()
+        at.wait(STALLED_MS + 2 * SWEEP_MS)
+        assert (len(at.queues.answers.held), at.warnings) == (1, [])
+        reading = at.slow(fetch("slow"), 10_000)
+        not_reading()
+        at.until(lambda: has_answer(reading))
+        assert sum("does not read its answers" in text for text in at.warnings) == 2
+        assert at.queues.answers.total == 0
+
+
+def test_slow_client_that_has_closed_its_side_gets_all_its_answers():
+    with neighbours(0) as at:
+        at.quickly(produce("slow", MB))
+        socket = at.slow(fetch("quick", min_bytes=1, max_wait_ms=500) + fetch("slow"), 20_000)
+        socket.lab.client.loop.call_soon(socket.transport.write_eof)
+        at.until(lambda: socket.ended)
+        assert [len(frame) > MB for frame in split(memoryview(bytes(socket.data)))[0]] == [False, True]
