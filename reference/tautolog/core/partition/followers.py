@@ -164,7 +164,8 @@ class Followers:
         for topic in body.forgotten_topics_data:
             for index in topic.partitions:
                 partition = self._find(topic.topic_id, index)
-                if partition is not None:
+                # An expected partition is in no session, so the follower means an earlier leader epoch, and names it again soon.
+                if partition is not None and partition not in session.expected:
                     session.forget(partition)
         touched: list[Partition] = []
         for asked in body.topics:

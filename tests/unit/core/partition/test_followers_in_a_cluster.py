@@ -15,6 +15,7 @@ from tautolog.protocol.messages.alter_partition import (
     AlterPartitionResponseTopicData,
 )
 from tautolog.protocol.messages.delete_topics import DeleteTopicsRequest
+from tautolog.protocol.messages.elect_leaders import ElectLeadersRequest, TopicPartitions
 from tautolog.protocol.messages.fetch import FetchPartition, FetchRequest, FetchTopic, ReplicaState
 from tautolog.protocol.messages.metadata import MetadataRequest, MetadataRequestTopic
 from tautolog.protocol.records.record import build
@@ -298,3 +299,18 @@ def test_follower_logs_a_full_disk_once_until_it_has_space_again(monkeypatch):
             world.run(4000)
         world.run(3000)
         assert sum("no space" in line for line in world.reports) == lines
+
+
+@pytest.mark.parametrize("seed", [1, 2, 3])
+def test_write_after_a_change_of_leader_does_not_wait_for_an_older_fetch(seed):
+    """The follower's next fetch may still say that it has left the partition, and must end as soon as it follows again."""
+    world = ClusterWorld(seed, replica_fetch_wait_max_ms=8000, min_insync_replicas=1).start()
+    world.create("idle", 3)
+    world.create("orders")
+    for offset, replicas in enumerate([[1, 2, 3], [2, 1, 3], [1, 2, 3], [2, 1, 3], [3, 2, 1], [1, 2, 3]]):
+        world.ask(1, requests.reassign("orders", 0, replicas), 0)
+        world.ask(1, ElectLeadersRequest(0, [TopicPartitions("orders", [0])], 5000), 2)
+        partition = world.processes[replicas[0]].broker.replicas.get("orders", 0)
+        assert world.run(1000, lambda: partition.leads)  # noqa: B023  # it is called at once
+        world.produce(replicas[0], "orders", 0, b"x")
+        assert world.run(500, lambda: partition.high_watermark > offset)  # noqa: B023  # as above
