@@ -11,6 +11,7 @@ from typing import NamedTuple
 
 from benchmarks.brokers import coordinators, failover, loads
 from benchmarks.brokers.everyday import everyday
+from benchmarks.brokers.neighbours import slow_neighbours
 from tautolog.experiments.systems import loads as queue_loads
 from tautolog.experiments.systems.harness import CORES, Load
 
@@ -105,6 +106,14 @@ def rows(scale: float = 1.0) -> list[Row]:
             loads.connections(1000),
             requests,
             overhead_s=1.2,
+        ),
+        Row(
+            "slow-neighbours",
+            ONE,
+            "a quick client beside 450 producers and 40 consumers on slow links",
+            slow_neighbours,
+            ("p50, ms", "longest, ms"),
+            overhead_s=2,
         ),
         Row("queues-requests", QUEUES, single, queue_loads.requests, requests, 0.5, 0.3),
         Row(

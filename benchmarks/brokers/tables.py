@@ -10,7 +10,7 @@ from tools.markdown import table
 from benchmarks.brokers.results import Result
 from benchmarks.brokers.rows import Row
 from benchmarks.framework import OURS
-from tautolog.experiments.systems.harness import Sample, Series, Spread, more_is_better
+from tautolog.experiments.systems.harness import Sample, Series, Spread, leaders
 
 NOT_MEASURED = "not measured"
 COLD = " †"
@@ -39,7 +39,7 @@ def _cell(series: Series | None, figure: str) -> str:
 
 
 def _verdict(measured: Mapping[str, Series], columns: Sequence[str], figure: str) -> list[str]:
-    """The ratio of the first column to the second, and the best system. A lead counts only if the ranges do not overlap.
+    """The ratio of the first column to the second, and the best system. A lead needs ranges that part, and a tie narrow ones.
 
     A system that was not warm yet is compared with nothing.
     """
@@ -49,9 +49,8 @@ def _verdict(measured: Mapping[str, Series], columns: Sequence[str], figure: str
     ratio = ""
     if all(name in spreads for name in columns[:2]):
         ratio = f"{spreads[columns[0]].median / spreads[columns[1]].median:.2f}"
-    best = (max if more_is_better(figure) else min)(spreads, key=lambda name: spreads[name].median)
-    equal = [name for name, one in spreads.items() if one.low <= spreads[best].high and one.high >= spreads[best].low]
-    return [ratio, "tie" if len(equal) == len(spreads) else ", ".join(equal)]
+    best = leaders(spreads, figure)
+    return [ratio, "unclear" if best is None else "tie" if len(best) == len(spreads) else ", ".join(best)]
 
 
 def figures(rows: Sequence[Row], results: Results) -> str:
@@ -130,13 +129,13 @@ def conditions(rows: Sequence[Row], results: Results) -> str:
     for row in rows:
         if result := results.get(row.name):
             machine = "{processors} cores of {processor}, {memory_gb} GB, {system}, Python {python}"
-            rounds = max(len(series.turns) for series in result.series.values())
-            key = result.date, machine.format_map(result.machine), result.versions.get(OURS, ""), str(rounds)
+            key = result.date, machine.format_map(result.machine), result.versions.get(OURS, "")
             runs.setdefault((*key, f"{result.seconds:g}"), []).append(row)
     lines = []
-    for (date, machine, _, rounds, seconds), members in runs.items():
+    for (date, machine, _, seconds), members in runs.items():
         versions = {name: version for row in members for name, version in results[row.name].versions.items()}
         turns = [turn for _, _, series in _measured(members, results) for turn in series.turns]
+        rounds = min(max(len(one.turns) for one in results[row.name].series.values()) for row in members)
         others = statistics.median([turn.other_s / turn.seconds for turn in turns] or [0])
         which = "" if len(runs) == 1 else ", ".join(f"`{row.name}`" for row in members) + ": "
         lines.append(

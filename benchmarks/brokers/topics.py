@@ -37,8 +37,8 @@ def wait_for(condition: Callable[[], object], seconds: float, otherwise: Callabl
 class Connection(KafkaClient):
     """A connection for requests about one topic, which it does not create."""
 
-    def __init__(self, address: str, topic: str) -> None:
-        super().__init__(int(address.rpartition(":")[2]), topic)
+    def __init__(self, address: str, topic: str, size: int = 100) -> None:
+        super().__init__(int(address.rpartition(":")[2]), topic, size)
 
     def _create(self) -> None:
         pass

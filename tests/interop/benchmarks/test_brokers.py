@@ -6,7 +6,7 @@ import time
 
 import pytest
 from benchmarks import __main__ as command
-from benchmarks.brokers import everyday, librdkafka, loads, results, servers, topics
+from benchmarks.brokers import everyday, librdkafka, loads, neighbours, results, servers, topics
 from benchmarks.brokers.rows import rows
 
 from tautolog.experiments.systems.harness import Meter, without_preparation
@@ -62,6 +62,15 @@ def test_the_everyday_load_has_its_figures_and_fails_if_the_last_group_gets_a_re
         with pytest.raises(OSError, match="a group did not get each record once"):
             turn(0.02, meter)
     assert checked == [10] * 4
+
+
+def test_the_load_with_slow_neighbours_has_its_figures(brokers, monkeypatch):
+    monkeypatch.setattr(neighbours, "PRODUCERS", 3)
+    monkeypatch.setattr(neighbours, "CONSUMERS", 2)
+    (row,), meter = [row for row in rows() if row.name == "slow-neighbours"], Meter(brokers)
+    with row.load(brokers) as turn:
+        sample = meter.sample(turn(0.02, meter))
+    assert all(sample.figure(name) > 0 for name in row.figures)
 
 
 @pytest.mark.slow

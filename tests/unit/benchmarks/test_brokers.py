@@ -31,7 +31,7 @@ def line(name, ours, kafka):
     [
         ("tls", series(40, 50, 60), "50 (40–60) | 2.00 | Tautolog"),
         ("tls", series(400, 500, 600), "500 (400–600) | 0.20 | Apache Kafka"),
-        ("tls", series(40, 50, 95), "50 (40–95) | 2.00 | tie"),
+        ("tls", series(40, 50, 95), "50 (40–95) | 2.00 | unclear"),
         ("tls", series(40, 50, 60, steady=False), "50 (40–60) † |  | "),
         ("tls", series(40, error="lost a record"), "failed |  | "),
         ("start", series(40, 50, 60), "50 (40–60) | 2.00 | Apache Kafka"),
@@ -39,6 +39,10 @@ def line(name, ours, kafka):
 )
 def test_a_line_has_medians_ranges_and_the_better_system(name, kafka, cells):
     assert line(name, series(300, 90, 100), kafka).endswith(f"| 100 (90–300) | {cells} |")
+
+
+def test_only_narrow_ranges_that_overlap_are_a_tie():
+    assert line("tls", series(98, 100, 104), series(96, 101, 103)).endswith("| 0.99 | tie |")
 
 
 def test_a_table_has_the_rows_without_a_result_and_the_reason_of_a_failure():

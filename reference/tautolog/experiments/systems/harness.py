@@ -28,6 +28,10 @@ STEADY_GAIN: Final = 1.05
 """A server is still getting faster if its last two turns beat all earlier ones by more than this factor."""
 STEADY_COMPILER_CORES: Final = 0.1
 """It is also not warm while it needs more than this part of a core to compile its code."""
+NARROW: Final = 1.15
+"""Ranges that overlap show equal systems only if all of them together lie within this factor."""
+MORE_ROUNDS: Final = 3
+"""An unclear comparison gets up to so many times its rounds."""
 IDLE_CORES: Final = 0.2
 IDLE_WINDOW_S: Final = 0.05
 IDLE_WAIT_S: Final = 1.0
@@ -111,8 +115,22 @@ class Series:
     error: str | None = None
 
     def spread(self, figure: str) -> Spread:
-        """Summarize a figure of the measured turns."""
-        return Spread.of([turn.figure(figure) for turn in self.turns])
+        """Summarize a figure of the measured turns.
+
+        From six turns on, the range leaves out the extremes, or more rounds could only widen it. It is about as likely to contain the
+        true median as the range of three turns, which does so in three of four runs.
+        """
+        values = sorted(turn.figure(figure) for turn in self.turns)
+        extremes = max(len(values) // 3 - 1, 0)
+        return Spread.of(values[extremes : len(values) - extremes])
+
+
+def leaders(spreads: Mapping[str, Spread], figure: str) -> list[str] | None:
+    """Return the best system and those that equal it. None means that their ranges overlap, but are too wide to call them equal."""
+    best = spreads[(max if more_is_better(figure) else min)(spreads, key=lambda name: spreads[name].median)]
+    near = {name: one for name, one in spreads.items() if one.low <= best.high and one.high >= best.low}
+    is_narrow = max(one.high for one in near.values()) <= NARROW * min(one.low for one in near.values())
+    return list(near) if len(near) == 1 or is_narrow else None
 
 
 class Meter:
@@ -183,7 +201,10 @@ def compare(
     plan: Plan,
     report: Callable[[str, str, Sample], None] = lambda _name, _phase, _sample: None,
 ) -> dict[str, Series]:
-    """Warm the servers until `figure` is steady, and measure them in turns. `report` gets each turn when it ends."""
+    """Warm the servers until `figure` is steady, and measure them in turns. `report` gets each turn when it ends.
+
+    While the result is unclear, the time that the warm-up has left goes to more rounds.
+    """
     found = {name: Series() for name in servers}
     turns: dict[str, Turn] = {}
 
@@ -192,7 +213,12 @@ def compare(
         report(name, phase, sample)
         return sample
 
+    def is_unclear() -> bool:
+        spreads = {name: one.spread(figure) for name, one in found.items() if one.error is None and one.turns}
+        return bool(spreads) and leaders(spreads, figure) is None
+
     with ExitStack() as stack:
+        began = time.monotonic()
         for name, server in servers.items():
             series = found[name]
             stack.enter_context(_noting_failure(series))  # of the cleanup
@@ -202,7 +228,12 @@ def compare(
                     turn = partial(take_turn, name, "warm-up", min(WARM_TURN_S, plan.seconds))
                     _warm(series, turn, figure, plan.warm_s if server.compiles else None)
         names = list(servers)
-        for number in range(plan.rounds):
+        spare_s = (plan.warm_s or 0) - (time.monotonic() - began)
+        for number in range(MORE_ROUNDS * plan.rounds):
+            if number <= plan.rounds:
+                began = time.monotonic()
+            if number >= plan.rounds and not (time.monotonic() - began < spare_s and is_unclear()):
+                break
             first = number % max(1, len(names))
             for name in names[first:] + names[:first]:
                 if found[name].error is None:

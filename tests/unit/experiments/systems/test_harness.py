@@ -37,10 +37,26 @@ def events(monkeypatch):
 
 def test_each_round_begins_with_another_server_and_the_warm_up_does_not_count(tmp_path, events):
     servers = {name: Server(tmp_path, [1000, 5, 90, 6]) for name in "abc"}
-    found = compare(load, "calls/s", servers, Plan(1, 3, 60), lambda name, *_: events.append(name))
+    found = compare(load, "calls/s", servers, Plan(1, 3, 0), lambda name, *_: events.append(name))
     assert "".join(events[1::2]) == "abc" + "abc" + "bca" + "cab"
     assert set(events[::2]) == {"sync"}
     assert found["a"].spread("calls/s") == (6, 5, 90)
+
+
+@pytest.mark.parametrize(
+    ("other", "rounds", "leaders"),
+    [
+        ([50] * 9, 3, ["a"]),
+        ([99, 103, 101], 3, ["a", "b"]),
+        ([50, 105, 60, 55, 52, 58], 6, ["a"]),
+        ([50, 200] * 5, 9, None),
+    ],
+)
+def test_rounds_go_on_until_the_ranges_part_or_are_narrow(tmp_path, other, rounds, leaders):
+    servers = {"a": Server(tmp_path, [100, 102] * 5), "b": Server(tmp_path, [0, *other])}
+    found = compare(load, "calls/s", servers, Plan(1, 3, 300))
+    assert len(found["b"].turns) == rounds
+    assert harness.leaders({name: one.spread("calls/s") for name, one in found.items()}, "calls/s") == leaders
 
 
 @pytest.mark.parametrize(("warm_s", "turns", "steady"), [(300, 6, True), (0, 1, False)])
