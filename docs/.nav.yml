@@ -35,6 +35,7 @@ nav:
       - how-to/permissions-and-quotas.md
       - how-to/monitor-a-cluster.md
       - how-to/back-up-a-topic.md
+      - how-to/move-a-data-directory.md
       - how-to/keep-old-data-in-an-object-store.md
       - how-to/mirror-a-cluster.md
       - how-to/grow-a-cluster.md

@@ -44,10 +44,15 @@ def _options() -> tuple[argparse.Namespace, BugSet]:
     parser.add_argument("--jobs", type=int, default=1, help="bugs at the same time (default: 1)")
     parser.add_argument("--first-seed", type=int, metavar="SEED", help="instead of that of each bug, which is mostly 0")
     parser.add_argument("--profiles", metavar="A,B", help="these profiles take turns, instead of the runs of each bug")
+    parser.add_argument(
+        "--tests", action="store_true", help="the unit and property tests of its folder, instead of its runs"
+    )
     parser.add_argument("--shrink", action="store_true", help="also make each failure of a profile smaller")
     options = parser.parse_intermixed_args()
     if not 0 < options.seconds < math.inf or options.jobs < 1 or (options.first_seed or 0) < 0:
         parser.error("--seconds and --jobs must be positive, and --first-seed must not be negative")
+    if options.tests and (options.profiles or options.shrink or options.first_seed or options.set == "known"):
+        parser.error("--tests runs no seed, and needs bugs that edit the source")
     options.profiles = [] if options.profiles is None else options.profiles.split(",")
     if unknown := set(options.profiles) - PROFILES.keys():
         parser.error(f"there is no profile {min(unknown)!r}; the names are: {', '.join(PROFILES)}")
@@ -64,7 +69,18 @@ def _options() -> tuple[argparse.Namespace, BugSet]:
     return options, found._replace(bugs=chosen)
 
 
+def _tests_of(bug: Bug) -> str:
+    """The folders of tests that are named like the nearest folder of the bug."""
+    for folder in Path(bug.edits[0].file).parents:
+        names = [(kind / folder).as_posix() for kind in (Path("unit"), Path("properties"))]
+        if found := [name for name in names if (sets.ROOT / "tests" / name).is_dir()]:
+            break
+    return " ".join(found)
+
+
 def _order(bug: Bug, options: argparse.Namespace) -> Order:
+    if options.tests:
+        return Order([Runs(test=_tests_of(bug))], 0, options.seconds, most=1)
     runs = [Runs(profile=name) for name in options.profiles] or [bug.run]
     seed = runs[0].seed if options.first_seed is None else options.first_seed
     return Order(runs, seed * len(runs), options.seconds, shrink=options.shrink)

@@ -15,7 +15,7 @@ from benchmarks.bugs.search import CRASH, HOLDS, TIME_OVER, VIOLATED, Order, Sto
 from benchmarks.bugs.sets import Bug
 
 FOUND, MISSED, SKIPPED = "found", "not found", "does not apply"
-BASELINE_SECONDS = 60
+BASELINE_SECONDS = 600
 """The limit for one run without a bug."""
 MOST_STOPS = 10
 """A search gives up after this many runs that neither hold nor count, because each of them costs a new process."""
@@ -65,8 +65,8 @@ class Source:
             spent += stop.seconds
             if stop.number is None:
                 return Measurement(CRASH, math.inf, stop.reason, list(notes.values()))
-            if stop.ending == TIME_OVER:
-                number = stop.number
+            if stop.ending in {TIME_OVER, HOLDS}:
+                number = stop.number + (stop.ending == HOLDS)
                 break
             baseline, run = self._without_bug(order, stop.number), order.describe(stop.number)
             if baseline.ending != HOLDS:

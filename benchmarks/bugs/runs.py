@@ -56,10 +56,10 @@ def run(runs: Runs, seed: int, without: Sequence[str] = ()) -> Finding:
     return Finding(result.outcome, result.verdict.reason, result)
 
 
-def _test(name: str, seed: int) -> Finding:
+def _test(names: str, seed: int) -> Finding:
     """The process of pytest inherits the path of the source. It does not shrink a failure, because that can take minutes."""
     done = subprocess.run(  # the command is a constant
-        [sys.executable, "-m", "pytest", "-x", "--tb=no", "-rfE", "--hypothesis-profile=unshrunk", f"tests/{name}"],
+        [sys.executable, "-m", "pytest", "-x", "--tb=no", "-rfE", "--hypothesis-profile=unshrunk", *(f"tests/{one}" for one in names.split())],
         cwd=ROOT, env=os.environ | {"COLUMNS": "300"} | ({"TAUTOLOG_TEST_SEED": str(seed)} if seed else {}),
         capture_output=True, text=True, check=False,
     )  # fmt: skip

@@ -9,7 +9,6 @@
     run        optional: the runs that must find it, by default all seeds of `swarm` (see `Runs` for the keys)
     message    for the tests: a regular expression for the reason of the verdict
     anomalies  for the tests: the checkers report one of them
-    slow       for the tests: only their full size searches for it
 
 Before the bugs, `run` has defaults for all of them, and `least_found` is the part that a measurement must find (default: 0.9).
 """
@@ -51,7 +50,10 @@ class Runs(NamedTuple):
     checks: str | None = None
     """With `damage`, the run does not end at the first wrong step, so the checkers of its history must find the bug."""
     test: str | None = None
-    """Only these tests run, instead of a profile: a file or an id below `tests/`. Seed 0 runs them as CI does, and others as at night."""
+    """Only these tests run, instead of a profile: paths or ids below `tests/`, with spaces between them.
+
+    Seed 0 runs them as CI does, and others as at night.
+    """
     workers: bool = False
     """Only workers with bad handlers run (`support.unruly`), instead of a profile."""
 
@@ -65,7 +67,6 @@ class Bug(NamedTuple):
     harm: str = ""
     message: str = ""
     anomalies: Sequence[str] = ()
-    slow: bool = False
 
 
 class BugSet(NamedTuple):

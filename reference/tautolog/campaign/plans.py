@@ -1,7 +1,8 @@
 """Runs the plan of a campaign again. Has the plans that show known bugs.
 
 The `workload` of such a plan names the profile, the number of brokers, the clients and the duration, and for `swarm` the focus and the features.
-A plan of release 0.4 may also name a `drill`, which is a test now and does not run. Its `settings` are `fsync`, the random decisions that are `constant`, and the version of
+A plan of release 0.4 may also name a `drill`, which is a test now and does not run.
+The `settings` are `fsync`, the random decisions that are `constant`, and the version of
 Tautolog that made the plan. They can also have `configs`, which replace configs of the brokers, `models`: the steps of the brokers must be
 steps of these models, and `members`: consumer options of members of a group.
 `checksums` do not change the run. They show which entry of a saved plan was edited.

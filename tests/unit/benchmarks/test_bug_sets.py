@@ -2,7 +2,7 @@
 
 import pytest
 from benchmarks.bugs import edits
-from benchmarks.bugs.sets import SETS, Bug, Edit, bugs_of, read_set
+from benchmarks.bugs.sets import ROOT, SETS, Bug, Edit, bugs_of, read_set
 
 from support.bugs import TESTED, chosen_bugs
 from tautolog.sim.stepped import cluster
@@ -54,3 +54,8 @@ def test_wrong_set_is_refused(tmp_path, content, text):
     (tmp_path / "set.toml").write_text(content, encoding="utf-8")
     with pytest.raises(ValueError, match=text):
         read_set(tmp_path / "set.toml")
+
+
+def test_tests_that_bugs_name_exist():
+    names = {name for bug in bugs_of("parts").values() for name in bug.run.test.split()}
+    assert [name for name in names if not (ROOT / "tests" / name.partition("::")[0]).is_file()] == []

@@ -1,12 +1,14 @@
 """`tautolog replay` repeats a run, and says in one sentence why a file is not a plan."""
 
 import json
+from pathlib import Path
 
 import attrs
 import pytest
 from click.testing import CliRunner
 
 from tautolog import __version__
+from tautolog.campaign.old_names import TESTS_OF_DRILLS
 from tautolog.campaign.plans import run_plan
 from tautolog.campaign.profiles import PROFILES
 from tautolog.campaign.run import run_seed
@@ -180,3 +182,17 @@ def test_client_that_the_run_does_not_have_is_named(run):
     workload = {"profile": "swarm", "brokers": 1, "seconds": 1, "features": [], "clients": ["producer-1", "prodcer-2"]}
     ended = run(Plan(0, settings={"fsync": "always", "constant": []}, workload=workload).text())
     assert ended.stderr == "tautolog: the plan names clients that this run does not have: prodcer-2\n"
+
+
+@pytest.mark.slow
+def test_plan_with_a_drill_opens_and_names_its_test(run):
+    workload = {"profile": "swarm", "brokers": 1, "seconds": 1, "clients": [], "focus": "groups", "features": []}
+    plan = {"version": 1, "seed": 0, "settings": {"fsync": "always", "constant": []}, "without": [], "faults": []}
+    done = run(plan | {"workload": workload | {"drill": "relay"}, "digest": ""})
+    assert done.return_value == 0, done.exception
+    assert "pytest tests/properties/worker/test_relay_problems.py" in done.output
+
+
+def test_each_drill_of_a_release_names_a_test_that_exists():
+    folder = Path(__file__).parents[2] / "properties"
+    assert [name for name, test in TESTS_OF_DRILLS.items() if not (folder / test.partition("::")[0]).is_file()] == []

@@ -1,8 +1,8 @@
 """broker-failed and unconverged: a broker stopped, or the run did not finish all work.
 
 * broker-failed: a broker stopped because of an internal error (event `failed` of a broker). If the error is a broken invariant,
-  the field `guarantee` of the event says which guarantee it protects. The simulator records a failed drill as such an event of the
-  first broker, although no broker of the history has stopped.
+  the field `guarantee` of the event says which guarantee it protects. Release 0.4 recorded a failed test of a single part (a drill) as such
+  an event of the first broker, although no broker of the history has stopped.
 * unconverged: after all faults had ended and clients sent nothing new, something was still open when the time limit was
   reached (event `quiet` of the cluster).
 
@@ -18,7 +18,7 @@ FAILED, UNCONVERGED = "broker-failed", "unconverged"
 LONGEST_GUARANTEE = 200
 """Commands print the guarantee as one line, and anybody can write a history."""
 _OF_DRILLS = ("in the drill of ", "in a drill of ")
-"""Only the text marks a drill, also in the stored histories of releases."""
+"""Only the text marks a drill in a stored history."""
 _NO_CRASH = "no part of the system may stop because of its own bug"
 
 
