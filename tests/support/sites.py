@@ -16,7 +16,7 @@ from tautolog.core.remote.place import DirectoryPlace
 from tautolog.core.runtime.store_calls import StoreFailure
 from tautolog.invariants.log.tiering import objects_of
 from tautolog.protocol.records.record import build, records
-from tautolog.sim import directories, probes, requests
+from tautolog.sim import directories, requests
 from tautolog.sim.choices import Seeded
 from tautolog.sim.clients.link import Destination
 from tautolog.sim.clients.scripts import Ask, ScriptClient
@@ -98,7 +98,7 @@ class Site:
             "broker.session.timeout.ms": "3000",
         }
         self.cluster = Cluster(world, brokers, settings, make_broker=partial(Broker, place=place))
-        probes.SIM_STORE_SEND.around(world.store, self._send)
+        world.store.send = partial(self._send, world.store.send)
 
     def _send(self, send, host, request, answer):
         if self.refuses(request):

@@ -94,7 +94,6 @@ from tautolog.net.server.node import Driver, ServedNode
 from tautolog.net.server.server import Server
 from tautolog.sim.clients.consumer import Consumer
 from tautolog.sim.disk import SimDisk
-from tautolog.sim.object_store import SimStore
 from tautolog.sim.probe import Field, Probe
 
 STEPS: Final = [
@@ -361,7 +360,6 @@ DISK_REMOVALS = [Probe(SimDisk, call) for call in (SimDisk.remove, SimDisk.trunc
 """The calls by which a broker takes stored bytes."""
 DISK_LOSSES = [Probe(SimDisk, call) for call in (SimDisk.exchange, SimDisk.wipe, SimDisk.rot, SimDisk.spoil)]
 """With `power_cut`, the calls by which a fault takes them."""
-SIM_STORE_SEND = Probe(SimStore, SimStore.send)
 CONSUMER_TAKE_EVENTS = Probe(Consumer, Consumer.take_events)
 CONSUMER_POLL = Probe(Consumer, Consumer.poll)
 
