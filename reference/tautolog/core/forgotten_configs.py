@@ -5,6 +5,9 @@ of retention would delete all older records.
 
 Therefore a node notes the configs of its start that keep more than their defaults. If a later start does not name such a config, the
 noted value stays in force, and health warns. Any value that is given ends this, also the default itself.
+
+One config can have several names, and Kafka's server.properties has `log.retention.hours=168`. If the last start had that line too, and
+overrode it, it is no new choice.
 """
 
 from __future__ import annotations
@@ -65,10 +68,11 @@ class ForgottenConfigs:
         given, noted = dict(self._config.all_layers())[Source.STATIC_BROKER], dict[str, str]()
         for names, keeps in _KEEPS.items():
             values = {name: given[name] for name in names if name in given}
-            if not values:
-                values = {name: last[name] for name in names if name in last}
-                self._kept |= values
-            if values and keeps(BrokerConfig(values)) > keeps(BrokerConfig({})):
+            before = {name: last[name] for name in names if name in last}
+            if values.items() < before.items() and keeps(BrokerConfig(before)) > keeps(BrokerConfig(values)):
+                self._kept |= {name: text for name, text in before.items() if name not in values}
+                values = before
+            if len(values) > 1 or (values and keeps(BrokerConfig(values)) > keeps(BrokerConfig({}))):
                 noted |= values
         self._config.keep(self._kept)
         for problem in self._problems():
@@ -85,7 +89,7 @@ class ForgottenConfigs:
         for names in _KEEPS:
             kept = next((f"{name}={self._kept[name]}" for name in names if name in self._kept), None)
             if kept is not None and at_run_time.isdisjoint(names):
-                text = f"was started without {kept}, and keeps this value, because the default would delete more"
+                text = f"was started without {kept}, and keeps this value, because it would delete more without it"
                 advice = f"start it with this value or with another one: --set {kept}"
                 if definitions.broker()[names[0]].mode != "static":
                     advice += f"; or run: tautolog cluster config {names[0]}=VALUE"

@@ -87,3 +87,14 @@ def test_value_that_is_set_while_the_broker_runs_ends_the_warning():
     change = AlterConfigsResource(4, "", [AlterableConfig("log.retention.ms", 0, "5")])
     assert not world.ask(IncrementalAlterConfigsRequest([change]), 1).responses[0].error_code
     assert (log_config(world.broker.config, {}).retention_ms, warnings(world)) == (5, [])
+
+
+@pytest.mark.parametrize(("hours", "kept_ms"), [(168, -1), (1, 86_400_000)])
+def test_value_in_another_unit_that_was_overridden_is_no_choice(hours, kept_ms):
+    """Kafka's server.properties has `log.retention.hours=168`."""
+    world = WholeBroker(log_retention_hours=hours, log_retention_ms=kept_ms)
+    for _ in range(2):
+        start_again(world, {"log.retention.hours": str(hours)})
+        assert (log_config(world.broker.config, {}).retention_ms, len(warnings(world))) == (kept_ms, 1)
+    start_again(world, {"log.retention.hours": "2"})
+    assert (log_config(world.broker.config, {}).retention_ms, warnings(world)) == (7_200_000, [])
