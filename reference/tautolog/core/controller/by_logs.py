@@ -80,8 +80,8 @@ class ByLogs:
         self._job: Job | None = None
         self._looks_at_all = False
         """Whether the next look includes the partitions without a report."""
-        self._seen_offset = -1
-        """The end of the metadata log at the begin of the last look."""
+        self._seen: tuple[object, ...] = ()
+        """The `_inputs` at the begin of the last look."""
         self._next_ms: float = inf
         """When the first wait ends."""
 
@@ -162,14 +162,19 @@ class ByLogs:
         self._timer = None
         if self._reports or self._looks_at_all:
             self._look_later()
-            has_changed = self._seen_offset != self._controller.next_offset
+            has_changed = self._seen != self._inputs()
             is_due = self._looks_at_all or has_changed or self._runtime.now.monotonic_ms >= self._next_ms
             if is_due and (self._job is None or not self._job.running):
                 self._job = self._runtime.slices.start("the elections by the logs", self._looking())
 
+    def _inputs(self) -> tuple[object, ...]:
+        """A broker config applies only when its record is committed, so the end of the log does not show that change."""
+        config = self._controller.config
+        return self._controller.next_offset, config.text(TIMEOUT), config.text("unclean.leader.election.enable")
+
     def _looking(self) -> Work:
         keys, at_all = dict.fromkeys(self._reports), self._looks_at_all
-        self._looks_at_all, self._seen_offset, self._next_ms = False, self._controller.next_offset, inf
+        self._looks_at_all, self._seen, self._next_ms = False, self._inputs(), inf
         for topic in list(self._controller.image.topics.values()) if at_all else ():
             keys |= {(topic.topic_id, at): None for at, one in enumerate(topic.partitions) if one.leader == NO_LEADER}
             yield ENTRY * len(topic.partitions)
@@ -178,6 +183,7 @@ class ByLogs:
             records = self._due(waiting[start : start + AT_ONCE])
             if self._controller.write_in_batches(records) is not None:
                 self._looks_at_all = True
+                self._look_later()  # the timer may have ended during this look
             yield RECORD * (min(AT_ONCE, len(waiting)) + 3 * len(records))
 
     def _due(self, keys: list[TopicIdPartition]) -> list[MetadataRecord]:

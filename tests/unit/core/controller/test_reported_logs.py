@@ -3,6 +3,7 @@
 import pytest
 
 from support.lone_controller import OLD_FEATURES, LoneController
+from tautolog.core.controller import by_logs
 from tautolog.core.controller.by_logs import AT_ONCE, TIMEOUT
 from tautolog.core.controller.partitions import UNCLEAN
 from tautolog.protocol.messages.report_logs import ReportedEpoch, ReportedLog, ReportLogsRequest
@@ -162,3 +163,28 @@ def test_waiting_partition_costs_nothing_until_its_wait_ends(monkeypatch):
     assert (looks, cluster.state.leader) == ([], -1)
     cluster.run(1000)
     assert cluster.state.leader == 1
+
+
+def test_refused_write_late_in_a_long_look_is_repeated(monkeypatch):
+    monkeypatch.setattr(by_logs, "LOOK_MS", 1)  # so the look lasts longer than the pause between two
+    cluster = Cluster([1], partitions=6 * AT_ONCE)
+    cluster.fence(1)
+    cluster.register(1, features=OLD_FEATURES)
+    cluster.beat(1)
+    while cluster.topic.partitions[4 * AT_ONCE].leader != 1:
+        cluster.run(1)
+    assert cluster.topic.partitions[-1].leader == -1
+    for cluster.quorum.refuses in (True, False):
+        cluster.run(10)
+    assert {one.leader for one in cluster.topic.partitions} == {1}
+
+
+def test_shorter_timeout_counts_although_it_applies_later_than_its_record():
+    cluster = Cluster([1, 2])
+    cluster.config.change(for_all={TIMEOUT: str(100 * WAIT_MS)}, for_this={})
+    cluster.fence(1, 2)
+    cluster.register(1, clean=False)
+    cluster.tell(1, 1)
+    assert cluster.leader_after_the_wait() == -1
+    cluster.config.change(for_all={}, for_this={})
+    assert cluster.leader_after_the_wait() == 1
