@@ -19,8 +19,9 @@ import secrets
 import selectors
 import shlex
 import signal
+import socket
 import sys
-from collections.abc import Callable, Collection
+from collections.abc import Callable, Iterable, Mapping
 from pathlib import Path
 from typing import NamedTuple
 
@@ -31,7 +32,7 @@ from tautolog.core.runtime.store_calls import URL
 from tautolog.core.services import CLIENTS
 from tautolog.local import node_file
 from tautolog.local.process import Fork, ready_on
-from tautolog.net.addresses import join, read_listeners, read_voters, write_listeners
+from tautolog.net.addresses import WILDCARDS, join, read_listeners, read_voters, write_listeners
 from tautolog.net.disk.directory import CONFIG, MARKER, Refused, check, fresh_id
 from tautolog.net.run import check_security, listen
 from tautolog.net.stores.opening import checked_store
@@ -169,10 +170,8 @@ def configure(plan: Plan) -> dict[int, Path]:
         _check_store(plan)
     settings = _with_login_of_nodes(plan.settings, [name for name in listeners[1] if name != CONTROLLERS])
     voters = ",".join(f"{number}@{join(*listeners[number][CONTROLLERS])}" for number in numbers)
-    former = _former_addresses(plan, [one[CONTROLLERS] for one in listeners.values()])
-    paths = {}
+    files: dict[Path, dict[str, str]] = {}
     for number in numbers:
-        folder = plan.data / str(number)
         configs = {
             "cluster.id": cluster_id,
             "node.id": str(number),
@@ -182,8 +181,6 @@ def configure(plan: Plan) -> dict[int, Path]:
             "fsync": plan.fsync,
             "fsync.interval.ms": str(plan.fsync_interval_ms),
         } | dict.fromkeys(REPLICATION_FACTORS, str(min(3, plan.brokers)))
-        if former:
-            configs[FORMER_ADDRESSES] = former
         if number in joining:
             configs[AUTO_JOIN] = "true"
         if plan.own:
@@ -193,9 +190,11 @@ def configure(plan: Plan) -> dict[int, Path]:
         configs |= settings | {"listeners": write_listeners(listeners[number])}
         if advertised := _advertised(plan, number, next(iter(listeners[number]))):
             configs["advertised.listeners"] = write_listeners(advertised)
-        node_file.write(folder, configs, plan.relative)
-        paths[number] = folder / CONFIG
-    return paths
+        files[plan.data / str(number)] = configs
+    former = _former_addresses(plan, files.values())
+    for folder, configs in files.items():
+        node_file.write(folder, ({FORMER_ADDRESSES: former} if former else {}) | configs, plan.relative)
+    return {number: plan.data / str(number) / CONFIG for number in numbers}
 
 
 def _check_store(plan: Plan) -> None:
@@ -242,17 +241,26 @@ def _members(plan: Plan) -> tuple[str, set[int]]:
     return cluster_id, {*new, *(number for number, configs in stored.items() if configs.get(AUTO_JOIN) == "true")}
 
 
-def _former_addresses(plan: Plan, present: Collection[Address]) -> str:
-    """Where the nodes listened for each other before they got the `present` addresses. The original of a copy may still run there."""
-    now, former = {f"{host}:{port}" for host, port in present}, set[str]()
+def _former_addresses(plan: Plan, present: Iterable[Mapping[str, str]]) -> str:
+    """Where the nodes called each other before they got the `present` configs. The original of a copy may still run there."""
+    former = set[str]()
     for number in range(1, plan.brokers + 1):
-        configs = node_file.stored(plan.data / str(number))
+        configs = {name: str(value) for name, value in node_file.stored(plan.data / str(number)).items()}
         with contextlib.suppress(Refused):  # somebody has edited the file
-            voters = read_voters(str(configs.get(VOTERS, "")))
-            former |= {f"{host}:{port}" for node_id, host, port in voters if node_id <= plan.brokers}
+            former |= _node_addresses(plan, configs)
         # The metadata keeps an address until its node has joined at another one, and that start may have failed.
-        former.update(filter(None, str(configs.get(FORMER_ADDRESSES, "")).split(",")))
-    return ",".join(sorted(former - now))
+        former.update(filter(None, configs.get(FORMER_ADDRESSES, "").split(",")))
+    return ",".join(sorted(former.difference(*(_node_addresses(plan, configs) for configs in present))))
+
+
+def _node_addresses(plan: Plan, configs: Mapping[str, str]) -> set[str]:
+    """The addresses of the nodes in the configs of one. A node that listens on all interfaces registers with another host."""
+    voters = [(host, port) for node_id, host, port in read_voters(configs.get(VOTERS, "")) if node_id <= plan.brokers]
+    advertised = read_listeners(configs, "advertised.listeners")
+    hosts = socket.gethostname(), *(host for host, _ in advertised.values())
+    found = voters + [(other, port) for host, port in voters if host in WILDCARDS for other in hosts]
+    found += [address for name, address in advertised.items() if name == CONTROLLERS]
+    return {f"{host}:{port}" for host, port in found}
 
 
 def _listeners(plan: Plan) -> dict[int, dict[str, Address]]:

@@ -31,11 +31,13 @@ def is_relative(text: str) -> bool:
 
 def write(folder: Path, configs: Mapping[str, str], relative: Collection[str]) -> None:
     """Write the file of a broker. The user has given the `relative` ones of its `PATHS` as relative paths. Raises `Refused`."""
-    path = folder / CONFIG
+    path, cluster = folder / CONFIG, folder.parent.resolve()
+    # With the name of the cluster's directory, because `.` or `..` would exist in each working directory.
+    origin = Path(os.path.relpath(cluster.parent), cluster.name, folder.name)
     paths = {name: os.path.relpath(configs[name], folder.resolve()) for name in relative}
     lines = (
         f"{json.dumps(name)} = {json.dumps(text, ensure_ascii=False)}\n"  # a JSON string is a TOML string, but for DEL
-        for name, text in {ORIGIN: os.path.relpath(folder), **configs, **paths}.items()
+        for name, text in {ORIGIN: str(origin), **configs, **paths}.items()
     )
     try:
         folder.mkdir(0o700, parents=True, exist_ok=True)
@@ -63,7 +65,8 @@ def placed(path: Path, configs: Mapping[str, str], data: Path | None, warn: Call
     has_data = path.resolve().name == CONFIG and (folder / MARKER).exists()
     if (origin := configs.pop(ORIGIN, None)) is None:
         return _of_older_release(folder, configs, warn) if has_data and data is None else configs
-    if not has_data and folder.name != configs.get("node.id"):
+    is_emptied = folder.name == configs.get("node.id") and any(folder.parent.glob(f"*/{MARKER}"))
+    if not has_data and not is_emptied:
         folder = Path(origin).resolve()
         if not folder.parent.is_dir():
             if data is None and "log.dirs" not in configs:
@@ -74,9 +77,9 @@ def placed(path: Path, configs: Mapping[str, str], data: Path | None, warn: Call
 
 
 def _of_older_release(folder: Path, configs: dict[str, str], warn: Callable[[str], None]) -> dict[str, str]:
-    """Release 0.4 wrote the absolute path into `log.dirs`. An operator may also have put another directory there on purpose."""
+    """Release 0.4 wrote the absolute path `DIR/N` into `log.dirs`. An operator may also have put another directory there on purpose."""
     named = Path(configs.get("log.dirs", folder))
-    if named.resolve() == folder:
+    if named.resolve() == folder or named.name != configs.get("node.id"):
         return configs
     if (named / MARKER).exists():
         warn(
