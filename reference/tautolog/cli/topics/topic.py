@@ -2,6 +2,8 @@
 
 from __future__ import annotations
 
+import time
+
 import click
 
 from tautolog.cli import printing
@@ -167,7 +169,7 @@ def delete(names: tuple[str, ...], *, cluster: Cluster) -> None:
     "--before",
     metavar="POSITION",
     required=True,
-    help="The first record that stays: an offset, latest, -N for the last N, a time, or an age such as 2h.",
+    help="The first record that stays: an offset, latest, -N for the last N offsets, a time, or an age such as 2h.",
 )
 @click.option(
     "--partition",
@@ -184,6 +186,8 @@ def delete_records(name: str, *, cluster: Cluster, before: str, indexes: tuple[i
     An offset needs --partition, unless the topic has only one, because the partitions have different offsets.
     """
     position = positions.parse(before, "--before")
+    if position.kind == "time" and position.value > 1000 * time.time() + 1:  # an age is rounded to milliseconds
+        raise Usage(f"--before {before} is in the future (a time without a zone is UTC); to delete all, write latest")
     with connect(cluster, CHANGE_MS) as link:
         partitions = positions.partitions_of(link, name, tuple({*indexes}))
         starts, ends = positions.bounds(link, partitions)

@@ -148,7 +148,8 @@ class Tiering:
         }
         if absent := [key for key, found in findings.items() if found.has_none]:
             text = "finds none of the remote segments of some partitions in its store, and does not upload them"
-            advice = f"correct {URL}; if the objects are lost, give up the records of the first partition: "
+            advice = f"correct {URL}; if the objects are lost, give up these records of the first partition, "
+            advice += "also those that are still on the disks: "
             yield OwnProblem(
                 "remote-data-missing", text, advice + deletion(absent[0], findings[absent[0]].readable_from), absent
             )
