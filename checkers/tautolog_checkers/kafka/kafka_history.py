@@ -87,6 +87,17 @@ class KafkaHistory:
                         found.setdefault((key, offset, value), transaction.index)
         return found
 
+    def read_otherwise(self, key: Any) -> set[Any]:
+        """The records of a partition that a client may have got without a successful poll, so that no sentence calls them unread.
+
+        Workers often record only what they process, and a failed transaction may have polled.
+        """
+        log = self.partitions[key]
+        events = (event for event in self.worker_events if event.f in {"process", "dead-letter"})
+        offsets = {offset for event in events for where, offset in event.entries if where == key}
+        found = {value for offset in log.slots if offset in offsets for value in log.claimed(offset)}
+        return found.union(*(one.reads[key][1] for one in self.transactions if one.type != OK and key in one.reads))
+
     @property
     def partitions(self) -> dict[object, Log]:
         """Key -> partition."""

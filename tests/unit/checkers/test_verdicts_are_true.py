@@ -76,7 +76,12 @@ def test_lost_record_is_not_named_as_the_one_that_was_read():
 
 
 def test_record_of_a_failed_poll_was_polled():
-    assert sentence(send((0, 1)) + poll((0, 1), ending="fail"), "unseen").endswith("by a successful operation")
+    assert sentence(send((0, 1)) + poll((0, 1), ending="fail"), "unseen").endswith("is in no successful poll")
+
+
+def test_record_that_a_worker_has_processed_was_read():
+    events = send((0, 1), (1, 2)) + call(1, "process", ["a", 0], ["a", 0]) + poll((1, 2))
+    assert sentence(events, "lost-write").startswith("1 was written to a and is in no successful poll, but")
 
 
 def test_record_that_has_only_moved_is_not_called_lost():

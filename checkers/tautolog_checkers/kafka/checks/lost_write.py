@@ -23,11 +23,13 @@ def check(history: KafkaHistory, anomalies: Anomalies) -> None:
             continue
         bound = furthest(log)
         unread = [value for value, place in log.last.items() if place <= bound and value not in polled]
+        got = history.read_otherwise(key) if unread else set()
         for value in sorted(unread, key=log.last.__getitem__):
             writer = log.writers.get(value)
             if writer is not None and history.logs.took_effect(writer):
                 other = "{} was read at its offset" if log.last[value] == bound else "the later record {} was read"
-                text = f"{{}} was written to {{}} and never read, but {other}"
+                missed = "is in no successful poll" if value in got else "never read"
+                text = f"{{}} was written to {{}} and {missed}, but {other}"
                 read = smallest(log.claimed(log.offsets[bound]) & polled)
                 anomalies.add(ANOMALY, key, (writer.index,), text, value, key, read, records=(value,))
 

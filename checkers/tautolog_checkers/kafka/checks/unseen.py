@@ -5,7 +5,6 @@ Counted per key and record.
 
 from __future__ import annotations
 
-from tautolog_checkers.history.events import OK
 from tautolog_checkers.kafka.kafka_history import KafkaHistory
 from tautolog_checkers.verdict import Anomalies
 
@@ -19,8 +18,7 @@ def check(history: KafkaHistory, anomalies: Anomalies) -> None:
     for key, log in history.partitions.items():
         unread = {value for value in log.acknowledged - log.polled if (key, value) not in delivered}
         sent = [(writer.index, value) for value, writer in log.writers.items() if value in unread] if unread else []
-        polls = (one.reads[key][1] for one in history.transactions if one.type != OK and key in one.reads)
-        polled = {value for values in polls for value in values} if unread else set()
+        got = history.read_otherwise(key) if unread else set()
         for index, value in sorted(sent, key=lambda entry: entry[0]):
-            text = "{} was acknowledged in {} and never polled" + " by a successful operation" * (value in polled)
+            text = f"{{}} was acknowledged in {{}} and {'is in no successful poll' if value in got else 'never polled'}"
             anomalies.add(ANOMALY, key, (index,), text, value, key, records=(value,))
