@@ -2,7 +2,12 @@
 
 from __future__ import annotations
 
+import re
+import shlex
+from typing import Final
+
 import click
+from click.core import ParameterSource
 
 from tautolog.cli import option_types, printing
 from tautolog.cli.errors import DONE, UNKNOWN, VIOLATED
@@ -11,6 +16,8 @@ from tautolog.client import health as client_health
 from tautolog.client.admin import stopping
 from tautolog.client.cluster import Cluster
 from tautolog.client.health import HealthProblem, Severity
+
+_COMMAND: Final = re.compile(r"(: |then )tautolog (cluster|topic|transaction|backup)\b[^;]*?(?=, then |;|$)")
 
 
 @click.command()
@@ -66,10 +73,18 @@ def _show(found: list[HealthProblem], key: str, if_healthy: str, *, as_json: boo
     else:
         for problem in found:
             printing.line(f"{problem.severity}: {problem.text}")
-            printing.line(f"  {problem.advice}")
+            printing.line(f"  {_for_this_cluster(problem.advice)}")
         if healthy:
             printing.line(if_healthy)
     return DONE if healthy else VIOLATED if found[0].severity is Severity.ERROR else UNKNOWN
+
+
+def _for_this_cluster(advice: str) -> str:
+    """Without the user's `--bootstrap`, a pasted command would change the cluster at the default address."""
+    context = click.get_current_context()
+    if context.get_parameter_source("bootstrap") is not ParameterSource.COMMANDLINE:
+        return advice
+    return _COMMAND.sub(lambda found: f"{found[0]} --bootstrap {shlex.quote(context.params['bootstrap'])}", advice)
 
 
 def _document(problem: HealthProblem) -> dict[str, object]:
