@@ -5,6 +5,8 @@ from tools.releases import COMMITS, STORED, breaks, commands, outputs, python, s
 
 MOVED = ("gone: column topic describe orders: 7 ", "gone: column topic describe orders: 8 ")
 """The second release put a new column before these two. The page about upgrades says that its layout stays."""
+PLUMBING = (".journal.kept", ".journal.mark takes ", ".outbox.read takes ")
+"""A public name leads to these, but only the relay and the stores call them, and no release has documented them."""
 BY_CHANCE = "recorded.jsonl: .anomalies.*"
 """Whether one second of recording shows an anomaly depends on timing. The key `anomalies` itself is compared."""
 
@@ -14,6 +16,7 @@ def broken(today, *kinds):
     found = {release: breaks(stored(release, *kinds), today) for release in COMMITS}
     assert stored(COMMITS[0], *kinds), "nothing is compared"
     found["94a5fb4"] = [line for line in found["94a5fb4"] if not line.startswith(MOVED)]
+    found["0a1ab350"] = [line for line in found["0a1ab350"] if not any(name in line for name in PLUMBING)]
     return "\n".join(
         f"{release}: {line}" for release, lines in found.items() for line in lines if BY_CHANCE not in line
     )
