@@ -54,6 +54,11 @@ class Guarantee:
         """Whether a new owner need not wait for the lease of the old one, because the store then refuses the old one's effects."""
         return self.in_store
 
+    @property
+    def excludes_by_lease(self) -> bool:
+        """Whether nothing but the lease keeps two workers apart. Then no handler may outlast it."""
+        return self.leases and not self.takes_leases_over
+
     def check(self, store: str, subscriptions: Iterable[Subscription]) -> None:
         """Raise `UsageError` if the guarantee cannot hold with this store or these handlers."""
         if self.in_store and store == "memory:":
@@ -65,7 +70,12 @@ class Guarantee:
 
 GUARANTEES: Final = (
     Guarantee("at-least-once", "at least once: after a crash, unfinished messages are processed again"),
-    Guarantee("lease", "at least once, and never by two workers at the same time", leases=True),
+    Guarantee(
+        "lease",
+        "at least once, by one worker at a time; only a thread that is cut off from the store, or a process that stands "
+        "still, can outlast its lease: check message.token",
+        leases=True,
+    ),
     Guarantee(
         "inbox",
         "exactly once: an effect in the store is committed together with its message",

@@ -70,7 +70,7 @@ class Outbox(Revocable):
     # `owner` is the `Outgoing` of the worker. With the `transaction` of a store, the records are the entries of its journal.
 
     threads: dict[Any, None] | None = (
-        None  # the futures of the run's threads that have not ended (`handling/threads.py`)
+        None  # the futures of the run's threads that have not ended (`handling/run_threads.py`)
     )
 
     def __init__(self, owner: object = None, transaction: Revocable | None = None) -> None:

@@ -28,14 +28,16 @@ from tautolog.worker.connections.cluster import KnownCluster
 from tautolog.worker.connections.creation import Wanted, provide
 from tautolog.worker.connections.refusals import AnswerError, RefusedError, ThrottledError, describe, topic_error
 from tautolog.worker.delay import topics as delay_topics
-from tautolog.worker.errors import CutOff, UsageError, WorkerError
+from tautolog.worker.errors import UsageError, WorkerError, first_of
 from tautolog.worker.group import topics
 from tautolog.worker.group.membership import Membership
+from tautolog.worker.group.owned import Occupied
 from tautolog.worker.handling import pool
 from tautolog.worker.handling.chain import composed
 from tautolog.worker.handling.lifespan import Stopped
-from tautolog.worker.handling.threads import HandlerThreads
+from tautolog.worker.handling.run_threads import RunThreads
 from tautolog.worker.monitoring.counters import Counters
+from tautolog.worker.monitoring.health import Health
 from tautolog.worker.monitoring.metrics import serving
 from tautolog.worker.monitoring.status import name_of
 from tautolog.worker.options import Options
@@ -54,7 +56,9 @@ REJOIN_SECONDS = 10.0
 Result = TypeVar("Result")
 
 
-async def run(options: Options, stopping: asyncio.Event, ready: Callable[[str], None]) -> None:
+async def run(
+    options: Options, stopping: asyncio.Event, ready: Callable[[str], None], occupied: Occupied, health: Health
+) -> None:
     """Process messages until `stopping` is set. `ready` gets one line when the group has assigned partitions to this worker."""
     check(options)
     options = attrs.evolve(options, bootstrap=_plain_bootstrap(options))
@@ -65,8 +69,8 @@ async def run(options: Options, stopping: asyncio.Event, ready: Callable[[str], 
         store = await open_worker_store(options)
         resources.push_async_callback(store.close)
         if options.metrics:
-            await resources.enter_async_context(serving(options.metrics, store, lambda: {name_of()}))
-        threads = resources.enter_context(HandlerThreads())
+            await resources.enter_async_context(serving(options.metrics, store, lambda: [health.vitals(name_of())]))
+        threads = resources.enter_context(RunThreads())
         history = open_history(options, resources)
         resources.enter_context(stopped_by_signals(stopping))
         absent = f"Kafka at {options.bootstrap} is not available"
@@ -76,20 +80,32 @@ async def run(options: Options, stopping: asyncio.Event, ready: Callable[[str], 
             options = await resources.enter_async_context(composed(options, stopping))
         except Stopped:
             return
-        while not stopping.is_set():
-            membership = Membership(options, delayed, store, threads, counters, history, stopping, unbatched)
-            announcing = asyncio.create_task(announce(options, membership, ready))
-            try:
-                await membership.run()
-            except CutOff as error:
-                log.warning("%s; joining the group again in %g s", error, REJOIN_SECONDS)
+        shared = store, threads, counters, history, stopping, unbatched, occupied, health
+        await stay_in_group(options, partial(Membership, options, delayed, *shared), stopping, ready)
+
+
+async def stay_in_group(
+    options: Options, new_membership: Callable[[], Membership], stopping: asyncio.Event, ready: Callable[[str], None]
+) -> None:
+    """Join the group again whenever the worker is cut off. The long handlers of the last membership run on meanwhile."""
+    try:
+        async with asyncio.TaskGroup() as memberships:
+            while not stopping.is_set():
+                membership = new_membership()
+                memberships.create_task(membership.run())
+                announcing = asyncio.create_task(announce(options, membership, ready))
+                try:
+                    await membership.left.wait()
+                finally:
+                    announcing.cancel()
+                if membership.cut_off is None:
+                    break
+                log.warning("%s; joining the group again in %g s", membership.cut_off, REJOIN_SECONDS)
                 with contextlib.suppress(TimeoutError):
                     await asyncio.wait_for(stopping.wait(), REJOIN_SECONDS)
-            except BaseExceptionGroup as group:  # one task of the worker failed, and ended the others
-                first = group.exceptions[0]
-                raise WorkerError(str(first)) if isinstance(first, StoreError) else first from None
-            finally:
-                announcing.cancel()
+    except BaseExceptionGroup as group:  # one task of the worker failed, and ended the others
+        first = first_of(group)
+        raise (WorkerError(str(first)) if isinstance(first, StoreError) else first) from first.__cause__
 
 
 @contextlib.asynccontextmanager

@@ -1,13 +1,14 @@
 """`--scale`: runs worker processes on this machine, restarts them after a crash, and decides how many there are.
 
-Each process is `tautolog work` with the same options. A socket connects it to the supervisor. The worker sends one line when it is
-ready, and stops cleanly when the supervisor closes the socket. So workers also stop when their supervisor is killed.
+Each process is `tautolog work` with the same options. A socket connects it to the supervisor. The worker sends its vitals every second,
+and one line of text when it is ready. It stops cleanly when the supervisor closes the socket. So workers also stop when their supervisor is killed.
 """
 
 from __future__ import annotations
 
 import asyncio
 import contextlib
+import json
 import logging
 import os
 import signal
@@ -15,14 +16,17 @@ import socket
 from asyncio.subprocess import Process
 from collections.abc import Callable, Sequence
 
+import attrs
+
 from tautolog.client.scaling import Policy, ServiceRate, hot_partitions
 from tautolog.worker.errors import UsageError
 from tautolog.worker.load import measure
+from tautolog.worker.monitoring.health import BLOCKED, STALE_SECONDS, Vitals
 from tautolog.worker.monitoring.metrics import serving
 from tautolog.worker.monitoring.status import name_of
 from tautolog.worker.running import check, open_worker_store
-from tautolog.worker.store import Store, StoreError, WorkerStatus
-from tautolog.worker.worker import Worker, options_of
+from tautolog.worker.store import WorkerStatus
+from tautolog.worker.worker import Worker, health_of, options_of
 
 log = logging.getLogger("tautolog.worker")
 
@@ -34,6 +38,9 @@ LEAVE_SECONDS = 15.0
 """A worker has this time to leave the group, in addition to `stop_seconds` for its handlers."""
 READ_SECONDS, READS = 1.0, 6
 """The supervisor reads the reports every second. The policy decides after six reads."""
+LINE_BYTES = 2**24
+"""The longest line of vitals, which name each partition."""
+NOT_RUNNING = Vitals("a worker process", not_ready="it is starting")
 
 
 def limits(scale: int | str) -> tuple[int, int]:
@@ -61,7 +68,7 @@ class Supervisor:
         self._ready = ready
         self._slots: list[asyncio.Event] = []  # one for each worker, which leaves when it is set
         self._tasks: set[asyncio.Task[None]] = set()
-        self._pids: set[int] = set()
+        self._vitals: dict[asyncio.Event, tuple[Vitals, float]] = {}  # by slot, with the time of their arrival
         self._announced = 0
         self._stopping = asyncio.Event()
         self._refused = False
@@ -70,14 +77,16 @@ class Supervisor:
         """Stop all workers cleanly, and end `run`."""
         self._stopping.set()
 
-    def names(self) -> set[str]:
-        """The names of the running workers in their reports."""
-        return set(map(name_of, self._pids))
+    def vitals(self) -> list[Vitals]:
+        """The latest vitals of each worker that should run."""
+        now = asyncio.get_running_loop().time()
+        latest = [self._vitals.get(slot, (NOT_RUNNING, now)) for slot in self._slots] or [(NOT_RUNNING, now)]
+        return [one._replace(not_alive=BLOCKED) if now - at > STALE_SECONDS else one for one, at in latest]
 
-    async def run(self, store: Store) -> bool:
+    async def run(self) -> bool:
         """Run the workers until `stop` is called. Return False if their settings are wrong, which they have reported."""
         self._resize(self.least)
-        scaling = asyncio.create_task(self._scale(store)) if self.least < self.most else None
+        scaling = asyncio.create_task(self._scale()) if self.least < self.most else None
         await self._stopping.wait()
         if scaling:
             scaling.cancel()
@@ -95,15 +104,15 @@ class Supervisor:
             leave.set()
         del self._slots[workers:]
 
-    async def _scale(self, store: Store) -> None:
-        """Read the reports of the group, and let the policy decide."""
+    async def _scale(self) -> None:
+        """Let the policy decide. It gets only the lag that more workers could process."""
         policy, service_rate = Policy(self.least, self.most), ServiceRate()
         hot: set[str] = set()
         reads: list[list[WorkerStatus]] = []
         while True:
             await asyncio.sleep(READ_SECONDS)
-            with contextlib.suppress(StoreError):
-                reads.append([report for report in await store.workers() if report.worker in self.names()])
+            working = [one for one in self.vitals() if not one.not_ready]
+            reads.append([attrs.evolve(one.status, lag=one.runnable) for one in working if one.status])
             if len(reads) < READS:
                 continue
             loads = measure(reads, service_rate) if len(reads[-1]) == len(self._slots) else None
@@ -148,16 +157,25 @@ class Supervisor:
             # The address may have a password, and other users can read a command line.
             environment = os.environ | {"TAUTOLOG_STORE": self._worker.store}
             process = await asyncio.create_subprocess_exec(*command, pass_fds=[theirs.fileno()], env=environment)
-        reader, writer = await asyncio.open_connection(sock=ours)
-        self._pids.add(process.pid)
+        reader, writer = await asyncio.open_connection(sock=ours, limit=LINE_BYTES)
         ending = asyncio.create_task(self._end(process, writer, leave))
-        if line := await reader.readline():
-            self._announce(line.decode().rstrip("\n"))
+        listening = asyncio.create_task(self._listen(reader, leave))
         code = await process.wait()
-        self._pids.discard(process.pid)
-        ending.cancel()
+        for task in (ending, listening):
+            task.cancel()
+        self._vitals.pop(leave, None)
         writer.close()
         return code
+
+    async def _listen(self, reader: asyncio.StreamReader, slot: asyncio.Event) -> None:
+        announced = False
+        with contextlib.suppress(ConnectionError):
+            while (line := await reader.readline()).endswith(b"\n"):  # a killed worker may leave half a line
+                if line.startswith(b"["):
+                    self._vitals[slot] = Vitals.from_line(line), asyncio.get_running_loop().time()
+                elif not announced:
+                    announced = True
+                    self._announce(json.loads(line))
 
     async def _end(self, process: Process, writer: asyncio.StreamWriter, leave: asyncio.Event) -> None:
         """Stop the worker cleanly when `leave` is set. Kill it if it takes too long."""
@@ -193,8 +211,8 @@ async def supervise(worker: Worker, command: Sequence[str], ready: Callable[[str
         store = await open_worker_store(options)
         resources.push_async_callback(store.close)
         if worker.metrics:
-            await resources.enter_async_context(serving(worker.metrics, store, supervisor.names))
-        return await supervisor.run(store)
+            await resources.enter_async_context(serving(worker.metrics, store, supervisor.vitals))
+        return await supervisor.run()
 
 
 async def follow_supervisor(number: int, worker: Worker) -> Callable[[str], None]:
@@ -202,8 +220,18 @@ async def follow_supervisor(number: int, worker: Worker) -> Callable[[str], None
     reader, writer = await asyncio.open_connection(sock=socket.socket(fileno=number))
 
     async def wait() -> None:
-        await reader.read()
+        with contextlib.suppress(ConnectionError):  # the supervisor has closed it with unread vitals
+            await reader.read()
         worker.stop()
 
-    waiting = asyncio.create_task(wait())
-    return lambda line: writer.write(f"{line}\n".encode()) if not waiting.done() else None
+    def send(line: bytes) -> None:
+        if not tasks[0].done():
+            writer.write(line)
+
+    async def send_vitals() -> None:
+        while True:
+            await asyncio.sleep(READ_SECONDS / 2)  # so that each read of the supervisor has new ones
+            send(health_of(worker).vitals(name_of()).line())
+
+    tasks = [asyncio.create_task(wait()), asyncio.create_task(send_vitals())]
+    return lambda line: send(f"{json.dumps(line)}\n".encode())

@@ -23,9 +23,9 @@ from tautolog.worker.handling.chain import composed
 from tautolog.worker.handling.dead_letters import PREFIX, DeadLetters, reason
 from tautolog.worker.handling.ids import Ids
 from tautolog.worker.handling.processing import Processor
+from tautolog.worker.handling.run_threads import RunThreads
 from tautolog.worker.handling.runners import Runners
 from tautolog.worker.handling.steps import NotNow, Proceed
-from tautolog.worker.handling.threads import HandlerThreads
 from tautolog.worker.message import NULL, Message, Record
 from tautolog.worker.monitoring.counters import Counters
 from tautolog.worker.options import Options
@@ -277,7 +277,7 @@ class WithoutKafka:
             group=options.group,
             outgoing=options.outgoing,
             guarantee=options.guarantee,
-            threads=resources.enter_context(HandlerThreads()),
+            threads=resources.enter_context(RunThreads()),
             run=self._put,
             lost=_lost,
             counters=Counters(),

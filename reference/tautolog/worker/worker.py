@@ -17,10 +17,12 @@ import attrs
 
 from tautolog.worker import running
 from tautolog.worker.errors import UsageError
+from tautolog.worker.group.owned import Occupied
 from tautolog.worker.guarantees import GuaranteeName, guarantee_named
 from tautolog.worker.handling.retries import RetryPolicy
 from tautolog.worker.handling.steps import Step
 from tautolog.worker.message import Message
+from tautolog.worker.monitoring.health import Health
 from tautolog.worker.options import Options
 from tautolog.worker.schema_registry import SchemaRegistry
 from tautolog.worker.sending import own_transactions
@@ -47,11 +49,11 @@ class Worker:
         lifespan: As in FastAPI: a function that gets the worker and returns a context manager. Each process enters it before its
             first handler, and leaves it after its last one. What it yields is `Message.state`.
         scale: The number of processes for `tautolog work`: a number, or "MIN..MAX". `run` always uses one process.
-        metrics: HOST:PORT for Prometheus metrics and `/health`, or None.
+        metrics: HOST:PORT for Prometheus metrics and the probes `/health` and `/ready`, or None.
         concurrency: The number of messages (or batches) that are processed at the same time.
         in_flight: The maximum number of unfinished messages of a partition. Above it, the partition is paused.
         in_flight_bytes: The memory for fetched and unfinished messages of all partitions together.
-        stop_seconds: The time that running handlers have at a rebalance or when the worker stops.
+        stop_seconds: The time that running handlers have when their partition moves to another worker, or when the worker stops.
         history: A file to which the worker writes its events, for `tautolog check`.
         kafka: More settings of aiokafka's clients: `ssl_context`, `security_protocol`, `sasl_mechanism` and so on.
 
@@ -104,6 +106,8 @@ class Worker:
         )
         self.outgoing.group, self.outgoing.topics = group, self.subscriptions
         self._stopping = Stopping()
+        self._occupied = Occupied()
+        self._health = Health()
 
     def on(
         self,
@@ -237,7 +241,7 @@ class Worker:
         description of the worker when it has joined the group.
         """
         with self._stopping.run() as stopping:
-            await running.run(options_of(self), stopping, ready)
+            await running.run(options_of(self), stopping, ready, self._occupied, self._health)
 
     def stop(self) -> None:
         """Stop the worker cleanly, and end `run`. Any thread may call this. Afterwards `run` can be called again."""
@@ -246,6 +250,11 @@ class Worker:
 
 def _seconds(time: float | timedelta) -> float:
     return time.total_seconds() if isinstance(time, timedelta) else time
+
+
+def health_of(worker: Worker) -> Health:
+    """The state of the worker for its probes."""
+    return worker._health  # noqa: SLF001  # a function, because the methods of `Worker` are public
 
 
 def options_of(worker: Worker) -> Options:

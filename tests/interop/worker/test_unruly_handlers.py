@@ -118,7 +118,7 @@ def test_transaction_succeeds_if_only_its_records_together_are_too_large(broker,
     assert [record.value for record in records] == values
 
 
-def test_thread_that_outlives_a_rebalance_cannot_write(broker, tmp_path):
+def test_thread_that_outlives_its_worker_cannot_write(broker, tmp_path):
     env, path = Environment(broker.bootstrap), tmp_path / "shop.db"
     runs, errors, wake = [], [], threading.Event()
 
@@ -139,10 +139,10 @@ def test_thread_that_outlives_a_rebalance_cannot_write(broker, tmp_path):
         await env.send((b"k", b"100"))
         async with running(first):
             await until(lambda: runs)
-            async with running(second):
-                await until(lambda: database.execute("SELECT * FROM booked").fetchall())
-                wake.set()
-                await until(lambda: errors)
+        async with running(second):
+            await until(lambda: database.execute("SELECT * FROM booked").fetchall())
+            wake.set()
+            await until(lambda: errors)
 
     with contextlib.closing(sqlite3.connect(path, isolation_level=None)) as database:
         database.execute("CREATE TABLE booked (amount)")

@@ -11,8 +11,7 @@ from aiokafka import AIOKafkaProducer
 from tautolog.testing import simulated
 from tautolog.worker import Worker, WorkerError
 from tautolog.worker.handling import hangs
-from tautolog.worker.monitoring.metrics import Metrics
-from tautolog.worker.store import open_store
+from tautolog.worker.worker import health_of
 
 pytestmark = pytest.mark.slow
 
@@ -94,19 +93,17 @@ async def test_timeout_fails_the_run_and_a_hang_the_health(world, monkeypatch):
     for topic, timeout in {"slow": 2, "deaf": 2, "hung": None, "patient": math.inf}.items():
         worker.on(topic, timeout=timeout)(handle)
     running = asyncio.create_task(worker.run())
-    async with open_store(url, "shop") as store, redis.asyncio.from_url(url) as client:
+    async with redis.asyncio.from_url(url) as client:
         while not begun or clock() < begun[0] + 32:
             await asyncio.sleep(1)
-            metrics, reports = Metrics("shop"), await store.workers()
-            metrics.update(reports, [report.worker for report in reports])
-            topic = (metrics.problem() or "").partition("a handler hangs: ")[2].partition("-")[0]
+            topic = (health_of(worker).hang or "").partition("a handler hangs: ")[2].partition("-")[0]
             if topic:
                 problems.setdefault(topic, clock() - begun[0])
                 ends[topic].set()
         assert list(problems) == ["deaf", "hung"]
         assert 12 <= problems["deaf"] < 16
         assert 20 <= problems["hung"] < 24
-        assert metrics.problem() is None
+        assert health_of(worker).hang is None
         assert await client.lrange("effects", 0, -1) == [b"slow 2", b"deaf 2", b"hung 1"]
     worker.stop()
     await running

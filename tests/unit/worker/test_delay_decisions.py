@@ -18,6 +18,7 @@ from tautolog.worker.delay.topics import names_of
 from tautolog.worker.handling import times
 from tautolog.worker.handling.steps import NotNow, Unfit
 from tautolog.worker.message import is_topic_name
+from tautolog.worker.monitoring.health import Vitals
 from tautolog.worker.monitoring.metrics import Metrics
 from tautolog.worker.store import WorkerStatus
 from tautolog.worker.worker import options_of
@@ -141,6 +142,6 @@ def test_waiting_messages_are_in_the_status_and_the_metrics_but_in_no_new_stored
     assert "waiting" not in json.loads(report.stored()), "a worker of the last release would refuse it"
     assert dict(zip(work_status.columns([report]), work_status.rows([report])[0], strict=True))["waiting"] == 5
     metrics = Metrics("shop")
-    metrics.update([report], ["host-7"])
+    metrics.update([Vitals("host-7", report)])
     (sample,) = next(one for one in metrics.collect() if one.name == "tautolog_worker_waiting").samples
     assert (sample.labels["topic"], sample.value) == ("orders", 5)

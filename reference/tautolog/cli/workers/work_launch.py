@@ -45,7 +45,11 @@ _OPTIONS = (
     click.option(
         "--scale", metavar="N|MIN..MAX", help="Number of processes, or a range that follows the load.  [default: 1]"
     ),
-    click.option("--metrics", metavar="HOST:PORT", help="Serve Prometheus metrics, and /health for health checks."),
+    click.option(
+        "--metrics",
+        metavar="HOST:PORT",
+        help="Serve Prometheus metrics, /health for liveness and /ready for readiness.",
+    ),
     click.option("--status", is_flag=True, help="Show the state of the group's workers, and run none."),
     click.option("--supervisor", type=int, hidden=True, help="The socket of the process that started this one."),
     click.option(
@@ -134,6 +138,7 @@ def _configure(worker: Worker, from_file: dict[str, str], bootstrap: str | None 
 async def run(worker: Worker, supervisor: int | None, command: list[str]) -> int:
     """Run the worker here, or `command` in several processes, until a signal. Return the exit code."""
     from tautolog.worker import UsageError, WorkerError
+    from tautolog.worker.handling.run_threads import DefaultThreads
     from tautolog.worker.supervisor import follow_supervisor, limits, supervise
 
     try:
@@ -141,6 +146,7 @@ async def run(worker: Worker, supervisor: int | None, command: list[str]) -> int
             require_posix("a scale above 1")
             return DONE if await supervise(worker, command, printing.line) else USAGE
         loop = asyncio.get_running_loop()
+        loop.set_default_executor(DefaultThreads(thread_name_prefix="asyncio"))  # only here is the loop our own
         for number in (signal.SIGTERM, signal.SIGINT):
             try:
                 loop.add_signal_handler(number, worker.stop)

@@ -67,7 +67,8 @@ class Assigned:
         offsets: The finished offsets, and the offset to commit.
         pending: What comes next for the unfinished messages that have run before, by offset.
         revoked: No job may start.
-        lost: Another worker may already own the partition: nothing may be committed. Only `membership.py` sets it.
+        lost: Another worker may already own the partition: nothing may be committed. Only `membership.py` and `owned.py` set it.
+        expiring: Its lease was not renewed in time, and its handlers are cancelled.
         sort_out: The hook of `delay/` for fetched messages.
         commit, unsaved, marks, jobs, records: The parts that other modules own (`assigned_parts.py`).
 
@@ -92,6 +93,7 @@ class Assigned:
         self.pending: dict[int, Pending] = {}
         self.revoked = False
         self.lost = False
+        self.expiring = False
         self.sort_out: Callable[[Assigned, list[Message]], list[Message]] | None = None
         self.commit = Commit(start, metadata, stored=start)
         self.unsaved = UnsavedRuns()
@@ -112,11 +114,12 @@ class Assigned:
         self.revoked = True
         self.jobs.stop()
 
-    def abandon(self) -> None:
-        """Give up the running jobs. Their handlers may continue, but can no longer write, and have not caused a crash."""
+    def abandon(self, jobs: Collection[Job]) -> None:
+        """Give up these running jobs. Their handlers may continue, but can no longer write, and have not caused a crash."""
         self.revoke()
-        self.jobs.abandon()
-        self.unsaved.notes |= self.marks.withdraw()
+        if jobs:
+            self.jobs.abandon(jobs)
+            self.unsaved.notes |= self.marks.withdraw()
 
     def run_later(self, job: Job, run: Callable[[Job], None]) -> None:
         """Call `run` when the first message of the job is due that does not wait for another one with its key."""
@@ -128,7 +131,18 @@ class Assigned:
 
     def ends_cleanly(self) -> bool:
         """Whether the store should now learn that no handler of the partition runs, and that the next owner need not watch."""
-        return not self.lost and (self.jobs.idle.is_set() or self.jobs.abandoned) and self.marks.may_close()
+        ended = self.revoked and (not self.jobs.running or self.jobs.abandoned)
+        return not self.lost and ended and self.marks.may_close()
+
+    def lag(self, end: int) -> int:
+        """The number of unfinished messages before this offset."""
+        return self.offsets.unfinished + max(0, end - self.offsets.next)
+
+    def runnable_lag(self, end: int, in_flight: int) -> int:
+        """The part of `lag` that a free handler could take: no message that waits for a retry, or behind one."""
+        waiting = sum(len(one.messages) for job in self.jobs.waiting for one in (job, *self._keys.behind(job.key)))
+        is_stuck = waiting == self.offsets.unfinished and not self.has_room(in_flight)
+        return 0 if is_stuck or self.jobs.slow_writes else self.lag(end) - waiting
 
     def has_room(self, in_flight: int) -> bool:
         """Whether more messages may be fetched."""

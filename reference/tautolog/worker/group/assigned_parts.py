@@ -6,7 +6,7 @@ They do no I/O. They end with the partition, so no owner keeps a table of partit
 from __future__ import annotations
 
 import asyncio
-from collections.abc import Callable, Sequence
+from collections.abc import Callable, Iterable, Sequence
 from typing import Generic, TypeVar
 
 import attrs
@@ -25,12 +25,14 @@ class Commit:
         offset: The committed offset.
         metadata: The metadata of all commits of this worker.
         stored: With transactions: the last committed offset that the store was given.
+        allowed: The worker has the partition in the present generation of its group. Transactions do not need this.
 
     """
 
     offset: int
     metadata: str
     stored: int
+    allowed: bool = True
 
 
 @attrs.define
@@ -98,33 +100,58 @@ class ActiveJobs(Generic[AnyJob]):
     """The jobs that run, or wait for their next run. `handling/runners.py` owns it.
 
     Attributes:
-        idle: Set when no job runs after `stop`.
-        abandoned: The worker has cancelled the running jobs.
+        running: The number of jobs that run.
+        idle: Set when no job runs after `stop` or `suspend`.
+        suspended: No job starts, because a rebalance decides whose the partition is.
+        abandoned: The worker has cancelled running jobs.
         transactions: The transactions that running handlers have.
         slow_writes: The number of runs whose records Kafka has not taken for long.
-        held_back: The jobs that wait for the end of these runs.
+        held_back: The jobs that wait for the end of these runs, or of the rebalance.
 
     """
 
     def __init__(self) -> None:
+        self.running = 0
         self.idle = asyncio.Event()
+        self.suspended = False
         self.abandoned = False
         self.transactions: dict[AnyJob, Revocable | None] = {}
         self.slow_writes = 0
         self.held_back: list[AnyJob] = []
         self._timers: dict[AnyJob, asyncio.TimerHandle] = {}
-        self._running = 0
         self._stopped = False
+
+    @property
+    def waiting(self) -> Iterable[AnyJob]:
+        """The jobs that wait for the time of their next run."""
+        return self._timers
 
     def begin(self) -> None:
         """Count a job that starts."""
-        self._running += 1
+        self.running += 1
 
     def end(self) -> None:
         """Count a job that ends."""
-        self._running -= 1
-        if self._stopped and not self._running:
+        self.running -= 1
+        if (self._stopped or self.suspended) and not self.running:
             self.idle.set()
+
+    def suspend(self) -> None:
+        """Hold back the jobs that would start."""
+        self.suspended = True
+        self._note_idle()
+
+    def resume(self, run: Callable[[AnyJob], None]) -> None:
+        """Undo `suspend`."""
+        self.suspended = False
+        self._note_idle()
+        self.let_go(run)
+
+    def let_go(self, run: Callable[[AnyJob], None]) -> None:
+        """Call `run` with the jobs that were held back."""
+        held_back, self.held_back = self.held_back, []
+        for job in held_back:
+            run(job)
 
     def run_at(self, due: float, job: AnyJob, run: Callable[[AnyJob], None]) -> None:
         """Call `run` at this time of the event loop, unless `stop` comes first."""
@@ -143,15 +170,20 @@ class ActiveJobs(Generic[AnyJob]):
         for timer in self._timers.values():
             timer.cancel()
         self._timers.clear()
-        if not self._running:
-            self.idle.set()
+        self._note_idle()
 
-    def abandon(self) -> None:
-        """Take their transactions from the running handlers."""
+    def abandon(self, jobs: Iterable[AnyJob]) -> None:
+        """Take their transactions from the handlers of these jobs."""
         self.abandoned = True
-        for transaction in self.transactions.values():
-            if transaction is not None:
+        for job in jobs:
+            if (transaction := self.transactions.get(job)) is not None:
                 transaction.revoke()
+
+    def _note_idle(self) -> None:
+        if (self._stopped or self.suspended) and not self.running:
+            self.idle.set()
+        else:
+            self.idle.clear()
 
 
 class UncommittedRecords:

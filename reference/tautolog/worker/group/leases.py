@@ -2,13 +2,23 @@
 
 from __future__ import annotations
 
+import asyncio
 from collections.abc import Collection
 
+from tautolog.worker.store import Partition
 from tautolog.worker.store.retrying import RetryingStore
 
 LEASE_SECONDS = 15.0
 """After a worker has crashed, other workers wait until its leases expire."""
 RENEW_SECONDS = 4.0
+ASK_SECONDS = 1.0
+SAFE_SHARE = 0.8
+"""A worker relies on a lease for this share of its time. The rest is for cancelled handlers to end, and for the drift of clocks."""
+
+
+def handover_of(partition: Partition) -> str:
+    """The name of the lease that a worker holds while its handlers run on after a rebalance (`owned.py`)."""
+    return f"handover:{partition}"
 
 
 class Leases:
@@ -18,21 +28,50 @@ class Leases:
         self._store = store
         self._owner = owner
         self._held: dict[str, int] = {}
+        self._since: dict[str, float] = {}
+        self._renewing = asyncio.Lock()
+
+    def ends_soon(self, name: str) -> bool:
+        """Whether this lease is held, but was not renewed in time."""
+        now = asyncio.get_running_loop().time()
+        return now - self._since.get(name, now) >= LEASE_SECONDS * SAFE_SHARE
 
     async def take(self, names: Collection[str], *, force: bool = False) -> dict[str, int]:
         """Take the free leases, and return their fencing tokens. With `force`, also take leases that another worker holds."""
-        granted = await self._store.lease(names, self._owner, LEASE_SECONDS, force=force)
+        granted, since = await self._store.timed_lease(names, self._owner, LEASE_SECONDS, force=force)
         self._held |= granted
+        self._since |= dict.fromkeys(granted, since)
+        return granted
+
+    async def free(self, names: Collection[str]) -> Collection[str]:
+        """Return the names that no other worker holds. The only way to ask is to take them for a moment."""
+        if granted := await self._store.lease(names, self._owner, ASK_SECONDS):
+            await self._store.release(granted)
         return granted
 
     async def release(self, names: Collection[str] | None = None, *, at_once: bool = True) -> None:
         """Release these leases, by default all: at once, or when they expire, because a handler may still be running."""
-        held = {name: self._held.pop(name) for name in list(self._held) if names is None or name in names}
+        held = {
+            name: self._held.pop(name) for name in list(self._held if names is None else names) if name in self._held
+        }
+        for name in held:
+            del self._since[name]
         if held and at_once:
             await self._store.release(held)
 
+    async def hand_back(self, names: Collection[str]) -> None:
+        """Release leases that another worker waits for. A renewal that is under way would take them again, so this comes after it."""
+        if not self._held.keys().isdisjoint(names):
+            async with self._renewing:
+                await self.release(names)
+
     async def renew(self) -> set[str]:
         """Renew all leases. Return the names of leases that another worker has taken."""
-        before = dict(self._held)
-        granted = await self._store.lease(list(before), self._owner, LEASE_SECONDS) if before else {}
-        return {name for name, token in before.items() if granted.get(name) != token}
+        async with self._renewing:
+            if not (before := dict(self._held)):
+                return set()
+            granted, since = await self._store.timed_lease(list(before), self._owner, LEASE_SECONDS)
+        held = [name for name, token in before.items() if self._held.get(name) == token]
+        self._since |= {name: since for name in held if granted.get(name) == before[name]}
+        self._held |= {name: granted[name] for name in held if name in granted}  # so that `release` finds a new token
+        return {name for name in held if granted.get(name) != before[name]}

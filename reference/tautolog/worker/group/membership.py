@@ -1,7 +1,7 @@
 """The membership of a worker in its consumer group: join, process the assigned partitions, leave.
 
-When a member joins or leaves, the group has a rebalance. Before it, this worker starts no more handlers, waits for the running
-ones, saves and commits. Only then the rebalance continues. The next owner fetches the messages again that were not started.
+When a member joins or leaves, the group has a rebalance. `owned.py` says what happens to the partitions and their handlers then.
+The same happens when this worker leaves, so a membership can outlast its place in the group.
 """
 
 from __future__ import annotations
@@ -10,9 +10,10 @@ import asyncio
 import contextlib
 import logging
 import uuid
-from collections.abc import Collection, Sequence
+from collections.abc import Collection, Coroutine, Sequence
 from concurrent.futures import Executor
 from functools import partial
+from typing import Any
 
 from aiokafka import ConsumerRebalanceListener, TopicPartition
 from aiokafka.errors import InconsistentGroupProtocolError, InvalidGroupIdError, InvalidSessionTimeoutError, KafkaError
@@ -31,6 +32,7 @@ from tautolog.worker.group.assigned import Assigned
 from tautolog.worker.group.fencing import Fencing
 from tautolog.worker.group.leases import RENEW_SECONDS, Leases
 from tautolog.worker.group.opening import Opener
+from tautolog.worker.group.owned import PAUSE_SECONDS, Occupied, Owned
 from tautolog.worker.group.pauses import PauseChecks
 from tautolog.worker.group.saving import Saver
 from tautolog.worker.group.topics import Topics
@@ -39,12 +41,13 @@ from tautolog.worker.handling.ids import Ids
 from tautolog.worker.handling.processing import Processor
 from tautolog.worker.handling.runners import Runners
 from tautolog.worker.monitoring.counters import Counters
+from tautolog.worker.monitoring.health import NO_STORE, NOT_JOINED, Health
 from tautolog.worker.monitoring.status import REPORT_SECONDS, Reporter, name_of
 from tautolog.worker.options import Options
 from tautolog.worker.reading.fetching import Fetcher, Reactions
-from tautolog.worker.reading.reading import Reader
+from tautolog.worker.reading.reading import Reader, Source
 from tautolog.worker.sending.transactions import Transactions
-from tautolog.worker.store import Store
+from tautolog.worker.store import Store, StoreError
 from tautolog.worker.store.retrying import RetryingStore
 
 log = logging.getLogger("tautolog.worker")
@@ -55,6 +58,8 @@ SILENCE_SECONDS = 60.0
 """The worker leaves the group if no broker answers its fetches of a partition for this time."""
 LOST_SECONDS = 10.0
 """The worker joins the group again if it still has a partition this long after it lost the lease."""
+HANDOVER_SECONDS = 5.0
+"""A rebalance waits this long for the store and for the commits. Then they go on beside it."""
 NO_PARTITION = TopicPartition("", 0)
 
 FATAL = (*DENIED, InconsistentGroupProtocolError, InvalidGroupIdError, InvalidSessionTimeoutError)
@@ -62,7 +67,14 @@ FATAL = (*DENIED, InconsistentGroupProtocolError, InvalidGroupIdError, InvalidSe
 
 
 class Membership(ConsumerRebalanceListener):  # type: ignore[misc]  # aiokafka has no types
-    """A worker in its group. `joined` is set when the group has assigned partitions for the first time."""
+    """A worker in its group.
+
+    Attributes:
+        joined: Set when the group has assigned partitions for the first time.
+        left: Set when the worker is no longer in the group. Handlers may still run.
+        cut_off: The reason, if it should join again.
+
+    """
 
     def __init__(
         self,
@@ -74,8 +86,12 @@ class Membership(ConsumerRebalanceListener):  # type: ignore[misc]  # aiokafka h
         history: Operations | None,
         stopping: asyncio.Event,
         unbatched: set[str],
+        occupied: Occupied,
+        health: Health,
     ) -> None:
-        self.joined = asyncio.Event()
+        self.joined, self.left = asyncio.Event(), asyncio.Event()
+        self.cut_off: CutOff | None = None
+        self._occupied = occupied
         self._options = options
         self._store = store
         self._history = history
@@ -95,7 +111,7 @@ class Membership(ConsumerRebalanceListener):  # type: ignore[misc]  # aiokafka h
         self._dead_letters = DeadLetters(new_producer, options.group)
         retrying = self._retrying = RetryingStore(store)
         owner = f"{self._name}-{uuid.uuid4().hex[:8]}"  # a restarted worker is another owner of leases
-        self._leases = Leases(retrying, owner) if options.guarantee.leases else None
+        self._leases = Leases(retrying, owner)
         self._transactions = (
             Transactions(
                 options.group,
@@ -122,11 +138,11 @@ class Membership(ConsumerRebalanceListener):  # type: ignore[misc]  # aiokafka h
             self._transactions,
         )
         self._fetcher = Fetcher(self._cluster, counters, Reactions(self.leave, self._truncated, self._opener.refresh))
-        self._saver = Saver(retrying, self._consumer, self._transactions, history, self._lose)
+        saver = Saver(retrying, self._consumer, self._transactions, history, self._lose)
         self._runners = Runners(options.concurrency, retrying.available, options.subscriptions.values())
         self._processor = Processor(
             store=retrying,
-            ids=Ids(retrying, self._leases),
+            ids=Ids(retrying, self._leases if options.guarantee.leases else None),
             dead_letters=self._dead_letters,
             group=options.group,
             outgoing=options.outgoing,
@@ -137,12 +153,17 @@ class Membership(ConsumerRebalanceListener):  # type: ignore[misc]  # aiokafka h
             counters=counters,
             history=history,
         )
-        self._reporter = Reporter(store, self._name, counters, self._runners)
-        self._partitions: dict[TopicPartition, Assigned] = {}
+        self._reporter = Reporter(store, self._name, counters, self._runners, health)
+        self._owned = Owned(options, self._runners, saver, self._leases, self._transactions, occupied)
         self._tasks: asyncio.TaskGroup
         self._assigned: list[TopicPartition] = []
         self._reader = self._new_reader()
         self._reading: list[asyncio.Task[None]] = []
+        self._routines: dict[asyncio.Task[None], None] = {}
+        self._of_group: list[asyncio.Task[None]] = []
+        self._consumer_stop: asyncio.Future[None] | None = None
+        self._rebalancing = False
+        self._had_new_ids = False
         self._outdated = asyncio.Event()
         self._lock = asyncio.Lock()
         self._stopping = stopping
@@ -150,66 +171,131 @@ class Membership(ConsumerRebalanceListener):  # type: ignore[misc]  # aiokafka h
         self._failure: WorkerError | None = None
 
     def leave(self, failure: WorkerError | None = None) -> None:
-        """Leave the group when the running handlers have ended. Then `run` ends, and raises `failure` if there is one."""
+        """End the work. `run` ends when the running handlers have, and raises `failure` unless that is a `CutOff`."""
         self._failure = self._failure or failure
         self._leaving.set()
 
     async def run(self) -> None:
         """Join the group, process messages until `leave` is called, and leave. A cancelled `run` leaves in the same way."""
-        async with contextlib.AsyncExitStack() as clients:
-            await self._start(clients)
-            async with asyncio.TaskGroup() as self._tasks:
-                self._runners.start(self._tasks, self._processor.process)
-                routines = [
-                    self._tasks.create_task(routine)
-                    for routine in (
-                        self._save(),
-                        self._renew_leases(),
-                        self._watch_partitions(),
-                        self._watch_group(),
-                        self._watch_topics(),
-                        self._open_again(),
-                        self._watch_stopping(),
-                        self._delays.run(),
-                    )
-                ]
-                self._topics.subscribe()
-                try:
-                    await self._leaving.wait()
-                finally:
-                    self._leaving.set()
-                    await self._release_partitions()
-                    self._runners.stop()
-                    for routine in routines:
-                        routine.cancel()
-        if self._failure:
+        try:
+            async with contextlib.AsyncExitStack() as clients:
+                await self._start(clients)
+                async with asyncio.TaskGroup() as self._tasks:
+                    await self._work()
+        except CutOff as error:
+            self._failure = error
+        finally:
+            self._note_left()
+        if self._failure and not self.cut_off:
             raise self._failure
 
     async def on_partitions_revoked(self, revoked: Collection[TopicPartition]) -> None:  # noqa: ARG002  # always all of them
-        """End the work on all partitions before a rebalance. aiokafka sends heartbeats until this returns."""
-        self._assigned = []
-        await self._release_partitions()
+        """Prepare all partitions for any assignment. aiokafka sends heartbeats until this returns."""
+        self._assigned, self._rebalancing = [], True
+        await self._hand_over()
 
     def on_partitions_assigned(self, assigned: Collection[TopicPartition]) -> None:
         """Start reading. aiokafka sends no heartbeats until this returns, so it does not wait for the store."""
         self._consumer.pause(*assigned)
         for partition in assigned:
             self._consumer.seek(partition, 0)  # without a position, the consumer would ask for one
+        if self._had_new_ids and not self._fencing.agreed:  # a worker has joined that would not fence these producers
+            for one in self._owned.all if self._transactions else ():
+                one.lost = True
+                one.revoke()
+        self._had_new_ids = self._fencing.agreed
         if self._leaving.is_set():
             return
         if self._history:
             self._history.note(
                 "assigned", [f"{partition.topic}-{partition.partition}" for partition in sorted(assigned)]
             )
-        self._assigned = sorted(assigned)
+        self._assigned, self._rebalancing = sorted(assigned), False
         self._start_reading()
+
+    async def _work(self) -> None:
+        self._runners.start(self._tasks, self._processor.process)
+        of_group = self._watch_partitions(), self._watch_group(), self._watch_topics(), self._open_again()
+        self._of_group = list(map(self._begin, of_group))
+        of_handlers = self._save(), self._renew_leases(), self._watch_handlers(), self._delays.run()
+        for routine in (*of_handlers, self._watch_stopping(), self._leave_early()):
+            self._begin(routine)
+        self._topics.subscribe()
+        try:
+            await self._leaving.wait()
+            if isinstance(self._failure, CutOff):  # the next membership begins while long handlers run on
+                await self._leave_group()
+                while self._owned.closing and not self._stopping.is_set():
+                    with contextlib.suppress(TimeoutError):
+                        await asyncio.wait_for(self._stopping.wait(), SAVE_SECONDS)
+        finally:
+            self._leaving.set()
+            try:
+                await self._end_handlers()
+            finally:
+                self._owned.forget_all()
+                self._runners.stop()
+                self._reporter.close()
+                for task in self._routines:
+                    task.cancel()
+
+    async def _end_handlers(self) -> None:
+        """Give the handlers `stop_seconds`, and save and commit what they have finished."""
+        await self._stop_reading()
+        late = await self._owned.cancel_all()
+        with contextlib.suppress(TimeoutError):  # then the next owner processes the unsaved messages again
+            async with asyncio.timeout(self._options.stop_seconds):
+                for job in late:
+                    if job.runner.hangs:
+                        await self._processor.count_hang(job)
+                await self._owned.release_all()
+        if self._transactions:
+            await self._transactions.close()
+
+    async def _hand_over(self) -> None:
+        """Prepare the partitions for another owner."""
+        async with self._lock:
+            await self._stop_reading()
+            if self._owned.all:
+                await self._owned.suspend()
+            if self._owned.all:
+                await asyncio.wait([self._begin(self._owned.hand_over())], timeout=HANDOVER_SECONDS)
+            for partition in self._owned.all:
+                partition.commit.allowed = False
+
+    async def _leave_group(self) -> None:
+        """Let the other workers have the partitions, without waiting for long handlers."""
+        await self._hand_over()
+        self._owned.close(list(self._owned.open.values()))
+        for routine in self._of_group:
+            routine.cancel()
+        self._reporter.leave()
+        self._begin(self._opener.release_unopened())
+        await kafka.close(self._stop_consumer)
+        self._note_left()
+
+    async def _stop_consumer(self) -> None:
+        """A second call waits for the first one, which aiokafka's own method does not."""
+        self._consumer_stop = self._consumer_stop or asyncio.ensure_future(self._consumer.stop())
+        await self._consumer_stop
+
+    def _begin(self, routine: Coroutine[Any, Any, None]) -> asyncio.Task[None]:
+        """Start a task that is cancelled at the end of the membership."""
+        task = self._tasks.create_task(routine)
+        self._routines[task] = None
+        task.add_done_callback(self._routines.pop)
+        return task
+
+    def _note_left(self) -> None:
+        self.cut_off = self._failure if isinstance(self._failure, CutOff) else None
+        self.left.set()
 
     async def _start(self, clients: contextlib.AsyncExitStack) -> None:
         clients.callback(self._cluster.close)
         clients.callback(self._delays.close)
         clients.callback(self._admin.close)
         clients.push_async_callback(kafka.close, self._dead_letters.stop)
-        clients.push_async_callback(kafka.close, self._consumer.stop)
+        clients.push_async_callback(kafka.close, self._stop_consumer)
         try:
             await self._cluster.refresh()  # first, because aiokafka does not say why it cannot connect
             await self._opener.note_partitions()
@@ -227,32 +313,22 @@ class Membership(ConsumerRebalanceListener):  # type: ignore[misc]  # aiokafka h
         return Reader(self._cluster, self._fetcher, self._runners.put, options.in_flight, options.in_flight_bytes)
 
     def _start_reading(self) -> None:
+        """Read the assigned partitions: those that are open from where they are, the others when they have been opened."""
         self._outdated.clear()
+        owned, assigned = self._owned, set(self._assigned)
+        owned.close([one for name, one in owned.open.items() if one.revoked or name not in assigned])
+        sources, self._reader = self._reader.sources, self._new_reader()
+        for name, partition in owned.open.items():
+            self._delays.attach(partition)
+            self._reader.keep(sources[name])
         routines = self._open(), self._reader.run(), self._delays.move(self._assigned, self._fencing)
         self._reading = [self._tasks.create_task(routine) for routine in routines]
 
-    async def _release_partitions(self) -> None:
-        """End the work on all partitions: wait for running handlers, save and commit."""
-        async with self._lock:
-            for task in self._reading:
-                task.cancel()
-            if self._reading:
-                await asyncio.wait(self._reading)
-            self._reader = self._new_reader()
-            partitions = list(self._partitions.values())
-            self._partitions.clear()
-            late = await self._runners.drain(partitions, self._options.stop_seconds)
-            for job in late:
-                log.warning("%s: a handler was cancelled after %g s", job, self._options.stop_seconds)
-            with contextlib.suppress(TimeoutError):  # then the next owner processes the unsaved messages again
-                async with asyncio.timeout(self._options.stop_seconds):
-                    await self._saver.save(partitions)
-                    if self._leases:
-                        await self._leases.release(at_once=not late)
-            for partition in partitions:
-                partition.lost = True  # a save that still waits must not write its records
-            if self._transactions:
-                await self._transactions.close()
+    async def _stop_reading(self) -> None:
+        for task in self._reading:
+            task.cancel()
+        if self._reading:
+            await asyncio.wait(self._reading)
 
     def _lose(self, partition: Assigned) -> None:
         """Stop the work on a partition at once, because another worker has taken it over."""
@@ -267,7 +343,10 @@ class Membership(ConsumerRebalanceListener):  # type: ignore[misc]  # aiokafka h
         """Join the group again after a failed transaction. Then the partition continues at its committed offset."""
         partition.lost = True
         partition.revoke()
-        self.leave(CutOff(reason))
+        if partition.commit.allowed:  # or else the next owner may have fenced its producer, as it should
+            self.leave(CutOff(reason))
+        else:
+            self._outdated.set()
 
     def _refused(self, partition: Assigned) -> None:
         """Continue at the committed offsets after Kafka has refused a record. This worker is healthy, so it stays in the group."""
@@ -277,18 +356,21 @@ class Membership(ConsumerRebalanceListener):  # type: ignore[misc]  # aiokafka h
 
     def _leave_if_assigned(self, partition: Assigned) -> None:
         """Join the group again if there was no rebalance: the lease is lost, but no other worker reads the partition."""
-        if partition in self._partitions.values():
+        if partition in self._owned.open.values():
             self.leave(CutOff(f"the store has lost the lease on {partition}"))
 
     async def _open(self) -> None:
         """Open the assigned partitions, and give each to the reader."""
         waiting = list(self._assigned)
+        await self._opener.release_unopened()
         while waiting:
             if self._cluster.settings["auto_offset_reset"] != "latest":
                 self.joined.set()  # with "latest", a message is sure to be read only when its partition is open
             try:
-                for opened in await self._opener.open(waiting):
-                    self._partitions[opened.partition.topic_partition] = opened.partition
+                await self._resume()
+                free = [one for one in waiting if one not in self._owned.open and one not in self._occupied]
+                for opened in await self._opener.open(free):
+                    self._owned.open[opened.partition.topic_partition] = opened.partition
                     self._delays.attach(opened.partition)
                     self._reader.add(*opened)
             except FATAL as error:
@@ -297,9 +379,19 @@ class Membership(ConsumerRebalanceListener):  # type: ignore[misc]  # aiokafka h
                 self.leave(error)
             except KafkaError as error:
                 self._cluster.report(error)
-            if waiting := [partition for partition in waiting if partition not in self._partitions]:
+            if waiting := [one for one in waiting if not (its := self._owned.open.get(one)) or its.jobs.suspended]:
+                if all(one in self._opener.leased or one in self._occupied for one in waiting):
+                    self.joined.set()  # they have their positions, and a deployment must not wait for a long handler
                 await asyncio.sleep(RETRY_SECONDS)
         self.joined.set()
+
+    async def _resume(self) -> None:
+        """Go on with the partitions that have come back after a rebalance, unless another worker has had them in between."""
+        if kept := [one for one in self._owned.open.values() if one.jobs.suspended and not one.revoked]:
+            for partition in await self._opener.moved_meanwhile(kept):
+                log.warning("the offset of %s has changed while this worker was not in its group", partition)
+                self._refused(partition)
+            await self._owned.resume([one for one in kept if not one.revoked])
 
     def _truncated(self, partition: Assigned, offset: int) -> None:
         self._opener.truncated[partition.log] = offset
@@ -307,7 +399,7 @@ class Membership(ConsumerRebalanceListener):  # type: ignore[misc]  # aiokafka h
         self._outdated.set()
 
     def _look_for_new_topics(self) -> None:
-        for partition, source in self._reader.sources.items():
+        for partition, source in self._sources():
             topic = self._cluster.topics.get(partition.topic)
             if topic is not None and topic.uuid != source.uuid:
                 self._cluster.warn(
@@ -317,13 +409,18 @@ class Membership(ConsumerRebalanceListener):  # type: ignore[misc]  # aiokafka h
                 source.partition.lost = True  # its offsets must not be committed to the new topic
                 self._outdated.set()
 
+    def _sources(self) -> list[tuple[TopicPartition, Source]]:
+        return [
+            (name, one) for name, one in self._reader.sources.items() if self._owned.open.get(name) is one.partition
+        ]
+
     async def _open_again(self) -> None:
-        """Open the partitions again when the work on one cannot continue. The group needs no rebalance for this."""
+        """Open a partition again whose work cannot continue. The group needs no rebalance for this."""
         while True:
             await self._outdated.wait()
             self._outdated.clear()
             if assigned := self._assigned:
-                await self._release_partitions()
+                await self._stop_reading()
                 if self._assigned is assigned and not self._leaving.is_set():
                     self._start_reading()
 
@@ -336,6 +433,19 @@ class Membership(ConsumerRebalanceListener):  # type: ignore[misc]  # aiokafka h
     async def _watch_stopping(self) -> None:
         await self._stopping.wait()
         self.leave()
+
+    async def _leave_early(self) -> None:
+        """A worker that stops stays in its group for its last commits, but not if others would wait for its long handlers."""
+        await self._leaving.wait()
+        while not isinstance(self._failure, CutOff) and not self.left.is_set():
+            await asyncio.sleep(PAUSE_SECONDS)
+            if self._runners.running and (self._rebalancing or await self._has_colleagues()):
+                await self._leave_group()
+
+    async def _has_colleagues(self) -> bool:
+        with contextlib.suppress(StoreError):
+            return any(report.worker != self._name for report in await self._store.workers())
+        return False
 
     async def _watch_group(self) -> None:
         """Leave if the group refuses this worker. aiokafka reports this only in `getmany`, and does nothing until then."""
@@ -351,41 +461,82 @@ class Membership(ConsumerRebalanceListener):  # type: ignore[misc]  # aiokafka h
     async def _save(self) -> None:
         while True:
             await asyncio.sleep(SAVE_SECONDS)
-            await self._saver.save(list(self._partitions.values()))
+            await self._owned.save()
 
     async def _renew_leases(self) -> None:
-        while self._leases:
+        while True:
             await asyncio.sleep(RENEW_SECONDS)
             lost = await self._leases.renew()
-            for partition in [one for one in self._partitions.values() if str(one.log) in lost]:
+            for partition in [one for one in self._owned.all if str(one.log) in lost]:
                 self._lose(partition)
+
+    async def _watch_handlers(self) -> None:
+        """Cancel the handlers whose time or whose lease is ending. This waits neither for the store nor for Kafka."""
+        now = asyncio.get_running_loop().time
+        while True:
+            began = now()
+            await asyncio.sleep(SAVE_SECONDS)
+            # The process stood still, or a handler has blocked the event loop. It is too late to be in time then, and
+            # cancelling such a handler would repeat it for ever. So the renewal, which is due as well, decides.
+            if now() - began > RENEW_SECONDS:
+                await asyncio.sleep(REPORT_SECONDS)
+            if self._options.guarantee.excludes_by_lease:
+                self._cancel_before_leases_end()
+            self._reporter.look_for_hangs()
+            if late := self._owned.enforce_deadlines():
+                self._begin(self._owned.give_up(late))
+
+    def _cancel_before_leases_end(self) -> None:
+        for partition in self._owned.all:
+            if self._leases.ends_soon(str(partition.log)) and not partition.expiring:
+                log.warning("the lease on %s could not be renewed: its handlers are cancelled", partition)
+                partition.expiring = True
+                self._runners.cancel([partition], spare_threads=True)
+                self._outdated.set()
 
     async def _watch_partitions(self) -> None:
         """Write reports, and leave the group when a partition cannot be read any more."""
         watchdog: Watchdog[TopicPartition] = Watchdog(SILENCE_SECONDS)
         while True:
             await asyncio.sleep(REPORT_SECONDS)
-            unopened = set(self._assigned) - self._partitions.keys() - self._opener.leased
-            stalled = sorted(unopened) if self._retrying.available.is_set() and not self._lock.locked() else []
-            answers = dict.fromkeys(stalled, -1) | self._reader.answers()
+            unopened = set(self._assigned) - self._owned.open.keys() - self._opener.leased
+            expected = self._retrying.available.is_set() and not self._leaving.is_set()
+            stalled = sorted(one for one in unopened if expected and one not in self._occupied)
+            reading = self._assigned and not self._leaving.is_set()
+            answers = dict.fromkeys(stalled, -1) | (self._reader.answers() if reading else {})
             if silent := watchdog.silent(asyncio.get_running_loop().time(), answers):
                 names = ", ".join(f"{partition.topic}-{partition.partition}" for partition in silent)
                 self.leave(
                     CutOff(f"no broker answered for {names} for {SILENCE_SECONDS:g} s: this worker leaves the group")
                 )
-            known = {one.partition: one.end for one in self._reader.sources.values() if one.end is not None}
+            known = {one.partition: one.end for _, one in self._sources() if one.end is not None}
+            paused = self._transactions.paused if self._transactions else {}
             await self._reporter.report(
-                lag={str(one): max(0, end - one.offsets.committable) for one, end in known.items()},
+                lag={str(one): one.lag(end) for one, end in known.items()},
+                runnable={
+                    str(one): 0 if one in paused else one.runnable_lag(end, self._options.in_flight)
+                    for one, end in known.items()
+                },
                 ends={str(one): end for one, end in known.items()},
                 waiting=self._delays.waiting(),
                 paused=self._why_paused(),
+                not_ready=self._why_not_ready(),
             )
+
+    def _why_not_ready(self) -> str | None:
+        if self._leaving.is_set():
+            return "it leaves its group"
+        if not self._retrying.available.is_set():
+            return NO_STORE
+        if self._topics.unreachable:
+            return "Kafka does not answer"
+        return None if self.joined.is_set() else NOT_JOINED
 
     def _why_paused(self) -> str | None:
         reasons = [pause.why for pause in self._transactions.paused.values()] if self._transactions else []
         reasons += [
             f"{one} is paused until Kafka takes its records"
-            for one in self._partitions.values()
+            for one in self._owned.open.values()
             if one.jobs.slow_writes
         ]
         return next(iter(reasons), None)

@@ -1,6 +1,7 @@
 """Prepares an assigned partition before its first message is read.
 
-If the guarantee needs a lease, the worker takes it first. Then no other worker can finish messages, and this one loads the finished
+The worker first waits for the last owner, if the handlers of that one still run (`owned.py`).
+If the guarantee needs a lease, the worker takes it. Then no other worker can finish messages, and this one loads the finished
 offsets from the store. Kafka's committed offset decides where it continues (`store/resume.py`). If there is none, the first
 position is committed before anything is read. Otherwise the next start would look for the end of the partition again.
 
@@ -26,7 +27,7 @@ from tautolog.worker.connections.admin import Admin
 from tautolog.worker.connections.cluster import KnownCluster, Topic
 from tautolog.worker.errors import WorkerError
 from tautolog.worker.group.assigned import Assigned
-from tautolog.worker.group.leases import Leases
+from tautolog.worker.group.leases import Leases, handover_of
 from tautolog.worker.guarantees import Guarantee
 from tautolog.worker.sending.transactions import Transactions
 from tautolog.worker.store import Known, Partition, Progress
@@ -46,7 +47,7 @@ class Opened(NamedTuple):
 
 
 class Opener:
-    """Opens partitions for one worker. `leases` and `transactions` are None if the guarantee does not need them.
+    """Opens partitions for one worker. `transactions` is None if the guarantee does not need them.
 
     Attributes:
         truncated: For partitions whose log has lost its end: the offset from which on their messages are other ones.
@@ -63,7 +64,7 @@ class Opener:
         admin: Admin,
         consumer: AIOKafkaConsumer,
         store: RetryingStore,
-        leases: Leases | None,
+        leases: Leases,
         transactions: Transactions | None,
     ) -> None:
         self.truncated: dict[Partition, int] = {}
@@ -77,6 +78,8 @@ class Opener:
         self._store = store
         self._leases = leases
         self._transactions = transactions
+        self._unopened: dict[TopicPartition, Partition] = {}
+        self._first_commits: dict[TopicPartition, OffsetAndMetadata] = {}
         self._reset = cluster.settings["auto_offset_reset"]
 
     async def refresh(self) -> None:
@@ -108,17 +111,17 @@ class Opener:
         await self.refresh()
         topics = dict(self._cluster.topics)
         partitions = [topic_partition for topic_partition in partitions if topic_partition.topic in topics]
+        logs = await self._handed_over({one: Partition(topics[one.topic].id, one.partition) for one in partitions})
+        if not (partitions := list(logs)):
+            return []
+        self._unopened |= logs
         if self._transactions:
             await self._transactions.open(partitions)
         committed = await self._admin.committed(self._group, partitions)
-        logs = {
-            topic_partition: Partition(topics[topic_partition.topic].id, topic_partition.partition)
-            for topic_partition in partitions
-        }
         held: dict[str, int] = {}
-        if self._leases:
+        if self._guarantee.leases:
             held = await self._leases.take(list(map(str, logs.values())), force=self._guarantee.takes_leases_over)
-            self.leased = {topic_partition for topic_partition in partitions if str(logs[topic_partition]) not in held}
+            self.leased |= {topic_partition for topic_partition in partitions if str(logs[topic_partition]) not in held}
             logs = {topic_partition: one for topic_partition, one in logs.items() if topic_partition not in self.leased}
         known = await self._store.load(list(logs.values()))
         marks = {name: self._mark(topic) for name, topic in topics.items()}
@@ -148,18 +151,53 @@ class Opener:
         starts = {topic_partition: offset for topic_partition, offset in offsets.items() if offset is not None}
         if commits := {one: OffsetAndMetadata(starts[one], marks[one.topic]) for one in starts if one in changed}:
             await self._consumer.commit(commits)
+        self._first_commits |= committed | commits
         if noted := {note: [range(1)] for topic_partition in starts for note in notes.get(topic_partition, ())}:
             await self._store.save(Progress(finished=noted), {})  # only now, because the old commit is replaced
         opened = []
         for topic_partition, offset in starts.items():
             one, subscription = logs[topic_partition], self._subscriptions[topic_partition.topic]
             self.truncated.pop(one, None)
+            del self._unopened[topic_partition]
             lease = {name: token for name, token in held.items() if name == str(one)}
             partition = Assigned(
                 topic_partition, one, subscription, offset, known[one], lease, marks[topic_partition.topic]
             )
             opened.append(Opened(partition, topics[topic_partition.topic].uuid, known[one]))
         return opened
+
+    async def release_unopened(self) -> None:
+        """Give back the leases and the producers of partitions whose `open` has failed, or was cancelled."""
+        if self._transactions:
+            await self._transactions.close(list(self._unopened))
+        await self._leases.hand_back(list(map(str, self._unopened.values())))
+        self._unopened.clear()
+
+    async def moved_meanwhile(self, partitions: Collection[Assigned]) -> list[Assigned]:
+        """Of the partitions that were open during a rebalance, return those with the commit of another worker, or of an operator.
+
+        A worker that was not in the group for a while gets no other sign of that. Raises `KafkaError`.
+        """
+        before = {one: one.commit.offset for one in partitions}
+        found = await self._admin.committed(self._group, [one.topic_partition for one in partitions])
+
+        def is_own(partition: Assigned) -> bool:
+            commit = found.get(partition.topic_partition)
+            return commit is not None and (
+                before[partition] <= commit.offset <= partition.offsets.committable  # one may have got no answer
+                if commit.metadata == partition.commit.metadata
+                else commit == self._first_commits.get(partition.topic_partition)
+            )
+
+        return [one for one in partitions if not is_own(one)]
+
+    async def _handed_over(self, logs: dict[TopicPartition, Partition]) -> dict[TopicPartition, Partition]:
+        """Leave out the partitions on which the handlers of another worker still run."""
+        self.leased = set()
+        if logs and not self._guarantee.excludes_by_lease:
+            free = await self._leases.free(list(map(handover_of, logs.values())))
+            self.leased = {name for name, one in logs.items() if handover_of(one) not in free}
+        return {name: one for name, one in logs.items() if name not in self.leased}
 
     async def _replaced(
         self, logs: Mapping[TopicPartition, Partition], known: Mapping[Partition, Known]

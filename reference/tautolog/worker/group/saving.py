@@ -83,6 +83,8 @@ class Saver:
 
     async def _commit(self, committable: Mapping[Assigned, int]) -> None:
         offsets = {one: offset for one, offset in committable.items() if offset > one.commit.offset and not one.lost}
+        if not self._transactions:  # the next owner skips what the store has, and commits it
+            offsets = {one: offset for one, offset in offsets.items() if one.commit.allowed}
         if not offsets:
             return
         value = {str(partition): offset for partition, offset in offsets.items()}

@@ -29,7 +29,7 @@ LEAST_SECONDS = 0.05
 
 
 class Topics:
-    """Subscribes the consumer to the topics `names`, for `listener`."""
+    """Subscribes the consumer to the topics `names`, for `listener`. `unreachable` says whether the last refresh has failed."""
 
     def __init__(
         self,
@@ -38,6 +38,7 @@ class Topics:
         consumer: AIOKafkaConsumer,
         listener: ConsumerRebalanceListener,
     ) -> None:
+        self.unreachable = False
         self._names = names
         self._cluster = cluster
         self._consumer = consumer
@@ -56,7 +57,7 @@ class Topics:
             with contextlib.suppress(TimeoutError):
                 async with asyncio.timeout(LOOK_SECONDS):
                     await cluster.stale.wait()
-            if cluster.stale.is_set() or cluster.missing or cluster.errors or not self._agree():
+            if self.unreachable or cluster.stale.is_set() or cluster.missing or cluster.errors or not self._agree():
                 cluster.ask_another_broker_next()
             elif now() - asked < cluster.settings["metadata_max_age_ms"] / 1000:
                 continue
@@ -66,7 +67,9 @@ class Topics:
                 await cluster.refresh()
             except KafkaError as error:
                 cluster.report(error)
+                self.unreachable = True
                 continue
+            self.unreachable = False
             check(cluster, self._names)
             for name in sorted(cluster.missing - missing):
                 cluster.warn(f"topic {name} does not exist any more: the worker waits for it")

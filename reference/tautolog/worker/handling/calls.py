@@ -38,10 +38,6 @@ class RunFailed(Exception):  # noqa: N818  # the result of a run
 class Overdue(RunFailed):
     """A run has failed after its timeout. Its thread may still be running."""
 
-    def __init__(self, error: BaseException, limit: Limit) -> None:
-        super().__init__(error)
-        self.limit = limit
-
 
 @types.coroutine
 def call(
@@ -96,29 +92,28 @@ async def _with_steps(
     threads: Executor,
     transaction: Revocable | None,
 ) -> None:
+    innermost = partial(_innermost, subscription, argument, threads)
     if subscription.timeout is None or subscription.timeout == math.inf:
-        await through(subscription.inner, messages, partial(_innermost, subscription, argument, threads, None))
+        await through(subscription.inner, messages, innermost)
         return
-    limit = Limit(subscription.timeout, messages, transaction)
+    limit = Limit(subscription.timeout, transaction)
     try:
-        await through(
-            (*subscription.inner, limit), messages, partial(_innermost, subscription, argument, threads, limit)
-        )
+        await through((*subscription.inner, limit), messages, innermost)
     except GeneratorExit:
         raise
     except BaseException as error:
         if limit.expired:
-            raise Overdue(error, limit) from None
+            raise Overdue(error) from None
         raise
     if limit.expired:  # a middleware has caught the error
-        raise Overdue(limit.error(), limit)
+        raise Overdue(limit.error())
 
 
-async def _innermost(subscription: Subscription, argument: object, threads: Executor, limit: Limit | None) -> None:
+async def _innermost(subscription: Subscription, argument: object, threads: Executor) -> None:
     """Run the handler to its end, and raise its own error, because steps want to see that."""
     handler = subscription.handler
     try:
-        result: Any = handler(argument) if subscription.is_async else _in_thread(threads, handler, argument, limit)
+        result: Any = handler(argument) if subscription.is_async else _in_thread(threads, handler, argument)
         while (rest := _rest(result)) is not None:
             result = await rest
     except RunFailed as failed:
@@ -128,21 +123,14 @@ async def _innermost(subscription: Subscription, argument: object, threads: Exec
     raise error
 
 
-async def _in_thread(
-    threads: Executor, handler: Callable[[Any], object], argument: object, limit: Limit | None = None
-) -> object:
+async def _in_thread(threads: Executor, handler: Callable[[Any], object], argument: object) -> object:
     def guarded() -> object:
         try:
             return call_and_tidy(handler, argument)
         except BaseException as error:  # noqa: BLE001  # a future never ends with `StopIteration`, for example
             raise RunFailed(error) from None
 
-    thread = asyncio.get_running_loop().run_in_executor(threads, copy_context().run, guarded)
-    if limit is not None:  # a cancelled future would not tell when its thread ends
-        limit.threads.append(thread)
-        thread.add_done_callback(lambda done: done.cancelled() or done.exception())  # a late error is of no use
-        await asyncio.wait([thread])
-    return await thread
+    return await asyncio.get_running_loop().run_in_executor(threads, copy_context().run, guarded)
 
 
 def _rest(result: object) -> Any:

@@ -12,6 +12,7 @@ The guarantees differ in what is committed together:
 from __future__ import annotations
 
 import asyncio
+import contextlib
 import logging
 from collections.abc import Callable, Mapping
 from concurrent.futures import Executor
@@ -23,7 +24,9 @@ from tautolog.worker.group.offsets import to_ranges
 from tautolog.worker.handling.calls import Overdue, RunFailed, call
 from tautolog.worker.handling.dead_letters import DeadLetters, reason
 from tautolog.worker.handling.django_connections import call_and_tidy
+from tautolog.worker.handling.handler_task import HandlerTask
 from tautolog.worker.handling.ids import Claim, Identity, Ids
+from tautolog.worker.handling.retries import FIRST_RUN
 from tautolog.worker.message import Message, Outbox, Record
 from tautolog.worker.monitoring.counters import Counters
 from tautolog.worker.sending.delivering import Refused
@@ -49,7 +52,7 @@ class Revoked(Exception):  # noqa: N818  # the state of the partition
 
 
 class NotCommitted(Exception):  # noqa: N818  # the result of a run
-    """The store did not answer during a run. It answers again, and has not committed the run."""
+    """The store had an outage during a run. It answers again, and has not committed the run."""
 
 
 class PartlyCommitted(Exception):  # noqa: N818  # the result of a run
@@ -100,21 +103,35 @@ class Effects:
         """Call the handler, and return its records. A run that the worker has cancelled has no result, even if the handler returns."""
         outbox = outbox or Outbox(self._outgoing)
         subscription, runner = job.partition.subscription, job.runner
-        runner.in_handler, runner.seen_at = True, None
+        runner.run, runner.seconds, runner.hangs = outbox, None, False
         try:
             await call(subscription, messages, self._threads, outbox, transaction)
         except RunFailed as failed:
             outbox.open = False
+            if isinstance(failed, Overdue) and outbox.threads:
+                log.warning("%s: %s; its key waits until its thread ends", job, reason(failed.error))
+                with contextlib.suppress(asyncio.CancelledError, LeaseLost):  # neither ends the thread
+                    await self.count_unended(job, failed.error)
+                await runner.wait_for_threads()
             if runner.task.cancelling():
-                await runner.end_if_dismissed()
-            if isinstance(failed, Overdue):
-                await self._wait_for_thread(job, failed)
+                await _end_if_dismissed(runner)
             raise
+        else:
+            outbox.open = False
+            if runner.task.cancelling():
+                await _end_if_dismissed(runner)
         finally:
-            outbox.open = runner.in_handler = False
-        if runner.task.cancelling():
-            await runner.end_if_dismissed()
+            outbox.open, runner.run = False, None
         return outbox.records
+
+    async def count_unended(self, job: Job, error: BaseException) -> None:
+        """Count a run as failed that may never end. Otherwise each next owner would begin with the same attempt."""
+        partition, offsets = job.partition, job.runner.offsets
+        attempt, subscription = partition.pending.get(offsets[0], FIRST_RUN).attempt, partition.subscription
+        partition.unsaved.attempts |= dict.fromkeys(offsets, attempt)
+        if subscription.policy.next_run(attempt, error, len(offsets), 0.0) is None:
+            letter = DeadLetter(subscription.dead_letter, attempt, reason(error))
+            await self._store.save(Progress(dead={partition.log: {offsets[0]: letter}}), partition.held)
 
     async def deliver(self, job: Job, records: list[Record], messages: list[Message]) -> None:
         """Write the records that the run of these messages has sent."""
@@ -162,18 +179,6 @@ class Effects:
                 for message in messages:
                     message.transaction = revocable.after_run(message.transaction)
 
-    async def _wait_for_thread(self, job: Job, overdue: Overdue) -> None:
-        """Wait for a thread that has outlived its timeout. It may never end, so the next owner must know that this run has failed."""
-        partition, limit = job.partition, overdue.limit
-        if running := [thread for thread in limit.threads if not thread.done()]:
-            why, subscription = reason(overdue.error), partition.subscription
-            log.warning("%s: %s; its key waits until its thread ends", job, why)
-            partition.unsaved.attempts |= dict.fromkeys(limit.offsets, limit.attempt)
-            if subscription.policy.next_run(limit.attempt, overdue.error, len(limit.offsets), 0.0) is None:
-                letter = DeadLetter(subscription.dead_letter, limit.attempt, why)
-                await self._store.save(Progress(dead={partition.log: {limit.offsets[0]: letter}}), partition.held)
-            await asyncio.wait(running)
-
 
 class EffectsInStore(Effects):
     """Commits the effects of a run in one transaction of the store."""
@@ -204,10 +209,11 @@ class EffectsInStore(Effects):
                     await self._add_records(job, progress, journal, claim.messages)
                 called = True
         except StoreUnavailable as error:  # the transaction may have been committed: check that
+            is_outage = not called or not await self._store.takes_writes()
             await self._store.wait(error)
             known = await self._store.load([partition.log])
             if not known[partition.log].is_finished(finished[0].start):
-                raise NotCommitted from None
+                raise (NotCommitted() if is_outage else RolledBack(error)) from None
         except PartlyRefused as refusal:
             raise PartlyCommitted(claim, progress, refusal) from None
         except Exception as error:
@@ -250,6 +256,13 @@ class EffectsInKafka(Effects):
         await self._call_with(job, messages, outbox, outbox)
         remove_copied_ids(outbox.records, partition.subscription.topic, messages)
         partition.records.add(offsets, outbox.records)
+
+
+async def _end_if_dismissed(runner: HandlerTask) -> None:
+    """A cancelled run keeps its key, its ids and its partition as long as one of its threads lives."""
+    if runner.threads:
+        await runner.wait_for_threads()
+    await runner.end_if_dismissed()
 
 
 def _raise_if_revoked(partition: Assigned) -> None:

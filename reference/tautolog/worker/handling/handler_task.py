@@ -4,20 +4,27 @@ from __future__ import annotations
 
 import asyncio
 import contextlib
+from collections.abc import Sequence
+from concurrent.futures import Future
+from typing import Any
+
+from tautolog.worker.message import Outbox
 
 
 class HandlerTask:
     """One task that runs handlers. A handler can cancel it, too, but only the worker may end it.
 
     `private_task` is one that no handler knows. If it is cancelled, all tasks are: the worker or the event loop ends.
-    `in_handler` and `seen_at` are for `hangs.py`.
+    `run` is the run whose handler has not ended, and `offsets` are those of its messages. `seconds` and `hangs` are for `hangs.py`.
     """
 
     def __init__(self, task: asyncio.Task[None], private_task: asyncio.Task[object]) -> None:
         self.task = task
         self.replaced = False
-        self.in_handler = False
-        self.seen_at: float | None = None
+        self.run: Outbox | None = None
+        self.offsets: Sequence[int] = ()
+        self.seconds: float | None = None
+        self.hangs = False
         self._private_task = private_task
 
     def writing(self, *, pause: bool) -> contextlib.AbstractContextManager[None]:  # noqa: ARG002  # for `Runner`
@@ -28,6 +35,23 @@ class HandlerTask:
     def dismissed(self) -> bool:
         """Whether the task must end."""
         return self.replaced or self._private_task.cancelling() > 0
+
+    @property
+    def threads(self) -> list[Future[Any]]:
+        """The threads of the run that have not ended."""
+        return list(self.run.threads or ()) if self.run else []
+
+    async def wait_for_threads(self) -> None:
+        """Wait for the threads of the run. Only the end of the worker interrupts this, so call `end_if_dismissed` afterwards."""
+        waiting = [asyncio.wrap_future(thread) for thread in self.threads]
+        ended = asyncio.gather(*waiting, return_exceptions=True)  # a late error is of no use
+        try:
+            while not ended.done() and not self._private_task.cancelling():
+                with contextlib.suppress(asyncio.CancelledError):
+                    await asyncio.wait([ended])
+        finally:
+            for one in waiting:  # or else the thread would call an event loop that may be closed
+                one.cancel()
 
     async def end_if_dismissed(self) -> None:
         """Call this after the task was cancelled. If a handler did that, the task continues."""

@@ -1,7 +1,7 @@
-"""Finds a handler that hangs. The worker then says so in its report, which makes `/health` fail.
+"""Finds a handler that hangs, which makes `/health` fail.
 
-A run does not read the clock, because that would slow down all handlers. Each report notes the runs that it sees for the first time.
-The time in which a run waits for the store or for Kafka does not count: a restart would not help.
+A run does not read the clock, because that would slow down all handlers. Each look adds the time since the last one instead.
+The time in which a run waits for the store or for Kafka does not count, and neither does an outage: a restart would not help.
 """
 
 from __future__ import annotations
@@ -17,29 +17,26 @@ HANG_SECONDS = 300.0
 """A run without a timeout hangs after this time. It is the default of Kafka's `max.poll.interval.ms`."""
 GRACE_SECONDS = 10.0
 """A run with a timeout hangs if it has not ended this long after it."""
-HANGS = "a handler hangs"
-"""The beginning of `WorkerStatus.doing`. It is no field, because the workers of the last release refuse a report with a new one."""
 
 
 class Hangs:
-    """Watches the runs of one worker."""
+    """Watches the runs of one worker from the time `now` on."""
 
-    def __init__(self) -> None:
-        self._logged: set[Job] = set()
+    def __init__(self, now: float) -> None:
+        self._looked = now
 
-    def look(self, jobs: Iterable[Job], now: float) -> str | None:
+    def look(self, jobs: Iterable[Job], now: float, *, in_outage: bool) -> str | None:
         """Describe the run that has hung for the longest time, if there is one."""
-        found = {}
-        for job in jobs:
+        passed, self._looked = now - self._looked, now
+        found = []
+        for job in () if in_outage else jobs:
             runner, timeout = job.runner, job.partition.subscription.timeout
-            if not runner.in_handler:
+            if runner.run is None:
                 continue
-            if runner.seen_at is None:
-                runner.seen_at = now
-            if (seconds := now - runner.seen_at) >= (HANG_SECONDS if timeout is None else timeout + GRACE_SECONDS):
-                found[job] = seconds, f"{HANGS}: {job} has run for {seconds:.0f} s"
-        for job, (_, text) in found.items():
-            if job not in self._logged:
-                log.error("%s; /health fails until it ends", text)
-        self._logged = set(found)
-        return max(found.values())[1] if found else None
+            seconds = runner.seconds = 0.0 if runner.seconds is None else runner.seconds + passed
+            if seconds >= (HANG_SECONDS if timeout is None else timeout + GRACE_SECONDS):
+                found.append((seconds, text := f"a handler hangs: {job} has run for {seconds:.0f} s"))
+                if not runner.hangs:
+                    log.error("%s; /health fails until it ends", text)
+                runner.hangs = True
+        return max(found)[1] if found else None

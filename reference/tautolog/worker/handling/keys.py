@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 from collections import deque
+from collections.abc import Iterable
 from typing import Generic, TypeVar
 
 Job = TypeVar("Job")
@@ -34,6 +35,10 @@ class KeyOrder(Generic[Job]):
         else:
             waiting.append(job)
         return False
+
+    def behind(self, key: bytes | None) -> Iterable[Job]:
+        """The jobs that wait for the running job with this key."""
+        return (None if key is None else self._behind.get(key)) or ()
 
     def finish(self, key: bytes | None) -> Job | None:
         """Record that the running job with this key is finished. Return the next job with this key, which may run now."""

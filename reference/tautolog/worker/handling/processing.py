@@ -123,6 +123,11 @@ class Processor:
         elif next_job := partition.finish(job):
             self._run(next_job)
 
+    async def count_hang(self, job: Job) -> None:
+        """Count the run of a handler that still hangs when the worker ends, because that end is usually a liveness probe's."""
+        with suppress(LeaseLost):
+            await self._effects.count_unended(job, TimeoutError("the handler hung until its worker was stopped"))
+
     async def _one_by_one(self, job: Job) -> list[Message]:
         """Run the messages of a split batch. A message waits as long as an earlier one with its key is left."""
         left: list[Message] = []
@@ -140,6 +145,7 @@ class Processor:
         partition, crashes = job.partition, self._crashes
         offsets = [message.offset for message in messages] if len(messages) > 1 else [messages[0].offset]
         pending = partition.pending.get(offsets[0], FIRST_RUN)
+        job.runner.offsets = offsets
         if pending is not FIRST_RUN:
             if pending.due > asyncio.get_running_loop().time() + CLOCK_SECONDS:
                 return messages

@@ -9,7 +9,10 @@ import attrs
 from tautolog.worker.errors import Reject, Retry
 from tautolog.worker.store.base import DeadLetter, Note, Running
 
-ENDED_PROCESS = "the process ended while this message was the only one that ran: a crash, a lack of memory, or a kill"
+ENDED_PROCESS = (
+    "the process ended while this message was the only one that ran: a crash, a lack of memory, or a kill; "
+    "or its handler blocked the event loop until another worker took over"
+)
 
 
 class NextRun(NamedTuple):

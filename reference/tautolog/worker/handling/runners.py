@@ -35,6 +35,11 @@ class Runner(HandlerTask):
         self._start_another = start_another
         self._put = put
 
+    @property
+    def in_thread(self) -> bool:
+        """Whether a plain handler runs. A cancellation would not stop it, and only throw away its result."""
+        return bool(self.threads) and self.job is not None and not self.job.partition.subscription.is_async
+
     @contextlib.contextmanager
     def writing(self, *, pause: bool) -> Iterator[None]:
         """If this takes long, the task gives up its place, or one topic could occupy all tasks. With `pause`, the partition pauses."""
@@ -56,9 +61,7 @@ class Runner(HandlerTask):
             timer.cancel()
             partition.jobs.slow_writes -= slow
             if slow and not partition.jobs.slow_writes:
-                held_back, partition.jobs.held_back = partition.jobs.held_back, []
-                for job in held_back:
-                    self._put(job)
+                partition.jobs.let_go(self._put)
 
 
 class Runners:
@@ -135,20 +138,19 @@ class Runners:
             return self.cancel(partitions)
         return []
 
-    def cancel(self, partitions: Collection[Assigned]) -> list[Job]:
-        """Cancel the running jobs of these partitions, and return them."""
+    def cancel(self, partitions: Collection[Assigned], *, spare_threads: bool = False) -> list[Job]:
+        """Cancel the running jobs of these partitions, and return them. A job ends only with its threads."""
+        busy = [(one, one.job) for one in self._runners.values() if one.job and one.job.partition in partitions]
+        late = [(runner, job) for runner, job in busy if not (spare_threads and runner.in_thread)]
         for partition in partitions:
-            partition.abandon()
-        late = []
-        for runner in list(self._runners.values()):
-            if runner.job is not None and runner.job.partition in partitions:
-                late.append(runner.job)
-                runner.task.cancel()
-                if not runner.dismissed:
-                    runner.replaced = True
-                    if not runner.retired:
-                        self._start_one()
-        return late
+            partition.abandon([job for _, job in late if job.partition is partition])
+        for runner, _ in late:
+            runner.task.cancel()
+            if not runner.dismissed:
+                runner.replaced = True
+                if not runner.retired:
+                    self._start_one()
+        return [job for _, job in late]
 
     def stop(self) -> None:
         """End the tasks."""
@@ -184,7 +186,7 @@ class Runners:
             runner.job, job.runner = job, runner
             partition.jobs.begin()
             try:
-                if partition.jobs.slow_writes:
+                if partition.jobs.slow_writes or partition.jobs.suspended:
                     partition.jobs.held_back.append(job)
                 elif not partition.revoked:
                     await self._process(job)

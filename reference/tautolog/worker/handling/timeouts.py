@@ -8,7 +8,6 @@ follow those of the next message with its key, and the threads would have no lim
 from __future__ import annotations
 
 import asyncio
-from typing import Any
 
 from tautolog.worker.handling.steps import Proceed
 from tautolog.worker.message import Message
@@ -16,20 +15,10 @@ from tautolog.worker.store import Revocable
 
 
 class Limit:
-    """The timeout of one run.
+    """The timeout of one run. `expired` says whether the time is over."""
 
-    Attributes:
-        expired: Whether the time is over.
-        threads: The futures of the threads that the run has started.
-        offsets, attempt: Those of the messages, before the handler could assign others.
-
-    """
-
-    def __init__(self, seconds: float, messages: list[Message], transaction: Revocable | None) -> None:
+    def __init__(self, seconds: float, transaction: Revocable | None) -> None:
         self.expired = False
-        self.threads: list[asyncio.Future[Any]] = []
-        self.offsets = [message.offset for message in messages]
-        self.attempt = messages[0].attempt
         self._seconds = seconds
         self._transaction = transaction
 

@@ -1,8 +1,7 @@
-"""`--metrics HOST:PORT`: the reports of the workers, for Prometheus at `/metrics` and for health checks at `/health`.
+"""`--metrics HOST:PORT`: the workers of this command, for Prometheus at `/metrics`, and for probes (`health.py`).
 
-`/health` is 200 while every worker of this process sends reports, and 503 otherwise. A worker sends none before it has joined its
-group, and while a handler blocks its event loop. It is also 503 while a report says that a handler hangs (`hangs.py`).
-Further lines of its text describe the outbox. They leave the status as it is, because a restart would not empty the outbox.
+`/health` is the liveness probe, and `/ready` the readiness probe. Further lines of their text describe the outbox. They leave the
+status as it is, because a restart would not empty the outbox.
 """
 
 from __future__ import annotations
@@ -20,47 +19,46 @@ from prometheus_client.registry import Collector
 
 from tautolog.common.web import WebServer, health
 from tautolog.worker.errors import UsageError
-from tautolog.worker.handling.hangs import HANGS
-from tautolog.worker.store import Store, StoreError, WorkerStatus
+from tautolog.worker.monitoring.health import BLOCKED, STALE_SECONDS, Vitals
+from tautolog.worker.store import Store, StoreError
 from tautolog.worker.store.outbox import OutboxQueue, StoredOutbox
 
 log = logging.getLogger("tautolog.worker")
 
 HIGHEST_PORT = 65_535
 READ_SECONDS = 1.0
-STALE_SECONDS = 10.0
-"""The workers are unhealthy if the store has not answered for this time."""
 COUNT_SHARE = 0.05
 """The share of the time in which the store may count the outbox, which takes long if that is large."""
 
 
 class Metrics(Collector):
-    """The latest reports, as metrics. `backlog` is that of the group's outbox."""
+    """The latest vitals, as metrics. `backlog` is that of the group's outbox."""
 
     def __init__(self, group: str) -> None:
         self.backlog: list[OutboxQueue] = []
         self._group = group
-        self._reports: list[WorkerStatus] = []
-        self._missing: Collection[str] = ()
-        self._updated = 0.0
-
-    def update(self, reports: Collection[WorkerStatus], names: Collection[str]) -> None:
-        """Store the reports of the workers with these names."""
-        self._reports = [report for report in reports if report.worker in names]
-        self._missing = set(names) - {report.worker for report in self._reports}
+        self._vitals: Collection[Vitals] = ()
         self._updated = time.monotonic()
 
-    def problem(self) -> str | None:
-        """The reason why the workers are unhealthy, or None."""
+    def update(self, vitals: Collection[Vitals]) -> None:
+        """Store the vitals of all workers."""
+        self._vitals, self._updated = vitals, time.monotonic()
+
+    def not_alive(self) -> str | None:
+        """The reason why the command should be restarted, or None."""
         if time.monotonic() - self._updated > STALE_SECONDS:
-            return "no recent answer from the store"
-        if self._missing:
-            return f"no report from {', '.join(sorted(self._missing))}"
-        return next((f"{one.worker}: {one.doing}" for one in self._reports if one.doing.startswith(HANGS)), None)
+            return BLOCKED
+        return next((f"{one.worker}: {one.not_alive}" for one in self._vitals if one.not_alive), None)
+
+    def not_ready(self) -> str | None:
+        """The reason why a worker processes nothing, or None."""
+        reasons = (f"{one.worker}: {one.not_ready}" for one in self._vitals if one.not_ready)
+        return self.not_alive() or next(reasons, None)
 
     def collect(self) -> Iterator[Metric]:
         """Create the metrics. The client library calls this for each request."""
-        names = ["group", "worker"]
+        names, vitals = ["group", "worker"], self._vitals
+        reports = [one.status for one in vitals if one.status]
         for name, text in (
             ("finished", "Messages whose handler succeeded."),
             ("retries", "Failed runs of a handler that were followed by another one."),
@@ -68,19 +66,25 @@ class Metrics(Collector):
             ("deleted", "Offsets that Kafka deleted before the group had processed them."),
         ):
             counter = CounterMetricFamily(f"tautolog_worker_{name}", text, labels=names)
-            for report in self._reports:
+            for report in reports:
                 counter.add_metric([self._group, report.worker], getattr(report, name))
             yield counter
         busy = GaugeMetricFamily("tautolog_worker_busy_ratio", "Used share of the capacity.", labels=names)
-        lag = GaugeMetricFamily("tautolog_worker_lag", "Messages behind the end.", labels=[*names, "partition"])
-        for report in self._reports:
+        lag = GaugeMetricFamily("tautolog_worker_lag", "Unfinished messages.", labels=[*names, "partition"])
+        for report in reports:
             busy.add_metric([self._group, report.worker], report.busy)
             for partition, messages in report.lag.items():
                 lag.add_metric([self._group, report.worker, partition], messages)
         yield busy
         yield lag
+        text = "Unfinished messages that more workers could process now."
+        runnable = GaugeMetricFamily("tautolog_worker_runnable_lag", text, labels=[*names, "partition"])
+        for its in vitals:
+            for partition, messages in its.runnable.items():
+                runnable.add_metric([self._group, its.worker, partition], messages)
+        yield runnable
         waiting = GaugeMetricFamily("tautolog_worker_waiting", "Delayed messages that wait.", labels=[*names, "topic"])
-        for report in self._reports:
+        for report in reports:
             for topic, messages in report.waiting.items():
                 waiting.add_metric([self._group, report.worker, topic], messages)
         yield waiting
@@ -96,9 +100,10 @@ class Metrics(Collector):
 
 
 @contextlib.asynccontextmanager
-async def serving(address: str, store: Store, names: Callable[[], Collection[str]]) -> AsyncIterator[None]:
-    """Serve the metrics of the workers with these names until the block ends."""
+async def serving(address: str, store: Store, vitals: Callable[[], Collection[Vitals]]) -> AsyncIterator[None]:
+    """Serve the metrics of the workers with these vitals until the block ends."""
     metrics = Metrics(store.group)
+    metrics.update(vitals())
     registry = CollectorRegistry()
     registry.register(metrics)
     ProcessCollector(registry=registry)
@@ -113,7 +118,7 @@ async def serving(address: str, store: Store, names: Callable[[], Collection[str
     resources = contextlib.ExitStack()
     resources.enter_context(server)
     resources.enter_context(server.serving(_application(metrics, registry)))
-    tasks = [asyncio.create_task(_update(metrics, store, names))]
+    tasks = [asyncio.create_task(_update(metrics, vitals))]
     if store.outbox:
         tasks.append(asyncio.create_task(_count(metrics, store.outbox)))
     try:
@@ -124,10 +129,9 @@ async def serving(address: str, store: Store, names: Callable[[], Collection[str
         await asyncio.get_running_loop().run_in_executor(None, resources.close)
 
 
-async def _update(metrics: Metrics, store: Store, names: Callable[[], Collection[str]]) -> None:
+async def _update(metrics: Metrics, vitals: Callable[[], Collection[Vitals]]) -> None:
     while True:
-        with contextlib.suppress(StoreError):
-            metrics.update(await store.workers(), names())
+        metrics.update(vitals())
         await asyncio.sleep(READ_SECONDS)
 
 
@@ -142,10 +146,11 @@ async def _count(metrics: Metrics, outbox: StoredOutbox) -> None:
 
 def _application(metrics: Metrics, registry: CollectorRegistry) -> Callable[[dict[str, Any], Any], Iterable[bytes]]:
     prometheus = make_wsgi_app(registry)
+    probes = {"/health": metrics.not_alive, "/ready": metrics.not_ready}
 
     def application(environ: dict[str, Any], start_response: Any) -> Iterable[bytes]:
-        if environ["PATH_INFO"] != "/health":
+        if (probe := probes.get(environ["PATH_INFO"])) is None:
             return prometheus(environ, start_response)  # type: ignore[no-any-return]  # the library's own type says Any
-        return [*health(start_response, metrics.problem()), *(f"{one}\n".encode() for one in metrics.backlog)]
+        return [*health(start_response, probe()), *(f"{one}\n".encode() for one in metrics.backlog)]
 
     return application

@@ -8,12 +8,17 @@ import os
 import socket
 from collections.abc import Mapping
 
+import attrs
+
 from tautolog.worker.handling.hangs import Hangs
 from tautolog.worker.handling.runners import Runners
 from tautolog.worker.monitoring.counters import Counters
+from tautolog.worker.monitoring.health import NO_STORE, NOT_JOINED, Health
 from tautolog.worker.store import Store, StoreError, WorkerStatus
 
 REPORT_SECONDS = 1.0
+MISSED_REPORTS = 3
+"""After so many reports in a row that the store has not taken, it has an outage. An idle worker makes no other call."""
 
 
 def name_of(pid: int | None = None) -> str:
@@ -22,28 +27,38 @@ def name_of(pid: int | None = None) -> str:
 
 
 class Reporter:
-    """Computes reports from the counters, and writes them to the store."""
+    """Computes reports from the counters, and writes them to the store and to `health`."""
 
-    def __init__(self, store: Store, worker: str, counters: Counters, runners: Runners) -> None:
+    def __init__(self, store: Store, worker: str, counters: Counters, runners: Runners, health: Health) -> None:
         self._store = store
         self._worker = worker
         self._counters = counters
         self._runners = runners
-        self._hangs = Hangs()
+        self._health = health
         self._start = asyncio.get_running_loop().time()
+        self._hangs = Hangs(self._start)
+        self._missed = 0
+        self._in_group = True
         self._last = (self._start, counters.finished, 0.0)
 
     async def report(
-        self, lag: Mapping[str, int], ends: Mapping[str, int], waiting: Mapping[str, int], paused: str | None
+        self,
+        *,
+        lag: Mapping[str, int],
+        runnable: Mapping[str, int],
+        ends: Mapping[str, int],
+        waiting: Mapping[str, int],
+        paused: str | None,
+        not_ready: str | None,
     ) -> None:
-        """Write one report. If the store does not answer, skip this report."""
+        """Write one report. If the store does not answer, only `health` gets it."""
         now, finished, busy = asyncio.get_running_loop().time(), self._counters.finished, self._runners.busy_seconds
         seconds = max(now - self._last[0], 1e-9)
         running = len(self._runners.running)
         doing = f"running {running} handlers" if running else "waiting for messages" if lag else "without partitions"
         status = WorkerStatus(
             worker=self._worker,
-            doing=self._hangs.look(self._runners.running, now) or paused or doing,
+            doing=self._health.hang or paused or doing,
             rate=(finished - self._last[1]) / seconds,
             busy=min(1.0, (busy - self._last[2]) / seconds),
             lag=dict(lag),
@@ -56,6 +71,31 @@ class Reporter:
             waiting=dict(waiting),
         )
         self._last = now, finished, busy
+        self._missed += 1
         with contextlib.suppress(StoreError, TimeoutError):
             async with asyncio.timeout(REPORT_SECONDS):
                 await self._store.report(status)
+            self._missed = 0
+        health = self._health
+        health.status, health.not_ready = status, not_ready or (NO_STORE if self._missed >= MISSED_REPORTS else None)
+        health.runnable = dict.fromkeys(runnable, 0) if health.not_ready else dict(runnable)
+
+    def look_for_hangs(self) -> None:
+        """Note in `health` whether a handler hangs. In an outage it may only wait for the same server as the worker."""
+        now, health = asyncio.get_running_loop().time(), self._health
+        if hang := self._hangs.look(self._runners.running, now, in_outage=health.not_ready is not None):
+            health.hangs[self] = hang
+        else:
+            health.hangs.pop(self, None)
+
+    def leave(self) -> None:
+        """Note that the worker has left its group, and has no partitions. Only the first call counts: it may have joined again."""
+        if self._in_group:
+            health, self._in_group = self._health, False
+            health.not_ready, health.runnable = NOT_JOINED, {}
+            health.status = health.status and attrs.evolve(health.status, lag={}, ends={}, waiting={}, busy=0.0)
+
+    def close(self) -> None:
+        """Note that the membership has ended."""
+        self.leave()
+        self._health.hangs.pop(self, None)

@@ -65,7 +65,12 @@ class Reader:
     def add(self, partition: Assigned, uuid: bytes, known: Known) -> None:
         """Begin to read a partition of the topic with this id."""
         backlog = Backlog(partition.topic_partition, str(partition.log), partition.offsets.next)
-        source = self.sources[partition.topic_partition] = Source(partition, uuid, known, backlog)
+        self.keep(Source(partition, uuid, known, backlog))
+
+    def keep(self, source: Source) -> None:
+        """Continue a partition where a cancelled reader has left it."""
+        source.fetching = False
+        self.sources[source.topic_partition] = source
         self._to_fetch[source] = self._to_take[source] = None
         self._changed.set()
 

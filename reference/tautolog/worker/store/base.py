@@ -256,7 +256,7 @@ class WorkerStatus:
         doing: a short text for the operator, such as "running 12 handlers".
         rate: finished messages per second since the last report.
         busy: the share of its capacity that it used in this time, from 0 to 1.
-        lag: the lag of each partition that is assigned to it, by name, such as "orders-0".
+        lag: the unfinished messages of each partition that is assigned to it, by name, such as "orders-0".
         ends: the end offsets of these partitions.
         finished, retries, dead_letters: totals since it started.
         uptime: seconds since it started.

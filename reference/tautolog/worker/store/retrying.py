@@ -14,6 +14,7 @@ log = logging.getLogger("tautolog.worker")
 
 Result = TypeVar("Result")
 FIRST_DELAY, LONGEST_DELAY = 0.1, 5.0
+PROBE, PROBE_SECONDS = "probe", 0.001
 
 
 class RetryingStore:
@@ -44,7 +45,18 @@ class RetryingStore:
 
     async def lease(self, names: Collection[str], owner: str, seconds: float, *, force: bool = False) -> dict[str, int]:
         """Take or renew leases. Return the fencing token of each granted lease."""
-        return await self._repeat(lambda: self._store.lease(names, owner, seconds, force=force))
+        return (await self.timed_lease(names, owner, seconds, force=force))[0]
+
+    async def timed_lease(
+        self, names: Collection[str], owner: str, seconds: float, *, force: bool = False
+    ) -> tuple[dict[str, int], float]:
+        """Also return when the successful call began, by the clock of the event loop. No lease has begun earlier."""
+
+        async def call() -> tuple[dict[str, int], float]:
+            began = asyncio.get_running_loop().time()
+            return await self._store.lease(names, owner, seconds, force=force), began
+
+        return await self._repeat(call)
 
     async def reserve(self, owners: Mapping[str, str], seconds: float) -> set[str]:
         """Reserve each name for its owner. Return the names that other owners hold."""
@@ -57,6 +69,14 @@ class RetryingStore:
     def transaction(self, progress: Progress, held: Mapping[str, int]) -> AbstractAsyncContextManager[Any]:
         """Begin a transaction. It is not repeated: call `wait` after `StoreUnavailable`."""
         return self._store.transaction(progress, held)
+
+    async def takes_writes(self) -> bool:
+        """Try one small write. If it succeeds right after a failed commit, the cause was that commit, and no outage."""
+        try:
+            await self._store.lease([PROBE], PROBE, PROBE_SECONDS)
+        except StoreUnavailable:
+            return False
+        return True
 
     async def wait(self, error: StoreUnavailable, delay: float = FIRST_DELAY) -> None:
         """Record that the store did not answer, and wait for `delay` seconds."""

@@ -1,0 +1,198 @@
+"""The partitions of a membership through a rebalance, and until their last handler has ended.
+
+aiokafka revokes all partitions before each rebalance, and only the assignment says which of them come back. A worker that waited
+there for a job of minutes would halt its whole group. So it waits only for a moment, and then treats each partition by itself:
+
+| the partition | before the rebalance | if it comes back | if it moves |
+|---|---|---|---|
+| runs no handler | is closed: saved, committed and released | is opened again | is opened by the next owner at once |
+| runs a handler | starts no job, and gets a *handover* lease | goes on untouched | is closed when its handlers have ended |
+
+The next owner opens a partition only when its handover lease is free. So a long job runs once, and only its partition waits. Kafka
+takes no commit of a partition that has moved, but the store takes its finished offsets, and the next owner skips these.
+
+The handlers of a partition that is being closed are cancelled after `stop_seconds`, except plain ones: a thread would run on anyway,
+so its result counts.
+"""
+
+from __future__ import annotations
+
+import asyncio
+import contextlib
+import logging
+import math
+from collections.abc import Collection
+from concurrent.futures import Future
+from typing import Any
+
+import attrs
+from aiokafka import TopicPartition
+
+from tautolog.worker.group.assigned import Assigned, Job
+from tautolog.worker.group.leases import Leases, handover_of
+from tautolog.worker.group.saving import COMMIT_SECONDS, Saver
+from tautolog.worker.handling.runners import Runners
+from tautolog.worker.options import Options
+from tautolog.worker.sending.transactions import Transactions
+
+log = logging.getLogger("tautolog.worker")
+
+PAUSE_SECONDS = 1.0
+"""A rebalance waits this long for running handlers. Most end within it, and their partitions then need no shared store to move."""
+
+
+class Occupied:
+    """The partitions that one `Worker` must not open, because it still works on them: also in an earlier membership or `run`."""
+
+    def __init__(self) -> None:
+        self.closing: set[TopicPartition] = set()
+        self.threads: dict[TopicPartition, list[Future[Any]]] = {}
+
+    def __contains__(self, partition: TopicPartition) -> bool:
+        return partition in self.closing or not all(thread.done() for thread in self.threads.get(partition, ()))
+
+
+@attrs.define
+class Deadlines:
+    """When the handlers of a closing partition are cancelled, and when its last transaction is, which holds up every save."""
+
+    handlers: float
+    commit: float = math.inf
+
+
+class Owned:
+    """The partitions of one membership.
+
+    Attributes:
+        open: The partitions that are read, or that may come back after a rebalance.
+        closing: The partitions that start no job any more.
+
+    """
+
+    def __init__(
+        self,
+        options: Options,
+        runners: Runners,
+        saver: Saver,
+        leases: Leases,
+        transactions: Transactions | None,
+        occupied: Occupied,
+    ) -> None:
+        self.open: dict[TopicPartition, Assigned] = {}
+        self.closing: dict[Assigned, Deadlines] = {}
+        self._options = options
+        self._runners = runners
+        self._saver = saver
+        self._leases = leases
+        self._transactions = transactions
+        self._occupied = occupied
+        self._saving = asyncio.Lock()
+
+    @property
+    def all(self) -> list[Assigned]:
+        """The open partitions, and those that are being closed."""
+        return [*self.open.values(), *self.closing]
+
+    async def suspend(self) -> None:
+        """Before a rebalance: start no job, wait for a moment, and begin to close the partitions that run no handler."""
+        for partition in self.open.values():
+            partition.jobs.suspend()
+        with contextlib.suppress(TimeoutError):
+            async with asyncio.timeout(min(PAUSE_SECONDS, self._options.stop_seconds)):
+                for partition in self.all:
+                    await partition.jobs.idle.wait()
+        self.close([one for one in self.open.values() if one.revoked or not one.jobs.running])
+
+    async def hand_over(self) -> None:
+        """After `suspend`: make the next owners wait for the handlers that still run, and save."""
+        busy = [one for one in self.all if one.jobs.running and not one.lost]
+        if busy and not self._options.guarantee.excludes_by_lease:
+            await self._leases.take([handover_of(one.log) for one in busy])
+            await self._leases.hand_back([handover_of(one.log) for one in busy if one.lost])  # released meanwhile
+        await self.save()
+
+    async def resume(self, partitions: Collection[Assigned]) -> None:
+        """After a rebalance: let the partitions go on that have come back."""
+        for partition in partitions:
+            partition.commit.allowed = True
+            partition.jobs.resume(self._runners.put)
+        await self._leases.hand_back([handover_of(one.log) for one in partitions])
+
+    def close(self, partitions: Collection[Assigned]) -> None:
+        """Begin to close these open partitions. The first `save` after the end of their handlers completes it."""
+        deadline = asyncio.get_running_loop().time() + self._options.stop_seconds
+        for partition in partitions:
+            del self.open[partition.topic_partition]
+            self._occupied.closing.add(partition.topic_partition)
+            partition.revoke()
+            self.closing[partition] = Deadlines(deadline)
+
+    def enforce_deadlines(self) -> list[Assigned]:
+        """Cancel the late handlers of closing partitions. Return the partitions whose transaction is late, for `give_up`."""
+        now = asyncio.get_running_loop().time()
+        for partition, deadlines in list(self.closing.items()):
+            if not partition.jobs.running:
+                deadlines.commit = min(deadlines.commit, now + COMMIT_SECONDS)
+            elif now >= deadlines.handlers:
+                deadlines.handlers = math.inf
+                self._log(self._runners.cancel([partition], spare_threads=True))
+                if not partition.jobs.abandoned:
+                    log.warning("%s waits for a plain handler, whose thread cannot be cancelled", partition)
+        late = [one for one, deadlines in self.closing.items() if now >= deadlines.commit and not one.lost]
+        return late if self._transactions else []
+
+    async def save(self) -> None:
+        """Save and commit all partitions, and release the closing ones whose handlers have ended."""
+        async with self._saving:
+            ended = [one for one in self.closing if not one.jobs.running]
+            await self._saver.save(self.all)
+            if ended:
+                await self._release(ended)
+
+    async def give_up(self, partitions: Collection[Assigned]) -> None:
+        """Commit nothing more of these closing partitions."""
+        for partition in partitions:
+            partition.lost = True  # a save that still waits must not write its records
+        if self._transactions:
+            await self._transactions.close([one.topic_partition for one in partitions])
+
+    async def cancel_all(self) -> list[Job]:
+        """At the end of the worker: wait `stop_seconds` for the handlers. Then cancel and return the rest."""
+        self.close(list(self.open.values()))
+        for deadlines in self.closing.values():
+            deadlines.handlers = math.inf
+        late = await self._runners.drain(list(self.closing), self._options.stop_seconds)
+        self._log(late)
+        return late
+
+    async def release_all(self) -> None:
+        """After `cancel_all`: save, and release all partitions."""
+        async with self._saving:
+            await self._saver.save(self.all)
+            await self._release(list(self.closing))
+            await self._leases.release()
+
+    def forget_all(self) -> None:
+        """At last: give up what could not be saved, and note the threads that live on."""
+        for job in self._runners.running:
+            self._occupied.threads.setdefault(job.partition.topic_partition, []).extend(job.runner.threads)
+        self.close(list(self.open.values()))
+        for partition in list(self.closing):
+            self._forget(partition)
+
+    def _log(self, cancelled: Collection[Job]) -> None:
+        for job in cancelled:
+            log.warning("%s: a handler was cancelled after %g s", job, self._options.stop_seconds)
+
+    async def _release(self, partitions: Collection[Assigned]) -> None:
+        await self.give_up(partitions)
+        # A cancelled handler may have a thread that the worker does not know.
+        await self._leases.release([str(one.log) for one in partitions if one.jobs.abandoned], at_once=False)
+        await self._leases.hand_back([name for one in partitions for name in (str(one.log), handover_of(one.log))])
+        for partition in partitions:
+            self._forget(partition)
+
+    def _forget(self, partition: Assigned) -> None:
+        partition.lost = True
+        if self.closing.pop(partition, None):
+            self._occupied.closing.remove(partition.topic_partition)

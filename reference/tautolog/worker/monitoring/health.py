@@ -1,0 +1,68 @@
+"""What the probes and the metrics know about a worker. None of it goes through the store, so it stays true in an outage.
+
+| probe | fails | because |
+|---|---|---|
+| liveness | while a handler hangs, or the event loop is blocked | a restart helps |
+| readiness | also before the worker has joined its group, in an outage of Kafka or the store, and while it stops | it processes nothing |
+"""
+
+from __future__ import annotations
+
+import json
+from typing import NamedTuple
+
+from tautolog.worker.store import WorkerStatus
+
+STALE_SECONDS = 10.0
+"""An event loop that has not given its vitals for this time is blocked."""
+BLOCKED = f"its event loop has been blocked for more than {STALE_SECONDS:g} s"
+NOT_JOINED = "it is not in its group"
+NO_STORE = "the store does not answer"
+
+
+class Vitals(NamedTuple):
+    """The state of one worker at one moment.
+
+    Attributes:
+        worker: Its name.
+        status: Its last report, if it has made one.
+        runnable: For each partition, the part of the lag that more workers could process now.
+        not_ready: The reason why it processes nothing.
+        not_alive: The reason why it should be restarted.
+
+    """
+
+    worker: str
+    status: WorkerStatus | None = None
+    runnable: dict[str, int] = {}  # noqa: RUF012  # nobody changes it
+    not_ready: str | None = NOT_JOINED
+    not_alive: str | None = None
+
+    def line(self) -> bytes:
+        """The vitals as one line, for the supervisor."""
+        return json.dumps([self.worker, self.status and self.status.stored(), *self[2:]]).encode() + b"\n"
+
+    @classmethod
+    def from_line(cls, line: bytes) -> Vitals:
+        """Read the result of `line`."""
+        worker, status, *others = json.loads(line)
+        return cls(worker, status and WorkerStatus.from_stored(status), *others)
+
+
+class Health:
+    """The state of one `Worker`, which its memberships write. An earlier membership may still have a handler that hangs."""
+
+    def __init__(self) -> None:
+        self.status: WorkerStatus | None = None
+        self.runnable: dict[str, int] = {}
+        self.not_ready: str | None = NOT_JOINED
+        self.hangs: dict[object, str] = {}
+
+    @property
+    def hang(self) -> str | None:
+        """Describe a handler that hangs."""
+        return next(iter(self.hangs.values()), None)
+
+    def vitals(self, worker: str) -> Vitals:
+        """The present state. Call this in the event loop of the worker, which shows that it is not blocked."""
+        return Vitals(worker, self.status, self.runnable, self.not_ready, self.hang)
