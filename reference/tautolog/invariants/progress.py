@@ -113,7 +113,7 @@ class Progress(Rule):
     def produced(self, node: Node, effect: Effect) -> None:
         """Notice syncs and the errors of the disk."""
         clock = self._clocks[node]
-        if type(effect) is Synced and effect.after:
+        if type(effect) is Synced and effect.after and not effect.patient:
             clock.syncs.append((effect.mark, node.now_ms))
         elif type(effect) is Report and effect.level != "info" and _is_disk_error(effect.text):
             clock.disturbed = clock.refused = True

@@ -15,7 +15,7 @@ from support.command import command
 from support.raw_client import produce_request
 from support.stepper import WALL_MS
 from support.whole_broker import WholeBroker
-from tautolog.core.partition import unrecovered
+from tautolog.core.log.manifest import Manifest
 from tautolog.core.runtime.ports import StorageError
 from tautolog.net.disk.directory import CLEAN, LAST_RUN, claim
 from tautolog.net.disk.storage import FileStorage
@@ -160,13 +160,22 @@ def test_damage_is_named(root, file, how, kind, words):
     assert words in command("fsck", root)[1]
 
 
+def note(root, folder, **fields):
+    with closing(FileStorage(root)) as storage:
+        manifest = Manifest(storage)
+        manifest.note(folder, **fields)
+        manifest.write()
+
+
 def predicts_a_wait(result):
     return any("the partition waits" in text for text in texts(result, "lost"))
 
 
 @pytest.mark.parametrize(("segment", "where", "waits"), [(12, 170, False), (18, 197, False), (18, 270, True)])
 def test_prediction_says_whether_an_only_replica_waits(root, segment, where, waits):
-    damage(max(root.glob(f"open-*/*{segment}.log")), "flip", where)
+    path = max(root.glob(f"open-*/*{segment}.log"))
+    damage(path, "flip", where)
+    note(root, path.parent.name, synced_end=2 * BATCHES)
     result = fsck(root)
     with closing(FileStorage(root)) as storage:
         assert (WholeBroker(storage).broker.replicas.get("open", 0).leader < 0) == waits
@@ -180,7 +189,7 @@ def test_prediction_knows_whether_a_power_cut_can_explain_zeros(root):
     assert not predicts_a_wait(fsck(root))
     (root / LAST_RUN).write_text(CLEAN)
     assert predicts_a_wait(fsck(root))
-    (root / unrecovered.FILE).write_text(f"{path.parent.name}\n")
+    note(root, path.parent.name, may_be_torn=True)
     assert not predicts_a_wait(fsck(root))
 
 

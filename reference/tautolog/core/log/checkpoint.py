@@ -43,6 +43,8 @@ class Checkpoint(NamedTuple):
     """The base offsets of the segments up to `segment` (`listing`). A checkpoint from before data version 5 has none."""
     swapping: tuple[int, ...] = ()
     """The segments that a rewritten file is about to replace, or has just replaced."""
+    shortenings: int = 0
+    """How often the log has given up records below the end in the manifest. That end counts only with the same number."""
     number: int = 0
     """Grows with the checkpoints of a log, so that one from an older copy of the directory replaces no newer one."""
 
@@ -68,7 +70,7 @@ class Checkpoint(NamedTuple):
         """Return the content of the file."""
         lines = [f"version {_VERSION}\n"]
         for name, value in self._asdict().items():
-            if value or name not in {"discarded_to", "number", *_LISTS}:
+            if value or name not in {"discarded_to", "shortenings", "number", *_LISTS}:
                 lines.append(f"{name} {','.join(map(str, value)) if name in _LISTS else value}\n")
         text = "".join(lines).encode()
         return text + f"crc32c {crc32c(text)}\n".encode()

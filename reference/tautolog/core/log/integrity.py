@@ -17,6 +17,7 @@ from typing import Final, NamedTuple, Protocol
 
 from tautolog.core.log.config import LogConfig
 from tautolog.core.log.epochs import NO_EPOCH, EpochCache
+from tautolog.core.log.manifest import Manifest
 from tautolog.core.log.scan import PIECE, regular_batches, scan
 from tautolog.core.log.segment import MAX_RELATIVE_OFFSET, Found, Segment
 from tautolog.core.runtime.disk_reads import DiskIterator
@@ -80,14 +81,13 @@ class Watch:
 
     __slots__ = (
         "kept_data",
+        "manifest",
         "period",
-        "recovered",
         "rolled",
         "set_aside",
         "sets_aside",
         "suspected",
         "syncs_always",
-        "unrecovered",
     )
 
     def __init__(self) -> None:
@@ -101,10 +101,7 @@ class Watch:
         """Whether a recovery keeps the intact batches that it cuts."""
         self.kept_data = False
         """Whether it is certain that no power cut has come between the last process and this one."""
-        self.unrecovered: set[str] = set()
-        """The folders that no recovery has read since a power cut, which may have come before the last process."""
-        self.recovered: Callable[[str], None] = lambda _folder: None
-        """Called when the log in this folder needs no more recovery: it has had one, or it is deleted."""
+        self.manifest = Manifest()
         self.syncs_always = False
         """Whether each answer waits for a sync. Then a power cut takes no record that this node has confirmed."""
         self.set_aside: Callable[[str], None] = lambda _folder: None
@@ -112,7 +109,7 @@ class Watch:
 
     def rules_out_power_cut(self, folder: str) -> bool:
         """Whether no power cut has come since the last recovery of a log. Then no write is torn in the middle of it."""
-        return self.kept_data and folder not in self.unrecovered
+        return self.kept_data and not self.manifest.of(folder).may_be_torn
 
 
 class Checked(Protocol):

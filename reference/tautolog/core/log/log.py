@@ -47,7 +47,7 @@ from tautolog.core.log.epochs import EpochCache
 from tautolog.core.log.index import TIME_ENTRY
 from tautolog.core.log.integrity import DamagedData, Integrity, Watch
 from tautolog.core.log.lookup import TimestampOffset, first_at, newest
-from tautolog.core.log.lost_end import LostEnd
+from tautolog.core.log.manifest import Note
 from tautolog.core.log.producers import ProducerStates
 from tautolog.core.log.reader import Ahead, Reader
 from tautolog.core.log.recovery import Recovery, replay_producers
@@ -108,7 +108,9 @@ class Log:
         """The data that a start after a crash must scan: bytes, and `BATCH_COST` for each batch."""
         self.ahead: Ahead | None = None
         """The result of `read_ahead`. The owner may remove it at any time."""
-        self.lost_end = LostEnd(storage, folder)
+        self.grows = False
+        """Whether the manifest waits for the end of this log."""
+        self._noted_end = 0  # the highest end that it has got
         self.epochs = EpochCache()
         self.producers = ProducerStates()
         self._storage = storage
@@ -154,6 +156,11 @@ class Log:
         return self._written.recovery_point
 
     @property
+    def noted(self) -> Note:
+        """What the manifest says about this log."""
+        return self._watch.manifest.of(self.folder)
+
+    @property
     def checkpointed_to(self) -> int:
         """The segments below this offset can be deleted without reading them for the states of their producers."""
         return self._written.segment
@@ -192,7 +199,7 @@ class Log:
         self._written = recovery.checkpoint
         self._snapshots = Snapshots(self._storage, self.folder, recovery.snapshots, recovery.checkpoint.snapshot)
         self._cleaned_to = min(recovery.checkpoint.cleaned_to, recovery.end_offset)
-        self.lost_end = recovery.lost_end
+        self._noted_end = self.noted.synced_end
         self.epochs = recovery.epochs
         self.producers = recovery.producers
         self.start_offset = recovery.start_offset
@@ -207,6 +214,8 @@ class Log:
         for offset in recovery.suspicions:
             self.integrity.suspect(offset)
         self._work.logs[self] = None  # after the last pause, because the owner may give up there
+        if self._segments and self.end_offset > self._noted_end:
+            self._grow()
 
     def prepare_close(self) -> None:
         """Write all data of the last checkpoint. Then the caller syncs the storage once for all logs, and calls `close`."""
@@ -223,6 +232,7 @@ class Log:
     def abandon(self) -> None:
         """Stop using the files, because the folder will be deleted or opened again."""
         self._planned, self._swapping = None, ()
+        self._watch.manifest.closed(self)
         self._dropped.clear()
         self._cut_mark.abandon()
         self._emptying.abandon()
@@ -243,6 +253,27 @@ class Log:
     def _forget(self) -> None:
         self._reader.forget()
         self.integrity.forget()
+
+    # the manifest
+
+    def _grow(self) -> None:
+        self.grows = True
+        self._watch.manifest.grown(self)
+
+    def end_to_note(self) -> tuple[int, int]:
+        """See `Growing`. Only committed records count, so that the usual truncation of a follower needs no announcement."""
+        self._noted_end = max(self._noted_end, self.high_watermark)
+        self.grows = self._noted_end < self.end_offset
+        return self._noted_end, max(self._written.shortenings, self.noted.shortenings)
+
+    def _write_shortening(self, checkpoint: Checkpoint, offset: int) -> None:
+        """Write a checkpoint that announces that the log will end at `offset`, so that a higher end in the manifest is no loss."""
+        if offset < self._noted_end:
+            checkpoint = checkpoint._replace(shortenings=max(self._written.shortenings, self.noted.shortenings) + 1)
+        self._write_checkpoint(checkpoint)
+        if offset < self._noted_end:
+            self._noted_end = 0
+        self.grows = False  # until the next append, because the old end must not be noted again
 
     # checkpoints
 
@@ -352,6 +383,7 @@ class Log:
             cleaned_to=self._cleaned_to,
             segments=tuple(self._bases[: bisect_right(self._bases, checkpoint.segment)]),
             swapping=self._swapping,
+            shortenings=max(checkpoint.shortenings, self._written.shortenings),
             number=self._written.number,
         )
         if checkpoint != self._written:
@@ -398,6 +430,8 @@ class Log:
         if self._period != self._watch.period:
             self._begin_period(first_offset)
         self.end_offset = last_offset + 1
+        if not self.grows:
+            self._grow()
         self.size_bytes += size
         cost = size + BATCH_COST * len(batches)
         self.unscanned += cost
@@ -617,7 +651,7 @@ class Log:
 
         `then` is called when the next append is allowed. Whole segments move to the folder `into`, if there is one (`aside`).
 
-        Usually the log is truncated at once. After an unclean election, the recovery point may have to move back first. Then the
+        Usually the log is truncated at once. After an unclean election, the checkpoint may have to announce it first. Then the
         log is truncated right before `then` is called, unless a new leader epoch has begun in the meantime. A cleaned log is emptied at
         once, and its files follow (`emptying`).
         """
@@ -627,18 +661,23 @@ class Log:
         if self.is_emptying:
             self._emptying.resume(then)
             return
-        if max(offset, self.start_offset) >= max(self.recovery_point, self._written.snapshot):
+        new_end = max(offset, self.start_offset)
+        keeps_point = new_end >= max(self.recovery_point, self._written.snapshot)
+        if keeps_point and new_end >= self._noted_end:
             self._cut(offset, into)
             if then is not None:
                 self._when_durable(then)
             return
-        segment, _, end = self.integrity.find_end(max(offset, self.start_offset))
+        segment, _, end = self.integrity.find_end(new_end)
         self._rounds.stop()
         self._planned = None
         self._cut_mark.set()  # a log that is opened again must not trust the new checkpoint before it is durable
-        self._snapshots.write(end, self._producers_at(end))
-        self.producers.changed = True  # the newest snapshot is not that of the end, and the log may keep its end
-        self._write_checkpoint(self._written.scanning_from(segment.base_offset, snapshot=end))
+        point = self._written
+        if not keeps_point:
+            self._snapshots.write(end, self._producers_at(end))
+            self.producers.changed = True  # the newest snapshot is not that of the end, and the log may keep its end
+            point = point.scanning_from(segment.base_offset, snapshot=end)
+        self._write_shortening(point, end)
 
         before = self.end_offset, self.epochs.latest
 
@@ -663,7 +702,7 @@ class Log:
         before = self.high_watermark, self._cleaned_to
         self.high_watermark, self._cleaned_to = start, min(self._cleaned_to, start)
         try:
-            self._write_checkpoint(marked)
+            self._write_shortening(marked, start)
         except StorageError:
             self.high_watermark, self._cleaned_to = before
             raise
@@ -743,6 +782,7 @@ class Log:
         """
         end = self.end_offset
         self._period = -2  # an older segment may be the active one again
+        self.grows = False  # the new end may be in a gap, which no file shows
         self.epochs.truncate_from_end(end)
         self.high_watermark = min(self.high_watermark, end)
         self._cleaned_to = min(self._cleaned_to, end)
@@ -793,7 +833,7 @@ class Log:
             if then is not None:
                 self._cut_mark.set(syncs=2)
             self.start_offset = self.high_watermark = self._cleaned_to = offset
-            self._write_checkpoint(self._written.scanning_from(offset, snapshot=max(kept, default=-1)))
+            self._write_shortening(self._written.scanning_from(offset, snapshot=max(kept, default=-1)), offset)
         except StorageError:
             self.start_offset, self.high_watermark, self._cleaned_to = before
             if (

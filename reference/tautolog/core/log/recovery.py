@@ -5,9 +5,9 @@ it must be complete, its checksum must be right, and its offsets must follow tho
 before the first invalid batch. One line in the broker's log names the file and the position. Leader epochs, producer states
 and indexes then match the end of the log.
 
-Usually the rest is a write that a power cut has torn. But the recovery point lags, so a damaged byte or a missing file looks the same, and
-may have acknowledged records behind it. So a rest with an intact batch is set aside (`aside`), and any other is removed.
-If the log has lost records that no crash can have taken (`torn`), it remembers that (`lost_end`).
+An invalid batch is *damage* if it lies below the synced end in the manifest, or if it has its full length and the power has not failed.
+Any other one is a *torn write*. A rest with an intact batch is set aside in both cases (`aside`), and any other is removed. Damage, and an
+end below the synced one, are a loss, which the manifest keeps.
 """
 
 from __future__ import annotations
@@ -31,8 +31,7 @@ from tautolog.core.log.epochs import FILE as EPOCHS_FILE
 from tautolog.core.log.epochs import EpochCache
 from tautolog.core.log.integrity import FILE as DAMAGED_FILE
 from tautolog.core.log.integrity import Watch
-from tautolog.core.log.lost_end import FILE as LOST_END_FILE
-from tautolog.core.log.lost_end import LostEnd
+from tautolog.core.log.manifest import OLD_LOST_END
 from tautolog.core.log.producers import ProducerStates
 from tautolog.core.log.scan import scan
 from tautolog.core.log.segment import (
@@ -47,14 +46,14 @@ from tautolog.core.log.segment import (
     file_name,
     offsets_of,
 )
-from tautolog.core.log.torn import OFFSET_BYTES, has_torn_offset, may_be_torn
 from tautolog.core.runtime.ports import Instant, Storage, StorageError
 from tautolog.core.runtime.slices import Work
 from tautolog.protocol.messages._base import Buffer
-from tautolog.protocol.records.batch import HEADER_SIZE, Batch
+from tautolog.protocol.records.batch import HEADER, HEADER_SIZE, Batch
 from tautolog.protocol.records.errors import RecordsError
 from tautolog.protocol.records.timestamps import mend
 
+_OFFSET_BYTES: Final = 8
 _FOREIGN: Final = aside.Reason(
     "their files are no part of the log, and may be from an older copy of the directory", acknowledged=False
 )
@@ -143,13 +142,14 @@ class Recovery:
         """Whether the last process has left a list of damaged offsets."""
         self.suspicions: list[int] = []
         """The offsets of damaged batches that stay in the log, because they were synced."""
-        self.lost_end = LostEnd(storage, folder)
         self._storage = storage
         self._folder = folder
         self._config = config
         self._report = report
         self._now = now
         self._watch = watch or Watch()
+        self._manifest = self._watch.manifest
+        self._synced_end = 0
         self._kept_data = self._watch.rules_out_power_cut(folder)
         self._cut = self._settled = self._lost_checkpoint = self._restorable = False
         self._states_from = 0  # the producer states contain all batches below this offset
@@ -173,13 +173,15 @@ class Recovery:
             known = finish_emptying(self._storage, self._folder, known, self._watch, self._now.wall_ms)
             names = self._storage.list(self._folder)
         self.was_damaged = DAMAGED_FILE in names
-        if LOST_END_FILE in names:
-            self.lost_end.load()
+        if OLD_LOST_END in names:
+            self._manifest.take_old_loss(self._storage, self._folder)
         bases = offsets_of(names, LOG)
         if restorable and known is None:
             known = self._replace_checkpoint(bases, names)
         self.checkpoint = known or Checkpoint()
         self.start_offset = self.checkpoint.start_offset
+        note = self._manifest.of(self._folder)
+        self._synced_end = note.synced_end if self.checkpoint.shortenings <= note.shortenings else 0
         if known is None:
             self.start_offset = self._start_without_checkpoint(bases[0] if bases else 0, names)
         foreign, missing = yield from listing.comparing(self._storage, self._folder, self.checkpoint, names)
@@ -208,11 +210,9 @@ class Recovery:
             yield from self._read_epochs(names, [])
         reached = max(self.start_offset, self.end_offset if self.segments else 0)
         if restorable and reached < self.checkpoint.recovery_point:
-            self.lost_end.note(self.checkpoint.recovery_point)
+            self._manifest.note_loss(self._folder, self.checkpoint.recovery_point)
         if self.end_offset < self.start_offset or not self.segments:
             self._remove_all()
-        if self.end_offset >= self.lost_end.former_end:
-            self.lost_end.forget()
         first_offset = self.segments[0].base_offset if self.segments else self.end_offset
         if self.end_offset < self._states_from or (self._states_from < first_offset and self.producers.producers):
             self.producers = yield from replay_producers(
@@ -231,7 +231,20 @@ class Recovery:
             self._storage.sync_all()
         if CUTTING_FILE in names:
             self._storage.remove(f"{self._folder}/{CUTTING_FILE}")
-        self._watch.recovered(self._folder)
+        self._note_result()
+
+    def _note_result(self) -> None:
+        """Compare the end of the log with the manifest. One note turns a synced end into a loss, so it needs no sync."""
+        note, synced_end = self._manifest.of(self._folder), self._synced_end
+        lost_end = note.lost_end
+        if self._restorable and synced_end > max(self.end_offset, note.set_aside_to):
+            lost_end = max(lost_end, synced_end)
+            self._report("error", f"{self._folder} ends at offset {self.end_offset}, but was synced up to {synced_end}")
+        self._manifest.note(
+            self._folder, synced_end=min(synced_end, self.end_offset), lost_end=lost_end, may_be_torn=False
+        )
+        if self.end_offset >= max(lost_end, note.set_aside_to):
+            self._manifest.end_loss(self._folder)
 
     def _finish_swaps(self, point: Checkpoint, names: list[str]) -> list[str]:
         if stale := listing.unannounced_swaps(point, names):
@@ -322,7 +335,7 @@ class Recovery:
         Return a checkpoint that says so. A follower learns the real start from its leader.
         """
         if self._lost_checkpoint and not bases:
-            self.lost_end.note(1)
+            self._manifest.note_loss(self._folder, 1)
             self._storage.replace(
                 f"{self._folder}/{FILE}", Checkpoint().encode()
             )  # or each start would find this loss again
@@ -593,8 +606,8 @@ class Recovery:
         into = yield from self._setting_aside(
             (segment, size) if rest else None, [one.log_path for one in later], self.end_offset, cause
         )
-        if self._restorable and into is None and rest and not (yield from self._may_be_torn(rest)):
-            self.lost_end.note(self.end_offset + 1)  # it was written whole, so it may have been acknowledged
+        if self._restorable and into is None and rest and self._is_damage(*rest):
+            self._manifest.note_loss(self._folder, self.end_offset + 1)  # this batch may have been acknowledged
         line = f"{segment.log_path}: truncated at position {kept}, offset {self.end_offset}: {why}; {size - kept} bytes removed"
         if later:
             line += f", and {len(later)} later segments"
@@ -606,8 +619,14 @@ class Recovery:
         if size > kept:
             self._storage.truncate(segment.log_path, kept)
 
-    def _may_be_torn(self, rest: tuple[str, int, int]) -> Steps[bool]:
-        return may_be_torn(self._storage, *rest, self.end_offset, kept_data=self._kept_data)
+    def _is_damage(self, path: str, position: int, size: int) -> bool:
+        """Whether the invalid batch at `position` of a file with `size` bytes was once whole. The end of a process only cuts one short."""
+        if self.end_offset < self._synced_end:
+            return True
+        if not self._kept_data or size - position < HEADER_SIZE:
+            return False
+        header = Batch(0, *HEADER.unpack_from(self._storage.read(path, position, HEADER_SIZE)))
+        return HEADER_SIZE <= header.size <= size - position
 
     def _setting_aside(
         self, cut: tuple[Segment, int] | None, paths: list[str], offset: int, cause: str
@@ -620,13 +639,16 @@ class Recovery:
         rest = cut and (cut[0].log_path, cut[0].size, cut[1])
         if not self._watch.sets_aside:
             return None
+        synced_end = max(self._synced_end, self.checkpoint.recovery_point)
+        certain = self._kept_data or self._lost_checkpoint or offset < synced_end
         for path, position in [*([rest[:2]] if rest else []), *((path, 0) for path in paths)]:
             for at, batch, _ in aside.intact(storage, path, position):
                 # No checksum covers the offset, so that may be the damage. The place of the first batch tells its real one.
                 is_first = rest is not None and (path, at) == rest[:2]
                 if cut and batch and is_first and self._has_wrong_offset(cut[0], at, cut[1], batch, offset):
-                    batch.base_offset, real_offset = offset, offset.to_bytes(OFFSET_BYTES, "big")
-                if batch is not None and (batch.base_offset < 0 or has_torn_offset(batch, at, offset)):
+                    batch.base_offset, real_offset = offset, offset.to_bytes(_OFFSET_BYTES, "big")
+                # A power cut may have put zeros in the place of an offset.
+                if batch is not None and batch.base_offset < (0 if certain else offset):
                     end_offset = max(end_offset, offset + batch.last_offset_delta + 1)
                 elif batch is not None:
                     offset, end_offset = min(offset, batch.base_offset), max(end_offset, batch.next_offset)
@@ -634,10 +656,9 @@ class Recovery:
         first_offset = max(offset, self.start_offset)
         if end_offset <= first_offset:
             return None
-        certain = self._kept_data or self._lost_checkpoint or offset < self.checkpoint.recovery_point
-        if rest and not (yield from self._may_be_torn(rest)):
+        if rest and self._is_damage(*rest):
             # The damaged batch counts, too. The intact ones may have lower offsets, for example if they are in its values.
-            certain, end_offset = True, max(end_offset, self.end_offset + 1)
+            end_offset = max(end_offset, self.end_offset + 1)
         reason = aside.Reason(f"at a start{'' if certain else ' after a power cut'}, {cause}", certain, differs=False)
         into = aside.new_folder(storage, self._folder, self._now.wall_ms)
         target = f"{into}/{rest[0].rpartition('/')[2]}" if rest else ""
@@ -655,7 +676,7 @@ class Recovery:
                 storage.rename(target + aside.COPYING, target)
                 storage.sync_all()
             if certain and self._restorable:
-                self.lost_end.note(set_aside_to=end_offset)
+                self._manifest.note_loss(self._folder, set_aside_to=end_offset)
         except StorageError:  # the log stays closed and uncut, until the disk has room
             aside.tidy(storage, into)
             raise

@@ -29,8 +29,8 @@ from tautolog.core.metadata import data_version
 from tautolog.core.metadata.image import PartitionImage, RegisteredBroker, Topic
 from tautolog.core.metadata.publisher import Metadata
 from tautolog.core.partition.aside_records import AsideRecords
-from tautolog.core.partition.commit_notes import CommitNotes, is_uncommitted
 from tautolog.core.partition.folders import Folders
+from tautolog.core.partition.notes import Notes, is_uncommitted
 from tautolog.core.partition.partition import Partition, ReturnedLog
 from tautolog.core.runtime.node import CONTROLLERS, Answer, Durable, Outcome
 from tautolog.core.runtime.ports import StorageError
@@ -81,7 +81,7 @@ class Leftovers:
         records: AsideRecords,
         watch: Watch,
         log_config: Callable[[Topic], LogConfig],
-        notes: CommitNotes,
+        notes: Notes,
         node_id: int,
     ) -> None:
         self.folders: dict[str, _Log | None] = {}
@@ -138,7 +138,6 @@ class Leftovers:
         self._lacked.pop(folder, None)
         self.remove(folder)
         self._notes.forget(folder)
-        self._watch.recovered(folder)
         self._deleter.delete(folder)
 
     def _is_deleted(self, folder: str) -> bool:
@@ -267,7 +266,11 @@ class Leftovers:
             return
         del self.undecided[folder]
         if state is not None and first_offset >= log.high_watermark:
-            note, end, syncs_always = self._notes.of(folder), (last_epoch, log.end_offset), self._watch.syncs_always
+            note, end, syncs_always = (
+                self._watch.manifest.of(folder),
+                (last_epoch, log.end_offset),
+                self._watch.syncs_always,
+            )
             committed = committed and not is_uncommitted(
                 note, state.doubts, first_offset, end, syncs_always=syncs_always
             )

@@ -118,7 +118,6 @@ class Partition:
         "isr",
         "leader",
         "leader_epoch",
-        "led",
         "log",
         "node_id",
         "on_commit",
@@ -156,8 +155,6 @@ class Partition:
         self.was_in_sync = False
         """Whether this replica has been in sync since its log was opened. Then no older copy has taken the place of its files."""
         self.returned_with: ReturnedLog | None = None
-        self.led = NO_EPOCH, 0
-        """The last epoch in which this replica has led others, and the offset up to which it has committed then (`commit_notes`)."""
         self.on_commit: Callable[[Partition], None] | None = None
         """On a leader with followers: called when the high watermark has moved."""
         self.wanted_start = -1

@@ -35,16 +35,15 @@ from tautolog.core.metadata.names import INTERNAL
 from tautolog.core.metadata.publisher import Changes, Metadata
 from tautolog.core.metadata.records import NO_LEADER
 from tautolog.core.partition.aside_records import AsideRecords
-from tautolog.core.partition.commit_notes import CommitNotes
 from tautolog.core.partition.flushes import Flushes, wants_flushes
 from tautolog.core.partition.folders import Folders, folder_of, owned_folders
 from tautolog.core.partition.leftovers import Leftovers
 from tautolog.core.partition.maintenance import Maintenance
+from tautolog.core.partition.notes import Notes
 from tautolog.core.partition.partition import Partition
 from tautolog.core.partition.replication import Replication
 from tautolog.core.partition.synced_ends import SyncedEnds
 from tautolog.core.partition.turns import Turns
-from tautolog.core.partition.unrecovered import UnrecoveredLogs
 from tautolog.core.remote.reading import RemoteReads
 from tautolog.core.remote.restarting import Restarts
 from tautolog.core.remote.searching import Searches
@@ -96,10 +95,10 @@ class Replicas:
         """The partitions that are set aside, each with the work that has failed: `OPENING`, or a task of `maintenance`."""
         self._maintenance = Maintenance(runtime, config, self.partitions, self._work, self.set_aside, self.reload)
         self.aside = AsideRecords(runtime, metadata, self._folders, self.partitions)
-        self._commit_notes = CommitNotes(runtime)
-        self._unrecovered = UnrecoveredLogs(runtime, self.watch)
+        self._notes = Notes(runtime)
+        self.watch.manifest = self._notes.manifest
         self.leftovers = Leftovers(
-            runtime, metadata, self._folders, self.aside, self.watch, self.log_config, self._commit_notes, node_id
+            runtime, metadata, self._folders, self.aside, self.watch, self.log_config, self._notes, node_id
         )
         self.watch.set_aside, self.watch.sets_aside = self.aside.found_soon, True
         if Protection.SET_ASIDE in runtime.without:
@@ -166,8 +165,9 @@ class Replicas:
         for node_id in changes.brokers:
             self.replication.broker_changed(node_id)
         own = self._metadata.image.brokers.get(self._node_id)
-        if self._node_id in changes.brokers and own is not None and own.active:  # it becomes ready in this step
-            self._unrecovered.store()
+        if self._node_id in changes.brokers and own is not None and own.active:
+            # It becomes ready in this step. From then on, only the manifest tells the next start which logs may be torn.
+            self.watch.manifest.try_to_write()
 
     def _start(self) -> None:
         self._started = True
@@ -181,8 +181,8 @@ class Replicas:
             self.aside.start([folder for folder in others if is_entry(folder)])
             for folder in filterfalse(is_entry, others):
                 self.leftovers.add(folder)
-        self._unrecovered.load([*owned.values(), *filterfalse(is_entry, others)])
-        self._commit_notes.load({*owned.values(), *others}, complete=self.watch.kept_data or self.watch.syncs_always)
+        folders = [*owned.values(), *filterfalse(is_entry, others)]
+        self.watch.manifest.load(folders, kept_data=self.watch.kept_data, syncs_always=self.watch.syncs_always)
         self._maintenance.start()
         self.replication.start()
 
@@ -207,7 +207,7 @@ class Replicas:
             partition.update(state, self._runtime.now, self._runtime.without)
             self.replication.placed(partition)
             if partition.leads and before != (partition.leader_epoch, len(partition.replicas)):
-                self._commit_notes.note(partition)
+                self._notes.commits(partition)
                 self.synced_ends.leads(partition)
 
     def _would_repeat_offsets(self, key: TopicPartition, log: Log, state: image.PartitionImage) -> bool:
@@ -272,7 +272,6 @@ class Replicas:
         if self.set_aside.pop(key, None) is not None:
             runtime.report("info", f"{topic.name}-{index} is open again")
         self._flush_as_configured(partition)
-        partition.led = self._commit_notes.of(log.folder)
         self.leftovers.opened(partition, state)
         self.replication.reports.opened(log, state)
         self._place(partition, state)
@@ -300,12 +299,13 @@ class Replicas:
             yield from log.opening(runtime.now, restorable=restorable)
             # The files show a loss only below the recovery point. Records that the recovery has set aside are not lost.
             committed = self._committed_to.get(key, 0)
-            if restorable and committed > max(log.end_offset, log.lost_end.set_aside_to):
-                log.lost_end.note(committed)
+            if restorable and committed > max(log.end_offset, log.noted.set_aside_to):
+                self.watch.manifest.note_loss(folder, committed)
             log.high_watermark = max(log.high_watermark, min(committed, log.end_offset))
             state = self._metadata.image.by_id[topic.topic_id].partitions[index]
             if repeats := self._would_repeat_offsets(key, log, state):
-                log.lost_end.note(log.end_offset + 1)  # only the first, because the others need not have been committed
+                # Only the first, because the others need not have been committed.
+                self.watch.manifest.note_loss(folder, log.end_offset + 1)
         except Exception as error:  # a failure stays in its partition
             why = str(error)
             if OPENING not in self.set_aside.get(key, ()) and not isinstance(error, StorageError):
@@ -457,9 +457,9 @@ class Replicas:
         self._folders.close()
         for name, index in self._unopened:  # so that the sync covers what a killed process has left in them
             finish(self._recovering(self._metadata.image.topics[name], index))
-        self._unrecovered.store()
         prepared = [one.log for one in self.partitions.values() if self._closes(one.log, one.log.prepare_close)]
         self._runtime.storage.sync_all()
+        self._notes.close()
         for log in prepared:
             self._closes(log, log.close)
 

@@ -11,7 +11,6 @@ The metadata shows such a loss, too, if the log ends before the offset that it h
 from __future__ import annotations
 
 from collections.abc import Collection, Iterator
-from contextlib import suppress
 from functools import partial
 from itertools import islice
 from typing import Final, cast
@@ -27,7 +26,6 @@ from tautolog.core.metadata.publisher import Metadata
 from tautolog.core.metadata.records import NO_LEADER
 from tautolog.core.partition.partition import Partition
 from tautolog.core.runtime.node import Answer, FailureKind, Outcome
-from tautolog.core.runtime.ports import StorageError
 from tautolog.core.runtime.problems import LOST, OwnProblem, named
 from tautolog.core.runtime.reloading import Part
 from tautolog.core.runtime.runtime import Runtime
@@ -52,9 +50,9 @@ def lost_end_of(log: Log, partition: Partition | PartitionImage, node_id: int) -
     have them. It names only the first, because the others need not have been committed.
     """
     synced_end = _synced_end(partition, node_id)
-    has_synced = synced_end <= max(log.end_offset, log.lost_end.set_aside_to, partition.remote.end_offset)
-    is_cut = len(partition.replicas) > 1 and log.lost_end.set_aside_to > log.end_offset
-    return max(log.lost_end.offset, 0 if has_synced else synced_end, log.end_offset + 1 if is_cut else 0)
+    has_synced = synced_end <= max(log.end_offset, log.noted.set_aside_to, partition.remote.end_offset)
+    is_cut = len(partition.replicas) > 1 and log.noted.set_aside_to > log.end_offset
+    return max(log.noted.lost_end, 0 if has_synced else synced_end, log.end_offset + 1 if is_cut else 0)
 
 
 def _synced_end(partition: Partition | PartitionImage, node_id: int) -> int:
@@ -137,9 +135,8 @@ class LogReports:
         elif self._node_id in partition.isr:
             self._missing.discard(log.folder)
             # Until the metadata has the new end of an only replica, the records that are set aside explain its former one.
-            if log.lost_end.offset or _synced_end(partition, self._node_id) <= log.end_offset:
-                with suppress(StorageError):  # the next state tries again
-                    log.lost_end.forget()
+            if log.noted.lost_end or _synced_end(partition, self._node_id) <= log.end_offset:
+                log.integrity.watch.manifest.end_loss(log.folder)
         matters = len(partition.replicas) > 1 or self._lost_end(log, partition) or partition.doubts.lost
         if partition.leader >= 0 or not matters:
             self.removed(partition)

@@ -15,7 +15,7 @@ The metadata does not show what an only replica has lost. Nor does it show that 
 back sets the records aside, as `leftovers.py` would.
 
 Records that are set aside make the cluster unhealthy, unless they are what an outage leaves: the last writes of a leader that it has not
-committed (`commit_notes.py`).
+committed (`notes.py`).
 """
 
 from __future__ import annotations
@@ -26,8 +26,8 @@ from typing import Final
 from tautolog.core.log.aside import Reason
 from tautolog.core.log.epochs import NO_EPOCH
 from tautolog.core.metadata.publisher import Metadata
-from tautolog.core.partition.commit_notes import is_uncommitted
 from tautolog.core.partition.cuts import cut_aside
+from tautolog.core.partition.notes import is_uncommitted
 from tautolog.core.partition.partition import Partition, ReturnedLog
 from tautolog.core.partition.reports import LogReports
 from tautolog.core.runtime.protections import Protection
@@ -142,7 +142,7 @@ def _is_uncommitted_tail(partition: Partition, offset: int) -> bool:
     log = partition.log
     end, syncs_always = (_last_epoch(partition), log.end_offset), log.integrity.watch.syncs_always
     return offset >= log.high_watermark and is_uncommitted(
-        partition.led, partition.doubts, offset, end, syncs_always=syncs_always
+        log.noted, partition.doubts, offset, end, syncs_always=syncs_always
     )
 
 

@@ -183,12 +183,13 @@ class Synced:
     """The caller calls `durable(now, mark)` when the data named in `after` is durable.
 
     With `Durable.DATA` the caller syncs the data for this, even if the data policy needs no sync. If it is not
-    `forced`, the data policy decides, as for other effects.
+    `forced`, the data policy decides, as for other effects. A `patient` one causes no sync, and waits until others have covered its data.
     """
 
     mark: Any
     after: Durable = Durable.METADATA
     forced: bool = True
+    patient: bool = False
 
 
 @attrs.define  # not frozen, as `Send`

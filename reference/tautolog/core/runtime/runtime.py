@@ -154,6 +154,10 @@ class Runtime:
         """
         self.outbox.append(Synced(action, after, forced))
 
+    def when_synced(self, action: Action) -> None:
+        """Run `action` when all records written so far are durable. This causes no sync, so with `--fsync never` it may take minutes."""
+        self.outbox.append(Synced(action, Durable.DATA, patient=True))
+
     def call(
         self,
         to: Address,

@@ -96,7 +96,7 @@ _RULES: Final = Rules(
             *("_period", "_period_start", "_recent_start"),  # a new process checks all that it reads
             "high_watermark",  # is stored from time to time, and the leader or the followers raise it again
             *("epochs", "producers"),  # see `difference_of_replicas`
-            "lost_end",  # only a start or a reload looks for it
+            *("grows", "_noted_end"),  # the manifest is outside of the folder
             "_future_segment",  # a new process warns again
             "_active",  # the last of the segments
             "_cleaned_to",  # if the disk refuses the checkpoint, the cleaner repeats its round

@@ -191,7 +191,7 @@ class Replication(Rule):
             return []
         state = topic.partitions[committed.partition]
         # A replica whose start has cut its log says so in its report, and no election takes it before that.
-        knows_loss = replica.log.lost_end.former_end > replica.log.end_offset
+        knows_loss = replica.log.noted.former_end > replica.log.end_offset
         if knows_loss and not replica.partition.was_in_sync and not replica.leads:
             return [] if state.isr == [replica.node.node_id] else state.isr  # an only replica whose log has opened late
         return [*state.isr, *state.elr]

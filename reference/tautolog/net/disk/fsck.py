@@ -25,12 +25,12 @@ from tautolog.core.log.config import LogConfig
 from tautolog.core.log.epochs import NO_EPOCH
 from tautolog.core.log.integrity import Watch
 from tautolog.core.log.log import Log
+from tautolog.core.log.manifest import Manifest
 from tautolog.core.log.segment import LOG, file_name, offsets_of
 from tautolog.core.metadata.image import Image, PartitionImage
 from tautolog.core.metadata.publisher import Metadata
 from tautolog.core.partition.folders import DELETED, Folders, owned_folders
 from tautolog.core.partition.reports import lost_end_of
-from tautolog.core.partition.unrecovered import UnrecoveredLogs
 from tautolog.core.quorum import state
 from tautolog.core.quorum.log import MetadataLog
 from tautolog.core.quorum.voters import Voters
@@ -112,7 +112,8 @@ class Inspection:
         for storage in (self._before, self._runtime.storage):  # folders of the first version get new names
             Folders(Runtime(storage, SystemChance())).start(owned)
         self._strays({METADATA_FOLDER, *owned.values()})
-        UnrecoveredLogs(self._runtime, self._watch).load(owned.values())
+        self._watch.manifest = Manifest(self._runtime.storage)
+        self._watch.manifest.load(owned.values(), kept_data=self._watch.kept_data)
         defaults = BrokerConfig({})
         for name, folder in sorted(owned.items()):
             topic_name, _, index = name.rpartition("-")

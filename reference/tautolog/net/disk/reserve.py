@@ -15,6 +15,7 @@ import errno
 from pathlib import Path
 from typing import Final
 
+from tautolog.core.log import manifest
 from tautolog.core.runtime.limits import SHIPPED, NodeLimits
 from tautolog.core.runtime.node import METADATA_FOLDER
 from tautolog.core.runtime.ports import StorageFull
@@ -101,7 +102,7 @@ class ReservingStorage(FileStorage):
 
     def _floor(self, path: str, length: int) -> int | None:
         """How much of the reserve this append must leave. None means that it gets nothing."""
-        if not length or path.startswith(f"{METADATA_FOLDER}/") or path.endswith(_INDEXES):
+        if not length or path.startswith((f"{METADATA_FOLDER}/", manifest.PREFIX)) or path.endswith(_INDEXES):
             return 0
         return self._wanted // 2 if path.startswith(_OF_GROUPS) and path.endswith(".log") else None
 

@@ -85,6 +85,8 @@ class Durability:
         self._for_metadata: deque[tuple[int, int, Effect]] = deque()
         self._for_all: deque[tuple[int, int, Effect]] = deque()
         """Each effect, after the numbers of the sync of the metadata and the sync of the data that it waits for."""
+        self._patient: deque[tuple[int, int, Effect]] = deque()
+        """These have their own queue, because their sync may never come."""
 
     @property
     def busy(self) -> bool:
@@ -94,7 +96,9 @@ class Durability:
     def hold(self, effect: Effect) -> bool:
         """Keep this effect until `end` returns it. Return False instead if it need not wait."""
         after = effect.after
-        if after is Durable.METADATA:
+        if type(effect) is Synced and effect.patient and not self._always:
+            held, metadata, data = self._patient, 0, self._data.begun + self._data.dirty()
+        elif after is Durable.METADATA:
             held, metadata, data = self._for_metadata, self._want(self._metadata), 0
         elif after is Durable.DATA and (self._always or (type(effect) is Synced and effect.forced)):
             held, metadata, data = self._for_all, self._want(self._metadata), self._want(self._data)
@@ -118,7 +122,7 @@ class Durability:
         series.ended = series.begun
         metadata, data = self._metadata.ended, self._data.ended
         covered: list[Effect] = []
-        for held in (self._for_metadata, self._for_all):
+        for held in (self._for_metadata, self._for_all, self._patient):
             while held and held[0][0] <= metadata and held[0][1] <= data:
                 covered.append(held.popleft()[2])
         release(covered)

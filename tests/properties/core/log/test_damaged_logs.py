@@ -16,6 +16,7 @@ from tautolog.core.log import aside, checkpoint
 from tautolog.core.log.config import LogConfig
 from tautolog.core.log.integrity import DamagedData, Watch
 from tautolog.core.log.log import Log
+from tautolog.core.log.manifest import Manifest
 from tautolog.core.log.segment import INDEX
 from tautolog.core.log.survey import surveying
 from tautolog.core.runtime.ports import Instant, StorageError
@@ -45,6 +46,8 @@ class StoppedLog:
         self.unsynced.clear()
         watch = Watch()
         watch.sets_aside = watch.kept_data = True
+        watch.manifest = Manifest(self.disk)
+        watch.manifest.load([FOLDER], kept_data=True)
         self.log = Log(self.disk, FOLDER, self.config, lambda *_: None, self.unsynced.append, watch=watch)
         finish(self.log.opening(NOW, restorable=True))
 
@@ -71,7 +74,7 @@ class StoppedLog:
     def check(self, damaged):
         self.open()
         log = self.log
-        offsets = log.start_offset, log.end_offset, log.lost_end.offset
+        offsets = log.start_offset, log.end_offset, log.noted.lost_end
         assert offsets == (0, self.history.end, 0), "the start, the end and the lost end"
         assert self.unreadable(damaged[0].base) == [], "the list of unreadable batches"
         self.read_in_order(damaged[0].base)
@@ -212,14 +215,14 @@ def test_loss_of_synced_segments_is_remembered_until_the_records_are_back(draws)
     end = segments[0].base_offset
     for _ in range(2):
         stored.open()
-        found = stored.log.start_offset, stored.log.end_offset, stored.log.lost_end.offset
+        found = stored.log.start_offset, stored.log.end_offset, stored.log.noted.lost_end
         assert found == (0, end, stored.history.end), "the start, the end and the lost end"
         stored.log.prepare_close()  # the new checkpoint no longer shows the loss
         stored.log.close()
     for entry in stored.history.between(end, stored.history.end):
         stored.log.append(entry.data, [entry.batch], NOW)
     stored.open()
-    assert stored.log.lost_end.offset == 0, "the lost end, after the records are back"
+    assert stored.log.noted.lost_end == 0, "the lost end, after the records are back"
 
 
 @drawn(size(15, 1000))

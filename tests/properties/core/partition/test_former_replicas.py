@@ -16,9 +16,9 @@ from tautolog.core.log.integrity import Watch
 from tautolog.core.metadata import records
 from tautolog.core.metadata.doubts import NO_DOUBTS, DoubtfulElection, Doubts
 from tautolog.core.partition.aside_records import AsideRecords
-from tautolog.core.partition.commit_notes import CommitNotes
 from tautolog.core.partition.folders import Folders, folder_of
 from tautolog.core.partition.leftovers import AT_ONCE, Leftovers
+from tautolog.core.partition.notes import Notes
 from tautolog.core.runtime.limits import NodeLimits
 from tautolog.core.runtime.node import Answer, Failure, FailureKind
 from tautolog.protocol.errors import ErrorCode
@@ -45,7 +45,7 @@ class Broker:
         config, folders = effective.log_config(runtime.config, {}), Folders(runtime)
         self.set_aside = AsideRecords(runtime, runtime.metadata, folders, {})
         self.leftovers = Leftovers(
-            runtime, runtime.metadata, folders, self.set_aside, Watch(), lambda _: config, CommitNotes(runtime), 1
+            runtime, runtime.metadata, folders, self.set_aside, Watch(), lambda _: config, Notes(runtime), 1
         )
         self.leader, self.leader_end, self.errors, runtime.callee = EpochCache(), 0, 0, self.answer
 

@@ -13,8 +13,8 @@ from tautolog.core.log.log import Log
 from tautolog.core.log.segment import LOG, file_name
 from tautolog.core.metadata import data_version, disks
 from tautolog.core.metadata.doubts import NO_DOUBTS
-from tautolog.core.partition.commit_notes import FILE, PAUSE_MS
 from tautolog.core.partition.fetcher import Fetcher
+from tautolog.core.partition.notes import PAUSE_MS, Notes
 from tautolog.core.partition.replicas import OPEN_AGAIN_MS
 from tautolog.core.runtime.node import Failure, FailureKind
 from tautolog.core.runtime.ports import StorageError
@@ -289,21 +289,30 @@ def test_tail_may_be_acknowledged_if_the_power_cut_has_taken_unsynced_records():
     assert with_late_leader(SteppedProcess.power_off, synced=False).problems(1) == ["records-set-aside"]
 
 
-@pytest.mark.parametrize("spoil", [lambda disk: disk.remove(FILE), lambda disk: disk.rot(FILE, 20, 1)])
+def manifest_of(disk):
+    (name,) = (name for name in disk.list("") if name.startswith("manifest-"))
+    return name
+
+
+@pytest.mark.parametrize(
+    "spoil", [lambda disk: disk.remove(manifest_of(disk)), lambda disk: disk.rot(manifest_of(disk), 20, 1)]
+)
 def test_tail_may_be_acknowledged_if_the_notes_of_the_commits_are_lost(spoil):
     assert with_late_leader(SteppedProcess.kill, spoil).problems(1) == ["records-set-aside"]
 
 
 def test_notes_of_the_commits_stay_small_and_complete(monkeypatch):
-    monkeypatch.setattr("tautolog.core.partition.commit_notes.SPARE_BYTES", 0)
+    monkeypatch.setattr("tautolog.core.log.manifest.SPARE_BYTES", 0)
     world = World(partitions=2)
     for _ in range(20):
         world.write(1)
         world.run(PAUSE_MS)
-    assert world.processes[1].disk.size(FILE) < 500
+    world.run(2 * PAUSE_MS)
+    disk = world.processes[1].disk
+    assert disk.size(manifest_of(disk)) < 800
     world.kill(1)
     world.restart(1)
-    assert [one.led for one in world.processes[1].broker.replicas.of_topic("t")] == [(0, 20), (0, 0)]
+    assert [one.log.noted[:2] for one in world.processes[1].broker.replicas.of_topic("t")] == [(0, 20), (0, 0)]
 
 
 def with_stale_replica(**options):
@@ -583,6 +592,7 @@ LOSSES = [
 def with_shorter_only_replica(end, change):
     world = World((1,))
     world.write(4)
+    world.run(3 * PAUSE_MS)
     end(world, 1)
     put_back = change_files(world, 1, change)
     for _ in range(2):
@@ -685,6 +695,7 @@ def test_only_replica_goes_on_if_its_start_has_set_the_synced_records_aside():
     world.kill(1)
     world.restart(1)
     assert world.run(2000, lambda: world.state.doubts.synced_end == 4)
+    world.run(3 * PAUSE_MS)
     world.kill(1)
     change_files(world, 1, lambda disk, path: disk.rot(path, disk.size(path) // 2 - 2, 1))
     for _ in range(2):
@@ -794,6 +805,7 @@ def test_only_replica_whose_log_opens_late_does_not_lead_with_a_loss(older_copy,
 def test_only_replica_whose_log_opens_before_it_hears_of_its_election_does_not_lead_with_a_loss(monkeypatch):
     world = World((1,))
     world.write(4)
+    world.run(3 * PAUSE_MS)
     world.kill(1)
     change_files(world, 1, flip_last_value)
     with monkeypatch.context() as patch:
@@ -894,6 +906,7 @@ def test_only_replica_goes_on_without_the_records_that_a_reload_sets_aside():
 
 
 def test_interrupted_truncation_of_committed_records_is_no_loss(monkeypatch):
+    monkeypatch.setattr(Notes, "_take_ends", lambda *_: None)  # or the truncation would wait for its announcement
     world = World((1, 2))
     world.write(4)
     world.run(600)
@@ -910,7 +923,7 @@ def test_interrupted_truncation_of_committed_records_is_no_loss(monkeypatch):
         process.broker.replicas.reload(partition)
 
     process.run(interrupt)
-    assert (partition.log_end_offset, partition.log.lost_end.former_end) == (2, 0)
+    assert (partition.log_end_offset, partition.log.noted.former_end) == (2, 0)
 
 
 @pytest.mark.parametrize("change", [flip_last_value, shorten])

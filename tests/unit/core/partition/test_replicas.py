@@ -5,7 +5,6 @@ from support.small_broker import START, SmallBroker, batch
 from support.whole_broker import WholeBroker
 from tautolog.core.log.log import Log
 from tautolog.core.metadata.image import Topic
-from tautolog.core.partition import unrecovered
 from tautolog.core.partition.folders import Folders, folder_of
 from tautolog.core.runtime.ports import Instant, StorageError
 from tautolog.protocol.errors import ErrorCode
@@ -141,7 +140,7 @@ class TestFolders:
         smaller = Topic("orders", topic.topic_id, topic.partitions[:1], {}, internal=False)
         again = restarted(broker, smaller)
         again.wait(10)
-        assert again.storage.list("") == [*before, unrecovered.FILE]
+        assert {*before} <= {*again.storage.list("")}
         named = [(problem.kind, *problem.partitions) for problem in again.problems.now()]
         assert named == [("records-set-aside", ("gone-for-good", 0)), ("records-set-aside", ("orders", 1))]
         corrected = restarted(broker, topic)

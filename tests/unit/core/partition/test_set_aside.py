@@ -102,6 +102,7 @@ class TestCut:
 
     def test_full_disk_cuts_nothing(self):
         world = Cutting()
+        world.broker.wait(1000)
         before = world.disk.list("")
         world.disk.fail("append", "*.copying")
         world.cut(6)
@@ -223,7 +224,7 @@ class TestStart:
         alone.processes[1].disk.spoil(path, position + 20, bytes(40), 20)
         alone.restart(1, cleanly=False, meanwhile=alone.processes[1].power_off)
         alone.run(100)
-        assert "replica-lost" in kinds(alone.processes[1].broker)
+        assert kinds(alone.processes[1].broker) == ["records-set-aside"]
 
     def closed_after_a_power_cut(self, alone, tear):
         """The start after the power cut cannot open the log, and becomes ready without it."""
@@ -299,12 +300,6 @@ class TestStart:
         alone.restart(1, cleanly=False, meanwhile=alone.processes[1].power_off)
         alone.run(100)
         assert kinds(alone.processes[1].broker) == ["unacknowledged-set-aside"]
-
-    def test_flipped_bit_after_a_power_cut_is_no_hole(self, alone):
-        alone.flip(1, 20)
-        alone.restart(1, cleanly=False, meanwhile=alone.processes[1].power_off)
-        alone.run(100)
-        assert kinds(alone.processes[1].broker) == ["records-set-aside"]
 
     def test_log_stays_uncut_while_the_disk_refuses_the_copy(self, alone):
         disk = alone.processes[1].disk

@@ -1,0 +1,247 @@
+"""The manifest of a node: what each of its logs has had, so that an opening compares the files with facts and does not guess.
+
+A checkpoint writes several files for one log, so it lags by a minute. A note costs one small append for all logs, and lags by less than a
+second (`partition/notes.py`). The manifest is outside of the logs' folders, so it outlives their loss.
+
+Each line has a checksum and a JSON object, and the last note about a folder counts. Each process begins a new file, because the last one may
+end in a torn line, and so does a file that has grown too long. Its first line has all notes. The older files go when it is durable.
+
+A line may be lost or damaged. An older end then counts, which is still true. But an old note of a leader's commits is worse than none, so
+any doubt drops those.
+"""
+
+from __future__ import annotations
+
+import json
+import re
+import zlib
+from collections.abc import Callable, Collection
+from contextlib import suppress
+from functools import partial
+from itertools import compress
+from typing import Any, Final, NamedTuple, Protocol
+
+from tautolog.core.log.epochs import NO_EPOCH
+from tautolog.core.runtime.ports import Storage, StorageError, WhenDurable
+from tautolog.protocol.messages._base import Buffer
+
+PREFIX: Final = "manifest-"
+SPARE_BYTES: Final = 64 << 10
+"""A new file begins when the last one has grown by this much, and by three times its first line."""
+
+_READS: Final = 3
+"""A read can fail once, and the next write would then replace notes that are still there."""
+_NAME: Final = re.compile(rf"{PREFIX}(\d{{1,18}})", re.ASCII)
+# The files of data version 4. The first one has the lines of a manifest, with the first two fields of each note.
+_OLD_COMMITS: Final = "leader-commits"
+_OLD_UNRECOVERED: Final = "unrecovered-logs"
+OLD_LOST_END: Final = "lost-end"
+_OLD_LOSS: Final = re.compile(rb"(\d{1,19})(?: (\d{1,19}))?")
+
+
+class Note(NamedTuple):
+    """What the node knows about one log. Each end is the offset after a record, or 0."""
+
+    led_epoch: int = NO_EPOCH
+    led_end: int = 0
+    """The last epoch in which this replica has led others, and the offset up to which it has committed then."""
+    synced_end: int = 0
+    """The records below it were committed, and a sync has made them durable here."""
+    shortenings: int = 0
+    """The field of the checkpoint at that time. A higher one there says that the log has given up such records since."""
+    lost_end: int = 0
+    """The log has lost records below it. This stays until it has them again, or its replica is in sync without them."""
+    set_aside_to: int = 0
+    """The same for records that an opening has set aside, if they may have been acknowledged. Health names them as an error."""
+    may_be_torn: bool = False
+    """Whether no opening has read the log since a power cut. That may have come before the last process, which could not open it."""
+
+    @property
+    def former_end(self) -> int:
+        """The end that the log has had, with the lost records and those that are set aside."""
+        return max(self.lost_end, self.set_aside_to)
+
+
+_EMPTY: Final = Note()
+
+
+class Growing(Protocol):
+    """A log. It `grows` from an append until `end_to_note` has returned its end."""
+
+    folder: str
+    grows: bool
+
+    def end_to_note(self) -> tuple[int, int]:
+        """Return `Note.synced_end` and `Note.shortenings`. They are true after the next sync."""
+
+
+class Manifest:
+    """The notes about all logs in `storage`. Without one, they are only in memory. `when_synced` need not cause a sync."""
+
+    def __init__(self, storage: Storage | None = None, when_synced: WhenDurable = lambda _action: None) -> None:
+        self.changed: Callable[[], None] = lambda: None
+        """Called when there is something to write or to note."""
+        self.growing: dict[str, Growing] = {}
+        """The logs whose ends are not noted, by their folders."""
+        self.awaiting_sync: dict[str, tuple[int, int]] = {}
+        """The results of `end_to_note` that are not true yet."""
+        self._storage = storage
+        self._when_synced = when_synced
+        self._notes: dict[str, Note] = {}
+        self._unwritten: dict[str, Note] = {}  # with the note that the files have
+        self._number = 0
+        self._room = 0  # the bytes that may be appended to the last file
+
+    def load(self, folders: Collection[str], *, kept_data: bool, syncs_always: bool = False) -> None:
+        """Read the notes about `folders`, before the first opening. `kept_data` rules out a power cut since the last process."""
+        storage = self._storage
+        assert storage is not None
+        found, is_whole = dict[str, Note](), False
+        for _ in range(_READS):
+            with suppress(StorageError):
+                found, is_whole = read(storage.list(""), lambda name: storage.read(name, 0, storage.size(name)))
+            if is_whole:
+                break
+        self._notes = {folder: found[folder] for folder in folders if folder in found}
+        for folder in () if kept_data else folders:
+            self._change(folder, may_be_torn=True)
+        if not is_whole or not (kept_data or syncs_always):
+            leaders = [folder for folder, note in self._notes.items() if note.led_epoch != NO_EPOCH]
+            for folder in leaders:
+                self._change(folder, led_epoch=NO_EPOCH, led_end=0)
+            if leaders:  # at once, because the next start may not know of this doubt
+                self.try_to_write()
+
+    def of(self, folder: str) -> Note:
+        """Return the note about a log."""
+        return self._notes.get(folder, _EMPTY)
+
+    def note(self, folder: str, **fields: Any) -> None:
+        """Change some fields of a note. It is written soon."""
+        self._change(folder, **fields)
+        if folder in self._unwritten:
+            self.changed()
+
+    def _change(self, folder: str, **fields: Any) -> None:
+        old = self.of(folder)
+        new = self._notes[folder] = old._replace(**fields)
+        if self._unwritten.setdefault(folder, old) == new:
+            del self._unwritten[folder]
+        if new == _EMPTY:
+            del self._notes[folder]
+
+    def note_loss(self, folder: str, lost_end: int = 0, *, set_aside_to: int = 0) -> None:
+        """Note a loss, and wait for the disk, because the caller is about to remove its evidence. Raises `StorageError`."""
+        old = self.of(folder)
+        if lost_end > old.lost_end or set_aside_to > old.set_aside_to:
+            self._change(folder, lost_end=max(lost_end, old.lost_end), set_aside_to=max(set_aside_to, old.set_aside_to))
+            try:
+                self.write()
+            except StorageError:
+                self._change(folder, **old._asdict())
+                raise
+            if self._storage is not None:
+                self._storage.sync_all()
+
+    def take_old_loss(self, storage: Storage, folder: str) -> None:
+        """Move the file `OLD_LOST_END` into the note. If it is damaged, only an operator or another replica can end the loss."""
+        path = f"{folder}/{OLD_LOST_END}"
+        found = _OLD_LOSS.fullmatch(bytes(storage.read(path, 0, storage.size(path))).strip())
+        lost_end, set_aside_to = map(int, found.groups(b"0")) if found else (2**63 - 1, 0)
+        self.note_loss(folder, lost_end, set_aside_to=set_aside_to)
+        storage.remove(path)
+
+    def end_loss(self, folder: str) -> None:
+        """The log has its records again, or goes on without them."""
+        if self.of(folder).former_end:
+            self.note(folder, lost_end=0, set_aside_to=0)
+            self.try_to_write()
+
+    def grown(self, log: Growing) -> None:
+        """A log has records beyond its noted end."""
+        self.growing[log.folder] = log
+        self.changed()
+
+    def closed(self, log: Growing) -> None:
+        """The ends of this log no longer count, because its folder will be deleted or opened again."""
+        if self.growing.get(log.folder, log) is log:
+            self.growing.pop(log.folder, None)
+            self.awaiting_sync.pop(log.folder, None)
+
+    def forget(self, folder: str) -> None:
+        """The broker deletes this folder. The note goes at once, or else a replica that returns would miss its records."""
+        self.note(folder, **_EMPTY._asdict())
+        if folder in self._unwritten:
+            self.try_to_write()
+
+    def try_to_write(self) -> bool:
+        """`write`, but after an error `changed` asks for another attempt. Return whether there was something to write."""
+        had_news = bool(self._unwritten)
+        try:
+            self.write()
+        except StorageError:
+            if self._storage is not None and self._has_old_commits_and_no_loss():
+                with suppress(StorageError):
+                    _remove(self._storage, _files(self._storage.list("")))
+            self.changed()
+        return had_news
+
+    def _has_old_commits_and_no_loss(self) -> bool:
+        """Whether the files are worse than none."""
+        old = (one for folder, one in self._unwritten.items() if one[:2] != self.of(folder)[:2])
+        return any(one.led_epoch != NO_EPOCH for one in old) and not any(one.former_end for one in self._notes.values())
+
+    def write(self) -> None:
+        """Append the notes that have changed. Raises `StorageError`."""
+        storage = self._storage
+        if self._unwritten and storage is not None:
+            room, self._room = self._room, 0  # after an error, the next attempt begins a new file
+            if room > 0:
+                self._room = room - self._append(storage, {folder: self.of(folder) for folder in self._unwritten})
+            else:
+                names = storage.list("")
+                self._number = 1 + max([self._number, *_numbers(names)])
+                self._room = SPARE_BYTES + 3 * self._append(storage, self._notes)
+                if older := _files(names):
+                    self._when_synced(partial(_remove, storage, older))
+        self._unwritten.clear()
+
+    def _append(self, storage: Storage, notes: dict[str, Note]) -> int:
+        text = json.dumps(notes, separators=(",", ":")).encode()
+        storage.append(f"{PREFIX}{self._number}", b"%08x%s\n" % (zlib.crc32(text), text))
+        return len(text)
+
+
+def read(names: list[str], content: Callable[[str], Buffer]) -> tuple[dict[str, Note], bool]:
+    """Return the notes in a data directory with these `names`, and whether they are the last ones, except for a torn write."""
+    found: dict[str, Note] = {}
+    is_whole, files = True, _files(names)
+    for name in files:
+        if name != _OLD_UNRECOVERED:
+            lines = bytes(content(name)).splitlines()
+            intact = [line[:8] == b"%08x" % zlib.crc32(line[8:]) for line in lines]
+            if intact[:1] == [True]:
+                found.clear()
+            is_whole = intact[:1] == [True] and all(intact[:-1])
+            for line in compress(lines, intact):
+                found |= {folder: Note(*fields) for folder, fields in json.loads(line[8:]).items()}
+    if _OLD_UNRECOVERED in files and not _numbers(files):
+        for folder in bytes(content(_OLD_UNRECOVERED)).decode(errors="replace").splitlines():
+            found[folder] = found.get(folder, _EMPTY)._replace(may_be_torn=True)
+    return found, is_whole
+
+
+def _numbers(names: list[str]) -> list[int]:
+    return sorted(int(match[1]) for match in map(_NAME.fullmatch, names) if match)
+
+
+def _files(names: list[str]) -> list[str]:
+    """The files of the manifest, the oldest first."""
+    old = [name for name in (_OLD_UNRECOVERED, _OLD_COMMITS) if name in names]
+    return [*old, *(f"{PREFIX}{number}" for number in _numbers(names))]
+
+
+def _remove(storage: Storage, names: list[str]) -> None:
+    with suppress(StorageError):  # the next file is another chance
+        for name in names:
+            storage.remove(name)
