@@ -7,7 +7,7 @@ node and runs the same code.
 
 from __future__ import annotations
 
-from collections.abc import Callable, Collection, Iterable, Mapping, Sequence
+from collections.abc import Callable, Iterable, Mapping, Sequence
 from functools import partial
 from typing import Final
 
@@ -91,7 +91,7 @@ class Services(Runtime):
     `listeners`, by default to one PLAINTEXT listener at `endpoint`. Other nodes connect to `node_endpoint`.
     `voters` are the controllers of a new cluster; by default, this node
     is the only one. None says that the metadata log on the disk must have them. `kept_data` says that the disk still has everything that this broker wrote before it stopped.
-    `missing_folders` are the folders of partitions that had records then, and are gone. `syncs_always` is `--fsync always`.
+    `syncs_always` is `--fsync always`.
     `without` switches protections off, `reached` collects rare situations, and `limits` can be tiny, for a simulation.
     """
 
@@ -112,7 +112,6 @@ class Services(Runtime):
         kept_data: bool = False,
         syncs_always: bool = False,
         place: DirectoryPlace | None = None,
-        missing_folders: Collection[str] = (),
         without: frozenset[Protection] = frozenset(),
         reached: set[Situation] | None = None,
         limits: NodeLimits = SHIPPED,
@@ -165,9 +164,7 @@ class Services(Runtime):
         self.forgotten_configs = ForgottenConfigs(self, config)
         self.peers = Peers(self.quorum, self.metadata, config, self.identity, self.lifecycle, self.node_endpoint)
         remote_reads = RemoteReads(self, self.metadata, config, self.object_store, cluster_id)
-        self.replicas = Replicas(
-            self, self.metadata, config, self.channel, remote_reads, node_id=node_id, missing=missing_folders
-        )
+        self.replicas = Replicas(self, self.metadata, config, self.channel, remote_reads, node_id=node_id)
         self.replicas.watch.kept_data, self.replicas.watch.syncs_always = kept_data, syncs_always
         self.tiering = Tiering(
             self,

@@ -36,7 +36,6 @@ from tautolog.net.addresses import WILDCARDS, join, read_voters, write_listeners
 from tautolog.net.clock import SystemChance, now
 from tautolog.net.config_notices import Notices
 from tautolog.net.descriptors import divide
-from tautolog.net.disk import inventory
 from tautolog.net.disk.directory import (
     MARKER,
     Identity,
@@ -53,7 +52,6 @@ from tautolog.net.disk.directory import (
 from tautolog.net.disk.disk_probe import DiskProbe
 from tautolog.net.disk.reserve import ReservingStorage
 from tautolog.net.disk.storage import FileStorage
-from tautolog.net.disk.system import REAL
 from tautolog.net.monitor.meter import Meter
 from tautolog.net.security.login import connections_of
 from tautolog.net.security.policy import Security
@@ -423,7 +421,6 @@ def _broker(
         kept_data=kept_data(root, say=_say),
         syncs_always=fsync is Fsync.ALWAYS,
         place=_place_of(root),
-        missing_folders=inventory.missing(root, REAL),
     )
 
 

@@ -99,7 +99,6 @@ class Cluster:
             voters=found or list(self._voters),
             kept_data=process.kept_data,
             syncs_always=process.fsync is Fsync.ALWAYS,
-            missing_folders=process.missing_folders,
             limits=self.world.limits,
         )
 

@@ -17,7 +17,6 @@ from tautolog.core.quorum.discovery import Discovery, Found
 from tautolog.core.runtime.node import CONTROLLERS, Address
 from tautolog.core.runtime.ports import Storage, StorageError, SyncFailed
 from tautolog.net.addresses import read_voters, write_voters
-from tautolog.net.disk import inventory
 from tautolog.net.disk.directory import (
     LAST_RUN,
     MARKER,
@@ -71,7 +70,6 @@ class ServerProcess(Process):
         """The server around this node."""
         self.kept_data = False
         """Whether the disk has all writes of the last run: it stopped cleanly, or the machine has not lost power since."""
-        self.missing_folders: set[str] = set()
         self.adapt: Callable[[Any, Endpoint, Say], Endpoint] = lambda _node, endpoint, _say: endpoint
         """Changes each listener of each run, for example with `tautolog.sim.listeners.as_configured`."""
         self.discovery: Callable[[Storage], Discovery] | None = None
@@ -176,7 +174,6 @@ class ServerProcess(Process):
         self.found_voters = {node_id: (host, port) for node_id, host, port in read_voters(identity.voters)}
         disk.open(self._limits.pick(DESCRIPTORS), self.site.limits)
         self.kept_data = kept_data(ROOT, disk.system)
-        self.missing_folders = inventory.missing(ROOT, disk.system)
         self._check_start()
 
     def _check_start(self) -> None:

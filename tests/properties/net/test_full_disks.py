@@ -2,20 +2,17 @@
 
 * Records never get space of the reserve, groups get half of it, and metadata, indexes and replaced files get all.
 * A write takes only what it needs. The storage knows how much is missing, and tells the probe of each refusal.
-* The list of folders names each folder that somebody else has removed, until the controller knows it, and no other one.
 """
 
 from contextlib import suppress
 
 from support.draws import drawn
 from support.sizes import size
-from tautolog.core.partition.folders import folder_of
 from tautolog.core.runtime.node import METADATA_FOLDER
 from tautolog.core.runtime.ports import StorageFull
-from tautolog.net.disk import inventory
 from tautolog.net.disk.directory import OVERHEAD_BYTES
 from tautolog.net.disk.reserve import MOST_OF_DISK
-from tautolog.sim.disk import ROOT, SimDisk
+from tautolog.sim.disk import SimDisk
 
 BYTES = 100
 ROOM = 1000
@@ -86,43 +83,3 @@ def test_full_disk_lets_the_broker_make_room():
     disk.capacity, size = None, disk.system.space("")[0]
     storage.keep(size)
     assert disk.system.reserved == size // MOST_OF_DISK, "the reserve on a disk that is too small for it"
-
-
-@drawn(size(10, 1000))
-def test_start_misses_exactly_the_folders_that_somebody_else_has_removed(draws):
-    disk = SimDisk()
-    names = [folder_of("events", bytes(16), index) for index in range(6)]
-    present, durable, missed = set(), set(), set()
-
-    def note(state, folders):
-        draws.step(f"the broker notes {state!r} for {folders}")
-        inventory.note(ROOT, disk.system, state, folders)
-
-    disk.open()
-    for _ in range(12):
-        for name in draws.some(names, 300_000):
-            if name not in present:
-                note(inventory.NEW, [name])
-                present, missed = present | {name}, missed - {name}
-            elif draws.below(2):
-                note(inventory.DURABLE, [name])
-                durable.add(name)
-            else:
-                note(inventory.REMOVED, [name])
-                present, durable = present - {name}, durable - {name}
-        gone, complete, synced = set(draws.some(sorted(present), 300_000)), draws.below(2) == 0, draws.below(3) == 0
-        draws.step(f"{sorted(gone)} vanish before a start " + ("with all data" if complete else "after a power cut"))
-        present, missed = present - gone, missed | (gone if complete else gone & durable)
-        durable = set(present) if synced else durable - gone
-        inventory.renew(ROOT, disk.system, sorted(present), complete=complete, durable=synced)
-        found = sorted(inventory.listed(ROOT, disk.system)), sorted(inventory.missing(ROOT, disk.system))
-        assert found == (sorted(present), sorted(missed)), "the folders that a start lists and misses"
-    note(inventory.REMADE, names)
-    assert inventory.read(ROOT, disk.system) == dict.fromkeys(names, inventory.REMADE), (
-        "the folders that were made again"
-    )
-    disk.capacity = disk.used_bytes
-    note(inventory.REMOVED, names)
-    assert sorted(inventory.listed(ROOT, disk.system)) == [], (
-        "the listed folders after a full disk has refused their removal"
-    )

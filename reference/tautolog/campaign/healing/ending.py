@@ -158,7 +158,9 @@ class HealingEnding:
         )
 
     def _silent_reuse(self, problems: list[str]) -> Iterator[CheckFailed]:
-        hidden = _WITHOUT_EVIDENCE + ("power-off", "wipe") * (self._participants.mix.fsync is not Fsync.ALWAYS)
+        hidden = _WITHOUT_EVIDENCE + ("power-off", "wipe", "missing-folder") * (
+            self._participants.mix.fsync is not Fsync.ALWAYS
+        )
         if problems or any(fault.kind in hidden for fault in self._nemesis.struck):
             return
         for one in self._ledger.reused:

@@ -21,6 +21,7 @@ from functools import partial
 from itertools import compress
 from typing import Any, Final, NamedTuple, Protocol
 
+from tautolog.core.log.checkpoint import Checkpoint
 from tautolog.core.log.epochs import NO_EPOCH
 from tautolog.core.runtime.ports import Storage, StorageError, WhenDurable
 from tautolog.protocol.messages._base import Buffer
@@ -35,6 +36,7 @@ _NAME: Final = re.compile(rf"{PREFIX}(\d{{1,18}})", re.ASCII)
 # The files of data version 4. The first one has the lines of a manifest, with the first two fields of each note.
 _OLD_COMMITS: Final = "leader-commits"
 _OLD_UNRECOVERED: Final = "unrecovered-logs"
+_OLD_FOLDERS: Final = "partition-folders"
 OLD_LOST_END: Final = "lost-end"
 _OLD_LOSS: Final = re.compile(rb"(\d{1,19})(?: (\d{1,19}))?")
 
@@ -60,6 +62,10 @@ class Note(NamedTuple):
     def former_end(self) -> int:
         """The end that the log has had, with the lost records and those that are set aside."""
         return max(self.lost_end, self.set_aside_to)
+
+    def synced_end_with(self, point: Checkpoint) -> int:
+        """Return the synced end, or 0 if the checkpoint of the log has announced a shorter one since."""
+        return self.synced_end if point.shortenings <= self.shortenings else 0
 
 
 _EMPTY: Final = Note()
@@ -89,6 +95,7 @@ class Manifest:
         self._when_synced = when_synced
         self._notes: dict[str, Note] = {}
         self._unwritten: dict[str, Note] = {}  # with the note that the files have
+        self._is_outdated = False  # whether the files are damaged, or have notes that no longer count
         self._number = 0
         self._room = 0  # the bytes that may be appended to the last file
 
@@ -103,14 +110,16 @@ class Manifest:
             if is_whole:
                 break
         self._notes = {folder: found[folder] for folder in folders if folder in found}
+        self._is_outdated = not is_whole or len(self._notes) < len(found)
         for folder in () if kept_data else folders:
             self._change(folder, may_be_torn=True)
         if not is_whole or not (kept_data or syncs_always):
             leaders = [folder for folder, note in self._notes.items() if note.led_epoch != NO_EPOCH]
             for folder in leaders:
                 self._change(folder, led_epoch=NO_EPOCH, led_end=0)
-            if leaders:  # at once, because the next start may not know of this doubt
-                self.try_to_write()
+            self._is_outdated |= bool(leaders)
+        if self._is_outdated:  # at once, because the next start may not know of this doubt
+            self.try_to_write()
 
     def of(self, folder: str) -> Note:
         """Return the note about a log."""
@@ -176,7 +185,7 @@ class Manifest:
 
     def try_to_write(self) -> bool:
         """`write`, but after an error `changed` asks for another attempt. Return whether there was something to write."""
-        had_news = bool(self._unwritten)
+        had_news = bool(self._unwritten) or self._is_outdated
         try:
             self.write()
         except StorageError:
@@ -194,7 +203,7 @@ class Manifest:
     def write(self) -> None:
         """Append the notes that have changed. Raises `StorageError`."""
         storage = self._storage
-        if self._unwritten and storage is not None:
+        if (self._unwritten or self._is_outdated) and storage is not None:
             room, self._room = self._room, 0  # after an error, the next attempt begins a new file
             if room > 0:
                 self._room = room - self._append(storage, {folder: self.of(folder) for folder in self._unwritten})
@@ -205,6 +214,7 @@ class Manifest:
                 if older := _files(names):
                     self._when_synced(partial(_remove, storage, older))
         self._unwritten.clear()
+        self._is_outdated = False
 
     def _append(self, storage: Storage, notes: dict[str, Note]) -> int:
         text = json.dumps(notes, separators=(",", ":")).encode()
@@ -217,7 +227,7 @@ def read(names: list[str], content: Callable[[str], Buffer]) -> tuple[dict[str, 
     found: dict[str, Note] = {}
     is_whole, files = True, _files(names)
     for name in files:
-        if name != _OLD_UNRECOVERED:
+        if name not in {_OLD_UNRECOVERED, _OLD_FOLDERS}:
             lines = bytes(content(name)).splitlines()
             intact = [line[:8] == b"%08x" % zlib.crc32(line[8:]) for line in lines]
             if intact[:1] == [True]:
@@ -237,7 +247,7 @@ def _numbers(names: list[str]) -> list[int]:
 
 def _files(names: list[str]) -> list[str]:
     """The files of the manifest, the oldest first."""
-    old = [name for name in (_OLD_UNRECOVERED, _OLD_COMMITS) if name in names]
+    old = [name for name in (_OLD_FOLDERS, _OLD_UNRECOVERED, _OLD_COMMITS) if name in names]
     return [*old, *(f"{PREFIX}{number}" for number in _numbers(names))]
 
 

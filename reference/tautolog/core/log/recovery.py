@@ -180,8 +180,7 @@ class Recovery:
             known = self._replace_checkpoint(bases, names)
         self.checkpoint = known or Checkpoint()
         self.start_offset = self.checkpoint.start_offset
-        note = self._manifest.of(self._folder)
-        self._synced_end = note.synced_end if self.checkpoint.shortenings <= note.shortenings else 0
+        self._synced_end = self._manifest.of(self._folder).synced_end_with(self.checkpoint)
         if known is None:
             self.start_offset = self._start_without_checkpoint(bases[0] if bases else 0, names)
         foreign, missing = yield from listing.comparing(self._storage, self._folder, self.checkpoint, names)

@@ -9,7 +9,7 @@ A new state of an open partition applies at once. Logs are opened in slices, or 
 from __future__ import annotations
 
 from collections import OrderedDict
-from collections.abc import Collection, Iterator
+from collections.abc import Iterator
 from contextlib import suppress
 from functools import partial
 from itertools import filterfalse
@@ -73,7 +73,6 @@ class Replicas:
         remote_reads: RemoteReads,
         *,
         node_id: int,
-        missing: Collection[str] = (),
     ) -> None:
         self._runtime = runtime
         self._metadata = metadata
@@ -109,7 +108,7 @@ class Replicas:
         self.searches = Searches(runtime, remote_reads)
         self.restarts = Restarts(runtime, remote_reads, self._state_of, self._leave, self._place_again)
         self.replication = Replication(
-            runtime, channel, metadata, config, self.partitions, self.restarts.begin, node_id=node_id, missing=missing
+            runtime, channel, metadata, config, self.partitions, self.restarts.begin, node_id=node_id
         )
         runtime.problems.watch(self._problems)
 

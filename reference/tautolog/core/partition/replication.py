@@ -2,7 +2,7 @@
 
 from __future__ import annotations
 
-from collections.abc import Callable, Collection, Mapping
+from collections.abc import Callable, Mapping
 
 from tautolog.core.channel import ControllerChannel
 from tautolog.core.configs.broker import BrokerConfig
@@ -39,9 +39,8 @@ class Replication:
         restart: Callable[[Partition, int], None],
         *,
         node_id: int,
-        missing: Collection[str] = (),
     ) -> None:
-        self.reports = LogReports(runtime, channel, metadata, missing, node_id)
+        self.reports = LogReports(runtime, channel, metadata, node_id)
         self._shortening = Shortening(runtime, metadata, self.reports)
         self.backpressure: Backpressure | None = None
         """Tiered storage sets it."""

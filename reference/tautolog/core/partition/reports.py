@@ -10,7 +10,7 @@ The metadata shows such a loss, too, if the log ends before the offset that it h
 
 from __future__ import annotations
 
-from collections.abc import Collection, Iterator
+from collections.abc import Iterator
 from functools import partial
 from itertools import islice
 from typing import Final, cast
@@ -60,15 +60,12 @@ def _synced_end(partition: Partition | PartitionImage, node_id: int) -> int:
 
 
 class LogReports:
-    """The reports of one broker. `missing` names the folders that had records before this start, and are gone."""
+    """The reports of one broker."""
 
-    def __init__(
-        self, runtime: Runtime, channel: ControllerChannel, metadata: Metadata, missing: Collection[str], node_id: int
-    ) -> None:
+    def __init__(self, runtime: Runtime, channel: ControllerChannel, metadata: Metadata, node_id: int) -> None:
         self._runtime = runtime
         self._channel = channel
         self._metadata = metadata
-        self._missing = set(missing)
         self._node_id = node_id
         self._hidden: dict[str, int] = {}
         """The folders with a loss that an election may not know, each with the leader epoch at its recovery."""
@@ -125,19 +122,19 @@ class LogReports:
         return attrs.evolve(state, leader=NO_LEADER, isr=[]) if state.leader == self._node_id else state
 
     def _has_loss(self, log: Log, state: PartitionImage) -> bool:
-        return self._lost_end(log, state) > log.end_offset and self.possible
+        return lost_end_of(log, state, self._node_id) > log.end_offset and self.possible
 
     def placed(self, partition: Partition) -> None:
         """A partition has a new state."""
         log = partition.log
         if log.folder in self._hidden:
             partition.was_in_sync = False
-        elif self._node_id in partition.isr:
-            self._missing.discard(log.folder)
-            # Until the metadata has the new end of an only replica, the records that are set aside explain its former one.
-            if log.noted.lost_end or _synced_end(partition, self._node_id) <= log.end_offset:
-                log.integrity.watch.manifest.end_loss(log.folder)
-        matters = len(partition.replicas) > 1 or self._lost_end(log, partition) or partition.doubts.lost
+        # Until the metadata has the new end of an only replica, the records that are set aside explain its former one.
+        elif self._node_id in partition.isr and (
+            log.noted.lost_end or _synced_end(partition, self._node_id) <= log.end_offset
+        ):
+            log.integrity.watch.manifest.end_loss(log.folder)
+        matters = len(partition.replicas) > 1 or lost_end_of(log, partition, self._node_id) or partition.doubts.lost
         if partition.leader >= 0 or not matters:
             self.removed(partition)
         elif self._leaderless.get(partition) != partition.leader_epoch:
@@ -145,10 +142,6 @@ class LogReports:
             self.send(partition)
         if partition.leads and partition.doubts.losses:
             self._with_losses[partition] = None
-
-    def _lost_end(self, log: Log, partition: Partition | PartitionImage) -> int:
-        """A folder exists only if its log has had a record."""
-        return max(lost_end_of(log, partition, self._node_id), int(log.folder in self._missing))
 
     def removed(self, partition: Partition) -> None:
         """The controller no longer needs this log."""
@@ -196,7 +189,7 @@ class LogReports:
             log.end_offset,
             epochs if log.start_offset < log.end_offset else [],
             partition.was_in_sync,
-            self._lost_end(log, partition),
+            lost_end_of(log, partition, self._node_id),
         )
 
     def _answered(self, sent: dict[Partition, int], broker_epoch: int, outcome: Outcome) -> None:

@@ -18,7 +18,7 @@ from pathlib import Path
 from typing import NamedTuple
 
 from tautolog.core.metadata import data_version
-from tautolog.net.disk import inventory, shortened
+from tautolog.net.disk import shortened
 from tautolog.net.disk.system import REAL, System, missing_folders, read_file, write_file
 from tautolog.net.refused import Refused as Refused  # noqa: PLC0414  # `check` and `claim` raise it
 
@@ -41,9 +41,7 @@ RESERVE = ".reserve"
 """See `tautolog.net.disk.reserve`."""
 OVERHEAD_BYTES = 32 << 10
 """What a write may need beside its bytes: whole blocks, a name, a folder."""
-OWN = frozenset(
-    {LOCK, RESERVE, MARKER, REPLACING, CONFIG, PID, LAST_RUN, REMOTE, NEW_NODE, inventory.FILE, "lost+found"}
-)
+OWN = frozenset({LOCK, RESERVE, MARKER, REPLACING, CONFIG, PID, LAST_RUN, REMOTE, NEW_NODE, "lost+found"})
 """Names at the root that are not files of the core. `lost+found` is in every new ext4 file system."""
 
 
@@ -195,23 +193,24 @@ def kept_data(root: Path, system: System = REAL, say: Callable[[str, str], None]
     next start cannot mistake an earlier run for the last one. If data may be lost, the record says so until the cluster knows it.
     """
     up_since = system.boot_id()
-    last = _last_run(root, system)
-    kept = _has_all_writes(last, up_since)
+    kept = _has_all_writes(_last_run(root, system), up_since)
     try:
-        folders, incomplete = shortened.survey(root, system)
-        if kept and incomplete and say:
-            more = f" and {len(incomplete) - 1} more partitions" if incomplete[1:] else ""
-            say("error", f"{incomplete[0]}{more}: files are missing or too short, so other replicas lead if they can")
+        incomplete = shortened.survey(root, system) if kept else []
+        if incomplete and say:
+            more = f" and {len(incomplete) - 1} more" if incomplete[1:] else ""
+            say(
+                "error",
+                f"{incomplete[0]}{more}: files are missing, damaged or too short, so other replicas lead if they can",
+            )
         _replace(root, LAST_RUN, up_since if kept and not incomplete else LOST, system)
     except OSError as error:
         raise Refused(f"the data directory {root} cannot be written: {error.strerror}") from None
-    inventory.renew(root, system, folders, complete=kept, durable=up_since != "" and last not in {up_since, LOST})
     return kept and not incomplete
 
 
 def predict_kept_data(root: Path, system: System = REAL) -> bool:
     """What `kept_data` would return now. This writes nothing. Raises `OSError` if `root` cannot be listed."""
-    return _has_all_writes(_last_run(root, system), system.boot_id()) and not shortened.survey(root, system)[1]
+    return _has_all_writes(_last_run(root, system), system.boot_id()) and not shortened.survey(root, system)
 
 
 def _has_all_writes(last_run: str, up_since: str) -> bool:
@@ -221,7 +220,6 @@ def _has_all_writes(last_run: str, up_since: str) -> bool:
 def joined(root: Path, system: System = REAL) -> None:
     """Record that the cluster knows which data this broker has. If that fails, the next start assumes that data may be lost."""
     if _last_run(root, system) == LOST:
-        inventory.note(root, system, inventory.REMOVED, sorted(inventory.missing(root, system)))
         with contextlib.suppress(OSError):
             _replace(root, LAST_RUN, system.boot_id(), system)
 
@@ -230,7 +228,6 @@ def stopped_cleanly(root: Path, system: System = REAL) -> None:
     """Record that all writes of this run are durable. If that fails, the next start assumes a crash."""
     if _last_run(root, system) != LOST:
         with contextlib.suppress(OSError):
-            inventory.sync(root, system)
             _replace(root, LAST_RUN, CLEAN, system)
 
 

@@ -8,38 +8,38 @@ from __future__ import annotations
 
 from pathlib import Path
 
+from tautolog.core.log import aside, manifest
 from tautolog.core.log.checkpoint import FILE, Checkpoint
 from tautolog.core.log.segment import LOG, file_name
-from tautolog.net.disk import inventory
 from tautolog.net.disk.system import System, read_file
 
 
-def survey(root: Path, system: System) -> tuple[list[str], list[str]]:
-    """Return the folders of partitions that have files, and those that have lost records. Raises `OSError` if `root` cannot be listed."""
-    signs = inventory.read(root, system)
-    # A checkpoint can create a removed folder again. Then only a segment counts, also until the controller knows of the loss.
-    suffixes = {name: LOG for name, sign in signs.items() if sign in {inventory.REMADE, inventory.MISSED}}
-    present = inventory.present(root, system)
-    folders = [name for name in present if _has_files(f"{root}/{name}", suffixes.get(name, ""), system)]
-    shortened = [name for name in folders if _is_shortened(f"{root}/{name}", system)]
-    return folders, sorted({*inventory.listed(root, system).difference(folders), *shortened})
-
-
-def _has_files(folder: str, suffix: str, system: System) -> bool:
+def survey(root: Path, system: System) -> list[str]:
+    """Return the folders that have lost records, and the manifest if it is damaged. Raises `OSError` if `root` cannot be listed."""
+    names = system.listdir(str(root))
     try:
-        return any(name.endswith(suffix) for name in system.listdir(folder))
+        notes, is_whole = manifest.read(names, lambda name: read_file(system, f"{root}/{name}"))
     except OSError:
-        return True  # the log does not open, so it cannot lead
+        notes, is_whole = {}, False
+    present = (name[:-1] for name in names if name.endswith("/") and aside.partition_of(name[:-1]))
+    folders = sorted({*notes, *present})
+    found = [one for one in folders if _is_shortened(f"{root}/{one}", notes.get(one, manifest.Note()), system)]
+    return found if is_whole else [*found, f"{manifest.PREFIX}*"]
 
 
-def _is_shortened(folder: str, system: System) -> bool:
+def _is_shortened(folder: str, note: manifest.Note, system: System) -> bool:
     try:
-        point = Checkpoint.decode(read_file(system, f"{folder}/{FILE}"))
-    except OSError:
-        return False
-    if point is None or not point.position or point.recovery_point <= point.start_offset:
-        return False
-    try:
-        return system.size(file_name(folder, point.segment, LOG)) < point.position
+        point = _checkpoint(folder, system)
+        if point.position and point.recovery_point > point.start_offset:
+            return system.size(file_name(folder, point.segment, LOG)) < point.position
+        has_had_records = note.synced_end_with(point) > point.start_offset
+        return has_had_records and not any(name.endswith(LOG) for name in system.listdir(folder))
     except OSError as error:
         return isinstance(error, FileNotFoundError)  # after another error, the log does not open, so it cannot lead
+
+
+def _checkpoint(folder: str, system: System) -> Checkpoint:
+    try:
+        return Checkpoint.decode(read_file(system, f"{folder}/{FILE}")) or Checkpoint()
+    except FileNotFoundError:
+        return Checkpoint()

@@ -36,7 +36,6 @@ from typing import TypeVar
 from tautolog.core.log import checkpoint
 from tautolog.core.runtime.limits import SHIPPED, NodeLimits
 from tautolog.core.runtime.ports import Extent, NotCached, StorageError, StorageFull, SyncFailed
-from tautolog.net.disk import inventory
 from tautolog.net.disk.cold_reads import ColdRead, KeptReads
 from tautolog.net.disk.directory import OWN
 from tautolog.net.disk.system import NO_NOWAIT, REAL, System, missing_folders, read_file, write_all, write_file
@@ -147,8 +146,6 @@ class FileStorage:
         self._replaced = 0
         self._unsynced = Unsynced()
         self._running: list[Sync] = []
-        self._new_folders: dict[str, Sync | None] = {}  # with the sync that makes each one durable
-        self._used_folders: set[str] = set()  # this process has opened a file in each, and has not removed it
         self._own_folders: set[str] = set()  # the names that an earlier process has left in them need no further sync
         self._reads: dict[ColdRead, _File] = {}  # those of threads
         self._kept = KeptReads()
@@ -407,8 +404,8 @@ class FileStorage:
         for old in moved:
             self._move(old, target + old[len(path) :])
         if is_folder:
-            self._note(path, exists=False)
-            self._note(target, exists=True)
+            self._own_folders.discard(path)
+            self._own_folders.add(target)
         self._unsynced.add_name(target)
         self._name_gone(path)
 
@@ -460,10 +457,6 @@ class FileStorage:
                 self._pins += 1
                 sync.files.append(file)
         sync.paths += [f"{self._root}/{path}" for path in folders]
-        if self._new_folders and "" in folders:
-            self._new_folders |= {
-                name: sync for name, first in self._new_folders.items() if not first and name in folders
-            }
         return sync
 
     def end_sync(self, sync: Sync | None = None) -> bool:
@@ -487,7 +480,6 @@ class FileStorage:
                 elif self._replacements.get(path) != suffix:
                     self._drop(path, suffix)
         if not sync.replaced:
-            self._note_durable(sync)
             self._running.remove(sync)
             self.ended_syncs += 1
         return not sync.replaced
@@ -578,7 +570,6 @@ class FileStorage:
                 self._unsynced.add_name(path)
             file = self._files[path] = _File(path, descriptor, system.size(descriptor))
             file.new = new
-            self._used_folders.add(parent(path))
             if path in self._too_long:
                 file.size, self._too_long[path] = self._too_long[path].size, file
         except OSError as error:
@@ -637,28 +628,7 @@ class FileStorage:
         for new in missing:
             self._system.mkdir(new)
         if missing:
-            self._note(parent(path), exists=True)
-
-    def _note(self, folder: str, *, exists: bool) -> None:
-        if exists:
-            self._own_folders.add(folder)
-        else:
-            self._own_folders.discard(folder)
-            self._used_folders.discard(folder)
-        sign = inventory.REMADE if folder in self._used_folders else inventory.NEW if exists else inventory.REMOVED
-        inventory.note(Path(self._root), self._system, sign, [folder])
-        if not exists and inventory.PARTITION.fullmatch(folder):
-            self._unsynced.add_file(inventory.FILE)  # or a start after a power cut would report the folder as lost
-        self._new_folders.pop(folder, None)
-        if sign == inventory.NEW and inventory.PARTITION.fullmatch(folder):
-            self._new_folders[folder] = None
-
-    def _note_durable(self, sync: Sync) -> None:
-        covered = [name for name, first in self._new_folders.items() if first is sync]
-        for name in covered:
-            del self._new_folders[name]
-        if covered and sync.succeeded:
-            inventory.note(Path(self._root), self._system, inventory.DURABLE, covered)
+            self._own_folders.add(parent(path))
 
     def _name_gone(self, path: str) -> None:
         """Note that a name is gone, and remove its folder if that is empty now."""
@@ -667,7 +637,7 @@ class FileStorage:
             with contextlib.suppress(OSError):
                 self._system.rmdir(f"{self._root}/{parent(path)}")
                 self._unsynced.add_name(path, levels=2)
-                self._note(parent(path), exists=False)
+                self._own_folders.discard(parent(path))
 
 
 def final_name(name: str) -> str:

@@ -34,7 +34,6 @@ class Cluster(CheckedCluster):
             "min.insync.replicas": 2,
             "log.flush.offset.checkpoint.interval.ms": draws.choose("ms between checkpoints", [60_000, 500]),
         }
-        self._missing = {}
         super().__init__(draws, (CONTROLLER_ID, *BROKERS), settings, checked=False)
         self.draw_limits()
         self.voters = self.voters[:1]
@@ -43,10 +42,6 @@ class Cluster(CheckedCluster):
         self._copies = {}
         self.start()
         self.create(TOPIC, [BROKERS], {"internal.segment.bytes": draws.pick([1024, 1 << 20])})
-
-    def make_node(self, process, **options):
-        """Name the folders that are gone, as a server does from the list in its data directory."""
-        return super().make_node(process, missing_folders=self._missing.pop(process.node_id, ()), **options)
 
     def work(self):
         draws = self.draws
@@ -71,7 +66,6 @@ class Cluster(CheckedCluster):
                 process.replace_disk()
             case "no folder":
                 paths = [one for one in process.disk.files() if one.startswith(TOPIC)]
-                self._missing[node_id] = {path.partition("/")[0] for path in paths}
                 for path in paths:
                     process.disk.remove(path)
                 process.disk.sync_all()

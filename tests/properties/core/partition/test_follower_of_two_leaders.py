@@ -77,7 +77,7 @@ class Follower(Placed):
         self.all = self.create("slow", 3, config, {FOLLOWER_REPLICAS: "*"})
         self.all += self.create("free", 1, LogConfig(remote_storage_enable=True), {})
         self.throttle = SeenThrottle(self, self.metadata, self.config, FOLLOWER_RATE, FOLLOWER_REPLICAS, node_id=1)
-        shortening = Shortening(self, self.metadata, LogReports(self, self.controller, self.metadata, [], 1))
+        shortening = Shortening(self, self.metadata, LogReports(self, self.controller, self.metadata, 1))
         parts = self, self.metadata, self.config, self.throttle, self, shortening
         self.leaders = {
             one: Leader(one, Fetcher(*parts, backpressure=self, node_id=1, leader_id=one)) for one in (2, 3)

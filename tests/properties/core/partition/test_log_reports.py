@@ -73,7 +73,8 @@ def test_each_controller_learns_each_log_without_a_leader(draws):
     runtime = broker.runtime
     partitions = [broker.open(at, *one) for at, one in enumerate([([1, 2], 2), ([1, 2], 0), ([1], 2), ([1], 2)])]
     partitions[1].was_in_sync = False
-    reports = LogReports(runtime, runtime.controller, runtime.metadata, [partitions[1].log.folder], 1)
+    partitions[1].log.integrity.watch.manifest.note_loss(partitions[1].log.folder, 1)
+    reports = LogReports(runtime, runtime.controller, runtime.metadata, 1)
     for change in ["leader", *(draws.pick(["leader", "controller", "broker"]) for _ in range(4))]:
         draws.step(f"the {change} gets a new epoch")
         broker.known, broker.errors = {}, draws.choose("refused requests", range(3))
@@ -158,7 +159,7 @@ def test_report_is_not_lost_by_a_change_while_it_is_under_way(draws):
         return next((log.lost_end for log in broker.known.values() if log.leader_epoch == one.leader_epoch), None)
 
     runtime, alone, shared = broker.runtime, broker.open(8, [1], 2), broker.open(9, [1, 2], 2)
-    reports, broker.errors = LogReports(runtime, runtime.controller, runtime.metadata, [], 1), 0
+    reports, broker.errors = LogReports(runtime, runtime.controller, runtime.metadata, 1), 0
     assert reported(alone, Doubts(lost=[LostReplica(1, bytes(16), 2)])) == 0, (
         "the loss of an only replica that has its log again"
     )
@@ -217,7 +218,7 @@ def test_no_report_is_lost_among_more_than_one_request_has(draws):
     ends.leads(first)
     runtime.run(synced_ends.SOON_MS + 50)
     assert len(broker.known) == AT_ONCE + 1, "the number of synced ends"
-    reports, broker.known = LogReports(runtime, runtime.controller, runtime.metadata, [], 1), {}
+    reports, broker.known = LogReports(runtime, runtime.controller, runtime.metadata, 1), {}
     for one in partitions.values():
         one.replicas, one.leader = [1, 2], -1
         reports.placed(one)

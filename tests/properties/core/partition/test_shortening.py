@@ -45,7 +45,7 @@ class Follower(FakeRuntime):
         self.register(1, BROKER_EPOCH)
         self.disputes, self.named, self.fetches = [], [], []
         self.callee = self.disputes.append
-        self.shortening = Shortening(self, self.metadata, LogReports(self, self.controller, self.metadata, [], 1))
+        self.shortening = Shortening(self, self.metadata, LogReports(self, self.controller, self.metadata, 1))
         self.partition = self.open_partition("events", bytes(16), 0)
         self.log, rolls_at = self.partition.log, draws.choose("a second segment begins at", [None, *range(1, END)])
         self.log.integrity.watch.set_aside = self.named.append
