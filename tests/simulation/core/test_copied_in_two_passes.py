@@ -28,7 +28,8 @@ def test_consumer_gets_all_keys_and_health_names_the_stale_files(stops):
     with ClusterForMistakes(1, SETTINGS, TOPIC) as lab:
         (only,), producer = lab.brokers, lab.producer()
         write(lab, producer, range(5))
-        assert lab.until(lambda: directories.files(only.machine, "orders*/log-checkpoint~*"))
+        (path,) = directories.files(only.machine, "orders*/log-checkpoint")
+        only.disk.replace(path, directories.read(only.machine, path))  # the copy meets an unfinished replacement
         first_pass = only.disk.directory()
         write(lab, producer, range(5, 12))
         assert lab.until(lambda: len(directories.files(only.machine, "orders*/*.log")) <= 3)

@@ -47,6 +47,18 @@ def test_effect_is_released_by_the_last_sync_that_it_needs(effect, syncs_if_neve
         ][:syncs]
 
 
+def test_patient_effect_causes_no_sync_and_holds_up_no_other():
+    held, patient, other = Held(RECORDS, always=False), Synced(1, Durable.DATA, patient=True), Synced(2, Durable.DATA)
+    assert (held.rule.hold(patient), held.due) == (True, [])
+    assert held.rule.hold(other)
+    (series,) = held.due
+    running = series.begin()
+    held.disk.append(RECORDS, b"x")
+    assert held.rule.hold(Synced(3, Durable.DATA, patient=True))
+    assert not held.end(series, running)
+    assert held.released == [other, patient]
+
+
 def test_writes_during_a_sync_share_the_next_one():
     held = Held(RECORDS, always=True)
     first, *later = (Report("info", text, Durable.DATA) for text in "abc")

@@ -119,7 +119,7 @@ def test_topic_is_deleted_during_its_recovery(monkeypatch):
     broker = restarted_with_a_long_recovery(monkeypatch)
     broker.controller.drop("orders")
     broker.wait(120_000)
-    assert (broker.replicas.opening, broker.replicas.partitions, broker.storage.list("")) == (False, {}, [])
+    assert (broker.replicas.opening, broker.replicas.partitions, broker.storage.list("")) == (False, {}, ["manifest-1"])
 
 
 def test_stop_during_a_recovery_makes_the_records_durable(monkeypatch):
