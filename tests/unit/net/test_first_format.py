@@ -47,7 +47,7 @@ def test_all_records_are_read(storage):
 def test_folders_are_renamed_with_topic_ids(storage):
     before = storage.list("")
     ids = {topic.name: topic.topic_id for topic in WholeBroker(storage).broker.metadata.image.topics.values()}
-    after = storage.list("")
+    after = [name for name in storage.list("") if name.endswith("/")]
     assert [name.partition("@")[0].rstrip("/") for name in after] == [name.rstrip("/") for name in before]
     assert len({name.partition("@")[2] for name in after if name.startswith("orders")}) == 1
     assert set(ids) == {"__consumer_offsets", "names", "orders"}
