@@ -13,7 +13,7 @@ from __future__ import annotations
 import re
 from base64 import urlsafe_b64encode
 from collections import OrderedDict
-from collections.abc import Container, Mapping
+from collections.abc import Callable, Container, Mapping
 from typing import Final
 
 from tautolog.common.steps import FILE, removal_cost
@@ -54,10 +54,11 @@ def owned_folders(image: Image, node_id: int) -> dict[str, str]:
 
 
 class Folders:
-    """The top-level folders of a node's storage."""
+    """The top-level folders of a node's storage. `deleting` gets each one before its deletion."""
 
-    def __init__(self, runtime: Runtime) -> None:
+    def __init__(self, runtime: Runtime, deleting: Callable[[str], None] = lambda _folder: None) -> None:
         self._runtime = runtime
+        self._deleting = deleting
         self._unwanted: OrderedDict[str, None] = OrderedDict()  # deleted, but not yet renamed
         self._deleted: OrderedDict[str, None] = OrderedDict()
         self._job: Job | None = None
@@ -100,6 +101,7 @@ class Folders:
 
     def delete(self, folder: str) -> None:
         """Delete a folder in slices. Call `make_room` before a log uses its name again."""
+        self._deleting(folder)
         self._unwanted[folder] = None
         if self._job is None or not self._job.running:
             self._job = self._runtime.slices.start("the deletion of folders", self._rename_all())

@@ -30,7 +30,7 @@ from tautolog.core.metadata.image import PartitionImage, RegisteredBroker, Topic
 from tautolog.core.metadata.publisher import Metadata
 from tautolog.core.partition.aside_records import AsideRecords
 from tautolog.core.partition.folders import Folders
-from tautolog.core.partition.notes import Notes, is_uncommitted
+from tautolog.core.partition.notes import is_uncommitted
 from tautolog.core.partition.partition import Partition, ReturnedLog
 from tautolog.core.runtime.node import CONTROLLERS, Answer, Durable, Outcome
 from tautolog.core.runtime.ports import StorageError
@@ -81,7 +81,6 @@ class Leftovers:
         records: AsideRecords,
         watch: Watch,
         log_config: Callable[[Topic], LogConfig],
-        notes: Notes,
         node_id: int,
     ) -> None:
         self.folders: dict[str, _Log | None] = {}
@@ -93,7 +92,6 @@ class Leftovers:
         self._records = records
         self._watch = watch
         self._log_config = log_config
-        self._notes = notes
         self._node_id = node_id
         self._lacked: dict[str, int] = {}
         """The folders with records that their leader has lacked, and that may have been acknowledged, with their first offset."""
@@ -137,7 +135,6 @@ class Leftovers:
     def _delete(self, folder: str) -> None:
         self._lacked.pop(folder, None)
         self.remove(folder)
-        self._notes.forget(folder)
         self._deleter.delete(folder)
 
     def _is_deleted(self, folder: str) -> bool:

@@ -80,9 +80,11 @@ class Replicas:
         self._node_id = node_id
         self._started = False
         self._log_configs: dict[tuple[tuple[str, str], ...], LogConfig] = {}
-        self._folders = Folders(runtime)
+        self._notes = Notes(runtime)
+        self._folders = Folders(runtime, self._notes.forget)
         self._work = RecoveryWork(runtime.limits)
         self.watch = Watch()
+        self.watch.manifest = self._notes.manifest
         self._unopened: OrderedDict[TopicPartition, Work | None] = OrderedDict()  # with the recovery, if it has begun
         self._opener: Job | None = None
         self._changing = False
@@ -94,11 +96,7 @@ class Replicas:
         """The partitions that are set aside, each with the work that has failed: `OPENING`, or a task of `maintenance`."""
         self._maintenance = Maintenance(runtime, config, self.partitions, self._work, self.set_aside, self.reload)
         self.aside = AsideRecords(runtime, metadata, self._folders, self.partitions)
-        self._notes = Notes(runtime)
-        self.watch.manifest = self._notes.manifest
-        self.leftovers = Leftovers(
-            runtime, metadata, self._folders, self.aside, self.watch, self.log_config, self._notes, node_id
-        )
+        self.leftovers = Leftovers(runtime, metadata, self._folders, self.aside, self.watch, self.log_config, node_id)
         self.watch.set_aside, self.watch.sets_aside = self.aside.found_soon, True
         if Protection.SET_ASIDE in runtime.without:
             self.watch.sets_aside = False

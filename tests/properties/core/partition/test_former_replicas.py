@@ -18,7 +18,6 @@ from tautolog.core.metadata.doubts import NO_DOUBTS, DoubtfulElection, Doubts
 from tautolog.core.partition.aside_records import AsideRecords
 from tautolog.core.partition.folders import Folders, folder_of
 from tautolog.core.partition.leftovers import AT_ONCE, Leftovers
-from tautolog.core.partition.notes import Notes
 from tautolog.core.runtime.limits import NodeLimits
 from tautolog.core.runtime.node import Answer, Failure, FailureKind
 from tautolog.protocol.errors import ErrorCode
@@ -44,9 +43,7 @@ class Broker:
         runtime.metadata.image.apply(records.TopicRecord("events", TOPIC_ID))
         config, folders = effective.log_config(runtime.config, {}), Folders(runtime)
         self.set_aside = AsideRecords(runtime, runtime.metadata, folders, {})
-        self.leftovers = Leftovers(
-            runtime, runtime.metadata, folders, self.set_aside, Watch(), lambda _: config, Notes(runtime), 1
-        )
+        self.leftovers = Leftovers(runtime, runtime.metadata, folders, self.set_aside, Watch(), lambda _: config, 1)
         self.leader, self.leader_end, self.errors, runtime.callee = EpochCache(), 0, 0, self.answer
 
     def open(self, epochs, replicas, doubts):

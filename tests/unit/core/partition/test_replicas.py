@@ -7,9 +7,10 @@ from tautolog.core.log.log import Log
 from tautolog.core.metadata.image import Topic
 from tautolog.core.partition.folders import Folders, folder_of
 from tautolog.core.runtime.ports import Instant, StorageError
+from tautolog.net.disk.shortened import survey
 from tautolog.protocol.errors import ErrorCode
 from tautolog.protocol.records.record import records
-from tautolog.sim.disk import SimDisk
+from tautolog.sim.disk import ROOT, SimDisk
 
 HOUR_MS = 3_600_000
 
@@ -145,6 +146,18 @@ class TestFolders:
         assert named == [("records-set-aside", ("gone-for-good", 0)), ("records-set-aside", ("orders", 1))]
         corrected = restarted(broker, topic)
         assert corrected.replicas.get("orders", 1).log_end_offset == 1
+
+    def test_discarded_folder_is_not_missed(self):
+        broker = SmallBroker()
+        broker.controller.add("orders")
+        broker.produce("orders", batch())
+        broker.replicas.close()
+        again = SmallBroker(broker.storage)
+        again.wait(10)
+        (folder,) = again.replicas.aside.entries
+        assert again.replicas.watch.manifest.of(folder).synced_end == 1
+        again.replicas.aside.discard(folder)
+        assert survey(ROOT, again.storage.system) == []
 
     def test_many_folders_without_topic_are_counted(self):
         broker = SmallBroker()
