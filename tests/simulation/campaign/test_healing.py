@@ -12,6 +12,7 @@ from tautolog.campaign.swarm import ending
 from tautolog.campaign.swarm.features import Focus, draw_mix
 from tautolog.core.controller.last_followers import LastFollowers
 from tautolog.core.log.log import Log
+from tautolog.core.log.manifest import Manifest
 from tautolog.core.partition.synced_ends import SyncedEnds
 from tautolog.core.runtime.problems import OwnProblem, Problems
 from tautolog.invariants.replicas.durable import DurableRecords
@@ -80,6 +81,7 @@ def test_records_that_a_healthy_cluster_does_not_serve_are_a_failure(monkeypatch
     opening = Log.opening
     monkeypatch.setattr(Log, "opening", hide_at_the_second_start)
     monkeypatch.setattr(SyncedEnds, "leads", lambda *_: None)  # else the metadata shows the loss
+    monkeypatch.setattr(Manifest, "grown", lambda *_: None)  # and so does the manifest
     monkeypatch.setattr(DurableRecords, "due", lambda *_: ())  # it would name the hidden folder first
     result = run(faults)
     assert broken_guarantee(result.verdict) == Guarantee.NO_SILENT_LOSS, result.verdict.reason
