@@ -31,11 +31,12 @@ from tautolog.worker.monitoring.counters import Counters
 from tautolog.worker.options import Options
 from tautolog.worker.sending.sending import Outgoing
 from tautolog.worker.store import Known, Partition
-from tautolog.worker.store.outbox import Row, StoredOutbox
+from tautolog.worker.store.outbox import Entry, Row, StoredOutbox
 from tautolog.worker.store.retrying import RetryingStore
 from tautolog.worker.worker import Worker, options_of
 
 if TYPE_CHECKING:
+    from tautolog.worker.django.testing import Watched
     from tautolog.worker.sending.delivering import Sender
 
 Kind = TypeVar("Kind", bound=Message)
@@ -113,6 +114,7 @@ class WithoutKafka:
         self._serving: asyncio.Task[None] | None = None
         self._idle, self._stopping, self._turn = asyncio.Event(), asyncio.Event(), asyncio.Lock()
         self._outbox: StoredOutbox | None = None
+        self._watched: dict[Any, Watched] = {}
         self._runners: Runners
         self._processor: Processor
 
@@ -201,12 +203,20 @@ class WithoutKafka:
 
     async def _relay(self) -> None:
         """Take the records out of the outbox: those of the handlers, and those of the test's own transactions."""
+        for watched in list(self._watched.values()):
+            for topic, row in watched.take():
+                self._relayed(topic, row)
         while self._outbox and (topics := await self._outbox.topics()):
             pages = {topic: await self._outbox.read(topic) for topic in topics}
             for row, topic in sorted((row, topic) for topic, rows in pages.items() for row in rows):
                 self._relayed(topic, row)
             for topic, rows in pages.items():
                 await self._outbox.remove(topic, rows)
+
+    def _expect(self, database: Any, entry: Entry) -> None:
+        from tautolog.worker.django.testing import Watched  # noqa: PLC0415  # few tests need it
+
+        self._watched.setdefault(database, Watched(database)).expect(entry.headers)
 
     def _relayed(self, topic: str, row: Row) -> None:
         headers, timestamp = row.headers_and_timestamp(self.now_ms())
@@ -237,6 +247,7 @@ class WithoutKafka:
             resources.callback(vars(worker).update, outgoing=worker.outgoing, store=worker.store)
             worker.outgoing = Outgoing(lambda: cast("Sender", kafka), lambda: LEASE_SECONDS, self.now_ms)
             worker.outgoing.group, worker.store = worker.group, self._store
+            worker.outgoing.in_test = self._expect
             options = options_of(worker)
             running.check(options)
             await resources.enter_async_context(options.outgoing.closing())

@@ -26,6 +26,7 @@ from tautolog.worker.monitoring.health import Health
 from tautolog.worker.options import Options
 from tautolog.worker.schema_registry import SchemaRegistry
 from tautolog.worker.sending import own_transactions
+from tautolog.worker.sending.own_stores import DEFAULT_STORE
 from tautolog.worker.sending.sending import GivenHeaders, Outgoing, Sent, record_of
 from tautolog.worker.settings import DEFAULTS
 from tautolog.worker.stopping import Stopping
@@ -64,7 +65,7 @@ class Worker:
         group: str,
         *,
         bootstrap: str = "127.0.0.1:9092",
-        store: str = "sqlite:///tautolog-worker.sqlite",
+        store: str = DEFAULT_STORE,
         guarantee: GuaranteeName = "at-least-once",
         lifespan: Callable[[Any], object] | None = None,
         scale: int | str = 1,
@@ -225,14 +226,14 @@ class Worker:
             delay: Seconds or a `timedelta`. A handler with `delayed=True` gets the message after this time.
             partition: The partition, instead of the one that the key chooses. Kafka refuses the record if the topic lacks it.
             timestamp: Milliseconds since 1970, or a `datetime` with a time zone. By default it is the time of this call.
-            transaction: Your own connection to the database of the store (psycopg, sqlite3, SQLAlchemy or Django), or a session
-                of SQLAlchemy. The record goes into the outbox, and the workers send it if and only if you commit.
+            transaction: Your own connection to the database of the store (psycopg, psycopg2, asyncpg, sqlite3, SQLAlchemy or Django),
+                or a session of SQLAlchemy. The record goes into the outbox, and the workers send it if and only if you commit.
 
         """
         record = record_of(topic, value, key, headers, delay, self.outgoing.clock_ms(), partition, timestamp)
         if transaction is None or own_transactions.is_of_run(transaction, self.outgoing):
             return self.outgoing.send(record)
-        return own_transactions.add(transaction, self.group, record) or Sent()
+        return own_transactions.add(transaction, self.outgoing, self.store, record) or Sent()
 
     async def run(self, ready: Callable[[str], None] = log.info) -> None:
         """Join the group and process messages until `stop` is called, SIGTERM arrives, or the call is cancelled.

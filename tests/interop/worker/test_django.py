@@ -193,3 +193,85 @@ def test_django_behaves_as_in_a_request(postgresql, case, rows):
         schema.ask("CREATE TABLE fees (id serial PRIMARY KEY, amount integer)")
     subprocess.run([sys.executable, "-c", AS_IN_A_REQUEST, case, store.url, f"{live.name},{store.name}"], check=True)
     assert [one.ask("SELECT count(*) FROM fees") for one in (store, live)] == [[(0,)], [(rows,)]]
+
+
+PROJECT = """
+import contextlib, sqlite3, sys
+import django, psycopg
+from django.conf import settings
+from django.core.management import call_command
+from django.db import connection, connections, transaction
+
+url, apps = sys.argv[1], sys.argv[2:]
+if url.startswith("sqlite"):
+    database = {"ENGINE": "django.db.backends.sqlite3", "NAME": url[10:]}
+else:
+    given = psycopg.conninfo.conninfo_to_dict(url)
+    database = {"ENGINE": "django.db.backends.postgresql", **{name.upper(): given[name] for name in ("user", "host", "port")}}
+    database |= {"NAME": given["dbname"], "TEST": {"NAME": f"test_{len(apps)}"}}
+settings.configure(INSTALLED_APPS=apps, DATABASES={"default": database, "other": {"ENGINE": "django.db.backends.sqlite3"}})
+django.setup()
+from django.test import TestCase, TransactionTestCase
+from tautolog.worker import SendError, TestClient, Worker
+
+worker = Worker("shop", store=url)
+worker.on("orders")(print)
+
+def sign_up(name, fails=False):
+    with contextlib.suppress(KeyError), transaction.atomic():
+        worker.send("welcomes", name, transaction=connection)
+        if fails:
+            raise KeyError
+
+class Sending:
+    def test_client_has_the_committed_records(self):
+        with TestClient(worker) as client:
+            sign_up("undone", fails=True)
+            client.advance(0)
+            with transaction.atomic():
+                sign_up("Ada")
+                client.advance(0)
+                assert client.sent == []
+            client.advance(0)
+            client.advance(0)
+        assert [(one.topic, one.value) for one in client.sent] == [("welcomes", b"Ada")]
+
+class InTransaction(Sending, TestCase):
+    pass
+
+if apps:
+    class WithCommits(Sending, TransactionTestCase):
+        databases = {"default", "other"}
+
+        def test_a_test_needs_no_client(self):
+            sign_up("Grace")
+
+        def test_transaction_of_another_database_is_refused(self):
+            with transaction.atomic(using="other"), self.assertRaisesRegex(SendError, "database 'other'"):
+                worker.send("welcomes", "x", transaction=connection)
+
+if url.startswith("sqlite"):
+    if apps:
+        call_command("migrate", verbosity=0)
+    else:
+        with TestClient(worker, store=url):
+            sign_up("first")
+    with transaction.atomic(), contextlib.closing(sqlite3.connect(url[10:], timeout=0)) as relay:
+        connection.cursor().execute("SELECT count(*) FROM tautolog_outbox").fetchall()
+        try:
+            relay.execute("DELETE FROM tautolog_outbox")
+        except sqlite3.OperationalError:
+            pass
+        else:
+            sys.exit("the relay can commit between the read and the write of a request")
+call_command("test", "__main__", interactive=False)
+"""
+
+
+@pytest.mark.slow
+@pytest.mark.parametrize("kind", ["sqlite", "postgresql"])
+@pytest.mark.parametrize("apps", [["tautolog.worker.django"], []], ids=["app", "no app"])
+def test_project_can_test_what_it_sends(request, tmp_path, kind, apps):
+    url = f"sqlite:///{tmp_path}/db" if kind == "sqlite" else request.getfixturevalue("postgresql").url
+    done = subprocess.run([sys.executable, "-c", PROJECT, url, *apps], capture_output=True, text=True, check=False)
+    assert (done.returncode, f"Ran {4 if apps else 1} test" in done.stderr) == (0, True), done.stderr

@@ -13,12 +13,12 @@ import psycopg
 import pytest
 from alembic.autogenerate import compare_metadata
 from alembic.migration import MigrationContext
-from sqlalchemy import JSON, Engine, MetaData, NullPool, create_engine, exc, select, text
+from sqlalchemy import JSON, Delete, Engine, MetaData, NullPool, Update, create_engine, exc, select, text
 from sqlalchemy.ext.asyncio import AsyncEngine, AsyncSession, create_async_engine
 from sqlalchemy.orm import DeclarativeBase, Mapped, Session, mapped_column
 
 from support.postgresql_shop import INSERT, Shop
-from tautolog.worker import AsyncTestClient, Reject, TestClient, UsageError, Worker
+from tautolog.worker import AsyncTestClient, Reject, SendError, TestClient, UsageError, Worker
 from tautolog.worker import sqlalchemy as helper
 from tautolog.worker.store import StoreError
 
@@ -456,3 +456,48 @@ def test_failed_flush_undoes_the_records_before_it_but_not_its_report(taken, rol
         client.send("orders", 1)
     assert (client.errors, values(client)) == ([], ["exists"])
     assert "closed without a commit" not in caplog.text
+
+
+def test_record_of_a_session_that_does_not_commit_is_logged(schema, caplog):
+    worker, engine = Worker("shop", guarantee="inbox"), helper.create_engine()
+
+    @worker.on("orders", retries=0)
+    def handler(_):
+        with Session(engine) as session:
+            worker.send("out", "committed", transaction=session)
+            session.commit()
+            worker.send("lost", "closed", transaction=session)
+
+    with TestClient(worker, store=schema.url) as client:
+        client.send("orders", 1)
+    assert (client.errors, values(client)) == ([], ["committed"])
+    assert "has undone 1 of its records, for lost" in caplog.text
+
+
+def test_session_with_several_engines_sends_through_that_of_the_store(schema, postgresql):
+    worker, other = Worker("shop"), postgresql.schema()
+    worker.on("orders")(print)
+    with TestClient(worker, store=other.url):  # it has an outbox, too
+        pass
+    primary, elsewhere = (create_engine(own_url(one), poolclass=NullPool) for one in (schema, other))
+    replica = create_engine(f"{own_url(schema)}%20-cdefault_transaction_read_only%3Don", poolclass=NullPool)
+
+    def routing(*writes):
+        class Routing(Session):
+            def get_bind(self, _mapper=None, *, clause=None, **_):
+                return primary if isinstance(clause, writes) else replica
+
+        return Routing()
+
+    sessions = [routing(Update, Delete)]
+    if hasattr(Session(), "binds"):  # SQLAlchemy 2.0 does not show these engines
+        sessions += [Session(binds={Base: primary}), Session(elsewhere, binds={Base: primary})]
+    with TestClient(worker, store=schema.url) as client:
+        for session in sessions:
+            with session, session.begin():
+                worker.send("out", "sent", transaction=session)
+        for session in (routing(), Session()):
+            with session, pytest.raises(SendError, match="bind_arguments"):
+                worker.send("out", "refused", transaction=session)
+        client.advance(0)
+    assert values(client) == ["sent"] * len(sessions)

@@ -10,7 +10,9 @@ from concurrent.futures import ThreadPoolExecutor
 from datetime import datetime
 from unittest import mock
 
+import asyncpg
 import psycopg
+import psycopg2.extras
 import pytest
 from aiokafka import AIOKafkaProducer
 from aiokafka.admin.config_resource import ConfigResource, ConfigResourceType
@@ -22,7 +24,7 @@ from tautolog.local.ports import free_port
 from tautolog.worker import Reject, SendError, TestClient, Worker, settings
 from tautolog.worker.connections.cluster import KnownCluster
 from tautolog.worker.sending import relay, relay_topic, relay_writer
-from tautolog.worker.store import Partition, Progress, open_store, outbox
+from tautolog.worker.store import Partition, Progress, WorkerStatus, open_store, outbox
 from tautolog.worker.store import redis as redis_store
 from tautolog.worker.store.outbox import Entry
 from tautolog.worker.worker import options_of
@@ -356,6 +358,62 @@ def test_application_sends_with_its_commit_and_needs_no_kafka(url):
     assert len({dict(one.headers)["tautolog.id"] for one in client.sent}) == 2
     with pytest.raises(TypeError, match="got a str"):
         worker.send("mails", "x", transaction=url)
+
+
+def test_connections_of_psycopg2_and_asyncpg(schema, postgresql, run):
+    worker = Worker("shop", store=schema.url)
+    worker.on("orders")(print)
+
+    async def with_asyncpg():
+        options = {"server_settings": {"search_path": schema.name}, "min_size": 1}
+        async with asyncpg.create_pool(postgresql.url, **options) as pool, pool.acquire() as connection:
+            with contextlib.suppress(KeyError):
+                async with connection.transaction():
+                    await worker.send("out", "undone", transaction=connection)
+                    raise KeyError
+            async with connection.transaction():
+                await worker.send("out", b"\0 asyncpg", transaction=connection)
+
+    with TestClient(worker, store=schema.url) as client:
+        with contextlib.closing(psycopg2.connect(schema.url, cursor_factory=psycopg2.extras.RealDictCursor)) as own:
+            worker.send("out", "undone", transaction=own)
+            own.rollback()
+            worker.send("out", b"\0 psycopg2", key="k", transaction=own)
+            own.commit()
+        run(with_asyncpg())
+        client.advance(0)
+    assert values(client.sent) == ["\0 psycopg2", "\0 asyncpg"]
+
+
+@pytest.mark.parametrize("url", ["sqlite", "postgresql"], indirect=True)
+def test_record_that_no_relay_can_see_is_refused(url, postgresql, tmp_path, run, monkeypatch, caplog):
+    is_file = url.startswith("sqlite")
+    other = f"sqlite:///{tmp_path}/other.db" if is_file else postgresql.schema().url
+
+    async def use(store, *, running=False):
+        async with open_store(store, "shop") as opened:
+            await opened.report(WorkerStatus("one"), 60 if running else -1)
+            return sum(one.records for one in await opened.outbox.backlog())
+
+    def send(**settings):
+        with contextlib.closing(sqlite3.connect(url[10:]) if is_file else psycopg.connect(url)) as connection:
+            Worker("shop", **settings).send("out", "x", transaction=connection)
+            connection.commit()
+
+    run(use(url))
+    run(use(other))
+    for store in (other, "redis://127.0.0.1/0", "memory:"):
+        with pytest.raises(SendError, match="no relay would see the record"):
+            send(store=store)
+    send(store=url.replace("shop.db", "./shop.db") if is_file else f"{url}&application_name=another")
+    with monkeypatch.context() as patch:
+        patch.setenv("TAUTOLOG_STORE", url)
+        send(store="memory:")
+    assert "--store" not in caplog.text
+    send()  # its workers may get their store on the command line
+    run(use(url, running=True))
+    send(store=other)  # they have
+    assert (run(use(url)), caplog.text.count("as --store")) == (4, 2)
 
 
 def test_order_is_that_of_the_commits_and_a_late_commit_is_not_skipped(broker, schema):

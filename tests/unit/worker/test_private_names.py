@@ -33,6 +33,8 @@ NAMES = {
             '"context"',
             '"cursor_factory"',
         ],
+        "django.db.backends.sqlite3.base:DatabaseWrapper": ["self.transaction_mode"],
+        "django.db.transaction:Atomic": ["self._from_testcase", "connection.atomic_blocks"],
         "django.db.utils:ConnectionHandler": ["def create_connection"],
     },
     # Its own server needs threads and real sockets: tests/simulation/testing/test_applications.py

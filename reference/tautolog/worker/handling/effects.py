@@ -41,7 +41,7 @@ from tautolog.worker.store import (
     RolledBack,
     StoreUnavailable,
 )
-from tautolog.worker.store.outbox import Journal
+from tautolog.worker.store.outbox import Inserted, Journal
 from tautolog.worker.store.retrying import RetryingStore
 
 log = logging.getLogger("tautolog.worker")
@@ -220,7 +220,7 @@ class EffectsInStore(Effects):
             if called and not isinstance(error, LeaseLost | RolledBack):
                 raise RunFailed(error) from None  # the store refuses what the handler has written
             raise
-        if topics := [one.topic for one in journal.undone if isinstance(one, Record)]:
+        if topics := [one.topic for one in journal.undone if isinstance(one, Record | Inserted)]:
             names = ", ".join(dict.fromkeys(topics))
             log.warning("%s: a rollback in the handler has undone %d of its records, for %s", job, len(topics), names)
         if progress.sent and self._store.outbox:

@@ -1,31 +1,42 @@
 """`worker.send(…, transaction=…)`: adds a record to the outbox, in a transaction that belongs to the application.
 
 It is one INSERT through the caller's own connection. So it needs no thread and no Kafka, and the record shares the fate of the
-transaction and of its savepoints. No library is imported here: an object of a library exists only if the application has done so.
+transaction and of its savepoints.
 """
 
 from __future__ import annotations
 
 import contextlib
-import sqlite3
 import sys
 import uuid
-from collections.abc import Awaitable, Callable, Coroutine, Iterator
-from typing import Any
+from collections.abc import Coroutine, Iterator
+from typing import Any, NamedTuple
 
 from tautolog.worker.errors import SendError
 from tautolog.worker.handling.dead_letters import ID_HEADER, ID_TOPIC_HEADER, REDRIVEN_HEADER
 from tautolog.worker.message import CURRENT_RUN, Record
 from tautolog.worker.monitoring import tracing
+from tautolog.worker.sending import own_stores
+from tautolog.worker.sending.own_connections import (
+    Link,
+    Steps,
+    check_django,
+    django_database,
+    engines_of,
+    is_instance,
+    link_of,
+)
+from tautolog.worker.sending.sending import Outgoing
 from tautolog.worker.store.base import Revocable
-from tautolog.worker.store.outbox import Entry, stored_headers
+from tautolog.worker.store.outbox import Entry, Inserted, stored_headers
 from tautolog.worker.store.postgresql_text import stored
 from tautolog.worker.store.sqlite_outbox import INSERT
 
-NO_TABLE = (
-    "this database has no table tautolog_outbox: it must be the store of the worker, with its schema in the search_path; "
-    "a worker creates the table when it starts, and so does `tautolog work APP --status`"
+NO_ENGINE = (
+    "this session does not tell which of its engines writes to the store: "
+    'pass session.connection(bind_arguments={"mapper": MODEL}), with a model in the database of the store'
 )
+READ_ONLY, NO_SUCH_TABLE = "25006", "42P01"
 NOT_IN_RUN = (
     "this transaction takes records only from the worker of its handler, and within its run: "
     "start a thread with asyncio.to_thread, or with contextvars.copy_context().run"
@@ -45,7 +56,7 @@ def is_of_run(transaction: Any, outgoing: object) -> bool:
     Raises `SendError` for that of another run, unless it is a connection that can insert the record.
     """
     if (outbox := CURRENT_RUN.get()) is not None and outbox.is_for(outgoing):
-        connection = transaction.connection if _is_django(transaction) else transaction
+        connection = transaction.connection if django_database(transaction) else transaction
         run = getattr(connection, "run", connection)  # of PostgreSQL
         journal = None if getattr(run, "borrower", None) else getattr(run, "journal", None)
         if transaction is outbox or (journal and journal.entries is outbox.records):
@@ -55,11 +66,8 @@ def is_of_run(transaction: Any, outgoing: object) -> bool:
     return False
 
 
-def add(transaction: Any, group: str, record: Record) -> Coroutine[Any, Any, None] | None:
+def add(transaction: Any, outgoing: Outgoing, store: str, record: Record) -> Coroutine[Any, Any, None] | None:
     """Insert the record. If the library is async, return the coroutine that does it. Raises `TypeError` and `SendError`."""
-    database, execute, awaited = _way(transaction)
-    if database not in {"postgresql", "sqlite"}:
-        raise TypeError(f"transaction= is one of {database}, but an outbox is in PostgreSQL or SQLite")
     headers = record.fields["headers"]
     # Workers write these beside an id. So the id is that of a message, and a receiver would skip the record or ignore its id.
     if any(name in {ID_TOPIC_HEADER, REDRIVEN_HEADER} for name, _ in headers):
@@ -68,72 +76,82 @@ def add(transaction: Any, group: str, record: Record) -> Coroutine[Any, Any, Non
         headers += [(ID_HEADER, uuid.uuid4().hex.encode()), (ID_TOPIC_HEADER, record.topic.encode())]
     if span := tracing.begin_record("create", record.topic, record.fields):
         span.end()
-    values = (stored(group) if database == "postgresql" else group, *entry_of(record))
-    if awaited:
-        return _awaited(lambda: execute(values))
-    with _explained():
-        execute(values)
-    return None
+    insertion = _Insertion(outgoing, store, entry_of(record))
+    if is_instance(transaction, "sqlalchemy.orm", "scoped_session") or is_instance(
+        transaction, "sqlalchemy.ext.asyncio", "async_scoped_session"
+    ):
+        transaction = transaction()
+    if is_instance(transaction, "sqlalchemy.ext.asyncio", "AsyncSession", "AsyncConnection"):
+        return transaction.run_sync(insertion.through)  # type: ignore[no-any-return]  # a coroutine
+    return insertion.through(transaction)
 
 
-async def _awaited(execute: Callable[[], Awaitable[object]]) -> None:
-    with _explained():
-        await execute()
+class _Insertion(NamedTuple):
+    outgoing: Outgoing
+    store: str
+    entry: Entry
+
+    def through(self, transaction: Any) -> Coroutine[Any, Any, None] | None:
+        is_session = is_instance(transaction, "sqlalchemy.orm", "Session")
+        link = self._link_in(transaction) if is_session else link_of(transaction)
+        if link.kind not in own_stores.TABLE:
+            raise TypeError(f"transaction= is one of {link.kind}, but an outbox is in PostgreSQL or SQLite")
+        is_test = self.outgoing.in_test is not None and self.store == "memory:"
+        if database := django_database(transaction):
+            check_django(database)
+            # Django's test runner creates this attribute, and replaces each database by one that is not the store.
+            is_test |= hasattr(sys.modules.get("django.core.mail"), "outbox")
+            if self.outgoing.in_test is not None and CURRENT_RUN.get() is None:
+                self.outgoing.in_test(database, self.entry)
+        if link.is_async:
+            return _awaited(link, self._steps(link, is_test=is_test))
+        with _explained(is_session=is_session):
+            link.run(self._steps(link, is_test=is_test))
+        return None
+
+    def _steps(self, link: Link, *, is_test: bool) -> Steps[None]:
+        group, outbox, run = self.outgoing.group, CURRENT_RUN.get(), getattr(link.driver, "run", None)
+        is_borrowed = (
+            outbox is not None and run is not None and run is outbox.transaction and outbox.is_for(self.outgoing)
+        )
+        if not is_test and not is_borrowed:
+            yield from own_stores.check(link, group, self.store)
+        yield INSERT, (stored(group) if link.kind == "postgresql" else group, *self.entry)
+        if outbox is not None and is_borrowed:
+            outbox.records.append(Inserted(self.entry.topic))
+
+    def _link_in(self, session: Any) -> Link:
+        """The connection of the session that leads to the store."""
+        engines = engines_of(session)
+        if len(engines) == 1:
+            return link_of(session.connection(bind_arguments={"bind": engines[0]}))
+        with_outbox = []
+        for engine in (engine for engine in engines if engine.dialect.name in own_stores.TABLE):
+            link = link_of(session.connection(bind_arguments={"bind": engine}))
+            if (table := link.run(own_stores.table_of(link))) is not None:
+                if own_stores.may_be_store(link, table, self.outgoing.group, self.store):
+                    return link
+                with_outbox.append(link)
+        if not with_outbox:
+            raise SendError(own_stores.NO_TABLE if engines else NO_ENGINE)
+        return with_outbox[0]
+
+
+async def _awaited(link: Link, steps: Steps[None]) -> None:
+    with _explained(is_session=False):
+        await link.run_async(steps)
 
 
 @contextlib.contextmanager
-def _explained() -> Iterator[None]:
+def _explained(*, is_session: bool) -> Iterator[None]:
     """Other errors stay those of the library, because the application may repeat its transaction after them."""
     try:
         yield
     except Exception as error:
         cause = error.__cause__ or error  # Django and SQLAlchemy wrap the error of the driver
         codes = {getattr(cause, "sqlstate", None), getattr(cause, "pgcode", None)}
-        if "42P01" in codes or "no such table: tautolog_outbox" in str(cause):
-            raise SendError(NO_TABLE) from error
+        if NO_SUCH_TABLE in codes or "no such table: tautolog_outbox" in str(cause):
+            raise SendError(own_stores.NO_TABLE) from error
+        if READ_ONLY in codes and is_session:
+            raise SendError(f"the engine that the session has chosen is read-only, so {NO_ENGINE}") from error
         raise
-
-
-def _way(transaction: Any) -> tuple[str, Callable[[tuple[Any, ...]], Any], bool]:
-    """The kind of database, a function that inserts the values, and whether its result must be awaited."""
-    formatted = INSERT.replace("?", "%s")
-    if _is(transaction, "sqlalchemy.orm", "scoped_session") or _is(
-        transaction, "sqlalchemy.ext.asyncio", "async_scoped_session"
-    ):
-        transaction = transaction()
-    if isinstance(transaction, sqlite3.Connection):
-        return "sqlite", lambda values: transaction.execute(INSERT, values), False
-    if _is(transaction, "psycopg", "Connection", "AsyncConnection"):
-        awaited = _is(transaction, "psycopg", "AsyncConnection")
-        cursor = getattr(sys.modules["psycopg"], "AsyncCursor" if awaited else "Cursor")  # its own may be a raw one
-        return "postgresql", lambda values: cursor(transaction).execute(formatted, values), awaited
-    awaited = _is(transaction, "sqlalchemy.ext.asyncio", "AsyncSession", "AsyncConnection")
-    if awaited or _is(transaction, "sqlalchemy.orm", "Session") or _is(transaction, "sqlalchemy", "Connection"):
-        bind = transaction.get_bind() if hasattr(transaction, "get_bind") else transaction
-        statement = sys.modules["sqlalchemy"].text(INSERT.replace("?", ":{}").format(*"abcde"))
-        return (
-            bind.dialect.name,
-            lambda values: transaction.execute(statement, dict(zip("abcde", values, strict=True))),
-            awaited,
-        )
-    if _is_django(transaction):
-
-        def insert(values: tuple[Any, ...]) -> None:
-            with transaction.cursor() as cursor:
-                cursor.execute(formatted, values)
-
-        return transaction.vendor, insert, False
-    raise TypeError(
-        f"transaction= got a {type(transaction).__name__}: give a connection of psycopg, sqlite3, SQLAlchemy or Django, "
-        "or a session of SQLAlchemy"
-    )
-
-
-def _is_django(given: object) -> bool:
-    return given is getattr(sys.modules.get("django.db"), "connection", None) or _is(
-        given, "django.db.backends.base.base", "BaseDatabaseWrapper"
-    )
-
-
-def _is(given: object, module: str, *names: str) -> bool:
-    return module in sys.modules and isinstance(given, tuple(getattr(sys.modules[module], name) for name in names))

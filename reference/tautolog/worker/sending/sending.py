@@ -28,6 +28,7 @@ from tautolog.worker.message import CURRENT_RUN, Message, Record, checked_record
 from tautolog.worker.monitoring import tracing
 from tautolog.worker.sending import background
 from tautolog.worker.sending.delivering import Sender
+from tautolog.worker.store.outbox import Entry
 
 log = logging.getLogger("tautolog.worker")
 
@@ -285,6 +286,7 @@ class Outgoing:
     `new_sender` is called once in each event loop. `timeout` returns the seconds that a caller outside of handlers waits.
     `clock_ms` returns the time from which delays count.
     By `group` and `topics`, a process of `pool.py` recognises its own copy of the worker.
+    A test client sets `in_test`, which gets a database of Django and the record that is about to be inserted there.
     """
 
     only_in_runs: ClassVar[bool] = False
@@ -300,6 +302,7 @@ class Outgoing:
         self._new_sender = new_sender
         self._timeout = timeout
         self.group = ""
+        self.in_test: Callable[[Any, Entry], None] | None = None
         self.topics: Container[str] = ()
         self._loops: dict[asyncio.AbstractEventLoop, _InLoop] = {}
 

@@ -30,6 +30,12 @@ class Entry(NamedTuple):
     headers: str
 
 
+class Inserted(NamedTuple):
+    """In a `Journal`, a record that a session has inserted itself. Any end without a commit undoes it."""
+
+    topic: str
+
+
 class Row(NamedTuple):
     """A record in the queue of a topic. `written` is in microseconds since 1970.
 

@@ -26,7 +26,7 @@ from psycopg.adapt import AdaptersMap
 from psycopg.rows import tuple_row
 
 from tautolog.worker.store.base import OF_ANOTHER_RUN, REVOKED, RUNNING, Revocable, StoreError
-from tautolog.worker.store.outbox import Journal, follows
+from tautolog.worker.store.outbox import Inserted, Journal, follows
 from tautolog.worker.store.postgresql_pool import PooledConnection, checked
 
 ENDED = "the handler has ended the worker's transaction with SQL: call rollback(), or raise an exception"
@@ -295,6 +295,9 @@ class Run(Revocable):
             journal.undo(self._settled, self.failed_at)
         elif end.explicit or end.error:
             journal.undo(self._settled, spared=self._reports(end))
+        for index in range(self._settled, len(journal.entries)):
+            if isinstance(journal.entries[index], Inserted):
+                journal.undo(index, index + 1)
         # A savepoint at the beginning would cost each message a second transaction id.
         statements = ["ROLLBACK TO tautolog"] if self._has_savepoint else ["ROLLBACK AND CHAIN", *self._begin]
         if number := len(journal.entries):

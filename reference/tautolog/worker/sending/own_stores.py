@@ -1,0 +1,119 @@
+"""Checks that a connection of the application leads to the outbox that the relays of its group read.
+
+Names cannot tell, because a host has several, and a pooler renames databases. So the connection and the store are both asked which
+table they see: each connection once, and the store once for each different answer. The check refuses only on evidence. A record is
+accepted if the store cannot be asked from here, or if workers of the group run in that database, whose store `--store` has chosen.
+"""
+
+from __future__ import annotations
+
+import contextlib
+import logging
+import os
+import sqlite3
+import time
+from pathlib import Path
+from typing import Any
+from weakref import WeakKeyDictionary
+
+from tautolog.common import values
+from tautolog.worker.errors import SendError
+from tautolog.worker.sending.own_connections import Link, Steps
+from tautolog.worker.store import StoreError, without_login
+from tautolog.worker.store.postgresql_text import stored
+from tautolog.worker.store.reports import Reports
+
+log = logging.getLogger("tautolog.worker")
+
+DEFAULT_STORE = "sqlite:///tautolog-worker.sqlite"
+NO_TABLE = (
+    "this database has no table tautolog_outbox: it must be the store of the worker, with its schema in the search_path; "
+    "a worker creates the table when it starts, and so do `tautolog work APP --status` and the Django app tautolog.worker.django"
+)
+CONNECT_SECONDS = 2
+TABLE = {
+    "postgresql": """SELECT concat_ws(' ', extract(epoch FROM pg_postmaster_start_time()), current_database(), oid)
+        FROM pg_class WHERE oid = to_regclass('tautolog_outbox')""",
+    "sqlite": """SELECT file FROM pragma_database_list
+        WHERE name = 'main' AND EXISTS (SELECT 1 FROM sqlite_master WHERE name = 'tautolog_outbox')""",
+}
+"""Names the outbox that a connection sees. Without one, it returns no row."""
+
+_tables: WeakKeyDictionary[Any, str] = WeakKeyDictionary()
+_accepted: set[tuple[str, str, str]] = set()
+
+
+def table_of(link: Link) -> Steps[str | None]:
+    """The name of the outbox that this connection sees, or None."""
+    if link.kind not in TABLE:
+        return None
+    with contextlib.suppress(KeyError, TypeError):  # not each driver allows a weak reference
+        return _tables[link.driver]
+    for (name,) in (yield TABLE[link.kind], ()):
+        table = os.fsdecode(name)
+        with contextlib.suppress(TypeError):
+            _tables[link.driver] = table
+        return table
+    return None
+
+
+def may_be_store(link: Link, table: str, group: str, store: str) -> bool:
+    """Whether this table can be the outbox of the worker's store, or of the one that the environment gives `tautolog work`."""
+    if (group, store, table) in _accepted:
+        return True
+    if any(_may_be(url, link.kind, table) for url in filter(None, (store, os.environ.get("TAUTOLOG_STORE")))):
+        _accepted.add((group, store, table))
+    return (group, store, table) in _accepted
+
+
+def check(link: Link, group: str, store: str) -> Steps[None]:
+    """Raise `SendError` if no relay can see a record that this connection inserts."""
+    if (table := (yield from table_of(link))) is None:
+        raise SendError(NO_TABLE)
+    if may_be_store(link, table, group, store):
+        return
+    named = os.environ.get("TAUTOLOG_STORE") or store
+    problem = f"transaction= does not lead to the store of the worker {group}, which is {without_login(named)}"
+    remedy = "give the Worker this database as store=, or set TAUTOLOG_STORE"
+    if named != DEFAULT_STORE and not (yield from _has_workers(link, table, group)):
+        raise SendError(f"{problem}, so no relay would see the record: use a connection to the store, or {remedy}")
+    log.warning("%s: the record leaves only if workers run with this database as --store; %s", problem, remedy)
+    _accepted.add((group, store, table))
+
+
+def _may_be(url: str, kind: str, table: str) -> bool:
+    if kind == "postgresql":
+        return url.startswith(("postgresql://", "postgres://")) and _table_in(url, table) == table
+    if not url.startswith("sqlite:///") or not table:  # a database in memory has no file
+        return False
+    path = Path(values.path(url.removeprefix("sqlite:///")))
+    if not path.is_absolute():  # the workers may run in another folder
+        return path.name == Path(table).name or (path.exists() and path.samefile(table))
+    return path.samefile(table) if path.exists() else path.name == Path(table).name
+
+
+def _table_in(url: str, unknown: str) -> str | None:
+    try:
+        import psycopg  # noqa: PLC0415  # the application may have another driver
+
+        from tautolog.worker.store.postgresql_pool import conninfo_of  # noqa: PLC0415  # same
+    except ImportError:
+        return unknown
+    try:
+        with psycopg.connect(conninfo_of(url), autocommit=True, connect_timeout=CONNECT_SECONDS) as connection:
+            return next((os.fsdecode(name) for (name,) in connection.execute(TABLE["postgresql"].encode())), None)
+    except (psycopg.Error, StoreError):
+        return unknown
+
+
+def _has_workers(link: Link, table: str, group: str) -> Steps[bool]:
+    if link.kind == "postgresql":
+        if not (yield "SELECT 1 WHERE has_table_privilege(to_regclass('tautolog_workers'), 'SELECT')", ()):
+            return False
+        select = "SELECT 1 FROM tautolog_workers WHERE grp = ? AND expires > now()"
+        return bool((yield select, (stored(group),)))
+    if not table:
+        return False
+    with contextlib.suppress(sqlite3.Error), contextlib.closing(Reports(table, group, CONNECT_SECONDS)) as reports:
+        return bool(reports.read(time.time()))
+    return False
