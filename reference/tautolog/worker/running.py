@@ -43,7 +43,9 @@ from tautolog.worker.monitoring.status import name_of
 from tautolog.worker.options import Options
 from tautolog.worker.routes.targets import shape_of
 from tautolog.worker.sending.delivering import Sender
+from tautolog.worker.sending.own_stores import DEFAULT_STORE
 from tautolog.worker.sending.relay import Relay
+from tautolog.worker.sending.relay_alone import report_until
 from tautolog.worker.store import Store, StoreError, StoreUnavailable, open_store, without_login
 from tautolog.worker.values.decoding import decoding
 
@@ -76,6 +78,9 @@ async def run(
         absent = f"Kafka at {options.bootstrap} is not available"
         delayed = await connect(lambda: prepare_topics(options), absent, stopping) or []
         await resources.enter_async_context(relaying(options, store, stopping))
+        if not options.subscriptions:
+            await only_relay(options, store, stopping, ready, health)
+            return
         try:
             options = await resources.enter_async_context(composed(options, stopping))
         except Stopped:
@@ -126,10 +131,27 @@ async def relaying(options: Options, store: Store, stopping: asyncio.Event) -> A
         yield
 
 
+async def only_relay(
+    options: Options, store: Store, stopping: asyncio.Event, ready: Callable[[str], None], health: Health
+) -> None:
+    """Run a worker without handlers, in its lifespan."""
+    if store.outbox is None or not store.outbox.writable:
+        raise UsageError(f"worker {options.group} has no handler, and its store has no outbox that it may write")
+    cluster = KnownCluster(options.bootstrap, settings.of(options, name_of()), [])
+    with contextlib.closing(cluster), contextlib.suppress(Stopped):
+        async with composed(options, stopping):
+            where = f"to {options.bootstrap}; store {without_login(options.store)}"
+            ready(f"{options.group} is ready: it has no handler, and only relays its outbox {where}")
+            await report_until(stopping, store, cluster, health)
+
+
 def check(options: Options) -> None:
     """Raise `UsageError` if the settings are wrong."""
-    if not options.subscriptions:
-        raise UsageError(f"worker {options.group} has no handler: decorate a function with @worker.on(TOPIC)")
+    if not options.subscriptions and options.store == DEFAULT_STORE:  # no application writes to that outbox
+        raise UsageError(
+            f"worker {options.group} has no handler: decorate a function with @worker.on(TOPIC), "
+            "or give it the store whose outbox it should relay"
+        )
     for subscription in options.subscriptions.values():
         decoding(subscription, warn=lambda _: None)  # `chain.py` warns
         if subscription.dead_letter in options.subscriptions:

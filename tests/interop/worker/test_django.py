@@ -215,7 +215,6 @@ from django.test import TestCase, TransactionTestCase
 from tautolog.worker import SendError, TestClient, Worker
 
 worker = Worker("shop", store=url)
-worker.on("orders")(print)
 
 def sign_up(name, fails=False):
     with contextlib.suppress(KeyError), transaction.atomic():

@@ -27,7 +27,7 @@ from tautolog.worker.sending import relay, relay_topic, relay_writer
 from tautolog.worker.store import Partition, Progress, WorkerStatus, open_store, outbox
 from tautolog.worker.store import redis as redis_store
 from tautolog.worker.store.outbox import Entry
-from tautolog.worker.worker import options_of
+from tautolog.worker.worker import health_of, options_of
 
 
 @pytest.fixture(params=["sqlite", "postgresql", "redis"])
@@ -654,6 +654,20 @@ def test_floor_stays_below_a_transaction_that_commits_late(schema, run):
             return [*found, await store.outbox.topics(), values(await store.outbox.read("out"))]
 
     assert run(scenario()) == [["new", "out"], ["late"], ["out"], ["again"] * 3]
+
+
+def test_worker_without_handlers_relays_and_reports(broker, tmp_path):
+    env, url = Environment(broker.bootstrap), f"sqlite:///{tmp_path}/db"
+    worker = env.worker(store=url)
+
+    async def scenario():
+        await env.create()
+        async with open_store(url, env.group) as store, running(worker):
+            await commit(store, Entry(env.topic, b"k", b"1", "[]"))
+            await until(lambda: health_of(worker).not_ready is None)
+            return values(await env.read(env.topic, 1)), [one.doing for one in await store.workers()]
+
+    assert asyncio.run(scenario()) == (["1"], ["relaying the outbox"])
 
 
 def test_relay_empties_a_full_redis(broker, empty_redis):

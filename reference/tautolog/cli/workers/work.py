@@ -30,7 +30,7 @@ def work(context: click.Context, /, target: str, **options: Any) -> None:
     """Run the handlers of a worker in its consumer group.
 
     MODULE is a Python module in the working directory, and WORKER is a Worker in it. Example: shop:worker. The command prints one
-    line when the worker is ready. SIGTERM or Ctrl-C stops it cleanly, with exit code 0.
+    line when the worker is ready. SIGTERM or Ctrl-C stops it cleanly, with exit code 0. A worker without handlers only relays its outbox.
     """
     context.exit(launch(lambda: load(target), ["work", target], **options))
 

@@ -93,8 +93,8 @@ def engines_of(session: Any) -> list[Any]:
 
 def django_database(given: Any) -> Any:
     """The `DatabaseWrapper` that this is or stands for, or None."""
-    if "django.db" in sys.modules and given is getattr(sys.modules["django.db"], "connection", None):
-        return sys.modules["django.db"].connections[given.alias]
+    if (db := sys.modules.get("django.db")) and given is getattr(db, "connection", db):
+        return db.connections[db.DEFAULT_DB_ALIAS]
     return given if is_instance(given, "django.db.backends.base.base", "BaseDatabaseWrapper") else None
 
 
