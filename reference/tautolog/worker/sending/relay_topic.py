@@ -97,7 +97,9 @@ class TopicRelay:
         try:
             try:
                 await self._settle()
-                await self._writer.know_leaders()
+                # A quota also delays this request. Rows that are written meanwhile would outlast the lease, and be sent again.
+                if not self._tasks and not self._written:
+                    await self._writer.know_leaders()
                 return await self._may_go_on(retries=retries) and await self._pass()
             except TopicRefused as refusal:
                 self._refusals += [(row, str(refusal)) for row in await self._outbox.read(self._topic, most=1)]
