@@ -418,7 +418,7 @@ def test_record_that_no_relay_can_see_is_refused(url, postgresql, tmp_path, run,
 
 def test_order_is_that_of_the_commits_and_a_late_commit_is_not_skipped(broker, schema):
     env = Environment(broker.bootstrap)
-    worker = env.worker()
+    worker = env.worker(store=schema.url)
 
     async def scenario():
         await env.create()
