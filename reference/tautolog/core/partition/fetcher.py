@@ -114,8 +114,8 @@ class Fetcher:
         """The partitions that wait for the throttle."""
         self._arriving: set[TopicIdPartition] = set()
         """The replicas that a move adds, until they have reached the leader's high watermark."""
-        self._syncing: dict[TopicIdPartition, int] = {}
-        """Those of them that wait for a sync, with the end of their log."""
+        self._syncing: dict[TopicIdPartition, Action] = {}
+        """Those of them that wait for a sync, each with the action that fetches it again."""
         self._looks_later = False
         self._has_turn = False
         """Whether the next fetch ignores the throttle. Otherwise the fetcher of another leader could always be first."""
@@ -154,16 +154,16 @@ class Fetcher:
 
     def _sync_copy(self, partition: Partition) -> None:
         """Name no position in this partition until its log is durable."""
-        key, log = (partition.topic_id, partition.index), partition.log
+        key, again = (partition.topic_id, partition.index), self._next_fetch(partition)
 
-        def durable(end_offset: int, again: Action) -> None:
-            if self._syncing.get(key) == end_offset:
+        def durable() -> None:
+            if self._syncing.get(key) is again:  # else the partition has left meanwhile
                 del self._syncing[key]
-            again()
+                again()
 
-        if log.start_offset < log.end_offset:
-            self._syncing[key], self._forgotten[key] = log.end_offset, None
-            self._runtime.when_durable(partial(durable, log.end_offset, self._next_fetch(partition)), Durable.DATA)
+        if partition.log.start_offset < partition.log.end_offset:
+            self._syncing[key], self._forgotten[key] = again, None
+            self._runtime.when_durable(durable, Durable.DATA)
 
     def leave(self, partition: Partition) -> None:
         """Stop copying a partition."""

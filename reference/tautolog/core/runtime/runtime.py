@@ -174,7 +174,7 @@ class Runtime:
     ) -> None:
         """Send a request to another node. `then` gets the outcome; see `tautolog.core.runtime.node.Call`."""
         if why := self.forbids(to, channel):
-            self.after(REFUSAL_MS, partial(then, Failure(FailureKind.UNREACHABLE, why)))
+            self.after(REFUSAL_MS, partial(then, Failure(FailureKind.UNREACHABLE, why)), TimerName.REFUSED_CALL)
             return
         number = self._last_call = self._last_call + 1
         self._calls[number] = then

@@ -16,6 +16,7 @@ class TimerName(Enum):
     """The work that a timer starts. A timer needs a name if its owner does not keep it, and a check must know that it is set."""
 
     METADATA_FETCH = "the next fetch of the metadata"
+    REFUSED_CALL = "the failure of a call that may not leave this node"
     METADATA_READ = "the next read of committed metadata"
     MAINTENANCE = "retention or the checkpoints"
     LAGGING_FOLLOWERS = "the search for lagging followers"

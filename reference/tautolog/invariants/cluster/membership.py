@@ -261,6 +261,7 @@ class Roles(Rule):
             and not own.fetches
             and not own.installs
             and not node.broker.timers.pending(TimerName.METADATA_FETCH, role)
+            and not node.broker.timers.pending(TimerName.REFUSED_CALL)  # as on the second process with one id
         ):
             node.fail(f"{what} has a leader, but nothing starts its next fetch of the metadata", Guarantee.PROGRESS)
 

@@ -102,6 +102,8 @@ class FollowerFetches(Rule):
                 position.offset, position.due_ms = wanted.fetch_offset, None
             elif _is_held(node, partition):
                 continue  # KIP-73 allows this. `due` checks that the wait has a reason
+            elif _syncs_its_copy(node, partition):
+                continue  # the end of a run waits for its move
             elif position.due_ms is not None and partition.cutting:
                 self._postpone(replica, RETRY_MS)
             elif position.due_ms is not None and position.due_ms + 1 < node.now_ms and _timers_have_run(node):
@@ -157,6 +159,11 @@ class FollowerFetches(Rule):
 def _is_held(node: Node, partition: Partition) -> bool:
     fetcher = probes.fetchers_of(node.broker.replicas.replication).get(partition.leader)
     return fetcher is not None and (partition.topic_id, partition.index) in probes.throttled_of(fetcher)
+
+
+def _syncs_its_copy(node: Node, partition: Partition) -> bool:
+    fetcher = probes.fetchers_of(node.broker.replicas.replication).get(partition.leader)
+    return fetcher is not None and (partition.topic_id, partition.index) in probes.syncing_copies_of(fetcher)
 
 
 def _timers_have_run(node: Node) -> bool:
