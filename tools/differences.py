@@ -2,9 +2,24 @@
 
 from __future__ import annotations
 
+from enum import StrEnum
 from typing import NamedTuple
 
 from tests.conformance.differences import DIFFERENCES, IN_BETWEEN
+
+
+class Why(StrEnum):
+    """Why a difference may stay. Clients depend on details that no specification names, so any other one must go."""
+
+    LOSS = "Kafka loses data"
+    HANG = "Kafka hangs or stops"
+    SECURITY = "security"
+    GUARANTEE = "a proved guarantee"
+    LIMIT = "a limit"
+    RELEASE = "earlier releases"
+    INVALID = "only invalid requests"
+    ALSO = "Kafka can respond so, too"
+    MISSING = "not built"
 
 
 class Other(NamedTuple):
@@ -13,6 +28,7 @@ class Other(NamedTuple):
     case: str
     tautolog: str
     kafka: str
+    why: Why
 
 
 OTHERS: dict[str, list[Other]] = {
@@ -21,42 +37,66 @@ OTHERS: dict[str, list[Other]] = {
             "A compressed batch above 8 KiB with a plausible header",
             "stored without reading its records",
             "reads all records",
+            Why.INVALID,
         ),
-        Other("`flush.ms` without `log.flush.scheduler.interval.ms`", "works", "needs both"),
-        Other("Records inside a compressed batch", "are validated if the topic is compacted", "are always validated"),
-        Other("`max.decompressed.message.bytes`", "limits new records", "also stops compaction and searches by time"),
+        Other("`flush.ms` without `log.flush.scheduler.interval.ms`", "works", "needs both", Why.LOSS),
+        Other(
+            "Records inside a compressed batch",
+            "are validated if the topic is compacted",
+            "are always validated",
+            Why.INVALID,
+        ),
+        Other(
+            "`max.decompressed.message.bytes`",
+            "limits new records",
+            "also stops compaction and searches by time",
+            Why.RELEASE,
+        ),
         Other(
             "Tombstones and transaction markers, while a replica is not in sync",
             "stay until it is in sync again, so that it cannot miss them",
             "are removed after `delete.retention.ms`",
+            Why.LOSS,
         ),
-        Other("Produce without records (null)", "INVALID_RECORD", "never responds"),
-        Other("One partition twice in a Produce request", "appends both batches", "appends only the second one"),
+        Other("Produce without records (null)", "INVALID_RECORD", "never responds", Why.HANG),
+        Other(
+            "One partition twice in a Produce request", "appends both batches", "appends only the second one", Why.LOSS
+        ),
         Other(
             "The first batch of a producer gets a temporary error, and the second one is under way",
             "refuses the second batch until the first one comes again, for at most a minute; another broker can still append it",
             "can append the second batch; then the first one is lost (KAFKA-15591)",
+            Why.LOSS,
         ),
         Other(
             "An unknown producer sends a sequence number above 0 to a partition that has never had a record",
             "is accepted, so that a producer continues in a topic that was created again",
             "is accepted by 4.4; later versions return OUT_OF_ORDER_SEQUENCE_NUMBER (KAFKA-15591)",
+            Why.RELEASE,
         ),
         Other(
             "The cleaner removes all records of the last batch of a segment",
             "the empty batch stays, so that a start can tell compaction from a lost file; a fetch passes it, and gets the next records",
             "keeps such a batch only at the end of the cleaned part or of the log (KAFKA-20452)",
+            Why.LOSS,
         ),
         Other(
             "A fetch needs the object store for several partitions",
             "responds when the first records arrive; the next fetch gets the others",
             "waits for all of them (KAFKA-14915)",
+            Why.HANG,
         ),
-        Other("Fetch, at the size limit", "ends with a whole batch", "cuts the last batch, and clients drop the rest"),
+        Other(
+            "Fetch, at the size limit",
+            "ends with a whole batch",
+            "cuts the last batch, and clients drop the rest",
+            Why.ALSO,
+        ),
         Other(
             "The disk is full",
             "the broker hands its partitions over, serves reads of the others, and returns when there is room",
             "the broker stops",
+            Why.HANG,
         ),
     ],
     "Where Tautolog keeps more records": [
@@ -64,131 +104,184 @@ OTHERS: dict[str, list[Other]] = {
             "A leader has fewer committed records than a follower, for example after a restore from a snapshot",
             "the follower keeps them, and the leader loses its leadership",
             "the follower cuts its log",
+            Why.LOSS,
         ),
         Other(
             "All replicas have crashed, for example in a power cut without `--fsync always`",
             "waits a limited time for their logs, and elects the most complete one",
             "elects the last known leader, and the others cut their logs to its end",
+            Why.LOSS,
         ),
         Other(
             "A broker is killed, but its machine keeps running",
             "its replicas stay eligible leaders, because the kernel has all their writes",
             "they are no longer eligible, so the partition may wait for its last leader",
+            Why.HANG,
         ),
         Other(
             "A machine loses its power",
             "by default, it has synced all but the last second; in a simulated test, all that it has acknowledged",
             "it has synced only what the kernel has chosen to",
+            Why.LOSS,
         ),
         Other(
             "The only replica of a partition is restored from a snapshot",
             "the partition is offline if the metadata knows of newer records",
             "gives their offsets to new records",
+            Why.LOSS,
         ),
         Other(
             "An unclean election",
             "elects the most complete live replica; consumers lose the other records, but they are set aside",
             "elects the first live replica, and deletes the other records",
+            Why.LOSS,
         ),
         Other(
             "A start finds intact batches behind damage or a missing file",
             "sets them aside or repairs the log",
             "deletes them",
+            Why.LOSS,
         ),
         Other(
             "The only replica of a partition has a new disk, or has lost its folder",
             "the partition is offline until the disk returns, or an operator gives it up",
             "serves an empty partition from offset 0",
+            Why.LOSS,
         ),
         Other(
             "The clocks of all brokers jump ahead",
             "expiry continues after `clock.settle.ms`, which is 0 in a simulated test",
             "expiry continues at once",
+            Why.LOSS,
         ),
         Other(
             "The clock of one broker is wrong",
             "[nothing expires on it](clocks-and-identity.md#clocks), and followers delete by time only after their leader",
             "each replica deletes by its own clock",
+            Why.LOSS,
         ),
         Other(
             "Two clusters with one `cluster.id`, a cloned broker, or voters with older copies",
             "[are refused](clocks-and-identity.md#foundings), and health says why",
             "only a second broker with another directory is refused, while the first one runs",
+            Why.LOSS,
         ),
     ],
     "Authentication": [
-        Other("Anonymous clients of a cluster with users", "need `allow.anonymous.listeners`", "are served"),
-        Other("The first user, if no client could connect afterwards", "POLICY_VIOLATION", "is created"),
-        Other("PLAIN without users in `sasl.jaas.config`", "accepts the SCRAM users", "accepts nobody"),
-        Other("A frame before authentication", "has at most 64 KB", "has at most 512 KB by default"),
-        Other("A changed file with a certificate", "is used at once", "is used after a change of the config"),
-        Other("Rare attributes in a subject", "have a name, such as `emailAddress=`", "have a number and a hex value"),
+        Other(
+            "Anonymous clients of a cluster with users", "need `allow.anonymous.listeners`", "are served", Why.SECURITY
+        ),
+        Other("The first user, if no client could connect afterwards", "POLICY_VIOLATION", "is created", Why.SECURITY),
+        Other("PLAIN without users in `sasl.jaas.config`", "accepts the SCRAM users", "accepts nobody", Why.RELEASE),
+        Other("A frame before authentication", "has at most 64 KB", "has at most 512 KB by default", Why.SECURITY),
+        Other(
+            "A changed file with a certificate", "is used at once", "is used after a change of the config", Why.RELEASE
+        ),
+        Other(
+            "Rare attributes in a subject",
+            "have a name, such as `emailAddress=`",
+            "have a number and a hex value",
+            Why.RELEASE,
+        ),
     ],
     "Authorization and limits": [
         Other(
-            "A request beyond one of the [limits](limits.md)", "refused as that page says", "has other limits, or none"
+            "A request beyond one of the [limits](limits.md)",
+            "refused as that page says",
+            "has other limits, or none",
+            Why.LIMIT,
         ),
-        Other("A permission ends while a fetch waits", "TOPIC_AUTHORIZATION_FAILED", "this fetch still gets records"),
-        Other("A peer without ClusterAction on the listener for nodes", "closes the connection", "checks each request"),
-        Other("A connection above `max.connections` or a creation rate", "is closed", "has to wait"),
-        Other("A host name in `max.connections.per.ip.overrides` or a quota", "is refused", "is resolved"),
-        Other("`controller_mutation_rate` for a client id", "INVALID_REQUEST", "applies"),
-        Other("An old request version above `controller_mutation_rate`", "THROTTLING_QUOTA_EXCEEDED", "is delayed"),
+        Other(
+            "A permission ends while a fetch waits",
+            "TOPIC_AUTHORIZATION_FAILED",
+            "this fetch still gets records",
+            Why.SECURITY,
+        ),
+        Other(
+            "A peer without ClusterAction on the listener for nodes",
+            "closes the connection",
+            "checks each request",
+            Why.SECURITY,
+        ),
+        Other("A connection above `max.connections` or a creation rate", "is closed", "has to wait", Why.LIMIT),
+        Other("A host name in `max.connections.per.ip.overrides` or a quota", "is refused", "is resolved", Why.MISSING),
+        Other("`controller_mutation_rate` for a client id", "INVALID_REQUEST", "applies", Why.MISSING),
+        Other(
+            "An old request version above `controller_mutation_rate`",
+            "THROTTLING_QUOTA_EXCEEDED",
+            "is delayed",
+            Why.LIMIT,
+        ),
     ],
     "Consumer groups": [
-        Other("A request describes a group or a transaction twice", "one result", "one for each entry"),
+        Other("A request describes a group or a transaction twice", "one result", "one for each entry", Why.LIMIT),
         Other(
-            "The first FindCoordinator", "creates the offsets topic, then responds", "COORDINATOR_NOT_AVAILABLE once"
+            "The first FindCoordinator",
+            "creates the offsets topic, then responds",
+            "COORDINATOR_NOT_AVAILABLE once",
+            Why.RELEASE,
         ),
         Other(
             "A member sends a second JoinGroup or SyncGroup, or leaves",
             "the first request gets an error",
             "the first request gets no response",
+            Why.HANG,
         ),
-        Other("A JoinGroup names one protocol twice", "counts it once", "refuses all other members"),
-        Other("A static member restarts in a full group", "gets its place back", "GROUP_MAX_SIZE_REACHED"),
+        Other("A JoinGroup names one protocol twice", "counts it once", "refuses all other members", Why.HANG),
+        Other("A static member restarts in a full group", "gets its place back", "GROUP_MAX_SIZE_REACHED", Why.RELEASE),
         Other(
             "A static member restarts with another subscription",
             "the group knows it at once",
             "the group knows it after the next rebalance",
+            Why.RELEASE,
         ),
         Other(
             "A member id from MEMBER_ID_REQUIRED together with an instance id",
             "UNKNOWN_MEMBER_ID",
             "UNKNOWN_SERVER_ERROR",
+            Why.INVALID,
         ),
         Other(
             "A member subscribes with a new regular expression",
             "the next heartbeat finds the topics",
             "a thread finds the topics in the background",
+            Why.ALSO,
         ),
         Other(
             "A member subscribes with a regular expression, but the package `google-re2` is not installed",
             "INVALID_REGULAR_EXPRESSION",
             "cannot happen",
+            Why.MISSING,
         ),
         Other(
-            "An offset or a group cannot be written", "COORDINATOR_NOT_AVAILABLE, so clients retry", "the broker stops"
+            "An offset or a group cannot be written",
+            "COORDINATOR_NOT_AVAILABLE, so clients retry",
+            "the broker stops",
+            Why.HANG,
         ),
         Other(
             "The last member of a consumer or streams group leaves",
             "`offsets.retention.minutes` counts from now, as in a classic group",
             "counts from each commit, so a restart of all members can cost the offsets of quiet partitions",
+            Why.LOSS,
         ),
         Other(
             "A classic group becomes a consumer group",
             "always computes a target assignment; no member loses a partition before it has revoked it",
             "computes none if a static member only changes its protocol (KAFKA-18687)",
+            Why.GUARANTEE,
         ),
         Other(
             "The same, and an assignment has user data",
             "refused, except for the assignors `range`, `roundrobin`, `sticky` and `cooperative-sticky`",
             "refused (KAFKA-18134)",
+            Why.RELEASE,
         ),
         Other(
             "A record in `__consumer_offsets` has a later version",
             "reads the fields that it knows (KIP-915)",
             "refuses the record (KAFKA-18672)",
+            Why.RELEASE,
         ),
     ],
     "Share groups": [
@@ -196,55 +289,70 @@ OTHERS: dict[str, list[Other]] = {
             "A topic is created after the group has subscribed to its name, or is created again",
             "the group begins at offset 0, as in an added partition; it remembers 100 names of missing topics",
             "`share.auto.offset.reset` decides, so `latest` can skip the first records",
+            Why.LOSS,
         ),
         Other(
             "WriteShareGroupState with a later epoch",
             "refuses a later state epoch, and stores a later leader epoch",
             "accepts the write, and keeps both epochs (KAFKA-19456)",
+            Why.GUARANTEE,
         ),
         Other(
-            "Topic `__share_group_state`", "is compacted", "is not compacted; old records are deleted in another way"
+            "Topic `__share_group_state`",
+            "is compacted",
+            "is not compacted; old records are deleted in another way",
+            Why.RELEASE,
         ),
         Other(
             "ShareFetch names an unknown topic id",
             "UNKNOWN_TOPIC_ID for this topic",
             "UNKNOWN_SERVER_ERROR for this request and all later ones of the session",
+            Why.HANG,
         ),
         Other(
             "The dead-letter topic is not available",
             "tries until the dead letter is written; the start offset waits",
             "tries at most five times, and then archives the record without a dead letter",
+            Why.LOSS,
         ),
         Other(
             "The dead-letter topic refuses the timestamp, because the clocks of two brokers differ",
             "tries until the dead letter is written; the start offset waits",
             "archives the record without a dead letter",
+            Why.LOSS,
         ),
-        Other("ShareFetch with an unknown acquire mode", "acquires whole batches", "UNKNOWN_SERVER_ERROR"),
+        Other("ShareFetch with an unknown acquire mode", "acquires whole batches", "UNKNOWN_SERVER_ERROR", Why.INVALID),
     ],
     "Streams groups": [
         Other(
-            "The assignor `sticky`", "has the same goals, but can choose other tasks for a member", "has its own order"
+            "The assignor `sticky`",
+            "has the same goals, but can choose other tasks for a member",
+            "has its own order",
+            Why.MISSING,
         ),
         Other(
             "`streams.rack.aware.assignment.tags`",
             "standby tasks prefer members with other values of the tags",
             "only reports missing tags",
+            Why.RELEASE,
         ),
         Other(
             "A heartbeat has an old epoch or old tasks, because a response was lost",
             "sends the assignment again",
             "sends it only if it changes again",
+            Why.HANG,
         ),
         Other(
             "A member commits with its current epoch for a task that it does not have",
             "UNKNOWN_MEMBER_ID",
             "accepts the commit",
+            Why.GUARANTEE,
         ),
         Other(
             "Several subtopologies write one repartition topic",
             "the largest one decides the number of partitions",
             "one of them decides it",
+            Why.ALSO,
         ),
     ],
     "Administration": [
@@ -252,52 +360,68 @@ OTHERS: dict[str, list[Other]] = {
             "A request of a node with a quorum epoch of 2^30 or more that is not the next one",
             "INVALID_REQUEST",
             "has no such limit",
+            Why.SECURITY,
         ),
-        Other("CreatePartitions with more than 10,000 partitions", "POLICY_VIOLATION", "does not respond for minutes"),
+        Other(
+            "CreatePartitions with more than 10,000 partitions",
+            "POLICY_VIOLATION",
+            "does not respond for minutes",
+            Why.HANG,
+        ),
         Other(
             "CreatePartitions while the first partition of the topic moves",
             "the new partitions get the replication factor that the move aims at",
             "also counts the replicas that the move removes",
+            Why.RELEASE,
         ),
         Other(
             "A broker with tiered partitions starts without an object store",
             "serves the local records, returns KAFKA_STORAGE_ERROR for the others, and health says why",
             "does not start (KAFKA-15267)",
+            Why.HANG,
         ),
-        Other("Metadata 12-13 for a topic without name and id", "INVALID_REQUEST", "UNKNOWN_SERVER_ERROR"),
-        Other("DescribeConfigs has more than four equal entries", "describes four of them", "describes each"),
-        Other("AlterConfigs names a resource twice", "INVALID_REQUEST", "never responds"),
+        Other("Metadata 12-13 for a topic without name and id", "INVALID_REQUEST", "UNKNOWN_SERVER_ERROR", Why.INVALID),
+        Other(
+            "DescribeConfigs has more than four equal entries", "describes four of them", "describes each", Why.LIMIT
+        ),
+        Other("AlterConfigs names a resource twice", "INVALID_REQUEST", "never responds", Why.HANG),
         Other(
             "A new number of threads in a dynamic config",
             "is accepted",
             "must be between half and twice the old number",
+            Why.RELEASE,
         ),
         Other(
             "Metadata lists a broker that was killed",
             "for 3 more seconds: librdkafka then finds the new leader sooner",
             "never",
+            Why.RELEASE,
         ),
         Other(
             "Metadata for a topic whose leader has just crashed",
             "this response and the next ones of the connection wait for the next leader, for at most one second",
             "names the crashed leader",
+            Why.RELEASE,
         ),
         Other(
             "UpdateFeatures lowers `metadata.version`, or sets `transaction.version` or `eligible.leader.replicas.version` to 0",
             "INVALID_UPDATE_VERSION",
             "lowers it, if the request permits this and no metadata is lost",
+            Why.MISSING,
         ),
         Other(
             "UnregisterController for a voter",
             "INVALID_REQUEST: RemoveRaftVoter also unregisters it",
             "unregisters it, unless it is active",
+            Why.MISSING,
         ),
         Other(
             "UnregisterBroker for a running broker",
             "the broker registers again at once",
             "the broker registers again after its next start",
+            Why.RELEASE,
         ),
-        Other("Broker loggers", "one, named `root`", "one for each class"),
+        Other("Broker loggers", "one, named `root`", "one for each class", Why.MISSING),
     ],
 }
 """Heading -> differences."""
@@ -306,6 +430,9 @@ HEAD = """# Differences from Apache Kafka
 
 This page lists the cases in which Tautolog responds differently from Apache Kafka 4.4.0. [Compatibility](compatibility.md) lists the
 features that are missing.
+
+A difference that a working client can meet stays only if Kafka loses data, hangs or stops there, or if it protects security, a proved guarantee,
+a limit, or the programs and data that rely on an earlier release of Tautolog. The rows with "not built" have no such reason.
 
 The page is generated by `python -m tools` from `tools/differences.py` and `tests/conformance/differences.py`.
 """
@@ -335,8 +462,8 @@ def render() -> str:
     """Return the page."""
     parts = [HEAD]
     for heading, others in OTHERS.items():
-        parts += [f"\n## {heading}\n\n| case | Tautolog | Apache Kafka |\n|---|---|---|\n"]
-        parts += [f"| {other.case} | {other.tautolog} | {other.kafka} |\n" for other in others]
+        parts += [f"\n## {heading}\n\n| case | Tautolog | Apache Kafka | why |\n|---|---|---|---|\n"]
+        parts += [f"| {other.case} | {other.tautolog} | {other.kafka} | {other.why} |\n" for other in others]
     reasons = dict.fromkeys(one.reason for one in DIFFERENCES if one not in IN_BETWEEN)
     parts += [RECORDED, *(f"- {reason}\n" for reason in reasons), TEMPORARY_STATES]
     return "".join(parts)

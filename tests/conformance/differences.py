@@ -96,11 +96,6 @@ IN_BETWEEN: list[Difference] = [
     ),
     *_in_between(
         "partition_moves",
-        "The added replicas are listed in the order of the request. Kafka sorts them.",
-        {"admin: ListPartitionReassignments 0": "NONE adding_replicas=?3, 2? removing_replicas=?1?"},
-    ),
-    *_in_between(
-        "partition_moves",
         "A new partition has as many replicas as the first one after its move. Kafka counts the old and the new replicas together.",
         {"admin: CreatePartitions 3 *": "*"},
     ),

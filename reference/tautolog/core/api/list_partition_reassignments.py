@@ -20,7 +20,8 @@ def handle(broker: Services, peer: Peer, request: Request) -> None:  # noqa: ARG
     found: dict[str, OngoingTopicReassignment] = {}
     for topic, index, partition in broker.partitions.reassigning():
         if wanted is None or (topic.name, index) in wanted:
-            moved = OngoingPartitionReassignment(index, partition.replicas, partition.adding, partition.removing)
+            adding, removing = sorted(partition.adding), sorted(partition.removing)  # as in Kafka
+            moved = OngoingPartitionReassignment(index, partition.replicas, adding, removing)
             found.setdefault(topic.name, OngoingTopicReassignment(topic.name)).partitions.append(moved)
     answer = ListPartitionReassignmentsResponse(error_message=None, topics=list(found.values()))
     broker.controller.answer(request.token, answer)
