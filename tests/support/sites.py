@@ -40,6 +40,8 @@ class Sites:
         self.store.has_conditions = has_conditions
         self.after_turn = lambda: None
         self._seed = seed
+        self.without = frozenset()
+        """The protections that the clusters lack which are added from now on."""
         self._sites = []
 
     def add(self, brokers=1, *, inode=1):
@@ -97,7 +99,9 @@ class Site:
             "default.replication.factor": str(brokers),
             "broker.session.timeout.ms": "3000",
         }
-        self.cluster = Cluster(world, brokers, settings, make_broker=partial(Broker, place=place))
+        self.cluster = Cluster(
+            world, brokers, settings, make_broker=partial(Broker, place=place, without=sites.without)
+        )
         world.store.send = partial(self._send, world.store.send)
 
     def _send(self, send, host, request, answer):

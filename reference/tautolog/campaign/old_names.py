@@ -7,6 +7,7 @@ from typing import Any, Final
 from tautolog_checkers import Verdict
 
 TESTS_OF_DRILLS: Final = {
+    "store": "../simulation/campaign/test_store_claim.py",
     "frames": "protocol/test_runs_of_odd_frames.py",
     "queues": "core/test_byte_queues.py",
     "quotas": "core/test_quotas_and_rates.py",

@@ -12,7 +12,9 @@ from tautolog.core.runtime.protections import Protection
 from tautolog_checkers import Outcome
 from tautolog_checkers.guarantees import GUARANTEES, broken_guarantee
 
-PLANNED = sorted(Protection)
+OF_TWO_CLUSTERS = {"REMOTE_CHECK_BEFORE_DELETE", "REMOTE_CLAIM_BEFORE_DELETE", "REMOTE_CLAIM_BEFORE_REMOVAL"}
+"""Their plans only name `test_store_claim.py`, which shows their bugs."""
+PLANNED = sorted(set(Protection) - OF_TWO_CLUSTERS)
 NOT_IN_KAFKA = {"ELECT_BY_LOGS", "FOLLOWER_KEEPS_COMMITTED"}
 """A plan may switch these off, too, because they would hide a bug that Kafka had."""
 NAMED = {
@@ -28,7 +30,8 @@ NAMED = {
 
 
 def test_each_protection_has_a_plan():
-    assert {path.stem for path in KNOWN_BUGS.iterdir()} == set(PLANNED)
+    assert {path.stem for path in KNOWN_BUGS.iterdir()} == set(Protection)
+    assert {name for name in Protection if "drill" in known_bug(name).workload} == OF_TWO_CLUSTERS
 
 
 @pytest.mark.parametrize("name", PLANNED)

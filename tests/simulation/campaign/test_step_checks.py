@@ -33,7 +33,10 @@ def test_wrong_step_is_found_and_names_its_guarantee(monkeypatch, bug):
     assert broken_guarantee(found) != GUARANTEES["broker-failed"]
 
 
-@pytest.mark.parametrize("name", size([Protection.KIP_101_TRUNCATE_BY_EPOCH], sorted(Protection)))
+PLANNED = sorted(name for name in Protection if "drill" not in known_bug(name).workload)
+
+
+@pytest.mark.parametrize("name", size([Protection.KIP_101_TRUNCATE_BY_EPOCH], PLANNED))
 def test_known_bug_is_found_and_its_protection_raises_no_alarm(monkeypatch, name):
     plan = known_bug(name)
     monkeypatch.setattr(runs, "BasicChecks", lambda: Observer(Fsync(plan.settings["fsync"]), steps.RULES))

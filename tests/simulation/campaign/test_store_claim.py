@@ -8,7 +8,9 @@ from support.sites import INTERVAL_MS, Sites
 from tautolog.core.controller.claims import WATCHED_INTERVALS
 from tautolog.core.remote import keys
 from tautolog.core.remote.claims import READ_ONLY
-from tautolog.core.runtime.store_calls import Delete, ListObjects, Put, Swap
+from tautolog.core.remote.tasks import LONGEST_BACKOFF_MS
+from tautolog.core.runtime.protections import Protection
+from tautolog.core.runtime.store_calls import Delete, Get, ListObjects, Put, Swap
 from tautolog.sim import requests
 from tautolog.sim.object_store import Objects, StoreTrouble
 
@@ -133,6 +135,30 @@ def test_original_keeps_the_segments_that_an_adopting_backup_takes_for_garbage(s
     assert original.read(11) == original.written
 
 
+def test_original_that_cannot_read_its_claim_keeps_its_segments(sites):
+    """An image wins the store. It lists the uploads before their marks come, and deletes them afterwards."""
+
+    def is_for_claim(request):
+        return isinstance(request, Get | Swap) and "=claim" in request.key
+
+    original = filled(sites)
+    copied = original.directories()
+    original.refuses = lambda request: is_for_claim(request) or is_mark(request)
+    original.write(4)
+    sites.run(INTERVAL_MS)
+    copy = sites.add()
+    copy.refuses = lambda request: isinstance(request, Delete)
+    copy.start(copied)
+    sites.wait("the copy wins", copy.holds_claim)
+    sites.run(4 * INTERVAL_MS)
+    original.refuses = is_for_claim
+    sites.run(2 * LONGEST_BACKOFF_MS)
+    copy.refuses = lambda _request: False
+    sites.run(LONGEST_BACKOFF_MS)
+    ((process, replica),) = original.replicas().items()
+    assert min(one.base_offset for one in original.lacking(process, replica)) >= replica.log.start_offset
+
+
 def test_segment_stays_if_the_store_changes_hands_during_its_check(sites):
     """The new holder may have listed the upload before its mark came."""
     site = filled(sites)
@@ -253,3 +279,18 @@ def test_idle_cluster_writes_one_record_in_an_interval_and_none_without_tiered_t
     before = metadata.end_offset
     sites.run(10 * INTERVAL_MS)
     assert 7 <= metadata.end_offset - before <= 10
+
+
+@pytest.mark.parametrize(
+    ("protection", "test"),
+    [
+        (Protection.REMOTE_CLAIM_BEFORE_REMOVAL, test_copy_of_the_files_does_not_take_the_store_of_a_stopped_original),
+        (Protection.REMOTE_CLAIM_BEFORE_DELETE, test_original_that_cannot_read_its_claim_keeps_its_segments),
+        (Protection.REMOTE_CHECK_BEFORE_DELETE, test_segment_stays_while_the_store_lacks_its_copy),
+    ],
+)
+def test_known_bug_returns_without_its_protection(sites, protection, test):
+    """No seed has two clusters or loses an object, so no plan shows these bugs."""
+    sites.without = frozenset([protection])
+    with pytest.raises(AssertionError, match=r"^assert "):  # a comparison, and not a wait
+        test(sites)

@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+import posixpath
 from contextlib import suppress
 from pathlib import Path
 from typing import TYPE_CHECKING
@@ -67,7 +68,7 @@ def replay(path: Path, *, fixes: tuple[str, ...], page: Path | None, as_json: bo
     if (drill := plan.workload.get("drill")) is not None:
         printing.problem(
             f"the plan has failed in the drill {drill!r}, which this run does not have. That is a test now: "
-            f"run `pytest tests/properties/{TESTS_OF_DRILLS[drill]}` in a clone of Tautolog"
+            f"run `pytest {posixpath.normpath('tests/properties/' + TESTS_OF_DRILLS[drill])}` in a clone of Tautolog"
         )
     if page is not None and watch is not None:
         write(page, render_page(watch, result, f"{path.stem}: {result.outcome}"))
