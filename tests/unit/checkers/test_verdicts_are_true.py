@@ -75,6 +75,16 @@ def test_lost_record_is_not_named_as_the_one_that_was_read():
     ]
 
 
+def test_records_are_not_unseen_because_a_failure_has_ended_the_simulation():
+    run = [{"process": "cluster", "type": "info", "f": "run", "value": {"seed": 0}}]
+    failed = [{"process": "broker-1", "type": "info", "f": "failed", "value": "why"}]
+    quiet = [{"process": "cluster", "type": "info", "f": "quiet", "value": {"converged": True}}]
+    unread = send((0, 1), (1, 2)) + poll((0, 1))
+    assert list(check_history(run + unread + failed).forbidden) == ["broker-failed"]
+    assert "unseen" in check_history(run + unread + quiet + failed).anomalies
+    assert "unseen" in check_history(failed + unread).anomalies  # a real cluster goes on
+
+
 def test_record_of_a_failed_poll_was_polled():
     assert sentence(send((0, 1)) + poll((0, 1), ending="fail"), "unseen").endswith("is in no successful poll")
 

@@ -1,6 +1,6 @@
 """unseen: a record was acknowledged, and no successful operation polled it or got it in a share group.
 
-Counted per key and record.
+Counted per key and record. A simulated run that a broker's failure has ended has none: its consumers had no time to read.
 """
 
 from __future__ import annotations
@@ -13,6 +13,9 @@ ANOMALY = "unseen"
 
 def check(history: KafkaHistory, anomalies: Anomalies) -> None:
     """Find acknowledged records that nobody read."""
+    failed = any(event.process.startswith("broker") for event in history.system_events("failed"))
+    if failed and history.system_events("run") and not history.system_events("quiet"):
+        return
     fetches = [event for event in history.worker_events if event.f == "share-fetch"]
     delivered = {(key, value) for fetch in fetches for key, _, value, _ in fetch.records}
     for key, log in history.partitions.items():
