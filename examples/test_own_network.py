@@ -74,8 +74,7 @@ class ThreeBrokers(RuleBasedStateMachine):
 
     @rule(one=sampled_from(IDS))
     def cut_the_power(self, one):
-        self.nodes[one].kill()
-        self.disks[one].power_cut()
+        self.disks[one].power_cut()  # it kills the node
         self.start(one)
 
     def teardown(self):
@@ -85,6 +84,7 @@ class ThreeBrokers(RuleBasedStateMachine):
         self.clock.run(100)
         log = max((read.value for read in reads if read.value is not None), key=len)
         assert [value for value, ack in self.sent if ack.value is not None and log.get(ack.value) != value] == []
+        assert len(set(log.values())) == len(log), "a record is doubled"
 
 
 TestThreeBrokers = ThreeBrokers.TestCase

@@ -5,6 +5,7 @@ from __future__ import annotations
 import itertools
 from collections.abc import Callable, Iterable, Mapping
 from functools import partial
+from operator import index
 from typing import Any, Final, Generic, TypeVar
 
 import attrs
@@ -17,6 +18,7 @@ from tautolog.core.runtime.ports import StorageError, SyncFailed
 from tautolog.core.runtime.protections import Protection
 from tautolog.core.runtime.store_calls import URL
 from tautolog.core.services import CLIENTS
+from tautolog.embedded.disk import claim
 from tautolog.net.server.durability import RunningSync, Series
 from tautolog.net.server.node import Driver, Fsync
 from tautolog.net.server.ports import Clock, Disk, Network
@@ -27,7 +29,7 @@ from tautolog.sim import requests
 from tautolog.sim.choices import Seeded
 from tautolog.sim.clients.scripts import key_of
 from tautolog.sim.cluster import CLUSTER_ID, NODE_PORT, PORT
-from tautolog.sim.stepped.cluster import directory_id, host_of
+from tautolog.sim.stepped.cluster import host_of
 
 T = TypeVar("T")
 
@@ -43,7 +45,8 @@ class Response(Generic[T]):
 
     Attributes:
         value: the result. It is None until the request has succeeded.
-        error: Kafka's name of the error, such as `NOT_LEADER_OR_FOLLOWER`, or an empty text.
+        error: Kafka's name of the error, such as `NOT_LEADER_OR_FOLLOWER`, or an empty text. After `REQUEST_TIMED_OUT` or a change
+            of the leader, the record may still be in the log.
 
     """
 
@@ -89,50 +92,57 @@ class Node:
         seed: int = 0,
     ) -> None:
         voters, settings = list(voters), dict(settings or {})
-        if node_id not in voters or not all(0 < one < 256 for one in voters):
-            raise ValueError(f"the voters must be ids from 1 to 255, and include the node {node_id}: {voters}")
+        if node_id not in voters or len(set(voters)) < len(voters) or not all(0 < one < 256 for one in voters):
+            raise ValueError(f"the voters must be distinct ids from 1 to 255, and include the node {node_id}: {voters}")
+        for name, value in settings.items():
+            if not isinstance(value, str):
+                raise TypeError(f"{name}: the value of a setting is a text, not {value!r}")
         if wrong := BrokerConfig.check(settings) or (URL in settings and f"{URL}: a node has no object store"):
             raise ValueError(wrong)
         self.ready = False
         self.failure: BaseException | None = None
         self.log: list[str] = []
-        self._clock, self._disk = clock, disk
+        self._id, self._seed, self._clock, self._disk, self._fsync = node_id, seed, clock, disk, Fsync(fsync)
         self._running = self._started = False
         self._connections = itertools.count(1)
         self._calls = _TimedCalls(clock, network, self.answered)
-        broker = Broker(
-            disk,
-            Seeded(seed).stream(f"{node_id} at {clock.now().monotonic_ms}"),
+        self._make_broker = partial(
+            Broker,
             node_id=node_id,
             cluster_id=CLUSTER_ID,
             endpoint=(host_of(node_id), PORT),
             node_endpoint=(host_of(node_id), NODE_PORT),
             voters=[Voter(one, bytes(16), [VoterEndpoint(CONTROLLERS, host_of(one), NODE_PORT)]) for one in voters],
-            directory_id=directory_id(node_id),
-            syncs_always=Fsync(fsync) is Fsync.ALWAYS,
+            syncs_always=self._fsync is Fsync.ALWAYS,
             settings=settings,
-            without=frozenset(map(Protection, without)),
+            without=frozenset(map(Protection, [without] if isinstance(without, str) else without)),
         )
+
+    def start(self) -> None:
+        """Recover from the disk, and begin to join the cluster. The disk of another node is refused.
+
+        An empty disk is a replacement, as for a server: it does not vote in the place of the lost one.
+        """
+        if self._started:
+            raise RuntimeError("a node starts only once; create a new one on its disk")
+        now = self._clock.now()  # both times, because the monotonic one may begin again with each start
+        chance = Seeded(self._seed).stream(f"{self._id} at {now.monotonic_ms} and {now.wall_ms}")
+        directory_id = claim(self._disk, self._id, chance.uuid(), self.kill)
         self._driver = driver = Driver(
-            broker,
-            disk,
-            fsync=Fsync(fsync),
+            self._make_broker(self._disk, chance, directory_id=directory_id),
+            self._disk,
+            fsync=self._fsync,
             interval_ms=1000,
-            clock=clock,
+            clock=self._clock,
             say=lambda level, text: self.log.append(f"{level}: {text}"),
             failed=self._failed,
-            syncing=_TimedSyncs(clock, lambda: self._running),
+            syncing=_TimedSyncs(self._clock, lambda: self._running),
         )
         driver.network, driver.stops_on_bugs = self._calls, True
         driver.ready = partial(setattr, self, "ready", True)  # noqa: FBT003  # the value of the attribute
         driver.read_disk = self._read_again
-
-    def start(self) -> None:
-        """Recover from the disk, and begin to join the cluster."""
-        if self._started:
-            raise RuntimeError("a node starts only once; create a new one on its disk")
         self._running = self._started = True
-        self._driver.start()
+        driver.start()
 
     def kill(self) -> None:
         """End the node at once, without a sync."""
@@ -164,7 +174,7 @@ class Node:
     def create_topic(self, name: str, partitions: int = 1) -> Response[str]:
         """Create a topic with the `default.replication.factor` of the settings. The value is its name."""
         request = requests.create_topic(name, partitions, timeout_ms=TIMEOUT_MS)
-        return self._ask(request, 7, lambda answer: answer.topics[0], lambda topic: topic.name)
+        return self._ask(Response(), request, 7, lambda answer: answer.topics[0], lambda topic: topic.name)
 
     def produce(self, topic: str, value: bytes, partition: int = 0, *, acks: int = -1) -> Response[int]:
         """Send one record to this node, with `acks` -1 (all) or 1. The value is its offset."""
@@ -173,24 +183,47 @@ class Node:
         batch = build([(None, value)], timestamp=self._clock.now().wall_ms)
         request = requests.produce(topic, batch, partition, acks=acks, timeout_ms=TIMEOUT_MS)
         return self._ask(
-            request, 9, lambda answer: answer.responses[0].partition_responses[0], lambda part: part.base_offset
+            Response(),
+            request,
+            9,
+            lambda answer: answer.responses[0].partition_responses[0],
+            lambda part: part.base_offset,
         )
 
     def fetch(self, topic: str, offset: int = 0, partition: int = 0) -> Response[dict[int, bytes | None]]:
-        """Read committed records from this node, as a consumer does, up to about 1 MiB. The value has them by their offsets."""
+        """Read all committed records from `offset` on, as a consumer does. The value has them by their offsets.
 
-        def values(part: Any) -> dict[int, bytes | None]:
-            found = (record for record in records(part.records or b"") if record.offset >= offset)
-            return {record.offset: None if record.value is None else bytes(record.value) for record in found}
+        A follower answers, too, with what it knows to be committed. That may be less than the leader knows.
+        """
+        response: Response[dict[int, bytes | None]] = Response()
+        found: dict[int, bytes | None] = {}
 
-        return self._ask(
-            requests.fetch(topic, offset, partition), 12, lambda one: one.responses[0].partitions[0], values
-        )
+        def read(start: int) -> None:
+            request = requests.fetch(topic, start, partition)
+            self._ask(response, request, 12, lambda one: one.responses[0].partitions[0], partial(take, start))
 
-    def _ask(self, body: Message, version: int, part: Callable[[Any], Any], value: Callable[[Any], T]) -> Response[T]:
+        def take(start: int, part: Any) -> dict[int, bytes | None] | None:
+            new = [record for record in records(part.records or b"") if record.offset >= start]
+            found.update({record.offset: None if record.value is None else bytes(record.value) for record in new})
+            if new and new[-1].offset + 1 < part.high_watermark:  # a response ends with its segment, or after 1 MiB
+                self._clock.call_later(0, partial(read, new[-1].offset + 1))
+                return None
+            return found
+
+        read(index(offset))
+        return response
+
+    def _ask(
+        self,
+        response: Response[T],
+        body: Message,
+        version: int,
+        part: Callable[[Any], Any],
+        value: Callable[[Any], T | None],
+    ) -> Response[T]:
         if not self.ready:
-            return Response(error=ErrorCode.BROKER_NOT_AVAILABLE.name)
-        response: Response[T] = Response()
+            response.error = ErrorCode.BROKER_NOT_AVAILABLE.name
+            return response
 
         def fill(answer: Any) -> None:
             if code := part(answer).error_code:

@@ -53,6 +53,7 @@ def test_example_finds_a_loss(monkeypatch):
     cluster = example.ThreeBrokers()
     cluster.produce(20)
     for one in example.IDS:
+        cluster.nodes[one].kill()
         cluster.cut_the_power(one)
     with pytest.raises(AssertionError):
         cluster.teardown()
@@ -93,9 +94,46 @@ def test_bug_of_the_broker_is_raised_by_the_clock(monkeypatch):
         ({"settings": {"num.partitions": "x"}}, "num.partitions"),
         ({"settings": {"remote.storage.url": "/tmp/store"}}, "no object store"),
         ({"without": ["NOTHING"]}, "NOTHING"),
+        ({"voters": [1, 1, 2]}, "distinct"),
         ({"fsync": "often"}, "often"),
     ],
 )
 def test_wrong_option_is_refused(options, text):
     with pytest.raises(ValueError, match=text):
         Node(1, **{"voters": [1], "clock": example.Clock(), "network": None, "disk": memory_disk(), **options})
+
+
+def test_empty_disk_does_not_vote_in_the_place_of_the_lost_one():
+    cluster = example.ThreeBrokers()
+    cluster.isolate(3)
+    cluster.clock.run(12_000)
+    cluster.produce(500)
+    assert len(acknowledged(cluster)) == 1
+    cluster.isolate(1)
+    cluster.nodes[2].kill()
+    cluster.disks[2] = memory_disk()
+    cluster.start(2)
+    cluster.clock.run(25_000)
+    cluster.produce(500)
+    assert len(acknowledged(cluster)) == 1  # neither 2 nor 3 has the first record
+    cluster.teardown()
+
+
+def test_disk_of_another_node_is_refused():
+    alone = Alone()
+    with pytest.raises(RuntimeError, match="kill it first"):
+        Node(1, [1], clock=alone.clock, network=None, disk=alone.disk).start()
+    assert alone.ask(alone.node.produce("t", b"pears")).value == 0
+    alone.disk.power_cut()
+    assert not alone.node.ready
+    with pytest.raises(ValueError, match="belongs to the node 1, not to 2"):
+        Node(2, [2], clock=alone.clock, network=None, disk=alone.disk).start()
+    alone.start()
+    assert alone.ask(alone.node.fetch("t")).value == {0: b"pears"}
+
+
+def test_fetch_reads_all_segments():
+    alone = Alone(settings={"log.roll.ms": "50"})
+    sent = {alone.ask(alone.node.produce("t", value)).value: value for value in (b"a", b"b", b"c")}
+    assert sum(path.startswith("t-0") and path.endswith(".log") for path in alone.disk.files()) == 3
+    assert alone.ask(alone.node.fetch("t")).value == sent
