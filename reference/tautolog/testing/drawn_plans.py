@@ -2,8 +2,12 @@
 
 from __future__ import annotations
 
+import os
+import re
 import shlex
+import zlib
 from collections.abc import Sequence
+from itertools import product
 from pathlib import Path
 from typing import Final
 
@@ -19,13 +23,16 @@ from tautolog.sim.faults import Fault
 from tautolog.sim.plan import Plan
 from tautolog.sim.shrinking import STREAMS
 from tautolog.testing.holds import explain
+from tautolog_checkers.history.jsonl import read_lines
+from tautolog_checkers.history.problems import Problems
+from tautolog_checkers.report.page import render_page
 
 FOLDER: Final = Path("tautolog-simulation")
 
 
 @st.composite
 def plans(draw: st.DrawFn, profile: str = "cluster", *, seconds: int = 2, without: Sequence[str] = ()) -> Plan:
-    """Plans of short runs with two or three clients, and with faults of a profile of `tautolog simulate`.
+    """Plans of short runs with two to four clients, and with faults of a profile of `tautolog simulate`.
 
     Args:
         draw: Hypothesis passes this argument.
@@ -52,11 +59,13 @@ def empty_plan(profile: str, seed: int, seconds: int, without: Sequence[str]) ->
     if profile not in PROFILES:
         raise ValueError(f"there is no profile {profile!r}; choose one of {', '.join(PROFILES)}")
     chosen = PROFILES[profile]
+    if chosen.swarm:
+        raise ValueError(f"the profile {profile} draws its own brokers and faults; run it with `tautolog simulate`")
     return Plan(
         seed=seed,
         faults=[],
         settings={"fsync": str(chosen.fsync or Fsync.ALWAYS), "constant": list(STREAMS)},
-        without=tuple(without),
+        without=(without,) if isinstance(without, str) else tuple(without),
         workload={"profile": profile, "brokers": chosen.brokers, "seconds": seconds, "clients": _clients(chosen)},
     )
 
@@ -65,29 +74,43 @@ def _clients(profile: Profile) -> list[str]:
     """Clients that every seed of the profile has."""
     if profile.transactions:
         return ["producer-1", "transactions-1", "copier-1"]
+    if profile.maintenance:  # without the first two, nothing moves and nothing is compacted
+        return ["operator", "updater", "producer-1", "group-1-member-1"]
     return ["producer-1", "worker-1" if profile.group_protocol == "share" else "group-1-member-1"]
 
 
 def assert_plan_holds(plan: Plan) -> None:
-    """Run a plan. If it does not hold, save it and its history in `tautolog-simulation/`, and raise `AssertionError`.
+    """Run a plan. If it does not hold, save it, its history and a picture in `tautolog-simulation/`, and raise `AssertionError`.
 
-    Hypothesis runs the smallest plan that fails last. So this plan stays in the file.
+    Hypothesis runs the smallest plan that fails last. So this plan stays in the file. The files have the name of the profile, so the next
+    test that fails replaces them. Under pytest, the message therefore names copies in a folder of this test.
     """
     __tracebackhide__ = True
     result = run_plan(plan)
     if result.verdict.holds:
         return
-    FOLDER.mkdir(exist_ok=True)
-    path = FOLDER / f"{'-'.join([result.profile, *plan.without])}.json"
-    path.write_text(result.plan.text(), encoding="utf-8")
-    path.with_suffix(".jsonl").write_bytes(result.history)
+    name = "-".join([result.profile, *plan.without])
+    picture = render_page(read_lines(result.history, Problems(name, lenient=True)), result.verdict, name)
+    files = {"json": result.plan.text().encode(), "jsonl": result.history, "html": picture.encode()}
+    own = FOLDER / _name_of_test()
+    own.mkdir(parents=True, exist_ok=True)
+    for folder, (suffix, content) in product({FOLDER, own}, files.items()):
+        (folder / f"{name}.{suffix}").write_bytes(content)
     raise AssertionError(
         "\n".join(
             [
                 *explain(result.verdict),
-                *map(str, result.plan.faults),
-                f"history: {path.with_suffix('.jsonl')}",
-                f"replay: tautolog replay {shlex.quote(str(path))}",
+                *map(str, result.struck),  # not those of the plan: a role may have been vacant
+                f"history: {own / name}.jsonl",
+                f"picture: {own / name}.html",
+                f"replay: tautolog replay {shlex.quote(f'{own / name}.json')}",
             ]
         )
     )
+
+
+def _name_of_test() -> str:
+    """A name for the folder of the running test, or an empty text without pytest. The checksum keeps shortened names apart."""
+    test = os.environ.get("PYTEST_CURRENT_TEST", "").rpartition(" ")[0]
+    words = re.findall(r"\w+", test.partition("::")[2], re.ASCII)
+    return test and f"{'-'.join(words)[:80]}-{zlib.crc32(test.encode()):08x}"

@@ -3,16 +3,20 @@
 from __future__ import annotations
 
 from collections.abc import Sequence
+from operator import index
 from typing import Final
 
 import attrs
 
 from tautolog.sim.faults import FAULTS, Fault
 from tautolog.sim.plan import from_json
+from tautolog.sim.roles import ROLES
 from tautolog.testing.drawn_plans import assert_plan_holds, empty_plan
 
 START_MS: Final = 500
 """By then the topics exist, and the clients work."""
+_ROLES: Final = [role for role in ROLES if role not in {"@node", "@peer"}]
+"""These two are the machines of an event, and the faults of a scenario wait for none."""
 
 
 class Scenario:
@@ -37,16 +41,29 @@ class Scenario:
             self._plan = attrs.evolve(self._plan, workload={**self._plan.workload, "brokers": brokers})
         self._now_ms = START_MS
 
-    def fault(self, kind: str, *machines: str, for_ms: int, amount: int = 0) -> None:
-        """Begin a fault now, such as `fault("kill", "broker-1", for_ms=100)`. A machine can also be a role, such as `@leader`."""
+    def fault(self, kind: str, *machines: str, for_ms: int, amount: int | None = None) -> None:
+        """Begin a fault now, such as `fault("kill", "broker-1", for_ms=100)`. A machine can also be a role, such as `@leader`.
+
+        A role that is vacant at that time is not struck. A fault that could never do anything is refused, because its test would pass.
+        """
         if kind not in FAULTS:
             raise ValueError(f"there is no fault {kind!r}; choose one of {', '.join(FAULTS)}")
-        faults = [*self._plan.faults, Fault(self._now_ms, kind, machines, for_ms, amount)]
+        if (amount is None) != (FAULTS[kind].amounts == (0, 0)):
+            raise ValueError(
+                f"the fault {kind} {'needs an' if amount is None else 'has no'} amount: {FAULTS[kind].text}"
+            )
+        if len(machines) != FAULTS[kind].targets or len(set(machines)) < len(machines):
+            needed = "one machine" if FAULTS[kind].targets == 1 else "two different machines"
+            raise ValueError(f"the fault {kind} needs {needed}, not {machines}")
+        for role in machines:
+            if str(role).startswith("@") and role not in _ROLES:
+                raise ValueError(f"a scenario has no role {role}; choose one of {', '.join(_ROLES)}")
+        faults = [*self._plan.faults, Fault(self._now_ms, kind, machines, for_ms, amount or 0)]
         self._plan = from_json(attrs.evolve(self._plan, faults=faults).as_json())  # it refuses a wrong fault
 
     def wait(self, ms: int) -> None:
         """Let time pass before the next fault."""
-        if ms < 0:
+        if index(ms) < 0:
             raise ValueError(f"time cannot go back: {ms} ms")
         self._now_ms += ms
 

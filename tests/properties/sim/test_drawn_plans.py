@@ -1,5 +1,7 @@
 """Hypothesis draws plans for the simulated brokers. `tautolog replay` runs a plan that fails again."""
 
+from pathlib import Path
+
 import attrs
 import pytest
 from click.testing import CliRunner
@@ -8,6 +10,7 @@ from hypothesis import Phase, given, settings
 from tautolog.campaign.plans import run_plan
 from tautolog.cli.evidence.replay import replay
 from tautolog.sim.faults import Fault
+from tautolog.sim.plan import read
 from tautolog.testing import Scenario, assert_plan_holds, plans
 
 
@@ -47,6 +50,13 @@ def test_plan_has_only_clients_of_its_profile(profile):
     check()
 
 
+def test_scenario_of_maintenance_has_the_clients_that_move_and_update():
+    scenario = Scenario("maintenance")
+    for client in ("operator", "updater"):
+        scenario.fault("pause", client, for_ms=1)  # a machine that is not in the run is refused
+    scenario.assert_holds()
+
+
 def test_unknown_profile_is_refused():
     @given(plan=plans("none"))
     def check(plan):
@@ -70,9 +80,34 @@ def test_scenario_of_the_readme_holds_with_its_protection():
     [
         (lambda scenario: scenario.fault("explode", "broker-1", for_ms=1), "no fault 'explode'"),
         (lambda scenario: scenario.fault("cut", "broker-1", for_ms=1), "cut"),
+        (lambda scenario: scenario.fault("cut", "broker-1", "broker-1", for_ms=1), "two different machines"),
+        (lambda scenario: scenario.fault("wipe", "@node", for_ms=1), "no role @node"),
+        (lambda scenario: scenario.fault("clock-jump", "@brokers", for_ms=1), "needs an amount"),
+        (lambda scenario: scenario.fault("kill", "@leader", for_ms=1, amount=3), "has no amount"),
+        (lambda _: Scenario("swarm"), "draws its own"),
         (lambda scenario: scenario.wait(-1), "cannot go back"),
     ],
 )
 def test_wrong_step_of_a_scenario_is_refused_at_once(step, text):
     with pytest.raises(ValueError, match=text):
         step(Scenario())
+
+
+def test_each_failing_test_keeps_its_files_and_names_only_what_has_happened(tmp_path, monkeypatch):
+    monkeypatch.chdir(tmp_path)
+    messages = {}
+    for seed in (1, 2):
+        monkeypatch.setenv("PYTEST_CURRENT_TEST", f"test_mine.py::test_wipe[{seed}] (call)")
+        scenario = Scenario("default", seed=seed)
+        scenario.fault("pause", "@follower", for_ms=1)  # a single broker has none
+        scenario.fault("wipe", "@leader", for_ms=100)
+        with pytest.raises(AssertionError) as failure:
+            scenario.assert_holds()
+        messages[seed] = str(failure.value)
+    for seed, message in messages.items():
+        assert read(Path(message.rpartition("tautolog replay ")[2])).seed == seed
+        assert Path(message.partition("\npicture: ")[2].partition("\n")[0]).is_file()
+        assert "wipe: broker-1" in message
+        assert "pause" not in message
+        assert "broker-failed" in message
+        assert "never polled" not in message  # the run has ended before the last reads
