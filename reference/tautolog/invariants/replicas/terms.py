@@ -101,9 +101,11 @@ def _positions(leader: Replica) -> Iterator[tuple[FetchPartition, bool]]:
     if leader.committed.compacted:  # the copy does not show where an epoch has ended
         return
     ends = {entry.epoch: entry.end for entry in leader.entries}
+    bases = {leader.end, *(entry.base for entry in leader.entries)}
     for epoch, end in list(ends.items())[-3:]:
         yield position(end, epoch), True
-        yield position(end + 1, epoch), False
+        if end in bases:  # else the copy lacks a damaged batch, which may be of this epoch
+            yield position(end + 1, epoch), False
         if epoch + 1 < current and epoch + 1 not in ends:
             yield position(end, epoch + 1), False
     if leader.first < leader.start:  # the metadata has the epoch of the record before the local log
