@@ -189,7 +189,7 @@ def test_plan_with_a_drill_opens_and_names_its_test(run):
     workload = {"profile": "swarm", "brokers": 1, "seconds": 1, "clients": [], "focus": "groups", "features": []}
     plan = {"version": 1, "seed": 0, "settings": {"fsync": "always", "constant": []}, "without": [], "faults": []}
     done = run(plan | {"workload": workload | {"drill": "relay"}, "digest": ""})
-    assert done.return_value == 0, done.exception
+    assert done.return_value == 2, done.exception
     assert "pytest tests/properties/worker/test_relay_problems.py" in done.output
 
 

@@ -84,7 +84,7 @@ def replay(path: Path, *, fixes: tuple[str, ...], page: Path | None, as_json: bo
             printing.line(f"this is another run than before: {'; '.join(changes)}")
         else:
             printing.line("this is the same run as before")
-    return (0, 2, 1)[result.outcome]
+    return (0 if drill is None else 2, 2, 1)[result.outcome]  # without its drill, the failure is not checked
 
 
 def _clients_were_edited(plan: Plan) -> bool:
