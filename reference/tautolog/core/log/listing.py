@@ -4,6 +4,9 @@ Somebody copies a directory in two passes, and the second one deletes nothing. B
 one. The copy then has the merged file and the old ones. Each is intact, but a read of the merged one ends at the name of the next file, and
 skips the offsets that only the merged one has. So the checkpoint lists the segments, and a file that it does not list is *foreign*.
 
+A copy of a running node can also have the new list, but the first segment from before the merge. Then no listed file has the offsets of
+the foreign ones. That would pass for a gap of the cleaner, so these offsets count as missing.
+
 The list ends with the segment of the recovery point. Later files are the tail, which the recovery scans. The log announces each change of
 the list before it touches a file: a deletion by its new start, a truncation by a lower recovery point, and a replacement by `swapping`.
 """
@@ -22,7 +25,7 @@ from tautolog.core.runtime.ports import Storage
 
 
 class Differences(NamedTuple):
-    """The base offsets of the files that are no part of the log, and of the segments that are gone between two others."""
+    """The base offsets of the files that are no part of the log, and of the segments that are gone between two others. One can be both."""
 
     foreign: list[int]
     missing: list[int]
@@ -39,7 +42,7 @@ def first_listed(point: Checkpoint) -> int:
 
 
 def comparing(storage: Storage, folder: str, point: Checkpoint, names: list[str]) -> Steps[Differences]:
-    """Compare the files, after all announced swaps are finished. This reads a segment only if the next one is missing or announced.
+    """Compare the files, after all announced swaps are finished. This reads a segment only if the next one is missing, foreign or announced.
 
     A checkpoint from before data version 5 has no list. Then each segment counts that has left a file or an index.
     """
@@ -54,10 +57,12 @@ def comparing(storage: Storage, folder: str, point: Checkpoint, names: list[str]
     end = None  # of the batches in the file `before`, once it is read
     for base in sorted(base for base in present | expected if first <= base < last):
         belongs = base in expected
-        if belongs and before is not None and (base in announced or base not in present):
+        if before is not None and (not belongs or base in announced or base not in present):
             end = end or (yield from _end_of(storage, folder, before))
+            if not belongs and end == (base, True):
+                found.missing.append(base)
             # If the earlier file has these offsets, the cleaner has merged the two. If its end is damaged, a repair covers both.
-            belongs = base >= end.offset and (base in present or end.is_intact)
+            belongs = belongs and base >= end.offset and (base in present or end.is_intact)
         if belongs and base in present:
             before, end = base, None
         elif base in present:

@@ -57,6 +57,9 @@ _OFFSET_BYTES: Final = 8
 _FOREIGN: Final = aside.Reason(
     "their files are no part of the log, and may be from an older copy of the directory", acknowledged=False
 )
+_UNMERGED: Final = aside.Reason(
+    "the file that has replaced theirs is missing, perhaps because the directory was copied while its broker was running"
+)
 
 
 def _past_damage(
@@ -184,7 +187,8 @@ class Recovery:
         if known is None:
             self.start_offset = self._start_without_checkpoint(bases[0] if bases else 0, names)
         foreign, missing = yield from listing.comparing(self._storage, self._folder, self.checkpoint, names)
-        self._set_foreign_aside(foreign, LOG)
+        unmerged = not {*foreign}.isdisjoint(missing)
+        self._set_foreign_aside(foreign, LOG, _UNMERGED if unmerged else _FOREIGN)
         bases = sorted({*bases}.difference(foreign))
         # The batches after the recovery point change the producers, even if they are below the start.
         needed_from = min(self.start_offset, known.segment) if known and known.segment in bases else self.start_offset
@@ -225,7 +229,7 @@ class Recovery:
             self.checkpoint = self.checkpoint._replace(high_watermark=self.end_offset, cleaned_to=cleaned_to)
             self._storage.replace(f"{self._folder}/{FILE}", self.checkpoint.encode())
             self._cut = True
-        self._list_again()
+        self._list_again(has_joined=unmerged)
         if self._cut:
             self._storage.sync_all()
         if CUTTING_FILE in names:
@@ -255,8 +259,8 @@ class Recovery:
             self._cut, names = True, self._storage.list(self._folder)
         return finish_swaps(self._storage, self._folder, names)
 
-    def _set_foreign_aside(self, bases: list[int], suffix: str) -> None:
-        """Take files out of the folder that are no part of the log. It has their offsets in other files, so this is only a warning."""
+    def _set_foreign_aside(self, bases: list[int], suffix: str, reason: aside.Reason = _FOREIGN) -> None:
+        """Take files out of the folder that are no part of the log. If it has their offsets in other files, this is only a warning."""
         if not bases:
             return
         storage, paths = self._storage, [file_name(self._folder, base, suffix) for base in bases]
@@ -264,7 +268,7 @@ class Recovery:
         self._report("warning", f"{paths[0]}{more}: no part of the log, perhaps from an older copy of the directory")
         into = aside.new_folder(storage, self._folder, self._now.wall_ms) if self._watch.sets_aside else None
         if into is not None:
-            aside.describe(storage, into, bases[0], -1, _FOREIGN)
+            aside.describe(storage, into, bases[0], -1, reason)
             self._watch.set_aside(into)
         for path in paths:
             storage.mark_dirty(path)
@@ -276,12 +280,12 @@ class Recovery:
                 storage.rename(path, file_name(into, base, suffix))
         self._cut = True
 
-    def _list_again(self) -> None:
-        """Write the list if segments have left it, or else their successors would count as foreign. This ends all announcements."""
+    def _list_again(self, *, has_joined: bool) -> None:
+        """Write the list if segments have left or joined it, or else the new ones would count as foreign. This ends all announcements."""
         point, bases = self.checkpoint, [segment.base_offset for segment in self.segments]
         kept = tuple(bases[: bisect_right(bases, point.segment)])
         first = max(listing.first_listed(point), min(bases, default=point.start_offset))
-        if point.swapping or any(base >= first for base in {*point.segments}.difference(kept)):
+        if has_joined or point.swapping or any(base >= first for base in {*point.segments}.difference(kept)):
             for base in sorted(
                 {*point.swapping}.intersection(bases)
             ):  # a killed process may have given it its final name

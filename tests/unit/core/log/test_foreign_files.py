@@ -9,7 +9,7 @@ from support.sizes import seeds
 from tautolog.common.steps import finish
 from tautolog.core.log import aside
 from tautolog.core.log.checkpoint import FILE, Checkpoint
-from tautolog.core.log.integrity import Watch
+from tautolog.core.log.integrity import DamagedData, Watch
 from tautolog.core.log.log import Log
 
 ENTRY = "orders-0@" + "A" * 22
@@ -42,7 +42,7 @@ def add_missing(tried, older):
     return [name for name in added if name.endswith((".log", ".swap"))]
 
 
-def started(tried):
+def started(tried, *, acknowledged=False):
     """Open the log as a broker does. Return it, and the names of the files that it has set aside."""
     tried.disk.close()
     if not tried.disk.list(ENTRY):
@@ -52,7 +52,7 @@ def started(tried):
     log = Log(tried.disk, ENTRY, tried.config, tried.report, tried.waiting.append, watch=watch)
     finish(log.opening(tried.now, restorable=True))
     entries = aside.entries(tried.disk)
-    assert not any(entry.acknowledged for entry in entries)
+    assert all(entry.acknowledged == acknowledged for entry in entries)
     return log, sorted(path.rpartition("/")[2] for one in entries for path in aside.files(tried.disk, one.folder))
 
 
@@ -167,3 +167,24 @@ def test_power_cut_in_a_round_of_the_cleaner_leaves_no_foreign_or_missing_file(s
         assert {b"key-%d" % number for number in range(12)} <= {bytes(one.key) for _, _, one in everything(tried.log)}
         assert not [text for _, text in tried.reports if "no part of the log" in text or "are missing" in text]
         calls += 1
+
+
+def test_copy_with_the_new_list_but_without_the_merged_file_is_damaged():
+    """`rsync` copies the segments of a running node before its checkpoint, and the cleaner may merge them in between."""
+    tried = compacted()
+    write(tried, range(12))
+    clean(tried)
+    write(tried, range(12, 14))
+    older = files(tried)
+    clean(tried)
+    tried.close()
+    for name in tried.names():
+        if name.startswith("0"):
+            tried.disk.remove(f"{FOLDER}/{name}")
+    add_missing(tried, older)
+    for _ in range(2):
+        log, set_aside = started(tried, acknowledged=True)
+        assert set_aside == [f"{base:020d}.log" for base in (4, 8, 12, 16)]
+        with pytest.raises(DamagedData):
+            everything(log)
+        assert len(aside.entries(tried.disk)) == 1
