@@ -96,6 +96,7 @@ class Manifest:
         self._notes: dict[str, Note] = {}
         self._unwritten: dict[str, Note] = {}  # with the note that the files have
         self._is_outdated = False  # whether the files are damaged, or have notes that no longer count
+        self._is_refused = False  # whether the last write has failed
         self._number = 0
         self._room = 0  # the bytes that may be appended to the last file
 
@@ -164,7 +165,7 @@ class Manifest:
         """The log has its records again, or goes on without them."""
         if self.of(folder).former_end:
             self.note(folder, lost_end=0, set_aside_to=0)
-            self.try_to_write()
+            self._write_at_once()
 
     def grown(self, log: Growing) -> None:
         """A log has records beyond its noted end."""
@@ -181,6 +182,11 @@ class Manifest:
         """The broker deletes this folder. The note goes at once, or else a replica that returns would miss its records."""
         self.note(folder, **_EMPTY._asdict())
         if folder in self._unwritten:
+            self._write_at_once()
+
+    def _write_at_once(self) -> None:
+        """After an error each attempt encodes all notes, and one step can change thousands. So they wait for the next attempt."""
+        if not self._is_refused:
             self.try_to_write()
 
     def try_to_write(self) -> bool:
@@ -189,6 +195,7 @@ class Manifest:
         try:
             self.write()
         except StorageError:
+            self._is_refused = True
             if self._storage is not None and self._has_old_commits_and_no_loss():
                 with suppress(StorageError):
                     _remove(self._storage, _files(self._storage.list("")))
@@ -214,7 +221,7 @@ class Manifest:
                 if older := _files(names):
                     self._when_synced(partial(_remove, storage, older))
         self._unwritten.clear()
-        self._is_outdated = False
+        self._is_outdated = self._is_refused = False
 
     def _append(self, storage: Storage, notes: dict[str, Note]) -> int:
         text = json.dumps(notes, separators=(",", ":")).encode()

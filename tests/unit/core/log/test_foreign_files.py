@@ -147,7 +147,9 @@ def test_checkpoint_of_an_earlier_release_trusts_the_files_and_gets_a_list():
     tried.close()
     known = Checkpoint.decode(tried.content(path))
     tried.disk.replace(path, known._replace(segments=(), number=0).encode())
+    tried.disk.sync_all()  # or the start would drop it as a stale replacement
     assert everything(tried.reopen()) == records
+    assert not Checkpoint.decode(tried.content(path)).segments
     tried.close()
     assert Checkpoint.decode(tried.content(path)).segments == known.segments
 

@@ -12,7 +12,7 @@ from tautolog.core.log import aside
 from tautolog.core.log.config import LogConfig
 from tautolog.core.log.integrity import Watch
 from tautolog.core.log.log import Log
-from tautolog.core.log.manifest import Manifest, Note
+from tautolog.core.log.manifest import Manifest, Note, read
 from tautolog.core.runtime.ports import StorageError
 from tautolog.protocol.records.batch import assign, parse
 from tautolog.protocol.records.record import build
@@ -172,6 +172,28 @@ def test_log_stays_as_it_is_while_its_loss_cannot_be_noted(monkeypatch):
             node.start()
     assert node.disk.size(PATH) == before
     assert node.start().lost_end == 4
+
+
+def test_deletion_of_many_folders_does_not_repeat_a_refused_write_for_each(monkeypatch):
+    disk, attempts = SimDisk(), []
+    manifest, folders = Manifest(disk), [f"orders-{index}" for index in range(20)]
+    for folder in folders:
+        manifest.note(folder, synced_end=1)
+    manifest.write()
+
+    def refuse(*_):
+        attempts.append(None)
+        raise StorageError("full")
+
+    with monkeypatch.context() as patch:
+        patch.setattr(Manifest, "_append", refuse)
+        for folder in folders[2:]:
+            manifest.forget(folder)
+    assert len(attempts) == 1
+    assert manifest.try_to_write()
+    manifest.forget(folders[1])
+    stored, _ = read(disk.list(""), lambda name: disk.read(name, 0, disk.size(name)))
+    assert [folder for folder, note in stored.items() if note.synced_end] == folders[:1]
 
 
 def test_damaged_line_costs_its_notes_and_those_of_commits_but_no_record():
