@@ -74,7 +74,7 @@ def of(options: Options, name: str) -> dict[str, Any]:
     settings = {
         **DEFAULTS,
         "client_id": name,
-        "rebalance_timeout_ms": 40_000,  # a worker joins within seconds, because it does not wait for long handlers
+        "rebalance_timeout_ms": int(min(max(options.stop_seconds, 30) * 1000 + 10_000, HIGHEST)),  # for `Owned.drain`
         **kafka.usable(options.kafka),
     }
     if "heartbeat_interval_ms" not in options.kafka:
@@ -99,6 +99,9 @@ def warn(options: Options) -> None:
             log.warning("kafka={%r: %r} has no effect: %s", name, value, WITHOUT_EFFECT[name])
     if options.kafka.get("isolation_level") == "read_uncommitted" and options.guarantee.exactly_once:
         log.warning("isolation_level has no effect: guarantee=%r reads only committed records", options.guarantee.name)
+    settings = of(options, "")
+    if (settings["rebalance_timeout_ms"] or settings["session_timeout_ms"]) < options.stop_seconds * 1000:
+        log.warning("rebalance_timeout_ms is less than stop_seconds: the group may not wait for running handlers")
 
 
 def _why_invalid(name: str, value: Any) -> str | None:

@@ -12,6 +12,7 @@ from __future__ import annotations
 import asyncio
 import math
 import random
+import socket
 import time
 from itertools import combinations
 
@@ -287,3 +288,65 @@ async def test_rules_hold_through_deployments_and_lost_networks(world, kind, gua
             host.resume()
     await jobs.done(*((number % 3, number // 3) for number in range(18)), within=400)
     jobs.check(apart=(guarantee, kind) == ("lease", "async"))
+
+
+@pytest.mark.parametrize(
+    ("other", "stops"), [("own store", False), ("own store", True), ("old joins", False), ("old leads", False)]
+)
+@simulated(seeds=seeds(1, 5), faults=())
+async def test_job_runs_once_if_the_next_owner_cannot_wait_for_it(world, monkeypatch, other, stops):
+    """The next owner has another store, or knows no handover, like a worker of 0.4."""
+    jobs = await Jobs(world, "at-least-once", "async", stop_seconds=30).prepare()
+    if other == "own store":
+        jobs.settings["store"] = "memory:"
+    else:
+        act_like_an_old_release(monkeypatch, "second")
+    if other == "old leads":
+        jobs.start("second")
+        await asyncio.sleep(8)
+    first = jobs.start("first")
+    await asyncio.sleep(8)
+    await jobs.send(*((partition, b"k", seconds) for partition in (0, 1) for seconds in (9, 0)))
+    await jobs.begun(2)
+    if stops or other == "old leads":
+        first.stop()
+    if other != "old leads":
+        jobs.start("second")
+    await jobs.done((0, 1), (1, 1))
+    await asyncio.sleep(5)
+    await jobs.send((0, b"k", 0), (1, b"k", 0))
+    await jobs.done((0, 2), (1, 2))
+    jobs.check()
+    assert len(jobs.runs) == 6
+    assert "second" in {run.host for run in jobs.runs[4:]}, "it gets its share in the end"
+
+
+@simulated(seeds=seeds(1, 5), faults=())
+async def test_async_job_is_cancelled_before_a_worker_with_another_store_gets_it(world):
+    jobs = await Jobs(world, "at-least-once", "async").prepare()
+    jobs.settings["store"] = "memory:"
+    await jobs.send(*TWO_KEYS)
+    jobs.start("first")
+    await jobs.begun(2)
+    jobs.start("second")
+    await jobs.done((0, 1), (1, 1))
+    jobs.check()
+    assert {run.host for run in jobs.runs} == {"first", "second"}
+
+
+def act_like_an_old_release(monkeypatch, host):
+    """The worker of this host announces nothing, and does not look for the lease of a handover."""
+
+    def replace(kind, name, old):
+        new = getattr(kind, name)
+
+        def either(*arguments):
+            return (old if socket.gethostname() == host else new)(*arguments)
+
+        monkeypatch.setattr(kind, name, either)
+
+    async def all_free(_, names):
+        return names
+
+    replace(membership.Leases, "free", all_free)
+    replace(membership.Handovers, "announced", lambda _, settings: settings)

@@ -30,6 +30,7 @@ from tautolog.worker.delay.topics import Names
 from tautolog.worker.errors import CutOff, WorkerError
 from tautolog.worker.group.assigned import Assigned
 from tautolog.worker.group.fencing import Fencing
+from tautolog.worker.group.handovers import Handovers
 from tautolog.worker.group.leases import RENEW_SECONDS, Leases
 from tautolog.worker.group.opening import Opener
 from tautolog.worker.group.owned import PAUSE_SECONDS, Occupied, Owned
@@ -103,14 +104,17 @@ class Membership(ConsumerRebalanceListener):  # type: ignore[misc]  # aiokafka h
         self._cluster = KnownCluster(options.bootstrap, all_settings, subscriptions)
         self._fencing = Fencing(options.group)
         fences = options.guarantee.in_kafka or any(one.delayed for one in subscriptions.values())
+        unique = uuid.uuid4().hex[:8]
+        self._handovers = Handovers(int(unique, 16))
+        announced = self._handovers.announced(all_settings)
         self._consumer = kafka.consumer(
-            options.bootstrap, options.group, self._fencing.announced(all_settings) if fences else all_settings
+            options.bootstrap, options.group, self._fencing.announced(announced) if fences else announced
         )
         self._topics = Topics(subscriptions, self._cluster, self._consumer, self)
         new_producer = partial(kafka.producer, options.bootstrap, options.kafka)
         self._dead_letters = DeadLetters(new_producer, options.group)
         retrying = self._retrying = RetryingStore(store)
-        owner = f"{self._name}-{uuid.uuid4().hex[:8]}"  # a restarted worker is another owner of leases
+        owner = f"{self._name}-{unique}"  # a restarted worker is another owner of leases
         self._leases = Leases(retrying, owner)
         self._transactions = (
             Transactions(
@@ -163,6 +167,7 @@ class Membership(ConsumerRebalanceListener):  # type: ignore[misc]  # aiokafka h
         self._of_group: list[asyncio.Task[None]] = []
         self._consumer_stop: asyncio.Future[None] | None = None
         self._rebalancing = False
+        self._reassigned = False  # after it has begun to leave
         self._had_new_ids = False
         self._outdated = asyncio.Event()
         self._lock = asyncio.Lock()
@@ -193,6 +198,8 @@ class Membership(ConsumerRebalanceListener):  # type: ignore[misc]  # aiokafka h
         """Prepare all partitions for any assignment. aiokafka sends heartbeats until this returns."""
         self._assigned, self._rebalancing = [], True
         await self._hand_over()
+        busy = [one.topic_partition for one in self._owned.all if not one.lost]
+        self._handovers.busy = busy if self._handovers.agreed else ()  # or else they have had their time
 
     def on_partitions_assigned(self, assigned: Collection[TopicPartition]) -> None:
         """Start reading. aiokafka sends no heartbeats until this returns, so it does not wait for the store."""
@@ -204,13 +211,20 @@ class Membership(ConsumerRebalanceListener):  # type: ignore[misc]  # aiokafka h
                 one.lost = True
                 one.revoke()
         self._had_new_ids = self._fencing.agreed
+        if self._handovers.busy and not self._handovers.agreed and self._routines:
+            for one in self._owned.all:
+                one.commit.allowed = one.topic_partition in assigned
+            self._begin(self._join_again())
+            return
+        self._rebalancing = False
         if self._leaving.is_set():
+            self._reassigned = True
             return
         if self._history:
             self._history.note(
                 "assigned", [f"{partition.topic}-{partition.partition}" for partition in sorted(assigned)]
             )
-        self._assigned, self._rebalancing = sorted(assigned), False
+        self._assigned = sorted(assigned)
         self._start_reading()
 
     async def _work(self) -> None:
@@ -220,8 +234,10 @@ class Membership(ConsumerRebalanceListener):  # type: ignore[misc]  # aiokafka h
         of_handlers = self._save(), self._renew_leases(), self._watch_handlers(), self._delays.run()
         for routine in (*of_handlers, self._watch_stopping(), self._leave_early()):
             self._begin(routine)
-        self._topics.subscribe()
         try:
+            identified = self._begin(self._handovers.identify(self._retrying, self._options.store))
+            await asyncio.wait([identified], timeout=HANDOVER_SECONDS)
+            self._topics.subscribe()
             await self._leaving.wait()
             if isinstance(self._failure, CutOff):  # the next membership begins while long handlers run on
                 await self._leave_group()
@@ -257,14 +273,20 @@ class Membership(ConsumerRebalanceListener):  # type: ignore[misc]  # aiokafka h
         async with self._lock:
             await self._stop_reading()
             if self._owned.all:
-                await self._owned.suspend()
+                await (self._owned.suspend() if self._handovers.agreed else self._owned.drain())
             if self._owned.all:
                 await asyncio.wait([self._begin(self._owned.hand_over())], timeout=HANDOVER_SECONDS)
             for partition in self._owned.all:
                 partition.commit.allowed = False
 
+    async def _join_again(self) -> None:
+        """End the work on the partitions that the leader has left here for that, and let the group assign them anew."""
+        await self._hand_over()
+        if not self._leaving.is_set():
+            self._topics.rebalance()
+
     async def _leave_group(self) -> None:
-        """Let the other workers have the partitions, without waiting for long handlers."""
+        """Let the other workers have the partitions. If they can wait for long handlers, this does not."""
         await self._hand_over()
         self._owned.close(list(self._owned.open.values()))
         for routine in self._of_group:
@@ -439,7 +461,8 @@ class Membership(ConsumerRebalanceListener):  # type: ignore[misc]  # aiokafka h
         await self._leaving.wait()
         while not isinstance(self._failure, CutOff) and not self.left.is_set():
             await asyncio.sleep(PAUSE_SECONDS)
-            if self._runners.running and (self._rebalancing or await self._has_colleagues()):
+            is_wanted = self._runners.running and (self._reassigned or await self._has_colleagues())
+            if is_wanted and self._handovers.agreed and not self._rebalancing:  # a rebalance may bring any member
                 await self._leave_group()
 
     async def _has_colleagues(self) -> bool:

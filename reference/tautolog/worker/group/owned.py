@@ -13,6 +13,8 @@ takes no commit of a partition that has moved, but the store takes its finished 
 
 The handlers of a partition that is being closed are cancelled after `stop_seconds`, except plain ones: a thread would run on anyway,
 so its result counts.
+
+All this needs members that see the handover leases (`handovers.py`). With others, a worker closes all partitions before a rebalance.
 """
 
 from __future__ import annotations
@@ -38,7 +40,8 @@ from tautolog.worker.sending.transactions import Transactions
 log = logging.getLogger("tautolog.worker")
 
 PAUSE_SECONDS = 1.0
-"""A rebalance waits this long for running handlers. Most end within it, and their partitions then need no shared store to move."""
+"""A rebalance waits this long for running handlers. Most end within it, and their partitions then move at once."""
+DRAIN_SECONDS = 0.1
 
 
 class Occupied:
@@ -102,6 +105,15 @@ class Owned:
                 for partition in self.all:
                     await partition.jobs.idle.wait()
         self.close([one for one in self.open.values() if one.revoked or not one.jobs.running])
+
+    async def drain(self) -> None:
+        """In the place of `suspend`, if a next owner may not wait: close all partitions, and give their handlers `stop_seconds`."""
+        self.close(list(self.open.values()))
+        now = asyncio.get_running_loop().time
+        deadline = now() + self._options.stop_seconds
+        while now() < deadline and any(one.jobs.running for one in self.closing):  # noqa: ASYNC110  # or until `forget_all`
+            await asyncio.sleep(DRAIN_SECONDS)
+        self.enforce_deadlines()
 
     async def hand_over(self) -> None:
         """After `suspend`: make the next owners wait for the handlers that still run, and save."""

@@ -48,6 +48,11 @@ class Topics:
         """Subscribe. A later call lets the consumer get new metadata, and causes a rebalance only if they differ."""
         self._consumer.subscribe(pattern=rf"(?:{'|'.join(map(re.escape, self._names))})\Z", listener=self._listener)
 
+    def rebalance(self) -> None:
+        """Cause a rebalance. The consumer can commit nothing until its end."""
+        self._consumer.unsubscribe()
+        self.subscribe()
+
     async def follow(self, refreshed: Callable[[], None]) -> None:
         """Keep the metadata current, and call `refreshed` after each answer. Raises `WorkerError` if a topic is refused."""
         cluster, now = self._cluster, asyncio.get_running_loop().time
