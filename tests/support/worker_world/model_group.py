@@ -86,6 +86,10 @@ class ModelConsumer:
         elif self._sizes != before:
             self._group.rebalance()
 
+    def unsubscribe(self) -> None:
+        """Leave the group, and join it again."""
+        self._group.remove(self)
+
     def subscription(self) -> list[str]:
         """The topics that existed at the last `subscribe`."""
         return list(self._sizes)
