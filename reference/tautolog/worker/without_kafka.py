@@ -207,7 +207,7 @@ class WithoutKafka:
             for topic, row in watched.take():
                 self._relayed(topic, row)
         while self._outbox and (topics := await self._outbox.topics()):
-            pages = {topic: await self._outbox.read(topic) for topic in topics}
+            pages = {topic: await self._outbox.page(topic) for topic in topics}
             for row, topic in sorted((row, topic) for topic, rows in pages.items() for row in rows):
                 self._relayed(topic, row)
             for topic, rows in pages.items():

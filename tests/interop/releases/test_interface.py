@@ -5,8 +5,8 @@ from tools.releases import COMMITS, STORED, breaks, commands, outputs, python, s
 
 MOVED = ("gone: column topic describe orders: 7 ", "gone: column topic describe orders: 8 ")
 """The second release put a new column before these two. The page about upgrades says that its layout stays."""
-PLUMBING = (".journal.kept", ".journal.mark takes ", ".outbox.read takes ")
-"""A public name leads to these, but only the relay and the stores call them, and no release has documented them."""
+PLUMBING = (".journal.kept", ".journal.mark takes ")
+"""A public name leads to these, but only the stores call them, and no release has documented them."""
 BY_CHANCE = "recorded.jsonl: .anomalies.*"
 """Whether one second of recording shows an anomaly depends on timing. The key `anomalies` itself is compared."""
 

@@ -290,8 +290,8 @@ def test_record_in_redis_waits_for_the_result_of_its_run_but_not_for_a_dead_work
             async with store.transaction(progress, {}) as transaction:
                 transaction.incr("number")
         await commit(store, Entry("out", None, b"behind it", "[]"))
-        await store.outbox.remove("out", rows := await store.outbox.read("out"))
-        found = values(rows), await store.outbox.read("out"), await store.outbox.topics()
+        await store.outbox.remove("out", rows := await store.outbox.page("out"))
+        found = values(rows), await store.outbox.page("out"), await store.outbox.topics()
         await store.close()
         return found
 
@@ -455,12 +455,16 @@ def test_store_returns_its_records_in_pages(url, run):
         async with open_store(url, "shop") as store, open_store(url, "other") as other:
             await commit(store, *entries, *large)
             assert (await store.outbox.topics(), await other.outbox.topics()) == (["a", "b", "c"], [])
-            first, second = await store.outbox.read("a")
-            assert [row[2:] for row in (first, *await store.outbox.read("b"), second)] == [one[1:] for one in entries]
-            assert await store.outbox.read("a", most=1) == [first]
-            assert await store.outbox.read("a", first.place) == [second]
+            first, second = await store.outbox.page("a")
+            assert [row[2:] for row in (first, *await store.outbox.page("b"), second)] == [one[1:] for one in entries]
+            assert await store.outbox.page("a", most=1) == [first]
+            assert await store.outbox.page("a", first.place) == [second]
             assert (await store.outbox.ends("a"))[1] >= second.place
-            assert 0 < len(await store.outbox.read("c")) <= 40
+            assert 0 < len(await store.outbox.page("c")) <= 40
+            assert await store.outbox.read("a", [b"k"]) == [first]
+            assert await store.outbox.read("a", places=[first.place]) == [second]
+            assert await store.outbox.read("a", [b"k"], [first.place]) == []
+            assert [row.key for row in await store.outbox.read("c", [one.key for one in large[:-1]])] == [b"44"]
             await store.outbox.remove("a", [first, second._replace(written=1)])  # as after a failover
             await store.outbox.refuse("a", second, "no 'way'")
             assert [one._replace(seconds=0) for one in await store.outbox.backlog()][:2] == [
@@ -626,7 +630,7 @@ def test_idle_relay_reads_no_deleted_rows_beside_an_old_snapshot(schema, run):
                 report.execute("SET TRANSACTION ISOLATION LEVEL REPEATABLE READ; SELECT 1")
                 await commit(store, *[Entry("out", None, bytes(500), "[]")] * 3000)
                 await store.outbox.topics()
-                await store.outbox.remove("out", await store.outbox.read("out"))
+                await store.outbox.remove("out", await store.outbox.page("out"))
                 return [await pages(store) for _ in range(2)]
 
     first, later = run(scenario())
@@ -644,14 +648,14 @@ def test_floor_stays_below_a_transaction_that_commits_late(schema, run):
                 await commit(store, Entry("out", None, b"early", "[]"))
                 for _ in range(4):
                     await store.outbox.topics()
-                    await store.outbox.remove("out", await store.outbox.read("out"))
-            found = [await store.outbox.topics(), values(await store.outbox.read("out"))]
+                    await store.outbox.remove("out", await store.outbox.page("out"))
+            found = [await store.outbox.topics(), values(await store.outbox.page("out"))]
             schema.ask("DELETE FROM tautolog_outbox")
             for _ in range(3):
                 await store.outbox.topics()
             schema.ask("TRUNCATE tautolog_outbox RESTART IDENTITY")
             await commit(store, *[Entry("out", None, b"again", "[]")] * 3)
-            return [*found, await store.outbox.topics(), values(await store.outbox.read("out"))]
+            return [*found, await store.outbox.topics(), values(await store.outbox.page("out"))]
 
     assert run(scenario()) == [["new", "out"], ["late"], ["out"], ["again"] * 3]
 

@@ -115,7 +115,7 @@ class Stores(PartScenario):
             assert other.outbox is not None
             if await RetryingStore(other).seen(list(self._ids)):
                 self.broken("a group sees the finished ids of another group")
-            if await other.outbox.topics() or await other.outbox.read(_TOPICS[0]):
+            if await other.outbox.topics() or await other.outbox.page(_TOPICS[0]):
                 self.broken("a group sees the outbox of another group")
             await asyncio.sleep(13.9 * _DAY_SECONDS)
             await first.save(progress := Progress({_PARTITION: [range(1)]}, ["late"]))
@@ -259,7 +259,7 @@ class Stores(PartScenario):
             "the backlog of the outbox", [f"topic {one.topic}" for one in await outbox.backlog()], topics
         )
         for topic in await outbox.topics():
-            expected, page = [one for one in self._entries if one.topic == topic], await outbox.read(topic)
+            expected, page = [one for one in self._entries if one.topic == topic], await outbox.page(topic)
             where = f"the outbox of topic {topic}"
             if page:
                 first = page[0]
@@ -278,7 +278,7 @@ class Stores(PartScenario):
                     self.broken(f"{where} {how}: it counts {queue.records}, but {len(expected)} were committed")
                 self.expect(f"the number of the refused records in {where}", queue.refused, 1)
                 self.expect(f"the reason for the refusal in {where}", queue.reason, "too large")
-                self.expect(f"a read of one row of {where}", await outbox.read(topic, most=1), [first])
+                self.expect(f"a read of one row of {where}", await outbox.page(topic, most=1), [first])
                 rows = await _take(outbox, topic, first.place)
                 self._expect_records(f"a read behind a refused record in {where}", rows, expected[1:])
                 page = sorted(rows + await _take(outbox, topic))
@@ -339,7 +339,7 @@ def _first_of(items: Counter[str]) -> str:
 async def _take(outbox: StoredOutbox, topic: str, after: int = 0) -> list[Row]:
     """Read and remove page after page."""
     rows: list[Row] = []
-    while len(rows) < 100 and (page := await outbox.read(topic, after)):
+    while len(rows) < 100 and (page := await outbox.page(topic, after)):
         await outbox.remove(topic, page)
         rows += page
     return rows

@@ -126,7 +126,7 @@ class _Outbox(StoredOutbox):
         await self._database.reach()
         return sorted(topic for topic, rows in self._database.rows.items() if rows)
 
-    async def read(self, topic: str, after: int = 0, most: int | None = None) -> list[Row]:
+    async def page(self, topic: str, after: int = 0, most: int | None = None) -> list[Row]:
         await self._database.reach()
         rows = self._database.rows.get(topic, [])
         return [row for row in rows if row.place > after][: most or self._database.page_rows]

@@ -102,7 +102,7 @@ class TopicRelay:
                     await self._writer.know_leaders()
                 return await self._may_go_on(retries=retries) and await self._pass()
             except TopicRefused as refusal:
-                self._refusals += [(row, str(refusal)) for row in await self._outbox.read(self._topic, most=1)]
+                self._refusals += [(row, str(refusal)) for row in await self._outbox.page(self._topic, most=1)]
                 self._pause(REFUSED_SECONDS)
                 await self._settle()
         except KafkaError as error:
@@ -156,7 +156,7 @@ class TopicRelay:
 
     async def _read(self, after: int) -> list[Row]:
         tokens = self._lease.tokens
-        rows = await self._outbox.read(self._topic, after)
+        rows = await self._outbox.page(self._topic, after)
         # This write also makes the commits of the rows durable, which SQLite's were not yet.
         if rows and (not await self._renew() or self._lease.tokens != tokens):  # another relay may have sent them
             self._holds.read_again(rows[0].place)
@@ -240,7 +240,7 @@ class TopicRelay:
         """Read the row again, because an operator may have deleted it, or another relay has sent it."""
         if hold.head is None or hold.head.place in self._taken:
             return None
-        for row in await self._outbox.read(self._topic, hold.head.place - 1, 1):
+        for row in await self._outbox.page(self._topic, hold.head.place - 1, 1):
             if row[:2] == hold.head[:2]:
                 return row
         self._holds.end([hold])

@@ -12,7 +12,7 @@ from __future__ import annotations
 import json
 import re
 from abc import ABC, abstractmethod
-from collections.abc import Callable, Container, Iterable, Sequence
+from collections.abc import Callable, Collection, Container, Iterable, Sequence
 from typing import NamedTuple
 
 PAGE_RECORDS, PAGE_BYTES = 5000, 8 << 20
@@ -106,8 +106,17 @@ class StoredOutbox(ABC):
         """Return the topics that have records. This is cheap, however many they have."""
 
     @abstractmethod
-    async def read(self, topic: str, after: int = 0, most: int | None = None) -> list[Row]:
+    async def page(self, topic: str, after: int = 0, most: int | None = None) -> list[Row]:
         """Return a page of the rows after a place, in the order of their places."""
+
+    async def read(self, topic: str, keys: Collection[bytes] = (), places: Collection[int] = ()) -> list[Row]:
+        """Return the first rows of a topic in the order of their places, except those with these keys or places."""
+        after = 0
+        while page := await self.page(topic, after):
+            if rows := [row for row in page if row.key not in keys and row.place not in places]:
+                return rows
+            after = page[-1].place
+        return []
 
     @abstractmethod
     async def ends(self, topic: str) -> tuple[int, int]:

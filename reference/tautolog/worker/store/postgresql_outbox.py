@@ -109,7 +109,7 @@ class PostgresqlOutbox(StoredOutbox):
         ((last,),) = await self._rows(f"{BY_INDEX} SELECT max(place) FROM {self._table} WHERE {self._above(topic, 0)}")
         return settled, int(last or 0)
 
-    async def read(self, topic: str, after: int = 0, most: int | None = None) -> list[Row]:
+    async def page(self, topic: str, after: int = 0, most: int | None = None) -> list[Row]:
         """Read one page. The server knows the length of a large value without reading it."""
         rows = await self._rows(f"""{BY_INDEX}
             SELECT place, written, 'x' || encode(key, 'hex'), 'x' || encode(value, 'hex'), headers FROM (

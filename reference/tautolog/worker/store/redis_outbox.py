@@ -21,7 +21,7 @@ class RedisOutbox(StoredOutbox):
         """Read the set."""
         return sorted(await self._topics())
 
-    async def read(self, topic: str, after: int = 0, most: int | None = None) -> list[Row]:
+    async def page(self, topic: str, after: int = 0, most: int | None = None) -> list[Row]:
         """Read one page."""
         members = await self._run("read", topic, after, most or PAGE_RECORDS, PAGE_BYTES)
         return [

@@ -49,14 +49,14 @@ class SqliteOutbox(StoredOutbox):
         """
         return [topic for (topic,) in await self._select(select)]
 
-    async def read(self, topic: str, after: int = 0, most: int | None = None) -> list[Row]:
+    async def page(self, topic: str, after: int = 0, most: int | None = None) -> list[Row]:
         """Read one page."""
         select = """
             SELECT place, written, key, value, headers FROM tautolog_outbox
             WHERE grp = ? AND topic = ? AND place > ? ORDER BY place LIMIT ?
         """
 
-        def page() -> list[Row]:
+        def fetch() -> list[Row]:
             rows, size = [], 0
             with closing(self._cursor()) as cursor:
                 for row in map(Row._make, cursor.execute(select, (self._group, topic, after, most or PAGE_RECORDS))):
@@ -65,7 +65,7 @@ class SqliteOutbox(StoredOutbox):
                         break
             return rows
 
-        return list(await self._do(page, "DEFERRED"))
+        return list(await self._do(fetch, "DEFERRED"))
 
     async def ends(self, topic: str) -> tuple[int, int]:  # noqa: ARG002  # all topics share the counter
         """Read the counter of the places."""
