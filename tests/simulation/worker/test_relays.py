@@ -78,9 +78,10 @@ class Story:
     def add(self, count, size=0, partition=0, key=None):
         for number in range(self.count, self.count + count):
             its_key, value = key or b"%d-%d" % (partition, number % 3), (b"%d" % number).ljust(size)
-            row = Row(number + 1, 0, its_key, value, stored_headers([], partition, int(time.time() * 1000)))
+            self.database.places += 1
+            row = Row(self.database.places, 0, its_key, value, stored_headers([], partition, int(time.time() * 1000)))
             self.rows.setdefault("prices", []).append(row)
-        self.database.places = self.count = self.count + count
+        self.count += count
 
     async def leaves(self, records, seconds):
         """Wait until only so many records are left."""
@@ -160,3 +161,39 @@ async def test_refused_records_hold_back_only_their_keys(world, monkeypatch):
         await story.leaves(48, 7)
     story.rows["prices"] = [row for row in story.rows["prices"] if len(row.value) < 3000]  # by an operator
     await story.end(30, given_up=(0, 16, 32))
+
+
+@pytest.mark.parametrize("has_outage", [True, False])
+@simulated(seeds=seeds(1, 10), faults=())
+async def test_store_uses_places_again_while_a_record_waits(world, monkeypatch, has_outage):
+    """It has lost its last writes, as Redis may in a restart, and new records fill their places before a relay looks."""
+    story = Story(world, monkeypatch)
+    await story.begin(settings={"message.max.bytes": 2000})
+    story.add(1, 3000, key=b"refused")
+    story.add(10)
+    await story.leaves(1, 7)
+    next(host for host in story.hosts.values() if host is not story.holder).kill()  # it would read from the beginning
+    await asyncio.sleep(1)
+    if has_outage:
+        story.database.is_down = True
+        await asyncio.sleep(1)
+    story.database.is_down, story.database.places = False, 1
+    story.add(15 if has_outage else 10)
+    await story.leaves(1, 5 if has_outage else 40)
+    story.rows["prices"].clear()
+    await story.end(0, given_up=[0])
+
+
+@simulated(seeds=seeds(1, 10), faults=())
+async def test_late_answer_is_noted_during_the_pause_after_a_long_scan(world, monkeypatch):
+    monkeypatch.setattr(relay_topic, "SCAN_SHARE", 1e-6)
+    monkeypatch.setattr(relay_topic, "REFUSED_SECONDS", 2 * relay_topic.LEASE_SECONDS)
+    story = Story(world, monkeypatch)
+    await story.begin(3)
+    story.add(1, partition=1)
+    await story.leaves(0, 10)
+    (broker := story.kafka.leader("prices", 1)).pause()
+    story.add(5, partition=1)
+    await asyncio.sleep(2)
+    broker.resume()
+    await story.end(30)

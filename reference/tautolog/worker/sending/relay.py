@@ -74,8 +74,11 @@ class Relay:
         while True:
             last, began, topics = self._stopping, now(), list[str]()
             self._woken.clear()
-            with contextlib.suppress(StoreUnavailable):  # the worker reports this
+            try:
                 topics = await self._outbox.topics()
+            except StoreUnavailable:  # the worker reports this
+                for lane in self._lanes.values():
+                    lane.forget_position()
             idle_seconds = 0 if topics else min((now() - began) / POLL_SHARE, LONGEST_POLL_SECONDS)
             for topic in topics:
                 self._start(topic)

@@ -38,6 +38,8 @@ MOST_TRIED = 100
 """So many refused records are tried in one round, and named in the log."""
 SCAN_SHARE = 0.2
 """The share of the time for passes that send nothing."""
+RESCAN_SECONDS = 30.0
+"""After this time a pass begins at the first row again, because a client of the store may hide a failover. See `forget_position`."""
 
 
 class TopicRelay:
@@ -64,7 +66,7 @@ class TopicRelay:
         self._refusals: list[tuple[Row, str]] = []
         self._failing_since = math.inf
         self._is_giving_up = False
-        self.begun = self._next_round = self._not_before = 0.0
+        self.begun = self._next_round = self._not_before = self._rescan_at = 0.0
 
     def close(self) -> None:
         """End the requests, and close the connections."""
@@ -74,9 +76,13 @@ class TopicRelay:
             task.cancel()
         self._writer.close()
 
+    def forget_position(self) -> None:
+        """The store was away. If it has lost its last writes, new rows have the places of those that the relay has read past."""
+        self._holds.read_again(1)
+
     async def drain(self) -> None:
         """Relay until no record can be sent now. Slow requests continue after the call."""
-        while self._now() >= self._not_before and await self._guarded_pass(retries=True):
+        while await self._guarded_pass(retries=True):
             pass
 
     async def finish(self) -> None:
@@ -96,7 +102,9 @@ class TopicRelay:
             raise self._error
         try:
             try:
-                await self._settle()
+                await self._settle()  # also in a pause, which may outlast the lease
+                if retries and self._now() < self._not_before:
+                    return False
                 # A quota also delays this request. Rows that are written meanwhile would outlast the lease, and be sent again.
                 if not self._tasks and not self._written:
                     await self._writer.know_leaders()
@@ -109,6 +117,7 @@ class TopicRelay:
             self._writer.report(error)
             self._pause(RETRY_SECONDS)
         except StoreUnavailable:  # the worker reports this
+            self.forget_position()
             self._pause(RETRY_SECONDS)
         return False
 
@@ -140,8 +149,8 @@ class TopicRelay:
             holds.passed, self._failing_since = 0, math.inf
             return bool(await self._send(await self._read(0)))
         settled, last = await self._outbox.ends(self._topic)
-        if settled < holds.passed:  # the store has lost its last writes, and uses their places again
-            holds.passed = 0
+        if settled < holds.passed or began >= self._rescan_at:  # the store may use the places of lost writes again
+            holds.passed, self._rescan_at = 0, math.inf
         after, sent = holds.passed, 0
         while after < last:
             rows = [row for row in await self._read(after) if row.place <= last]
@@ -150,6 +159,7 @@ class TopicRelay:
             after, sent = rows[-1].place if rows else last, sent + more
             holds.passed = min(settled, after)
         holds.passed = settled
+        self._rescan_at = min(self._rescan_at, self._now() + max(RESCAN_SECONDS, (self._now() - began) / SCAN_SHARE))
         if not sent:
             self._pause(min((self._now() - began) / SCAN_SHARE, REFUSED_SECONDS))
         return bool(sent)
