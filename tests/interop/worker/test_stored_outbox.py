@@ -145,6 +145,22 @@ def test_rollback_of_psycopg_undoes_the_records_since_its_commit(schema, headers
     assert sent_by(handler, schema.url, headers=headers) == (["a", "after the failure", "b", "c"], [])
 
 
+@pytest.mark.parametrize("end", ["rollback", "failure", "close"])
+def test_later_rollback_does_not_bring_back_the_record_of_a_savepoint(schema, end):
+    def handler(connection, send):
+        send("a")
+        with connection.transaction():
+            send("undone")
+            raise psycopg.Rollback
+        connection.commit()
+        later = connection.borrow() if end == "close" else connection
+        with contextlib.suppress(psycopg.DataError):
+            later.execute("SELECT 1 / %s", [int(end != "failure")])
+        later.close() if end == "close" else later.rollback()
+
+    assert sent_by(handler, schema.url) == (["a"], [])
+
+
 @pytest.mark.parametrize("order", ["send, rollback", "rollback, send"])
 @pytest.mark.parametrize("pipeline", [False, True])
 def test_record_that_reports_a_failed_statement_outlives_each_rollback(schema, order, pipeline, caplog):
@@ -358,6 +374,34 @@ def test_application_sends_with_its_commit_and_needs_no_kafka(url):
     assert len({dict(one.headers)["tautolog.id"] for one in client.sent}) == 2
     with pytest.raises(TypeError, match="got a str"):
         worker.send("mails", "x", transaction=url)
+
+
+@pytest.mark.parametrize("attached", [False, True])
+def test_send_is_the_first_access_of_a_transaction_in_sqlite(tmp_path, attached):
+    """After a read, SQLite would refuse the write at once if the relay has committed in between."""
+    path = tmp_path / "shop.db"
+    worker = Worker("shop", store=f"sqlite:///{path}")
+    worker.on("orders")(print)
+
+    class Own(sqlite3.Connection):
+        def cursor(self):
+            return super().cursor(Cursor)
+
+    class Cursor(sqlite3.Cursor):
+        def execute(self, statement, values):
+            if statement.startswith("INSERT"):
+                with contextlib.closing(sqlite3.connect(path, timeout=0)) as other, other:
+                    other.execute("CREATE TABLE other (one)")
+            return super().execute(statement, values)
+
+    with TestClient(worker, store=worker.store) as client:
+        with contextlib.closing(sqlite3.connect(tmp_path / "own.db" if attached else path, factory=Own)) as own, own:
+            if attached:
+                own.execute("ATTACH ? AS store", [str(path)])
+            own.execute("BEGIN")
+            worker.send("out", "a", transaction=own)
+        client.advance(0)
+    assert values(client.sent) == ["a"]
 
 
 def test_connections_of_psycopg2_and_asyncpg(schema, postgresql, run):

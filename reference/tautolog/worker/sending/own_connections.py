@@ -107,13 +107,15 @@ def check_django(database: Any) -> None:
                     f"the open transaction is that of the database {other.alias!r}, so a rollback would not undo a record "
                     f"in {database.alias!r}: pass connections[{other.alias!r}], or open atomic(using={database.alias!r})"
                 )
-    if database.vendor == "sqlite" and write_first(database.settings_dict):
+    if database.vendor != "sqlite" or not hasattr(database, "transaction_mode"):  # Django has it since 5.1
+        return
+    if write_first(database.settings_dict):
         log.warning(
             "the transactions of Django's database %s begin as IMMEDIATE from now on, or else the relay would make some fail: "
             'add "tautolog.worker.django" to INSTALLED_APPS, which does so from the start',
             database.alias,
         )
-    if database.vendor == "sqlite" and not database.transaction_mode:  # it has connected before
+    if not database.transaction_mode:  # it has connected before
         database.transaction_mode = database.settings_dict["OPTIONS"]["transaction_mode"]
 
 
@@ -162,7 +164,7 @@ def _ask_sqlalchemy(connection: Any, statement: str, values: Sequence[object]) -
 
 def _has_rows(statement: str) -> bool:
     """To ask the cursor would end a pipeline's batch."""
-    return statement.startswith("SELECT")
+    return statement.startswith(("SELECT", "PRAGMA"))
 
 
 def _numbered(statement: str, prefix: str) -> str:

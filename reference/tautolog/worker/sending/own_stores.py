@@ -68,6 +68,11 @@ def may_be_store(link: Link, table: str, group: str, store: str) -> bool:
 
 def check(link: Link, group: str, store: str) -> Steps[None]:
     """Raise `SendError` if no relay can see a record that this connection inserts."""
+    # This statement reads no table, and sees attached files, too. After a read, SQLite would not let the INSERT wait for the relay.
+    if link.kind == "sqlite":
+        files = [os.fsdecode(file) for _, _, file in (yield "PRAGMA database_list", ()) if file]
+        if any(may_be_store(link, file, group, store) for file in files):
+            return
     if (table := (yield from table_of(link))) is None:
         raise SendError(NO_TABLE)
     if may_be_store(link, table, group, store):

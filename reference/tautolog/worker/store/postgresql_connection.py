@@ -276,11 +276,14 @@ class Run(Revocable):
     def needs_mark(self, end: End | None) -> bool:
         """Whether the number must be read and written before a `commit`, for which `end` is None, or before a `rollback`.
 
-        The entries that outlive a rollback must not include those of a savepoint that was rolled back before.
+        A rollback overwrites the number. So the entries that outlive it, as those before a `commit` do, must not include those
+        of a savepoint that was rolled back before. Outside of a pipeline, `wait` reads the number if there is a new entry.
         """
         if self.failed_at is not None or len(self.journal.entries) == self._settled:
             return False
-        return bool(self.link.pgconn.pipeline_status) if end is None else not end.explicit
+        if end is None:
+            return bool(self.link.pgconn.pipeline_status) or not self.journal.unmarked
+        return not end.explicit
 
     def statements(self, end: End | None) -> list[str]:
         """The statements for the handler's `commit` or `rollback`. Call `settled` after them."""
