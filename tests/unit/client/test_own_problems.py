@@ -28,7 +28,8 @@ def test_problem_is_shown_while_it_lasts_and_only_to_a_client_that_asks(world):
     broker = world.processes[2].broker
     current = [OwnProblem("damaged-segment", "has damage", "restore it", [("t", 0), ("t", 1)])]
     broker.problems.watch(lambda: current)
-    expected = health.Severity.ERROR, "damaged-segment", "broker 2 has damage", "restore it", (2,), (("t", 0), ("t", 1))
+    advice = f"restore it; {health.CHECK_AGAIN}"
+    expected = health.Severity.ERROR, "damaged-segment", "broker 2 has damage", advice, (2,), (("t", 0), ("t", 1))
     assert reported(world) == [health.HealthProblem(*expected)]
     assert node_health.problems(broker)["damaged-segment"] == 2
     assert CONFIG not in described(world, None)
