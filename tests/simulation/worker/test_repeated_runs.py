@@ -70,12 +70,13 @@ async def test_commit_that_always_fails_counts_unless_the_store_takes_no_write(w
 
 
 @simulated(seeds=1, faults=())
-async def test_handler_for_which_the_liveness_probe_restarts_its_worker_uses_up_its_retries(world, monkeypatch):
+async def test_stop_never_counts_against_a_long_job_without_a_timeout(world, monkeypatch):
+    """The worker cannot know whether a liveness probe or a deployment stops it."""
     monkeypatch.setattr(hangs, "HANG_SECONDS", 5)
     settings, attempts = await one_order(world, stop_seconds=1), []
     worker = Worker("shop", **settings)
 
-    @worker.on("orders", retries=1)
+    @worker.on("orders", retries=0)
     async def process(order):
         attempts.append(order.attempt)
         await asyncio.Event().wait()
@@ -86,12 +87,10 @@ async def test_handler_for_which_the_liveness_probe_restarts_its_worker_uses_up_
         worker.stop()
         await running
 
-    await run_until(lambda: attempts)  # a deployment, which does not count
+    await run_until(lambda: attempts)
     for _ in range(2):
         await run_until(lambda: health_of(worker).hang)
-    world.host("worker").run(worker.run)
-    assert "hung until its worker was stopped" in await reason_of_dead_letter(settings)
-    assert attempts == [1, 1, 2]
+    assert attempts == [1, 1, 1]
 
 
 @pytest.mark.parametrize("guarantee", size(["lease"], ["lease", "inbox", "transactional"]))

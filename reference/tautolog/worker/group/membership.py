@@ -258,12 +258,9 @@ class Membership(ConsumerRebalanceListener):  # type: ignore[misc]  # aiokafka h
     async def _end_handlers(self) -> None:
         """Give the handlers `stop_seconds`, and save and commit what they have finished."""
         await self._stop_reading()
-        late = await self._owned.cancel_all()
+        await self._owned.cancel_all()
         with contextlib.suppress(TimeoutError):  # then the next owner processes the unsaved messages again
             async with asyncio.timeout(self._options.stop_seconds):
-                for job in late:
-                    if job.runner.hangs:
-                        await self._processor.count_hang(job)
                 await self._owned.release_all()
         if self._transactions:
             await self._transactions.close()

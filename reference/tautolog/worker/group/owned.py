@@ -168,14 +168,12 @@ class Owned:
         if self._transactions:
             await self._transactions.close([one.topic_partition for one in partitions])
 
-    async def cancel_all(self) -> list[Job]:
-        """At the end of the worker: wait `stop_seconds` for the handlers. Then cancel and return the rest."""
+    async def cancel_all(self) -> None:
+        """At the end of the worker: wait `stop_seconds` for the handlers. Then cancel the rest."""
         self.close(list(self.open.values()))
         for deadlines in self.closing.values():
             deadlines.handlers = math.inf
-        late = await self._runners.drain(list(self.closing), self._options.stop_seconds)
-        self._log(late)
-        return late
+        self._log(await self._runners.drain(list(self.closing), self._options.stop_seconds))
 
     async def release_all(self) -> None:
         """After `cancel_all`: save, and release all partitions."""

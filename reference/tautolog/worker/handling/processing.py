@@ -123,11 +123,6 @@ class Processor:
         elif next_job := partition.finish(job):
             self._run(next_job)
 
-    async def count_hang(self, job: Job) -> None:
-        """Count the run of a handler that still hangs when the worker ends, because that end is usually a liveness probe's."""
-        with suppress(LeaseLost):
-            await self._effects.count_unended(job, TimeoutError("the handler hung until its worker was stopped"))
-
     async def _one_by_one(self, job: Job) -> list[Message]:
         """Run the messages of a split batch. A message waits as long as an earlier one with its key is left."""
         left: list[Message] = []
