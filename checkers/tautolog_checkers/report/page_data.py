@@ -228,12 +228,12 @@ def _kafka_history(history: History, verdict: Verdict) -> KafkaHistory | None:
 
 
 def _disputes(kafka: KafkaHistory) -> list[Dispute]:
-    """What operations have told about the offsets for which not all of them name one record.
+    """What operations have reported about the offsets for which not all of them name one record.
 
     This is more than the conflicts of a log, which leave out failed sends and the deliveries of share groups.
     """
 
-    def told() -> Iterator[Dispute]:
+    def reported() -> Iterator[Dispute]:
         for one in kafka.transactions:
             for key, pairs in one.writes.items():
                 log = kafka.partitions[key]
@@ -244,8 +244,8 @@ def _disputes(kafka: KafkaHistory) -> list[Dispute]:
             if event.f == "share-fetch":
                 yield from ((event.index, key, at, value) for key, at, value, _ in event.records)
 
-    disputed = {(key, at) for _, key, at, value in told() if kafka.partitions[key].slots.get(at, value) != value}
-    return [one for one in told() if one[1:3] in disputed] if disputed else []
+    disputed = {(key, at) for _, key, at, value in reported() if kafka.partitions[key].slots.get(at, value) != value}
+    return [one for one in reported() if one[1:3] in disputed] if disputed else []
 
 
 def _claims(

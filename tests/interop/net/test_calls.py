@@ -337,7 +337,9 @@ def test_closing_drops_all_outcomes(run):
             await until(lambda: server.node.waiting)
             caller.heartbeat(2, channel="connecting")
             caller.calls.close()
-            await until(lambda: server.node.gone)
+            server.answer_all()  # a client that has closed only its own side would still get this
+            await server.round()
+            await until(lambda: len(server.node.gone) >= 2)  # with the connection of that round
             assert not caller.outcomes
 
     run(scenario())
