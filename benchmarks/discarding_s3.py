@@ -9,7 +9,7 @@ import hashlib
 import multiprocessing
 import re
 from collections.abc import Iterator, Mapping
-from contextlib import contextmanager
+from contextlib import contextmanager, suppress
 from http.server import BaseHTTPRequestHandler, ThreadingHTTPServer
 from typing import NamedTuple
 from urllib.parse import parse_qsl, unquote, urlsplit
@@ -34,6 +34,10 @@ _discarded = memoryview(bytearray(1 << 20))
 class _Handler(BaseHTTPRequestHandler):
     protocol_version = "HTTP/1.1"
     disable_nagle_algorithm = True
+
+    def handle(self) -> None:
+        with suppress(ConnectionError):  # a broker has stopped in the middle of a request
+            super().handle()
 
     def log_message(self, *_: object) -> None:
         pass
