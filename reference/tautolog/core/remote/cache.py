@@ -124,6 +124,7 @@ class Cache:
         self._entries: dict[Range, CachedRange[Any]] = {}
         self._queue: OrderedDict[CachedRange[Any], None] = OrderedDict()
         self._protected: OrderedDict[CachedRange[Any], int] = OrderedDict()  # each with the end of its protection
+        self._indexes: dict[CachedRange[Any], CachedRange[Any]] = {}  # what each protected entry `needs`
         self._unused: OrderedDict[CachedRange[Any], int] = OrderedDict()  # each with the end of this state
         self._unused_size = 0
         self._evictable: OrderedDict[CachedRange[Any], None] = OrderedDict()  # the least recently used first
@@ -184,7 +185,11 @@ class Cache:
         return True
 
     def used(self, entry: CachedRange[Any]) -> None:
-        """A reader needs this entry no more, so its protection ends."""
+        """A reader needs this entry no more, so its protection ends. An index keeps it for the reader of another protected chunk."""
+        if entry in self._indexes.values():
+            return
+        if (index := self._indexes.pop(entry, None)) is not None:
+            self.used(index)
         if self._protected.pop(entry, None) is not None:
             self._allow_eviction(entry)
             if self._queue:
@@ -199,6 +204,7 @@ class Cache:
         now_ms = self._runtime.now.monotonic_ms
         while self._protected and next(iter(self._protected.values())) <= now_ms:
             entry, ended_ms = self._protected.popitem(last=False)
+            self._indexes.pop(entry, None)
             self._unused[entry] = ended_ms + UNUSED_MS
             self._unused_size += entry.weight
         while self._unused and next(iter(self._unused.values())) <= now_ms:
@@ -319,7 +325,7 @@ class Cache:
             self._evictable_size -= known.weight
         elif not self._end_unused(known) and self._protected.pop(known, None) is None:
             return [entry]  # its own read is under way, or has failed
-        self._protected[known] = until_ms
+        self._protected[known], self._indexes[entry] = until_ms, known
         return [entry, known]
 
 
