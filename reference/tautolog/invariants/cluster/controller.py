@@ -9,9 +9,9 @@
 * A cordoned broker gets no replica.
 * A confirmed election or reassignment takes effect, and no move removes a replica before the new ones are in sync.
 
-Whom the controller elects is not checked here, because such a check would repeat its reasons, and so its errors. `replicas/replication.py`
-checks that a leader and each replica that may be elected have the committed records, `campaign/healing/leaders.py` that there is a leader,
-and the trace of the model `replication-elr` the single steps.
+Whom the controller elects, and which proposals it accepts, is not checked here, because such a check would repeat its reasons, and so its
+errors. `replicas/replication.py` checks that a leader and each replica that may be elected have the committed records,
+`campaign/healing/leaders.py` that there is a leader, and the trace of the model `replication-elr` the single steps.
 """
 
 from __future__ import annotations
@@ -39,7 +39,6 @@ from tautolog.core.metadata.records import (
 from tautolog.core.runtime.node import Failure, FailureKind
 from tautolog.core.runtime.ports import Instant
 from tautolog.invariants.observer import Node, Observer, Rule
-from tautolog.invariants.replicas.proposals import ProposalCheck
 from tautolog.protocol.errors import ErrorCode
 from tautolog.protocol.messages.alter_partition import AlterPartitionRequest
 from tautolog.protocol.messages.broker_heartbeat import BrokerHeartbeatRequest
@@ -59,7 +58,8 @@ class Decisions(Rule):
         self._heard_ms: dict[tuple[Node, int], int] = {}
         self._alive: set[tuple[int, int]] = set()
         """The epoch of the quorum and the broker epoch of each accepted heartbeat."""
-        self._proposal: ProposalCheck | None = None
+        self._proposing = False
+        """Whether a leader's proposal is being handled. A new leader is then one that it has seen catch up."""
         self._unclean = False
         self._refused = False
         """Whether the last call of any node has ended with a refused connection."""
@@ -82,7 +82,7 @@ class Decisions(Rule):
 
         probes.CONTROLLER_LEAD.around(broker.controller, lead)
         probes.CONTROLLER_WRITE.around(broker.controller, partial(self._write, node))
-        probes.PARTITIONS_ALTER.around(broker.partitions, partial(self._alter, node))
+        probes.PARTITIONS_ALTER.around(broker.partitions, self._alter)
         probes.PARTITIONS_ELECT.around(broker.partitions, partial(self._elect, node))
         probes.PARTITIONS_REASSIGN.around(broker.partitions, partial(_reassign, node))
         probes.CONTROLLER_ALLOCATE_PRODUCER_IDS.around(broker.controller, partial(_allocate, node))
@@ -111,11 +111,10 @@ class Decisions(Rule):
 
     # requests
 
-    def _alter(self, node: Node, alter: Callable[..., Any], body: AlterPartitionRequest) -> Any:
-        proposals = self._proposal = ProposalCheck(node, body)
+    def _alter(self, alter: Callable[..., Any], body: AlterPartitionRequest) -> Any:
+        self._proposing = True
         answer = alter(body)
-        self._proposal = None
-        proposals.check(answer)
+        self._proposing = False
         return answer
 
     def _elect(self, node: Node, elect: Callable[..., Any], partitions: Iterable[Any], kind: int) -> Any:
@@ -214,8 +213,6 @@ class Decisions(Rule):
             self._is_new(node, record)
         refusal = write(records, *values)
         if refusal is not None:
-            if self._proposal is not None:
-                self._proposal.unwritten = True
             return refusal
         for topic, index, old in before:
             self._check_change(node, topic, index, old)
@@ -266,7 +263,7 @@ class Decisions(Rule):
         for node_id in joined if new.leader in {old.leader, NO_LEADER} else [*joined, new.leader]:
             if not _is_active(image, node_id):
                 fail(f"broker {node_id} is fenced or stops, but leads or joins the ISR", Guarantee.FENCED_BROKER)
-        if self._proposal is None and new.leader != NO_LEADER and new.leader not in old.isr:
+        if not self._proposing and new.leader != NO_LEADER and new.leader not in old.isr:
             self._note_election(node, topic, index, old)
 
     def _note_election(self, node: Node, topic: Topic, index: int, old: PartitionImage) -> None:

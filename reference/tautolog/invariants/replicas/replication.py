@@ -190,9 +190,8 @@ class Replication(Rule):
         if topic is None or committed.in_doubt or committed.partition >= len(topic.partitions):
             return []
         state = topic.partitions[committed.partition]
-        # A replica whose start has cut its log says so in its report, and no election takes it before that.
-        knows_loss = replica.log.noted.former_end > replica.log.end_offset
-        if knows_loss and not replica.partition.was_in_sync and not replica.leads:
+        # The metadata cannot know what a fault has done to a disk. `_may_lose` judges the election of such a replica.
+        if replica.node.disk.lost_records and not replica.leads:
             return [] if state.isr == [replica.node.node_id] else state.isr  # an only replica whose log has opened late
         return [*state.isr, *state.elr]
 

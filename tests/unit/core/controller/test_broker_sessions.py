@@ -102,6 +102,42 @@ def test_late_copy_of_a_refused_proposal_is_refused_also_when_the_reason_has_gon
     assert sorted(topic.partitions[0].isr) == [1, 2]
 
 
+@pytest.mark.parametrize(
+    ("part", "field", "change", "error"),
+    [
+        ("request", "broker_epoch", -1, "STALE_BROKER_EPOCH"),
+        ("partition", "leader_epoch", -1, "FENCED_LEADER_EPOCH"),
+        ("partition", "leader_epoch", 1, "NOT_CONTROLLER"),
+        ("partition", "partition_epoch", -1, "INVALID_UPDATE_VERSION"),
+        ("partition", "partition_epoch", 1, "NOT_CONTROLLER"),
+        ("follower", "broker_epoch", -1, "INELIGIBLE_REPLICA"),
+        ("follower", "broker_id", -1, "INVALID_REQUEST"),  # the leader twice
+        ("follower", "broker_id", 2, "INVALID_REQUEST"),  # not a replica
+        ("leader", "broker_id", 2, "INVALID_REQUEST"),  # without the leader
+    ],
+)
+def test_proposal_that_is_wrong_in_one_field_changes_no_replica(cluster, part, field, change, error):
+    topic = cluster.place("events", [[1, 2, 3]])
+    body = cluster.proposal(topic, 0, [1, 2])
+    data = body.topics[0].partitions[0]
+    leader, follower = data.new_isr_with_epochs
+    wrong = {"request": body, "partition": data, "leader": leader, "follower": follower}[part]
+    setattr(wrong, field, getattr(wrong, field) + change)
+    answer = cluster.partitions.alter(body)
+    assert (answer.error_code or answer.topics[0].partitions[0].error_code) == ErrorCode[error]
+    assert (topic.partitions[0].leader, topic.partitions[0].isr) == (1, [1, 2, 3])
+
+
+def test_only_the_leader_may_propose_and_it_is_told_the_new_state(cluster):
+    topic = cluster.place("events", [[1, 2, 3]])
+    body = cluster.proposal(topic, 0, [1, 2])
+    body.broker_id, body.broker_epoch = 2, cluster.image.brokers[2].epoch
+    assert cluster.partitions.alter(body).topics[0].partitions[0].error_code == ErrorCode.INVALID_REQUEST
+    told = cluster.partitions.alter(cluster.proposal(topic, 0, [1, 2])).topics[0].partitions[0]
+    assert (told.leader_id, told.leader_epoch, told.partition_epoch, told.isr) == (1, 0, 1, [1, 2])
+    assert topic.partitions[0].isr == [1, 2]
+
+
 def test_only_the_first_of_two_proposals_in_one_request_succeeds(cluster):
     topic = cluster.place("events", [[1, 2, 3]])
     body, second = (cluster.proposal(topic, 0, isr) for isr in ([1, 2], [1, 3]))
