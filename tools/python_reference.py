@@ -48,6 +48,7 @@ HANDED_OUT = {
         "tautolog.testing.world.Kafka",
         "tautolog.testing.hosts.Host",
         "tautolog.testing.redis.Redis",
+        "tautolog.testing.schema_registry.registry.SchemaRegistry",
     ],
     "tautolog_checkers": ["tautolog_checkers.verdict.Anomaly"],
     "tautolog.campaign": ["tautolog.campaign.run.Result"],

@@ -1,4 +1,4 @@
-"""A small schema registry on 127.0.0.1, with the requests that a decoder needs."""
+"""A registry that does what `ServedRegistry` never would: it serves invalid schemas and references, fails, and wants a login."""
 
 import base64
 import contextlib

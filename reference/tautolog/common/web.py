@@ -1,4 +1,4 @@
-"""The HTTP server for metrics and for the console: the WSGI server of Python, with limits.
+"""The HTTP server for metrics, the console and the schema registry of tests: the WSGI server of Python, with limits.
 
 Each connection has a thread and serves one request. The number of connections is limited. At the limit, a new connection replaces
 the oldest one, so silent peers cannot keep a health check out.
@@ -22,6 +22,10 @@ STOP_SECONDS: Final = 0.2
 
 class _Handler(WSGIRequestHandler):
     timeout = 30
+
+    def get_environ(self) -> dict[str, Any]:
+        """Add the target as it was sent, because `PATH_INFO` does not tell `%2F` from `/`."""
+        return {**super().get_environ(), "REQUEST_URI": self.path}
 
     def log_message(self, format: str, *args: Any) -> None:  # noqa: A002  # the library's signature
         """Log nothing, because requests arrive every few seconds."""

@@ -11,7 +11,7 @@ import warnings
 from collections.abc import Iterable, Mapping, Sequence
 from itertools import count
 from pathlib import Path
-from typing import Any, Final, Self
+from typing import TYPE_CHECKING, Any, Final, Self
 
 from tautolog.history.clients import History
 from tautolog.local.supervised import Supervised
@@ -22,6 +22,9 @@ from tautolog.testing.application.comparison import Id
 from tautolog.testing.application.program import Command, Program
 from tautolog.testing.application.real import Results, Watcher, add_lines
 from tautolog.testing.last_read import Record, read_all
+
+if TYPE_CHECKING:
+    from tautolog.testing.schema_registry.served import ServedRegistry
 
 LOG_LINES: Final = 50
 """How many lines of the log the report of a failed test has."""
@@ -111,6 +114,7 @@ class Kafka(Brokers):
         self._ask = self._supervisor.ask
         self._log = self._supervisor.log
         self._log_begin = 0
+        self._registry: ServedRegistry | None = None
         self._topics: dict[str, str] = {}
         self._created_with: dict[str, dict[str, str]] = {}
         self._numbers = count(1)
@@ -138,6 +142,7 @@ class Kafka(Brokers):
     def stop(self) -> None:
         """End the brokers, and delete their data."""
         self._supervisor.stop()
+        self._close_registry()
         if self._temporary is not None:
             self._temporary.cleanup()
 
@@ -180,6 +185,25 @@ class Kafka(Brokers):
         if exact and self._topics[name] != name:
             raise ValueError(f"topic {name} was created as {self._topics[name]}: give exact=True in the first call")
         return self._topics[name]
+
+    def schema_registry(self, *, compatibility: str | None = None, port: int | None = None) -> ServedRegistry:
+        """Return a `SchemaRegistry` that lasts as long as the topics. The first call starts it.
+
+        The programs that `run` starts afterwards have its address in `SCHEMA_REGISTRY_URL`.
+
+        Args:
+            compatibility: with `NONE`, it accepts a new version of a subject from a client. It cannot check the other levels.
+            port: by default, a free one.
+
+        """
+        __tracebackhide__ = True
+        from tautolog.testing.schema_registry.served import ServedRegistry  # noqa: PLC0415  # few tests need it
+
+        if self._registry is None:
+            self._registry = ServedRegistry(compatibility, _checked_port(port, 1))
+        elif compatibility is not None or port is not None:
+            raise ValueError("the schema registry runs: give compatibility and port only in the first call")
+        return self._registry
 
     def leader(self, topic: str, partition: int = 0) -> Brokers:
         """Return the broker that leads a partition now. After a fault, wait until there is a new leader."""
@@ -252,6 +276,8 @@ class Kafka(Brokers):
 
         """
         __tracebackhide__ = True
+        if self._registry is not None:
+            env = {**self._registry.environment, **(env or {})}
         log = self._folder.absolute() / f"program-{next(self._program_numbers)}.log"
         self.programs.append(Program(self, self._ask, log, self._lasting_folder, command, env or {}, cwd, instances))
         return self.programs[-1]
@@ -281,6 +307,11 @@ class Kafka(Brokers):
         """Return the name that a topic of this test has in Kafka."""
         return self._topics.get(topic, topic)
 
+    def _close_registry(self) -> None:
+        if self._registry is not None:
+            self._registry.close()
+            self._registry = None
+
     def _close_programs(self, first: int) -> None:
         while len(self.programs) > first:
             self.programs.pop().close()
@@ -301,6 +332,7 @@ class Kafka(Brokers):
     def end_test(self) -> None:
         """Delete the topics and the groups of the test."""
         self._close_programs(0)
+        self._close_registry()
         self._topics.clear()
         if self._history is not None:
             self._history.recording = False  # it would get the events of the next test, which has the same addresses

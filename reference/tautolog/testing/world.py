@@ -1,4 +1,4 @@
-"""The `world` of a simulated test: it starts Kafka, Redis and the user's programs, and controls time and faults."""
+"""The `world` of a simulated test: it starts Kafka, other servers and the user's programs, and controls time and faults."""
 
 from __future__ import annotations
 
@@ -32,6 +32,7 @@ from tautolog.testing.programs import Launcher
 
 if TYPE_CHECKING:
     from tautolog.testing.redis import Redis
+    from tautolog.testing.schema_registry.simulated import SimulatedRegistry
 
 TEST: Final = "test"
 """The host of the test's own code. No fault strikes it."""
@@ -193,6 +194,18 @@ class SimulatedWorld:
         server = Redis(self._world, "redis", keeps_data=keeps_data)
         server.restart()
         self._hosts[server.name] = server
+        await pause(POLL_SECONDS)
+        return server
+
+    @blocks_plain_callers
+    async def schema_registry(self, *, compatibility: str | None = None) -> SimulatedRegistry:
+        """Start a schema registry. It is a host, and a `SchemaRegistry` like that of `Kafka.schema_registry`."""
+        from tautolog.testing.schema_registry.simulated import NAME, SimulatedRegistry  # noqa: PLC0415  # few tests need it
+
+        if NAME in self._hosts:
+            raise RuntimeError("a world has one schema registry: call world.schema_registry() once")
+        server = self._hosts[NAME] = SimulatedRegistry(self._world, compatibility)
+        server.restart()
         await pause(POLL_SECONDS)
         return server
 

@@ -5,6 +5,7 @@ import contextlib
 import dataclasses
 import sqlite3
 import threading
+from contextlib import closing
 from decimal import Decimal
 from pathlib import Path
 
@@ -13,6 +14,7 @@ import pytest
 from support.schema_registry import ORDER, TEA, mock_registry
 from support.served import TIMEOUT_S
 from support.workers import Environment, running, until
+from tautolog.testing.schema_registry.served import ServedRegistry
 from tautolog.worker import AsyncTestClient, Message, SchemaRegistry, SendError, TestClient, UsageError, Worker
 from tautolog.worker.store import StoreError
 
@@ -101,16 +103,19 @@ class Order:
 
 def test_registry_decodes_each_format():
     worker, got = Worker("shop"), []
-    with mock_registry() as registry:
+    with closing(ServedRegistry()) as registry:
+
+        def add(schema, kind="AVRO", **options):
+            return b"\0" + registry.register("orders-value", schema, kind, **options).to_bytes(4)
 
         @worker.on("orders", decode=SchemaRegistry(registry.url), batch=10)
         async def process(orders: list[Message[Order]]):
             got.extend(order.data for order in orders)
 
-        avro = registry.add(ORDER)
-        protobuf = registry.add('syntax = "proto3"; message Order { int64 id = 1; string item = 2; }', "PROTOBUF")
-        good = [avro + TEA, protobuf + b"\0\x08\x07\x12\x03tea", registry.add({}, "JSON") + b'{"id": 7, "item": "tea"}']
-        bad = [b"plain", avro + b"\x0e", b"\0\0\0\1\0", registry.add('"long"') + b"\x0e"]
+        avro = add(ORDER, id=1)
+        protobuf = add('syntax = "proto3"; message Order { int64 id = 1; string item = 2; }', "PROTOBUF")
+        good = [avro + TEA, protobuf + b"\0\x08\x07\x12\x03tea", add({}, "JSON") + b'{"id": 7, "item": "tea"}']
+        bad = [b"plain", avro + b"\x0e", b"\0\0\0\1\0", add('"long"') + b"\x0e"]
         with TestClient(worker) as client:
             client.send_batch("orders", bad + good)
     assert got == [Order(7, "tea")] * 3

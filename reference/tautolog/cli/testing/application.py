@@ -17,6 +17,7 @@ import click
 from tautolog.cli import option_types, printing
 from tautolog.cli.errors import DONE, UNKNOWN, VIOLATED, Usage
 from tautolog.cli.remote import pairs
+from tautolog.cli.testing.schemas import with_schema_registry
 from tautolog.local.programs.names import FAULTS, MOMENTS
 
 if TYPE_CHECKING:
@@ -72,6 +73,7 @@ def _names(_context: click.Context, _option: click.Parameter, texts: tuple[str, 
     help="How long the program may need to start, for one result, and for one commit.",
 )
 @click.option("--json", "as_json", is_flag=True, help="Print one JSON document.")
+@with_schema_registry
 def test(**options: Any) -> int:
     """Kill, stop, pause and cut off your program, and check that it loses no record.
 

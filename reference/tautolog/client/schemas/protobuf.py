@@ -14,6 +14,7 @@ import re
 import subprocess
 import sys
 from collections.abc import Callable, Iterable
+from importlib.util import find_spec
 from io import BytesIO
 from pathlib import Path
 from tempfile import TemporaryDirectory
@@ -31,6 +32,7 @@ from google.protobuf import (
     wrappers_pb2,
 )
 from google.protobuf.descriptor_pb2 import FileDescriptorProto, FileDescriptorSet
+from google.protobuf.message import DecodeError
 from google.type import date_pb2
 
 from tautolog.client.schemas.protobuf_json import to_dict
@@ -50,7 +52,7 @@ _MARK: Final = "no_standard_descriptor_accessor"
 def reader(schema: Schema) -> Callable[[BytesIO, BytesIO], tuple[Any, str | None]]:
     """Return the function that reads a message of this schema, in the JSON mapping of Protobuf with the names of the schema."""
     pool = descriptor_pool.DescriptorPool()
-    for file in _compile({**schema.references, _ROOT: schema.text}):
+    for file in _compile(schema, COMPILE_SECONDS):
         _restore_maps(file.message_type)
         pool.Add(file)
     root = file
@@ -73,16 +75,30 @@ def reader(schema: Schema) -> Callable[[BytesIO, BytesIO], tuple[Any, str | None
     return read
 
 
+def descriptor(schema: Schema) -> Any:
+    """Return the `FileDescriptorProto` of a schema. Only a text needs protoc, which gets no timeout, because the clock may be simulated."""
+    if _is_descriptor(schema.text):
+        try:
+            return FileDescriptorProto.FromString(base64.b64decode(schema.text))
+        except DecodeError as error:
+            raise ValueError(error) from None
+    file = _compile(schema, None)[-1]
+    _restore_maps(file.message_type)
+    return file
+
+
 def _is_descriptor(text: str) -> bool:
     return re.fullmatch(r"[A-Za-z0-9+/]+=*", text) is not None
 
 
-def _compile(texts: dict[str, str]) -> Any:
+def _compile(schema: Schema, timeout_s: float | None) -> Any:
     """Return the descriptors of the root and of its imports. Each comes after its own imports."""
+    if find_spec("grpc_tools") is None:
+        raise ModuleNotFoundError("No module named 'grpc_tools'", name="grpc_tools")
     with TemporaryDirectory(prefix="tautolog-") as temporary:
         folder, compiled = Path(temporary), FileDescriptorSet()
         places: dict[str, Path] = {}
-        for number, (name, text) in enumerate(texts.items()):
+        for number, (name, text) in enumerate({**schema.references, _ROOT: schema.text}.items()):
             if _is_descriptor(text):
                 compiled.file.append(FileDescriptorProto.FromString(base64.b64decode(text)))
                 compiled.file[-1].name = name
@@ -96,7 +112,7 @@ def _compile(texts: dict[str, str]) -> Any:
         command += [f"--descriptor_set_in={folder / 'in'}", f"--descriptor_set_out={folder / 'out'}"]
         command += [f"--proto_path={name}={path}" for name, path in (*places.items(), *_BUILT_IN.items())]
         try:
-            done = subprocess.run(command, capture_output=True, timeout=COMPILE_SECONDS, check=False)  # noqa: S603  # no shell
+            done = subprocess.run(command, capture_output=True, timeout=timeout_s, check=False)  # noqa: S603  # no shell
         except subprocess.TimeoutExpired:
             raise TimeoutError("protoc did not end in time") from None
         if done.returncode < 0:
@@ -111,6 +127,7 @@ def _restore_maps(messages: Iterable[Any]) -> None:
     for message in messages:
         if getattr(message.options, _MARK) and [field.name for field in message.field] == ["key", "value"]:
             message.options.map_entry = True
+            message.options.ClearField(_MARK)
         _restore_maps(message.nested_type)
 
 

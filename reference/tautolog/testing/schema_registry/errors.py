@@ -1,0 +1,33 @@
+"""The errors of the registry, with Confluent's codes."""
+
+from __future__ import annotations
+
+from enum import IntEnum
+
+
+class Code(IntEnum):
+    """The first three digits are the status of HTTP."""
+
+    BAD_REQUEST = 400
+    NO_SUBJECT = 40401
+    NO_VERSION = 40402
+    NO_SCHEMA = 40403
+    NO_COMPATIBILITY = 40408
+    INVALID_SCHEMA = 42201
+    INVALID_VERSION = 42202
+    INVALID_COMPATIBILITY = 42203
+    NOT_PERMITTED = 42205
+    INVALID_SUBJECT = 42208
+
+
+class Refused(ValueError):  # noqa: N818  # named after what happened
+    """The registry has changed nothing. The message says why."""
+
+    def __init__(self, code: Code, message: str) -> None:
+        super().__init__(message)
+        self.code = code
+
+
+def unsupported(what: str) -> Refused:
+    """The refusal of a thing that a real registry does. Clients would take 404 for "there is none", and would retry after 5xx."""
+    return Refused(Code.NOT_PERMITTED, f"Tautolog's schema registry for tests does not support {what}")
