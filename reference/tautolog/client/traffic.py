@@ -10,11 +10,13 @@ import struct
 from collections import deque
 from collections.abc import Callable, Iterator
 from contextlib import suppress
+from itertools import cycle
 from typing import Any, Final
 
 import attrs
 
 from tautolog.client import batches
+from tautolog.client.backlog import Backlog
 from tautolog.client.protocol import name_of_code
 from tautolog.history.consumption import Event, Kind
 from tautolog.protocol.codec import decode_request, decode_response
@@ -30,6 +32,10 @@ HEARTBEATS: Final = frozenset(
 FETCHES: Final = frozenset({api_keys.FETCH, api_keys.SHARE_FETCH})
 COMMITS: Final = frozenset({api_keys.OFFSET_COMMIT, api_keys.TXN_OFFSET_COMMIT, api_keys.END_TXN})
 DECODED: Final = HEARTBEATS | FETCHES | COMMITS | {api_keys.METADATA, api_keys.JOIN_GROUP, api_keys.INIT_PRODUCER_ID}
+OF_BACKLOG: Final = frozenset({api_keys.OFFSET_FETCH, api_keys.SHARE_ACKNOWLEDGE})
+"""These are decoded too, because they say which partitions a group has, and which records are acknowledged."""
+FINAL_ACKNOWLEDGEMENTS: Final = frozenset({0, 1, 3})
+"""A gap, an accepted record and a rejected one. None of them is delivered again."""
 MOST_WAITING: Final = 1000
 """How many requests of a connection are kept. With `acks=0`, no answer ends them."""
 MOST_EVENTS: Final = 200_000
@@ -43,7 +49,7 @@ Place = tuple[str, int]
 
 @attrs.define
 class Exchange:
-    """A request, and its answer once that has come. Only the APIs in `DECODED` have their messages."""
+    """A request, and its answer once that has come. Only the APIs in `DECODED` and `OF_BACKLOG` have their messages."""
 
     key: int
     version: int
@@ -66,6 +72,7 @@ class Traffic:
         """The offset of each group."""
         self.in_transactions: dict[str, dict[tuple[str, Place], int]] = {}
         """The offsets that count when a transaction commits, by its transactional id."""
+        self.backlog = Backlog()
         self._now = now
         self._events: list[Event] = []
         self._dropped = 0
@@ -75,6 +82,8 @@ class Traffic:
     ) -> None:
         """Add an event."""
         self._events.append(Event(self._now(), actor, kind, text, *place, first, end))
+        if kind == "ended":
+            self.backlog.ended(actor)
         if len(self._events) > MOST_EVENTS:
             self._dropped += MOST_EVENTS // 2
             del self._events[: MOST_EVENTS // 2]
@@ -89,6 +98,7 @@ class Traffic:
         self._events.clear()
         self.committed.clear()
         self.in_transactions.clear()
+        self.backlog = Backlog()
 
 
 class _Frames:
@@ -135,9 +145,10 @@ class Conversation:
         for frame in self._requests.add(data):
             with suppress(*_UNREADABLE):  # such as a token of SASL, which has no header
                 exchange = Exchange(*_HEADER.unpack_from(frame))
-                if exchange.key in DECODED:
+                if exchange.key in DECODED or exchange.key in OF_BACKLOG:
                     exchange.request = decode_request(frame)[4]
                     self._asked(exchange)
+                    self._asked_of_backlog(exchange)
                 found.append(exchange)
         self.waiting += found
         return found
@@ -151,8 +162,9 @@ class Conversation:
                 while (exchange := self.waiting.popleft()).correlation_id != number:
                     pass  # answers keep the order of the requests, so this one gets none
                 with suppress(*_UNREADABLE):
-                    if exchange.key in DECODED:
+                    if exchange.key in DECODED or exchange.key == api_keys.SHARE_ACKNOWLEDGE:
                         exchange.answer = decode_response(exchange.key, exchange.version, frame)[1]
+                        self._learn_acknowledgements(exchange)
                         self._learn(exchange)
                     found.append(exchange)
         return found
@@ -182,6 +194,8 @@ class Conversation:
                 for place, part in self._partitions(answer.responses):
                     for first, end in self._delivered(exchange.key, place, part):
                         traffic.note(self._actor, "delivered", "", place, first, end)
+                        shared = exchange.key == api_keys.SHARE_FETCH
+                        traffic.backlog.delivered(self._actor, place, first, end, shared=shared)
                         exchange.places.append(place)
             case api_keys.OFFSET_COMMIT:
                 self._commit(self._accepted(request, answer))
@@ -216,6 +230,30 @@ class Conversation:
             if self._traffic.committed.get((group, place)) != offset:
                 self._traffic.committed[group, place] = offset
                 self._traffic.note(self._actor, "committed", group, place, end=offset)
+
+    def _asked_of_backlog(self, exchange: Exchange) -> None:
+        request, backlog = exchange.request, self._traffic.backlog
+        if exchange.key == api_keys.FETCH:
+            backlog.fetches(self._actor, exchange.offsets)
+        elif exchange.key == api_keys.SHARE_FETCH:
+            backlog.fetches_shared(self._actor, exchange.places)
+        elif exchange.key == api_keys.OFFSET_FETCH:
+            for topic in (topic for group in request.groups or [request] for topic in group.topics or ()):
+                name = topic.name or self._traffic.topics.get(topic.topic_id, "")
+                backlog.assigned(self._actor, [(name, number) for number in topic.partition_indexes])
+
+    def _learn_acknowledgements(self, exchange: Exchange) -> None:
+        if exchange.key not in {api_keys.SHARE_FETCH, api_keys.SHARE_ACKNOWLEDGE} or exchange.answer.error_code:
+            return
+        field = "acknowledge_error_code" if exchange.key == api_keys.SHARE_FETCH else "error_code"
+        refused = {place for place, part in self._partitions(exchange.answer.responses) if getattr(part, field)}
+        for place, part in self._partitions(exchange.request.topics):
+            for batch in () if place in refused else part.acknowledgement_batches:
+                offsets = range(batch.first_offset, batch.last_offset + 1)
+                kinds = zip(offsets, cycle(batch.acknowledge_types))  # one type may stand for all offsets
+                self._traffic.backlog.acknowledged(
+                    place, (one for one, kind in kinds if kind in FINAL_ACKNOWLEDGEMENTS)
+                )
 
     def _partitions(self, topics: list[Any]) -> Iterator[tuple[Place, Any]]:
         """The APIs and their versions name topics and partitions in different ways."""

@@ -8,13 +8,14 @@ import shutil
 import signal
 from base64 import b64decode, b64encode
 from collections.abc import Awaitable, Callable, Iterable
-from contextlib import ExitStack
+from contextlib import ExitStack, suppress
 from functools import partial
 from itertools import count
 from pathlib import Path
 from typing import Any, Final
 
 from tautolog.client import batches
+from tautolog.client.backlog import Standing
 from tautolog.client.fetch import FetchPosition, FetchStep
 from tautolog.core.runtime.node import Call, Failure, Outcome
 from tautolog.local import leftovers
@@ -48,6 +49,8 @@ DELETE_TOPICS: Final = (api_keys.DELETE_TOPICS, (1, 5))
 CONSUMER, ANY_REPLICA = -1, -2
 """The replica ids in a request for offsets. The second one gets the end of the log."""
 LATEST, EARLIEST = -1, -2
+UNKNOWN_END: Final = 2**63 - 1
+"""The end of a partition without a leader, which no consumer has reached."""
 FETCH_BYTES: Final = 1 << 20
 TIMEOUT_MS: Final = 30_000
 LEADER_S: Final = 60.0
@@ -220,6 +223,26 @@ class Cluster:
                 return None
             found.append(answer.topics[0].partitions[0].offset)
         return found
+
+    async def backlog(self, topics: list[str], actors: list[str]) -> list[Standing]:
+        """Say how far the consumers are in `topics`, and in those of their groups. `actors` are the beginnings of their names."""
+        traffic = self.programs.traffic
+
+        def is_own(actor: str) -> bool:
+            return actor.startswith(tuple(actors) or "")
+
+        ends = dict.fromkeys(traffic.backlog.places(topics, is_own), UNKNOWN_END)
+        wanted: dict[str, list[ListOffsetsPartition]] = {}
+        for topic, number in ends:
+            wanted.setdefault(topic, []).append(ListOffsetsPartition(number, -1, LATEST))
+        body = ListOffsetsRequest(CONSUMER, 0, [ListOffsetsTopic(*pair) for pair in wanted.items()])
+        for broker in self._answering() if wanted else ():
+            with suppress(BrokerError):  # a fault has just struck it
+                for one in (await self._ask(LIST_OFFSETS, body, broker)).topics:
+                    ends |= {
+                        (one.name, part.partition_index): part.offset for part in one.partitions if not part.error_code
+                    }
+        return traffic.backlog.standings(ends, traffic.committed, is_own)
 
     async def fetch(self, topic: str, partition: int, start: int, end: int, committed: bool) -> list[Any] | None:  # noqa: FBT001  # same
         """Return the offset for the next call, and some records between `start` and `end`. None means: ask again."""

@@ -19,8 +19,9 @@ from tautolog.protocol.topic_partition import TopicPartition
 from tautolog.testing import recording
 from tautolog.testing.application.check import NotProcessed
 from tautolog.testing.application.comparison import Id
+from tautolog.testing.application.places import Results
 from tautolog.testing.application.program import Command, Program
-from tautolog.testing.application.real import Results, Watcher, add_lines
+from tautolog.testing.application.real import Watcher, add_lines
 from tautolog.testing.last_read import Record, read_all
 
 if TYPE_CHECKING:

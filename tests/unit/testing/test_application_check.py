@@ -8,8 +8,10 @@ from contextlib import closing
 
 import pytest
 
+from tautolog.client.backlog import Backlog, Standing
 from tautolog.history.consumption import Event
-from tautolog.testing.application.check import Check, Duplicated, Lost, Reordered, Unexpected, Unfinished
+from tautolog.testing.application.check import Check, Circling, Duplicated, Lost, Reordered, Unexpected, Unfinished
+from tautolog.testing.application.comparison import Several
 from tautolog.testing.last_read import as_record
 
 TIMEOUT, SETTLE = 30, 2
@@ -29,11 +31,12 @@ def commit(offset, group="billing"):
     return Event(0, "run 1", "committed", group, "orders", 0, end=offset)
 
 
-def verdict(records, results, events=(), allow=(), how=None):
+def verdict(records, results, events=(), allow=(), how=None, backlog=lambda _: []):
     """The verdict if nothing changes, and its second."""
     check = Check("orders", how, allow, TIMEOUT, SETTLE)
     check.add(events)
-    for second in range(2 * TIMEOUT):
+    for second in range(3 * TIMEOUT):
+        check.stands(second, backlog(second))
         try:
             if check.look(second, results, records):
                 return "passes", second
@@ -73,6 +76,99 @@ def verdict(records, results, events=(), allow=(), how=None):
 )
 def test_verdict(records, results, events, allow, expected):
     assert verdict(records, list(results), events, allow) == expected
+
+
+def standing(name="orders", end=3, reached="done", committed=-1):
+    level = ["dead", "read", "fetched", "done"].index(reached)
+    return Standing(name, 0, end, level > 0, level > 1, level > 2, committed)
+
+
+@pytest.mark.parametrize(
+    ("results", "events", "backlog", "expected"),
+    [
+        ("ab", [GOT, commit(3)], [standing()], Lost),  # the run that got it lives, but it has finished
+        ("ab", [GOT, commit(3), ENDED], [standing(reached="dead")], Unfinished),  # a slow start
+        ("ab", [GOT, commit(3), ENDED], [standing(), standing("inner", reached="read")], Unfinished),
+        ("ac", [GOT, commit(3)], [standing(), standing("retry", reached="fetched")], Unfinished),
+        ("ab", [GOT], [standing(committed=3)], Lost),  # a share group has acknowledged it
+        ("ab", [GOT, ENDED], [standing()], Lost),  # the next run has begun at the end
+        ("ac", [GOT], [standing(reached="fetched")], Lost),  # the offsets are in a database
+        ("ab", [GOT], [standing()], Unfinished),  # without a group, nothing shows that it is done
+    ],
+)
+def test_loss_needs_evidence(results, events, backlog, expected):
+    assert verdict(SAME_KEY, list(results), events, "reordering", backlog=lambda _: backlog)[0] is expected
+
+
+def test_program_that_is_back_just_in_time_gets_the_whole_timeout():
+    def backlog(second):
+        return [standing(reached="dead" if second < TIMEOUT - 1 else "done")]
+
+    assert verdict(SAME_KEY, list("ab"), [GOT, commit(3), ENDED], backlog=backlog) == (Lost, 2 * TIMEOUT)
+
+
+@pytest.mark.parametrize(("results", "expected"), [("ac", Circling), ("a", Unfinished)])
+def test_commits_of_copies_do_not_hold_the_check(results, expected):
+    """Without a later result, the whole application may be waiting for a server."""
+    check = Check("orders", None, "reordering", TIMEOUT, SETTLE)
+    check.read = lambda _: SAME_KEY + 9 * [SAME_KEY[1]]
+
+    def look(second):
+        check.add([commit(3 + second)])
+        check.stands(second, [standing(end=4 + second, reached="fetched")])
+        check.look(second, list(results), SAME_KEY)
+
+    for second in range(TIMEOUT):
+        look(second)
+    with pytest.raises(expected, match=r"(?s)'b' circles.*orders has it 10 times"):
+        look(TIMEOUT)
+
+
+@pytest.mark.parametrize(("events", "expected"), [([], Unfinished), ([ENDED], Lost)])
+def test_results_of_earlier_runs_are_named_and_excuse_a_loss_before_any_fault(events, expected):
+    check = Check("orders", None, (), TIMEOUT, SETTLE)
+    check.earlier_results = 7
+    check.add([GOT, commit(3), *events])
+    check.look(0, ["c"], SAME_KEY)
+    with pytest.raises(expected, match="7 results of earlier runs"):
+        check.look(SETTLE, ["c"], SAME_KEY)
+
+
+@pytest.mark.parametrize("letter", ['{"id":2}', '{"error": "x", "record": {"id": 2}}', '{"was": "eyJpZCI6IDJ9"}'])
+def test_places_have_no_common_order_and_a_dead_letter_is_a_result(letter):
+    records = topic(b"k", b"k", b"k", values=['{"id": 1}', '{"id": 2}', '{"id": 3}'])
+    letters = topic(None, values=[letter])
+    for places in ([["3"], ["1"]], [["1", "2", "3"]]):
+        assert verdict(records, Several(places, letters), [commit(3)], how="id") == ("passes", 0)
+    assert verdict(records, Several([["1", "3"], ["1"]], letters), [commit(3)], how="id")[0] is Duplicated
+
+
+def test_backlog_counts_what_living_runs_have_fetched_of_the_partitions_of_their_group():
+    backlog, orders, changelog = Backlog(), ("orders", 0), ("changelog", 0)
+
+    def stands(committed):
+        assert backlog.places([], bool) == [orders]
+        return backlog.standings({orders: 4}, {("billing", orders): committed}, bool)[0][3:6]
+
+    backlog.assigned("run 1", [orders])
+    backlog.fetches("run 1", {orders: 0, changelog: 0})
+    assert stands(0) == (True, False, False)
+    backlog.delivered("run 1", orders, 0, 3, shared=False)  # offset 3 is the marker of a transaction
+    backlog.fetches("run 1", {orders: 4})
+    assert (stands(2), stands(3)) == ((True, True, False), (True, True, True))
+    backlog.ended("run 1")
+    backlog.fetches("run 1", {orders: 4})  # it was under way
+    assert stands(4) == (False, False, False)
+
+
+def test_backlog_of_a_share_group_ends_with_the_last_acknowledgement():
+    backlog, orders = Backlog(), ("orders", 0)
+    backlog.fetches_shared("run 1", [orders])
+    backlog.delivered("run 1", orders, 0, 3, shared=True)
+    backlog.acknowledged(orders, [0, 2])
+    assert backlog.standings({orders: 3}, {}, bool) == [standing(reached="fetched", committed=1)]
+    backlog.acknowledged(orders, [1])
+    assert backlog.standings({orders: 3}, {}, bool) == [standing(committed=3)]
 
 
 def test_record_that_a_producer_has_sent_again_is_named_as_such():

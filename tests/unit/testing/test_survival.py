@@ -45,6 +45,8 @@ class Member:
         return dict(self.state)
 
     def ask(self, command, *arguments):
+        if command == "backlog":
+            return []
         if command != "produce":
             return 0, []
         first = len(self.done)

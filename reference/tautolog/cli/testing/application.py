@@ -21,8 +21,8 @@ from tautolog.cli.testing.schemas import with_schema_registry
 from tautolog.local.programs.names import FAULTS, MOMENTS
 
 if TYPE_CHECKING:
+    from tautolog.testing.application.places import Results
     from tautolog.testing.application.program import Program
-    from tautolog.testing.application.real import Results
     from tautolog.testing.brokers import Kafka
 
 OUTCOMES: Final = {DONE: "holds", VIOLATED: "violated", UNKNOWN: "unknown"}

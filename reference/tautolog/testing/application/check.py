@@ -3,9 +3,10 @@
 A record without a result may only be late, so time alone never proves a loss. A record is lost in two cases:
 
 * Its offset is committed, and a later record of its key has a result. If the result still came, it would be out of order.
-* Nothing has moved for the whole timeout, and the application has gone past the record, or no run that got it is alive.
+* The application runs, has no work left in any other topic, and has gone past the record. And this has been so for the whole timeout.
 
-In all other cases, the timeout ends the check with `Unfinished`, which blames nobody.
+A record that comes again and again, while later ones get their results, is `Circling`. In all other cases, the timeout ends the check
+with `Unfinished`, which blames nobody.
 """
 
 from __future__ import annotations
@@ -13,10 +14,13 @@ from __future__ import annotations
 import math
 from collections.abc import Callable, Collection, Iterable
 from collections.abc import Set as AbstractSet
+from contextlib import suppress
 from typing import Any, Final
 
+from tautolog.client.backlog import Standing
 from tautolog.history.consumption import Event
-from tautolog.testing.application.comparison import Comparison, Id, complete, id_of, ids_of
+from tautolog.testing.application.comparison import Comparison, Id, Several, complete, id_of, ids_of
+from tautolog.testing.application.dead_letters import given_up
 from tautolog.testing.application.story import Story, tell
 from tautolog.testing.last_read import Record
 
@@ -25,6 +29,8 @@ MISTAKES: Final = (NameError, TypeError, AttributeError, ImportError)
 """The errors of the function for the results that waiting cannot mend. After others, a table may be locked or not yet there."""
 NAMED: Final = 5
 """How many other ids with the same fault a message names."""
+ROUNDS: Final = 5
+"""A record circles if it has come so often, and still comes."""
 
 
 class NotProcessed(AssertionError):  # noqa: N818  # named after what happened
@@ -49,6 +55,14 @@ class Reordered(NotProcessed):
 
 class Unexpected(NotProcessed):
     """A result belongs to no record."""
+
+
+class Circling(NotProcessed):
+    """A record comes again and again, and never gets a result."""
+
+
+class Different(NotProcessed):
+    """The results with faults are not those without faults."""
 
 
 class Unfinished(NotProcessed):
@@ -79,8 +93,7 @@ class Check:
 
     def __init__(self, topic: str, how: Id, allow: str | Iterable[str], timeout_s: float, settle_s: float) -> None:
         __tracebackhide__ = True
-        if not 0 < timeout_s < math.inf:
-            raise ValueError(f"timeout={timeout_s!r}: expected a number of seconds above 0")
+        require_seconds("timeout", timeout_s)
         if not (how is None or isinstance(how, str) or callable(how)):
             raise TypeError(f"id={how!r}: expected a function of a record, or the name of a field in its JSON value")
         self.topic = topic
@@ -89,6 +102,19 @@ class Check:
         """Ids from before the check."""
         self.comparison = Comparison({}, [])
         """The last comparison."""
+        self.earlier_results = 0
+        """How many results were there before the check, although their records are not in this Kafka."""
+        self.hint = ""
+        """What to say if the check fails before any fault, because it may be the wrong check for this application."""
+        self.read: Callable[[str], Iterable[Record]] = lambda _: ()
+        """Reads a topic, to look for the copies of a record."""
+        self._backlog: list[Standing] = []
+        self._grown_at = -math.inf
+        """When a partition that the application reads has last got a record."""
+        self._works_elsewhere = False
+        """Whether the application has records left that are not those of the check. It may have put a missing one there."""
+        self._rests_since: float | None = None
+        """Since when the application runs, and has no such records."""
         self._allow = chosen(allow, ALLOWED, "allow")
         self._timeout_s = timeout_s
         self._settle_s = min(settle_s, timeout_s)
@@ -110,6 +136,12 @@ class Check:
                 elif event.kind == "ended":
                     self._ended.add(event.actor)
 
+    def stands(self, now: float, backlog: list[Standing]) -> None:
+        """Take the application's position in all its partitions. Like the events, it must be older than the next results."""
+        if [one[:3] for one in backlog] != [one[:3] for one in self._backlog]:
+            self._grown_at = now
+        self._backlog = backlog
+
     def excuse(self, now: float) -> None:
         """Begin the timeout again, because the test itself has held the application up."""
         self._moved_at = now
@@ -123,27 +155,70 @@ class Check:
     def look(self, now: float, results: Any, records: Iterable[Record]) -> bool:
         """Return whether the application is done, or raise `NotProcessed`. `records` were read after the `results`."""
         __tracebackhide__ = True
-        if isinstance(results, AbstractSet) and "reordering" not in self._allow:
+        places, letters = results if isinstance(results, Several) else ([complete(results)], [])
+        if any(isinstance(one, AbstractSet) for one in places) and "reordering" not in self._allow:
             raise TypeError("the results are a set, which has no order: return a list, or give allow='reordering'")
         expected: dict[str, list[Record]] = {}
         for record in records:
             name = id_of(record, self.how)
             if name is not None and name not in self.ignored:
                 expected.setdefault(name, []).append(record)
-        results = self._results = complete(results)
-        done = [one for one in ids_of(results, self.how) if one not in self.ignored]
-        found = self.comparison = Comparison(expected, sorted(done) if isinstance(results, AbstractSet) else done)
-        progress = found.processed, [sorted(groups.items()) for groups in self._committed.values()]
-        if progress != self._progress:
-            self._progress, self._moved_at = progress, now
+        done = [self._ids(place) for place in places]
+        self._results = [one for place in places if isinstance(place, list) for one in place]
+        found = self.comparison = Comparison(expected, *done, given_up=self._given_up(letters, expected))
+        self._note_progress(now, found)
         timed_out = self._quiet_s(now) >= self._timeout_s
         if self._suspect(now, found, timed_out=timed_out):
             return False
         if self._is_done(found, self._quiet_s(now)):
             return True
-        if timed_out:
-            raise self._unfinished(found)
+        will_know = self._rests_since is not None and not self._has_rested(now)
+        if timed_out and not (will_know and self._quiet_s(now) < 2 * self._timeout_s):
+            raise self._unfinished(now, found)
         return False
+
+    def _ids(self, place: Any) -> list[str]:
+        __tracebackhide__ = True
+        done = [one for one in ids_of(place, self.how) if one not in self.ignored]
+        return sorted(done) if isinstance(place, AbstractSet) else done
+
+    def _given_up(self, letters: list[Record], expected: dict[str, list[Record]]) -> set[str]:
+        if not letters:
+            return set()
+        names = list(expected)
+        positions, strangers = given_up(letters, [expected[name][0].value for name in names])
+        return {names[one] for one in positions} | ({self._id_if_any(one) for one in strangers} & expected.keys())
+
+    def _id_if_any(self, record: Record) -> str:
+        """A dead letter or a copy may have another format than its record."""
+        with suppress(Exception):  # the user's function may raise anything
+            return id_of(record, self.how) or ""
+        return ""
+
+    def _note_progress(self, now: float, found: Comparison) -> None:
+        """The commit of a copy is no progress, or a record that circles would hold the check for ever."""
+        firsts: dict[int, int] = {}
+        ends: dict[int, int] = {}
+        for records in found.records.values():
+            firsts[records[0].partition] = max(records[0].offset + 1, firsts.get(records[0].partition, 0))
+            for record in records:
+                ends[record.partition] = max(record.offset + 1, ends.get(record.partition, 0))
+        commits = [
+            (number, group, min(offset, firsts.get(number, 0)))
+            for number, groups in self._committed.items()
+            for group, offset in groups.items()
+        ]
+        if (found.processed, commits) != self._progress:
+            self._progress, self._moved_at = (found.processed, commits), now
+        left = [one for one in self._backlog if not one.is_done]
+        self._works_elsewhere = any(
+            one.topic != self.topic or one.end > ends.get(one.partition, one.end) for one in left
+        )
+        rests = not self._works_elsewhere and all(one.is_read for one in left)
+        self._rests_since = (now if self._rests_since is None else self._rests_since) if rests else None
+
+    def _has_rested(self, now: float) -> bool:
+        return self._rests_since is not None and now - self._rests_since >= self._timeout_s
 
     def _quiet_s(self, now: float) -> float:
         if self._moved_at is None:
@@ -155,7 +230,7 @@ class Check:
         __tracebackhide__ = True
         faults: dict[type[NotProcessed], list[str]] = {Unexpected: found.unknown}
         if "loss" not in self._allow:
-            faults[Lost] = [one for one in found.missing if self._is_lost(found, one, timed_out=timed_out)]
+            faults[Lost] = [one for one in found.missing if self._is_lost(now, found, one, timed_out=timed_out)]
         if "duplicates" not in self._allow:
             faults[Duplicated] = found.duplicates
         if "reordering" not in self._allow:
@@ -170,20 +245,35 @@ class Check:
 
     def _is_committed(self, record: Record) -> bool:
         groups = self._committed.get(record.partition)
-        return groups is not None and min(groups.values()) > record.offset
+        if groups is None:  # a share group acknowledges records, and has no events for that
+            return any(one.committed > record.offset for one in self._standing(record))
+        return min(groups.values()) > record.offset
+
+    def _standing(self, record: Record) -> list[Standing]:
+        return [one for one in self._backlog if one[:2] == (self.topic, record.partition) and one.end > record.offset]
 
     def _receivers(self, record: Record) -> list[str]:
         deliveries = (one for one in self._events if one.kind == "delivered" and one.partition == record.partition)
         return [one.actor for one in deliveries if one.first <= record.offset < one.end]
 
-    def _is_lost(self, found: Comparison, name: str, *, timed_out: bool) -> bool:
+    def _is_lost(self, now: float, found: Comparison, name: str, *, timed_out: bool) -> bool:
         record = found.records[name][-1]
         committed = self._is_committed(record)
         if "reordering" not in self._allow and found.later_of_key(record):
-            return committed or timed_out
-        if not timed_out or not committed:
+            return (committed and not self._works_elsewhere) or timed_out
+        if not timed_out or not self._has_rested(now):
             return False
-        return found.later_of_partition(record) or self._ended.issuperset(self._receivers(record))
+        standing = self._standing(record)
+        if any(one.is_done for one in standing) and (committed or not self._holders(record)):
+            return True
+        if committed:
+            return found.later_of_partition(record) or not self._holders(record)
+        keeps_own_offsets = not self._committed and any(one.is_fetched for one in standing)
+        return keeps_own_offsets and found.later_of_partition(record)
+
+    def _holders(self, record: Record) -> set[str]:
+        """The runs that got a record, and may still work on it."""
+        return set(self._receivers(record)) - self._ended
 
     def _is_done(self, found: Comparison, quiet_s: float) -> bool:
         """A record that is not committed can come again, so its result is not yet the only one."""
@@ -203,7 +293,7 @@ class Check:
             example = f", such as {next(iter(found.records))!r:.80}" if found.records else ""
             return Unexpected(
                 f"the results have {name!r:.80}, which is not among the {len(found.records)} ids of {self.topic}{example}\n"
-                "Either the application has processed an aborted record, or `id` must say where a record has its id."
+                f"Either the application has processed an aborted record, or `id` must say where a record has its id. {self.hint}".strip()
             )
         records = found.records[name]
         if kind is Lost:
@@ -228,8 +318,19 @@ class Check:
         if others:
             named = ", ".join(f"{one!r:.40}" for one in others[:NAMED])
             advice += f"\nThe same happened to {len(others)} more: {named}{', …' * (len(others) > NAMED)}"
+        if kind is not Reordered and not any(one.kind in {"fault", "ended", "outage"} for one in self._events):
+            if self.earlier_results and kind is Lost:
+                kind, what = Unfinished, "has no result"
+            elif self.hint:
+                advice += f"\nNo fault had struck yet. {self.hint}"
         story = tell(f"record {name!r:.80} {what}", records, self._events)
-        return kind(f"{story}\n{advice}", story)
+        return kind(f"{story}\n{advice}{self._of_earlier_runs() * (kind is not Reordered)}", story)
+
+    def _of_earlier_runs(self) -> str:
+        return bool(self.earlier_results) * (
+            f"\nThere are {self.earlier_results} results of earlier runs, and in this Kafka the offsets begin at 0 again. A program that "
+            "stores its offsets skips new records for that reason. Empty its database before the test, or give `reset`."
+        )
 
     def _place_of_result(self, name: str) -> tuple[str, int] | None:
         """Where the first result of an id is, if the results are the records of a topic."""
@@ -248,16 +349,57 @@ class Check:
             return "Its offset was committed without its result, so Kafka does not deliver it again."
         return "The application has gone on to later records of its key."
 
-    def _unfinished(self, found: Comparison) -> Unfinished:
+    def _unfinished(self, now: float, found: Comparison) -> NotProcessed:
         if not found.records:
             return Unfinished(f"{self.topic} has no records to process, so the check proves nothing")
+        for name in found.missing[:NAMED]:
+            if rounds := self._rounds(now, name, found.records[name][0]):
+                story = tell(f"record {name!r:.80} circles without a result", found.records[name], self._events)
+                kind = Circling if found.later_of_partition(found.records[name][0]) else Unfinished
+                advice = "Limit the attempts, and then write a dead letter."
+                return kind(f"{story}\n{rounds}, and no result has come for {self._timeout_s:g} s. {advice}", story)
         name = found.missing[0]
         story = tell(f"record {name!r:.80} has no result yet", found.records[name], self._events)
         return Unfinished(
             f"{story}\nThe application has processed {found.processed} of {len(found.records)} records, and then nothing for "
-            f"{self._timeout_s:g} s. It is stuck, or has skipped this record, or needs a longer timeout.",
+            f"{self._timeout_s:g} s. {work_left(self._backlog)}{self._of_earlier_runs()}",
             story,
         )
+
+    def _rounds(self, now: float, name: str, record: Record) -> str:
+        """Say how a record still comes again, or nothing. A program may fetch it again, or send it to a topic that it reads."""
+        deliveries = [one for one in self._events if one.kind == "delivered" and one.partition == record.partition]
+        times = [one.seconds for one in deliveries if one.first <= record.offset < one.end]
+        lately = now - self._timeout_s / 2
+        if sum(one > now - self._timeout_s for one in times) >= ROUNDS and times[-1] > lately:
+            return f"It was delivered {len(times)} times"
+        for topic in dict.fromkeys(one.topic for one in self._backlog) if self._grown_at > lately else ():
+            copies = sum(one.value == record.value or self._id_if_any(one) == name for one in self.read(topic))
+            if copies >= ROUNDS:
+                return f"The topic {topic} has it {copies} times"
+        return ""
+
+
+def work_left(backlog: list[Standing]) -> str:
+    """Say why an application is not known to be done."""
+    if topics := _names(one for one in backlog if not one.is_read):
+        return f"It has not fetched from {topics} since its last start: a slow start needs a longer timeout."
+    if topics := _names(one for one in backlog if not one.is_fetched):
+        return f"It has not fetched all records of {topics}."
+    if topics := _names(one for one in backlog if not one.is_done):
+        return f"It has fetched records of {topics} that it has not committed, so it may still work on them."
+    return "No commit shows that it is done with this record."
+
+
+def _names(backlog: Iterable[Standing]) -> str:
+    return ", ".join(dict.fromkeys(one.topic for one in backlog))
+
+
+def require_seconds(name: str, seconds: float) -> None:
+    """Refuse a time that would end a wait at once, or never."""
+    __tracebackhide__ = True
+    if not 0 < seconds < math.inf:
+        raise ValueError(f"{name}={seconds!r}: expected a number of seconds above 0")
 
 
 def _times(count: int) -> str:

@@ -53,13 +53,15 @@ def id_of(record: Record, how: Id) -> str | None:
 
 def complete(results: Any) -> Any:
     """Read lazy results now, such as a cursor or a query of Django, because their errors come only then."""
-    is_lazy = isinstance(results, Iterable) and not isinstance(results, str | bytes | AbstractSet | Mapping)
+    is_lazy = isinstance(results, Iterable) and not isinstance(results, str | bytes | AbstractSet | Mapping | Several)
     return list(results) if is_lazy else results
 
 
 def ids_of(results: Any, how: Id) -> list[str]:
     """Return the ids in what the user's function has returned. A text has one in each line."""
     __tracebackhide__ = True
+    if isinstance(results, Several):
+        return [one for place in results.places for one in ids_of(place, how)]
     if isinstance(results, str | bytes):
         results = [line for line in results.splitlines() if line.strip()]
     if isinstance(results, Mapping):  # its keys would pass, although its values may count a record twice
@@ -72,6 +74,13 @@ def ids_of(results: Any, how: Id) -> list[str]:
     return [one for one in found if one is not None]
 
 
+class Several(NamedTuple):
+    """The results of several places, between which there is no order, and the dead letters."""
+
+    places: list[Any]
+    dead_letters: list[Record]
+
+
 class Reordering(NamedTuple):
     """`late` was processed after `early`, although its offset is lower."""
 
@@ -80,20 +89,28 @@ class Reordering(NamedTuple):
 
 
 class Comparison:
-    """`records` has the records of each id, in the order of their offsets. `results` are ids, in the order of processing."""
+    """`records` has the records of each id, in the order of their offsets. Each of `places` has ids, in the order of processing.
 
-    def __init__(self, records: Mapping[str, list[Record]], results: list[str]) -> None:
+    A record that is `given_up` has a dead letter. It may have a result too, because an error does not say whether the work was done.
+    """
+
+    def __init__(self, records: Mapping[str, list[Record]], *places: list[str], given_up: Iterable[str] = ()) -> None:
         self.records = records
-        self.counts = Counter(results)
+        self.counts = Counter(one for place in places for one in place)
+        self.counts.update({one: 1 for one in given_up if one not in self.counts})
         self.unknown = [one for one in self.counts if one not in records]
         self.missing = [one for one in records if one not in self.counts]
         self.duplicates = [one for one, count in self.counts.items() if count > 1 and one in records]
         self.reorderings: list[Reordering] = []
         self._of_key: dict[tuple[int, bytes | None], tuple[int, str]] = {}
         self._of_partition: dict[int, int] = {}
-        for one in self.counts:
-            if one in records:
-                self._add(one, records[one][0])
+        for place in places:
+            self._of_key = {}
+            for one in dict.fromkeys(place):
+                if one in records:
+                    self._add(one, records[one][0])
+        if len(places) > 1:  # one place may be slower than another, so a later result proves nothing
+            self._of_key = {}
 
     def _add(self, name: str, record: Record) -> None:
         self._of_partition[record.partition] = max(record.offset, self._of_partition.get(record.partition, -1))

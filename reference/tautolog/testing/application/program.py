@@ -15,7 +15,8 @@ from tautolog.local.programs.names import FAULTS, MOMENTS
 from tautolog.testing.application import options
 from tautolog.testing.application.check import NotProcessed, chosen
 from tautolog.testing.application.comparison import Id
-from tautolog.testing.application.real import Results, Watcher, add_lines
+from tautolog.testing.application.places import Results
+from tautolog.testing.application.real import Watcher, add_lines
 
 if TYPE_CHECKING:
     from tautolog.testing.application.load import Part
@@ -193,6 +194,7 @@ class Program:
                 raise ValueError(f"{name}: expected at least one")
         real = self._kafka.real_name(topic)
         watcher = Watcher(self._ask, real, results, id, allow, timeout)
+        watcher.actors = [f"{self.name} run "]
         partitions = self._ask("partitions", real) or self._ask("partitions", self._kafka.topic(real, exact=True))
         survival = Survival(
             self._control, watcher, Load(self._ask, real, partitions, value, key, headers or {}), timeout

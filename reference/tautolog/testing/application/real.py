@@ -2,7 +2,7 @@
 
 from __future__ import annotations
 
-import inspect
+import math
 import os
 import tempfile
 import time
@@ -10,29 +10,42 @@ from collections.abc import Callable, Iterable
 from pathlib import Path
 from typing import Any, Final
 
+from tautolog.client.backlog import Standing
 from tautolog.history.consumption import Event
-from tautolog.testing.application.check import Check, Lost, NotProcessed, Unfinished, require_function
-from tautolog.testing.application.comparison import Id, complete
-from tautolog.testing.last_read import Hidden, Record, noting_hidden, until_visible
+from tautolog.testing.application.check import Check, Lost, NotProcessed, Unfinished
+from tautolog.testing.application.comparison import Id
+from tautolog.testing.application.places import Results, reader
+from tautolog.testing.last_read import Hidden, Record, noting_hidden, read_all, until_visible
 
-Results = Callable[[], Any] | os.PathLike[str]
-"""A function that returns the processed ids, or a file with one in each line."""
 SETTLE_S: Final = 2.0
 POLL_S: Final = 0.08
 IDLE: Final = 2
 """The wait between two looks, as a multiple of the time of a look. A slow query must leave the processor to the application."""
 
 
-def reader(results: Results) -> Callable[[], Any]:
-    """Return the function that reads the results."""
-    __tracebackhide__ = True
-    if isinstance(results, os.PathLike):
-        path = Path(results)
-        return lambda: path.read_bytes() if path.exists() else b""
-    if inspect.iscoroutinefunction(results):
-        raise TypeError("results: with real brokers, expected a plain function; call asyncio.run() in it")
-    function = require_function(results)
-    return lambda: complete(function())
+class Deadline:
+    """Ends a run that takes too long although it moves, and shows how far it is."""
+
+    def __init__(self, seconds: float = math.inf, show: Callable[[str], None] = lambda _: None) -> None:
+        self._seconds = seconds
+        self._show = show
+        self._name = "the start"
+        self._began = time.monotonic()
+
+    def begin(self, name: str) -> None:
+        """A new run begins."""
+        self._name, self._began = name, time.monotonic()
+
+    def note(self, progress: str) -> None:
+        """Show the progress, or raise `Unfinished`."""
+        __tracebackhide__ = True
+        spent_s = time.monotonic() - self._began
+        if spent_s > self._seconds:
+            raise Unfinished(
+                f"{self._name} has not ended within the deadline of {self._seconds:g} s ({progress}). "
+                "Choose a longer deadline, or fewer faults."
+            )
+        self._show(f"{self._name}: {spent_s:.0f} s, {progress}")
 
 
 class Watcher:
@@ -50,6 +63,10 @@ class Watcher:
         __tracebackhide__ = True
         self.check = Check(topic, how, allow, timeout_s, SETTLE_S)
         self.results = reader(results)
+        self.deadline = Deadline()
+        self.actors: list[str] = []
+        """The beginnings of the names of the application's actors. Without any, each client belongs to it."""
+        self.check.read = lambda name: read_all(ask, [(name, number) for number in range(ask("partitions", name))])
         self._ask = ask
         self._position = 0
         self._look_s = 0.0
@@ -66,6 +83,10 @@ class Watcher:
         that transaction has ended.
         """
         __tracebackhide__ = True
+        found = self.check.comparison
+        self.deadline.note(f"{found.processed} of {len(found.records)} records have a result")
+        backlog = self._ask("backlog", [self.check.topic], self.actors)
+        self.check.stands(time.monotonic(), [Standing(*one) for one in backlog])
         self._position, events = self._ask("programs.events", self._position)
         self.check.add(Event(*one) for one in events)
         try:

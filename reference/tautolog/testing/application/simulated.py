@@ -3,10 +3,12 @@
 from __future__ import annotations
 
 import inspect
+import sys
 from collections.abc import Callable, Iterable, Iterator, Sequence
 from functools import partial
 from typing import Any, Final
 
+from tautolog.client.backlog import Standing
 from tautolog.client.traffic import Conversation, Traffic
 from tautolog.history.consumption import Event
 from tautolog.protocol.messages import api_keys
@@ -106,16 +108,32 @@ class Observer:
         self._unread.clear()
         return self._traffic.since(position)
 
+    def _backlog(self, topic: str) -> list[Standing]:
+        """The consumers of the test itself belong to the application only if no host has any."""
+        backlog = self._traffic.backlog
+        has_hosts = bool(backlog.places([topic], lambda actor: actor not in self._world.observers))
+
+        def is_own(actor: str) -> bool:
+            return not has_hosts or actor not in self._world.observers
+
+        ends = {}
+        for place in backlog.places([topic], is_own):
+            process = self._cluster.serving(*place)
+            ends[place] = sys.maxsize if process is None else process.node.replicas.get(*place).log.end_offset
+        return backlog.standings(ends, self._traffic.committed, is_own)
+
     async def assert_processed(
         self, topic: str, results: Callable[[], Any], how: Id, allow: str | Iterable[str], timeout_s: float
     ) -> None:
         """Look once in each simulated second, until there is a verdict."""
         __tracebackhide__ = True
         check, results = Check(topic, how, allow, timeout_s, SETTLE_S), require_function(results)
+        check.read = lambda name: self.records(name) or ()
         position, led_at = 0, self._world.now_ns
         while True:
             position, events = self._events(position)
             check.add(events)
+            check.stands(self._world.now_ns / SECOND, self._backlog(topic))
             if self._awaits_lost_join():
                 check.excuse(self._world.now_ns / SECOND)
             try:
