@@ -7,6 +7,7 @@ import pytest
 from google.protobuf import struct_pb2
 
 from support.schema_registry import ORDER
+from tautolog.testing.schema_registry.api import MOST_BYTES, body_size
 from tautolog.testing.schema_registry.registry import SchemaRegistry
 
 MONEY = {"type": "fixed", "name": "shop.Money", "size": 8}
@@ -106,6 +107,18 @@ def test_refusal_has_its_code_and_changes_nothing(registry, request_, fields, co
     before = ask(registry, "GET /schemas"), ask(registry, "GET /config")
     assert ask(registry, request_, **fields)["error_code"] == code
     assert (ask(registry, "GET /schemas"), ask(registry, "GET /config")) == before
+
+
+def test_body_of_unknown_or_huge_size_is_refused(registry):
+    headers = [("7", None), (None, None), (None, "chunked"), ("-1", None), (str(MOST_BYTES + 1), None)]
+    assert [body_size(*one) for one in headers] == [7, 0, None, None, None]
+    assert b"without Content-Length" in registry._respond("POST", VERSIONS, None).body
+
+
+def test_protobuf_text_without_protoc_names_the_extra(registry, monkeypatch):
+    monkeypatch.setattr("tautolog.client.schemas.protobuf.find_spec", lambda _: None)
+    with pytest.raises(ValueError, match=r"needs grpc_tools: run pip install '.\[schemas\]'"):
+        registry.register("a", "message A {}", "PROTOBUF")
 
 
 def test_avro_in_another_spelling_is_the_same_but_not_with_another_default(registry):
