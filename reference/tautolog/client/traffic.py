@@ -1,4 +1,4 @@
-"""Follows the connections of any Kafka client, without I/O, and notes which records it gets and which offsets it commits.
+"""Follows the connections of any Kafka client, without I/O, and notes which records it gets and produces, and its commits.
 
 The proxy of the fixtures and the simulator both hand their bytes to it, so no client library is changed. It reads each version that
 the broker serves. It never raises for bytes: it skips a frame that it cannot decode, and gives up on a connection with TLS.
@@ -31,7 +31,12 @@ HEARTBEATS: Final = frozenset(
 """The requests with which a member joins a group that is not a classic one."""
 FETCHES: Final = frozenset({api_keys.FETCH, api_keys.SHARE_FETCH})
 COMMITS: Final = frozenset({api_keys.OFFSET_COMMIT, api_keys.TXN_OFFSET_COMMIT, api_keys.END_TXN})
-DECODED: Final = HEARTBEATS | FETCHES | COMMITS | {api_keys.METADATA, api_keys.JOIN_GROUP, api_keys.INIT_PRODUCER_ID}
+DECODED: Final = (
+    HEARTBEATS
+    | FETCHES
+    | COMMITS
+    | {api_keys.PRODUCE, api_keys.METADATA, api_keys.JOIN_GROUP, api_keys.INIT_PRODUCER_ID}
+)
 OF_BACKLOG: Final = frozenset({api_keys.OFFSET_FETCH, api_keys.SHARE_ACKNOWLEDGE})
 """These are decoded too, because they say which partitions a group has, and which records are acknowledged."""
 FINAL_ACKNOWLEDGEMENTS: Final = frozenset({0, 1, 3})
@@ -57,9 +62,9 @@ class Exchange:
     request: Any = None
     answer: Any = None
     places: list[Place] = attrs.field(factory=list)
-    """The partitions that a fetch asks for, or for which a commit has a new offset. With the answer of a fetch: those with records."""
+    """The partitions that a fetch or a produce names, or for which a commit has a new offset. With the answer of a fetch: those with records."""
     offsets: dict[Place, int] = attrs.field(factory=dict)
-    """Where a fetch begins."""
+    """Where a fetch begins, or how many records a produce has."""
 
 
 class Traffic:
@@ -70,6 +75,8 @@ class Traffic:
         """The name of each topic, by its id. A client can learn an id only from the metadata."""
         self.committed: dict[tuple[str, Place], int] = {}
         """The offset of each group."""
+        self.committers: dict[tuple[str, Place], str] = {}
+        """The actor that has committed it last."""
         self.in_transactions: dict[str, dict[tuple[str, Place], int]] = {}
         """The offsets that count when a transaction commits, by its transactional id."""
         self.backlog = Backlog()
@@ -97,32 +104,33 @@ class Traffic:
         self._dropped += len(self._events)
         self._events.clear()
         self.committed.clear()
+        self.committers.clear()
         self.in_transactions.clear()
         self.backlog = Backlog()
 
 
-class _Frames:
+class Frames:
     """One direction of a connection."""
 
     def __init__(self) -> None:
         self._rest = bytearray()
-        self._is_kafka = True
+        self.is_kafka = True
 
     def add(self, data: bytes) -> Iterator[bytes]:
-        """Yield the frames that these bytes complete."""
+        """Yield the frames that these bytes complete, with their sizes."""
         rest = self._rest
-        if self._is_kafka:
+        if self.is_kafka:
             rest += data
         while len(rest) >= SIZE_BYTES:
             try:
                 end = SIZE_BYTES + frame_size(rest)
             except ProtocolError:
-                self._is_kafka = False
+                self.is_kafka = False
                 rest.clear()
                 return
             if len(rest) < end:
                 return
-            frame = bytes(rest[SIZE_BYTES:end])
+            frame = bytes(rest[:end])
             del rest[:end]
             yield frame
 
@@ -135,14 +143,15 @@ class Conversation:
         """The requests without an answer."""
         self._traffic = traffic
         self._actor = actor
-        self._requests, self._answers = _Frames(), _Frames()
+        self._requests, self._answers = Frames(), Frames()
         self._positions: dict[Place, int] = {}
         """The offsets that the client has asked for. In a fetch session, it does not repeat them."""
 
     def sent(self, data: bytes) -> list[Exchange]:
         """Read bytes of the client. Return the requests that are complete now."""
         found = []
-        for frame in self._requests.add(data):
+        for sized in self._requests.add(data):
+            frame = memoryview(sized)[SIZE_BYTES:]
             with suppress(*_UNREADABLE):  # such as a token of SASL, which has no header
                 exchange = Exchange(*_HEADER.unpack_from(frame))
                 if exchange.key in DECODED or exchange.key in OF_BACKLOG:
@@ -156,7 +165,8 @@ class Conversation:
     def answered(self, data: bytes) -> list[Exchange]:
         """Read bytes of the broker. Return the requests whose answers are complete now."""
         found = []
-        for frame in self._answers.add(data):
+        for sized in self._answers.add(data):
+            frame = memoryview(sized)[SIZE_BYTES:]
             number = int.from_bytes(frame[:4], "big", signed=True)
             if any(one.correlation_id == number for one in self.waiting):
                 while (exchange := self.waiting.popleft()).correlation_id != number:
@@ -177,12 +187,37 @@ class Conversation:
             self._positions |= exchange.offsets
         elif exchange.key == api_keys.SHARE_FETCH:
             exchange.places = [place for place, _ in self._partitions(request.topics)]
+        elif exchange.key == api_keys.PRODUCE:
+            self._sending(exchange)
         elif exchange.key == api_keys.OFFSET_COMMIT:
             exchange.places = [
                 place
                 for place, part in self._partitions(request.topics)
                 if self._traffic.committed.get((request.group_id, place)) != part.committed_offset
             ]
+
+    def _sending(self, exchange: Exchange) -> None:
+        """Count the records of a produce, and drop them, because a request without acknowledgements is kept for long."""
+        for topic in exchange.request.topic_data:
+            for part in topic.partition_data:
+                place, count = (self._name(topic), part.index), 0
+                with suppress(*_UNREADABLE):
+                    count = sum(end - first for _, _, _, first, end, *_ in batches.split(part.records or b"", ()))
+                exchange.offsets[place], part.records = count, None
+                if not exchange.request.acks:
+                    self._traffic.note(self._actor, "noted", f"produces to {place[0]} without an acknowledgement")
+        exchange.places = list(exchange.offsets)
+
+    def _stored(self, exchange: Exchange) -> None:
+        for topic in exchange.answer.responses:
+            for part in topic.partition_responses:
+                name, first = self._name(topic), part.base_offset
+                if part.error_code:
+                    words = f"tries to produce to {name}, but Kafka answers {name_of_code(part.error_code)}"
+                    self._traffic.note(self._actor, "noted", words)
+                else:
+                    end = first + exchange.offsets.get((name, part.index), 0)
+                    self._traffic.note(self._actor, "produced", name, ("", part.index), first, end)
 
     def _learn(self, exchange: Exchange) -> None:
         request, answer, traffic = exchange.request, exchange.answer, self._traffic
@@ -197,6 +232,8 @@ class Conversation:
                         shared = exchange.key == api_keys.SHARE_FETCH
                         traffic.backlog.delivered(self._actor, place, first, end, shared=shared)
                         exchange.places.append(place)
+            case api_keys.PRODUCE:
+                self._stored(exchange)
             case api_keys.OFFSET_COMMIT:
                 self._commit(self._accepted(request, answer))
             case api_keys.TXN_OFFSET_COMMIT:
@@ -205,6 +242,8 @@ class Conversation:
                 offsets = traffic.in_transactions.pop(request.transactional_id, {})
                 if exchange.key == api_keys.END_TXN and request.committed:
                     self._commit(offsets)
+                elif exchange.key == api_keys.END_TXN:
+                    traffic.note(self._actor, "noted", "aborts its transaction")
 
     def _delivered(self, key: int, place: Place, part: Any) -> list[tuple[int, int]]:
         """The ranges of offsets that a consumer sees in the answer to a fetch."""
@@ -226,10 +265,16 @@ class Conversation:
         return found
 
     def _commit(self, offsets: dict[tuple[str, Place], int]) -> None:
-        for (group, place), offset in offsets.items():
-            if self._traffic.committed.get((group, place)) != offset:
-                self._traffic.committed[group, place] = offset
-                self._traffic.note(self._actor, "committed", group, place, end=offset)
+        """A timer repeats the commit of its own actor. The same offset from another one is news: both may have done the work."""
+        traffic = self._traffic
+        for key, offset in offsets.items():
+            if (traffic.committed.get(key), traffic.committers.get(key)) != (offset, self._actor):
+                traffic.committed[key], traffic.committers[key] = offset, self._actor
+                traffic.note(self._actor, "committed", *key, end=offset)
+
+    def _name(self, topic: Any) -> str:
+        name = getattr(topic, "name", "") or getattr(topic, "topic", "")
+        return name or self._traffic.topics.get(topic.topic_id, "")
 
     def _asked_of_backlog(self, exchange: Exchange) -> None:
         request, backlog = exchange.request, self._traffic.backlog
@@ -258,7 +303,6 @@ class Conversation:
     def _partitions(self, topics: list[Any]) -> Iterator[tuple[Place, Any]]:
         """The APIs and their versions name topics and partitions in different ways."""
         for topic in topics:
-            name = getattr(topic, "name", "") or getattr(topic, "topic", "")
-            name = name or self._traffic.topics.get(topic.topic_id, "")
+            name = self._name(topic)
             for part in topic.partitions:
                 yield (name, part.partition_index if hasattr(part, "partition_index") else part.partition), part

@@ -1,4 +1,4 @@
-"""What happened to the consumers of a test: which records they got, what they committed, and when their processes ended.
+"""What happened to the consumers of a test: which records they got, what they produced and committed, and when their processes ended.
 
 An *actor* is one run of a program, or else a client. `tautolog.client.traffic` finds its events in the protocol.
 """
@@ -7,7 +7,7 @@ from __future__ import annotations
 
 from typing import Literal, NamedTuple
 
-Kind = Literal["delivered", "committed", "refused", "fault", "ended", "outage"]
+Kind = Literal["delivered", "committed", "refused", "produced", "requested", "noted", "fault", "ended", "outage"]
 
 
 class Event(NamedTuple):
@@ -18,7 +18,10 @@ class Event(NamedTuple):
     | `delivered` | Kafka sent it the offsets from `first` to before `end` |
     | `committed` | Kafka stored the offset `end` for the group `text` |
     | `refused` | Kafka refused the offset `end` with the error `text` |
-    | `fault` | a fault began or ended; `text` is a sentence without its subject |
+    | `produced` | Kafka stored its records in the topic `text`, from `first` to before `end`; `topic` is empty, as below |
+    | `requested` | it sent a request to the dependency `text` |
+    | `noted` | another step, such as a produce that Kafka refused; `text` is a sentence without its subject |
+    | `fault` | a fault began or ended; the same |
     | `ended` | its process ended; the same |
     | `outage` | a fault of a server, whose name is `actor` |
     """

@@ -44,13 +44,15 @@ class Link:
 
 
 class Tap:
-    """Sees the bytes of one connection before they pass. It can hold them, or end the connection with an `OSError`."""
+    """Sees the bytes of one connection before they pass. It can hold them, return others in their place, or end the connection with an `OSError`."""
 
-    async def request(self, data: bytes) -> None:
+    async def request(self, data: bytes) -> bytes:
         """Look at bytes of the client."""
+        return data
 
-    async def answer(self, data: bytes) -> None:
+    async def answer(self, data: bytes) -> bytes:
         """Look at bytes of the broker."""
+        return data
 
     async def closed(self, answers: asyncio.StreamReader) -> None:
         """The connection of the client has ended. That to the broker lasts until this returns."""
@@ -147,12 +149,12 @@ class Proxy:
             name = client_id.decode(errors="replace")
             links = [self._link(name, broker), self._link(None, broker)]
             tap = self._tap(name, writer.transport)
-            await tap.request(header + client_id)
+            first = await tap.request(header + client_id)
             for link in links:
                 await link.carry()
             answers, requests = await asyncio.open_connection(*self._address_of(broker), limit=CHUNK)
             with contextlib.closing(requests):
-                requests.write(header + client_id)
+                requests.write(first)
                 ways = [forward(reader, requests, links, tap.request), forward(answers, writer, links, tap.answer)]
                 tasks = [asyncio.create_task(way) for way in ways]
                 try:
@@ -169,15 +171,15 @@ async def forward(
     reader: asyncio.StreamReader,
     writer: asyncio.StreamWriter,
     links: list[Link],
-    look: Callable[[bytes], Awaitable[None]],
+    look: Callable[[bytes], Awaitable[bytes]],
 ) -> None:
     """Copy bytes while the links work, until the sender closes the connection."""
     with contextlib.suppress(OSError):
         while data := await reader.read(CHUNK):
-            await look(data)
+            passing = await look(data)
             for link in links:
                 await link.carry()
-            writer.write(data)
+            writer.write(passing)
             await writer.drain()
     for link in links:
         await link.carry()  # the end of a connection is a packet, too

@@ -265,6 +265,7 @@ class Kafka(Brokers):
         env: Mapping[str, object] | None = None,
         cwd: str | os.PathLike[str] | None = None,
         instances: int = 1,
+        dependencies: Mapping[str, str] | None = None,
     ) -> Program:
         """Start a program, and start it again whenever it ends, until the end of the test. A failed test shows its output.
 
@@ -274,13 +275,18 @@ class Kafka(Brokers):
                 number of the instance.
             cwd: its working directory.
             instances: how many copies run side by side.
+            dependencies: the `HOST:PORT` of each other server of the program, by a name such as `db`. The program gets a proxy,
+                at which faults can strike. Its address is in `DB_ADDRESS`, `DB_HOST` and `DB_PORT`, and replaces `{db}` and the
+                real address in the command and in the environment.
 
         """
         __tracebackhide__ = True
         if self._registry is not None:
             env = {**self._registry.environment, **(env or {})}
         log = self._folder.absolute() / f"program-{next(self._program_numbers)}.log"
-        self.programs.append(Program(self, self._ask, log, self._lasting_folder, command, env or {}, cwd, instances))
+        self.programs.append(
+            Program(self, self._ask, log, self._lasting_folder, command, env or {}, cwd, instances, dependencies)
+        )
         return self.programs[-1]
 
     def history(self) -> History:

@@ -66,7 +66,7 @@ def _story(error: BaseException) -> list[Moment]:
     steps = error.story.steps if isinstance(error, NotProcessed) and error.story else []
     return [
         Moment(int(event.seconds * SECOND), "operation", f"{event.actor} {words}", (event.actor.partition(" run ")[0],))
-        for event, words in steps
+        for event, words, _ in steps
         if event.topic
     ]
 

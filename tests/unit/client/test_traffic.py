@@ -6,10 +6,11 @@ import pytest
 
 from tautolog.client.traffic import Conversation, Traffic
 from tautolog.local.programs import moments
+from tautolog.local.programs.refusals import Refusals
 from tautolog.protocol import schema
 from tautolog.protocol.codec import encode_request, encode_response
 from tautolog.protocol.errors import ErrorCode
-from tautolog.protocol.messages import api_keys, end_txn, fetch, offset_commit, share_fetch, txn_offset_commit
+from tautolog.protocol.messages import api_keys, end_txn, fetch, offset_commit, produce, share_fetch, txn_offset_commit
 from tautolog.protocol.records.record import build
 
 ID = bytes(range(16))
@@ -95,19 +96,40 @@ def test_commit_counts_if_it_is_accepted_and_new(version):
 @pytest.mark.parametrize("version", versions(api_keys.TXN_OFFSET_COMMIT))
 def test_offset_of_a_transaction_counts_when_it_commits(version):
     client, topic = Client(), named(version, 6)
+    aborted = "noted", "aborts its transaction", "", -1, -1, -1
     for offset, committed in ((20, False), (13, True)):
         part = txn_offset_commit.TxnOffsetCommitRequestPartition(2, offset)
         topics = [txn_offset_commit.TxnOffsetCommitRequestTopic(**topic, partitions=[part])]
         request = txn_offset_commit.TxnOffsetCommitRequest("it", "billing", topics=topics)
         found = client.ask(api_keys.TXN_OFFSET_COMMIT, version, request, txn_offset_commit.TxnOffsetCommitResponse())
-        assert (found, client.events()) == ((None, "in_transaction"), [])
+        assert (found, client.events()) == ((None, "in_transaction"), [aborted] * committed)
         client.ask(
             api_keys.END_TXN,
             min(version, 5),
             end_txn.EndTxnRequest("it", committed=committed),
             end_txn.EndTxnResponse(),
         )
-    assert client.events() == [("committed", "billing", "orders", 2, -1, 13)]
+    assert client.events() == [aborted, ("committed", "billing", "orders", 2, -1, 13)]
+
+
+@pytest.mark.parametrize("version", [one for one in versions(api_keys.PRODUCE) if one >= 3])
+def test_produce_is_stored_or_refused_in_the_place_of_the_broker(version):
+    client, topic, refusals = Client(), named(version, 13), Refusals()
+    part = produce.PartitionProduceData(2, build([(None, b"x")] * 3))
+    request = produce.ProduceRequest(acks=-1, topic_data=[produce.TopicProduceData(**topic, partition_data=[part])])
+    stored = produce.TopicProduceResponse(**topic, partition_responses=[produce.PartitionProduceResponse(2, 0, 10)])
+    assert client.ask(api_keys.PRODUCE, version, request, produce.ProduceResponse([stored])) == (
+        "before_produce",
+        "after_produce",
+    )
+    [exchange] = client.conversation.sent(b"".join(encode_request(api_keys.PRODUCE, version, 8, "it", request)))
+    harmless = refusals.replace_request(exchange, ErrorCode.NOT_ENOUGH_REPLICAS)
+    assert harmless[4:12] == b"\0\x12\0\0\0\0\0\x08"
+    client.conversation.answered(refusals.replace_response(b"\0\0\0\4\0\0\0\x08"))
+    assert client.events() == [
+        ("produced", "orders", "", 2, 10, 13),
+        ("noted", "tries to produce to orders, but Kafka answers NOT_ENOUGH_REPLICAS", "", -1, -1, -1),
+    ]
 
 
 @pytest.mark.parametrize(

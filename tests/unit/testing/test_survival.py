@@ -4,6 +4,7 @@ from __future__ import annotations
 
 import pytest
 
+from tautolog.local.programs.faults import Fault
 from tautolog.testing.application import real, survival
 from tautolog.testing.application.check import Unfinished
 from tautolog.testing.application.load import Load
@@ -21,7 +22,12 @@ class Member:
         self.done = []
         self.state = {
             "striking": False,
-            "struck": 0,
+            "struck": [],
+            "armed": 0,
+            "revived": 0,
+            "requests": {},
+            "topics_after_error": [],
+            "instances": 1,
             "failures": 0,
             "unused": unused,
             "seen": ["in_rebalance"],
@@ -37,11 +43,14 @@ class Member:
         self.now += 1
         if self._strike_at is not None and self.now >= self._strike_at:
             self._strike_at = None
-            self.state["struck"] += 1
+            self.state |= {"struck": ["it"], "armed": 0}
 
-    def control(self, command, _fault=None, moment=None, *_):
-        if command == "arm":
-            self._strike_at = moment and self.now + self._commit_s * (moment in COMMITS)
+    def control(self, command, _topic=None, faults=(), *_):
+        if command in {"arm", "disarm"}:
+            self._strike_at, self.state["armed"] = None, len(faults)
+        for text in faults:
+            self.state["struck"] = []
+            self._strike_at = self.now + self._commit_s * (Fault.parse(text).moment in COMMITS)
         return dict(self.state)
 
     def ask(self, command, *arguments):

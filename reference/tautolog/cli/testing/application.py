@@ -16,9 +16,9 @@ import click
 
 from tautolog.cli import option_types, printing
 from tautolog.cli.errors import DONE, UNKNOWN, VIOLATED, Usage
-from tautolog.cli.remote import pairs
+from tautolog.cli.remote import pair, pairs
 from tautolog.cli.testing.schemas import with_schema_registry
-from tautolog.local.programs.names import FAULTS, MOMENTS
+from tautolog.local.programs.names import ALL_MOMENTS, KINDS
 
 if TYPE_CHECKING:
     from tautolog.testing.application.places import Results
@@ -55,9 +55,17 @@ def _names(_context: click.Context, _option: click.Parameter, texts: tuple[str, 
 )
 @click.option("--seeds", type=click.IntRange(1), help=f"How many seeds run.  [default: {SEEDS}]")
 @click.option("--seed", type=int, help="Run only this seed.")
-@click.option("--faults", metavar="FAULT,…", multiple=True, callback=_names, help=f"Only some of: {', '.join(FAULTS)}.")
+@click.option("--faults", metavar="FAULT,…", multiple=True, callback=_names, help=f"Only some of: {', '.join(KINDS)}.")
 @click.option(
-    "--moments", metavar="MOMENT,…", multiple=True, callback=_names, help=f"Only some of: {', '.join(MOMENTS)}."
+    "--moments", metavar="MOMENT,…", multiple=True, callback=_names, help=f"Only some of: {', '.join(ALL_MOMENTS)}."
+)
+@click.option(
+    "--dependency",
+    "dependencies",
+    metavar="NAME=HOST:PORT",
+    multiple=True,
+    help="Another server of the program, at which faults strike too. The address of its proxy is in NAME_ADDRESS, NAME_HOST and "
+    "NAME_PORT, and replaces {NAME} and HOST:PORT in the arguments and the environment. Repeatable.",
 )
 @click.option("--instances", type=click.IntRange(1), default=1, help="Copies of the program that run side by side.")
 @click.option("--partitions", type=click.IntRange(1), default=3, help="Partitions of each topic.")
@@ -92,17 +100,21 @@ def test(**options: Any) -> int:
         )
     if options["seed"] is not None and options["seeds"] is not None:
         raise Usage("--seed runs one seed: leave out --seeds")
+    dependencies = dict(pair(text, "--dependency") for text in options["dependencies"])
+    if len(dependencies) < len(options["dependencies"]):
+        raise Usage("--dependency: each needs a name of its own")
     folder, code = Path(tempfile.mkdtemp(prefix="tautolog-")), DONE
     configs = pairs(options["configs"], "--set")
     try:
-        for name, known in (("allow", ALLOWED), ("faults", FAULTS), ("moments", MOMENTS)):
+        for name, known in (("allow", ALLOWED), ("faults", KINDS), ("moments", ALL_MOMENTS)):
             chosen(options[name], known, f"--{name}")
         with Kafka(partitions=options["partitions"], config=configs, folder=folder, port=options["port"]) as kafka:
             for topic in filter(None, (options["topic"], options["results_topic"], *options["create"])):
                 kafka.topic(topic, exact=True)
             command = [word.replace("{bootstrap}", kafka.bootstrap) for word in options["command"]]
             results = _results(kafka, options)
-            code = _run(kafka.run(command, instances=options["instances"]), results, options)
+            program = kafka.run(command, instances=options["instances"], dependencies=dependencies)
+            code = _run(program, results, options)
     except (ValueError, RuntimeError) as error:
         raise Usage(str(error).partition(" (log: ")[0]) from None
     finally:
@@ -161,8 +173,8 @@ def _run(program: Program, results: Results, options: dict[str, Any]) -> int:
                 id=options["field"],
                 allow=options["allow"],
                 seeds=(options["seeds"] or SEEDS) if options["seed"] is None else [options["seed"]],
-                faults=options["faults"] or FAULTS,
-                moments=options["moments"] or MOMENTS,
+                faults=options["faults"] or None,
+                moments=options["moments"] or None,
                 timeout=options["timeout"],
             )
     except NotProcessed as error:
@@ -175,7 +187,7 @@ def _run(program: Program, results: Results, options: dict[str, Any]) -> int:
             {"outcome": OUTCOMES[code], "passed_seeds": passed, **counts, "failure": failure, "warnings": said}
         )
     elif failure is None:
-        moments = [moment for moment in MOMENTS if any(moment == one for _, one in struck)]
+        moments = [moment for moment in ALL_MOMENTS if any(moment == one for _, one in struck)]
         printing.line(f"holds, with faults at these moments: {', '.join(moments)}")
     else:
         printing.lines(program.report(), err=True)

@@ -10,7 +10,7 @@ def of_request(exchange: Exchange) -> str | None:
     """Return the moment before a request reaches the broker."""
     if exchange.key == api_keys.PRODUCE:
         return "before_produce"
-    return "before_commit" if _commits(exchange) else None
+    return "before_commit" if is_commit(exchange) else None
 
 
 def of_answer(exchange: Exchange) -> str | None:
@@ -26,10 +26,10 @@ def of_answer(exchange: Exchange) -> str | None:
         return "in_rebalance"
     if key in HEARTBEATS and not answer.error_code and answer.member_epoch > max(0, exchange.request.member_epoch):
         return "in_rebalance"
-    return "after_commit" if _commits(exchange) else None
+    return "after_commit" if is_commit(exchange) else None
 
 
-def _commits(exchange: Exchange) -> bool:
+def is_commit(exchange: Exchange) -> bool:
     """Whether a request says that records are done. An automatic commit that repeats the old offsets does not."""
     match exchange.key:
         case api_keys.OFFSET_COMMIT:

@@ -3,7 +3,19 @@
 from typing import Final
 
 FAULTS: Final = {"kill": "is killed", "stop": "gets SIGTERM", "pause": "is paused", "cut_off": "is cut off from Kafka"}
-"""Each fault, and its words in a story."""
+"""Each fault of the processes, and its words in a story. It can strike at any moment."""
+
+ERRORS: Final = {
+    "refuse_produce": "has its produces refused for a while",
+    "reject_produce": "has its produces rejected for good",
+    "fail_commit": "has its commit refused",
+    "abort_transaction": "must abort its transaction",
+    "restart_broker": "sees the brokers restart",
+    "reset": "has its connection reset",
+}
+"""Each fault that the program sees as an error, and its words in a story."""
+
+KINDS: Final = FAULTS | ERRORS
 
 MOMENTS: Final = {
     "after_fetch": "in its work after a fetch",
@@ -14,4 +26,22 @@ MOMENTS: Final = {
     "in_transaction": "inside a transaction",
     "in_rebalance": "during a rebalance",
 }
-"""Each moment, and its words in a story."""
+"""Each moment in the traffic with Kafka, and its words in a story."""
+
+DEPENDENCY_MOMENTS: Final = {
+    "before_response": "between its request {number} to {dependency} and the response",
+    "before_request": "before its request {number} reaches {dependency}",
+}
+"""The same for the other servers of the program."""
+
+ALL_MOMENTS: Final = MOMENTS | DEPENDENCY_MOMENTS
+
+MOMENTS_OF_ERRORS: Final = {
+    "refuse_produce": ("before_produce",),
+    "reject_produce": ("before_produce",),
+    "fail_commit": ("before_commit",),
+    "abort_transaction": ("in_transaction",),
+    "restart_broker": ("before_produce", "after_produce", "after_fetch", "before_commit", "after_commit"),
+    "reset": ("before_request", "before_response"),
+}
+"""Where each error can strike."""

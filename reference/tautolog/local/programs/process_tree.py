@@ -14,6 +14,7 @@ import subprocess
 import sys
 from collections.abc import Mapping, Sequence
 from contextlib import suppress
+from pathlib import Path
 from typing import IO, Final
 
 import psutil
@@ -31,6 +32,9 @@ class ProcessTree:
     ) -> None:
         if sys.platform == "linux":
             ctypes.CDLL(None).prctl(PR_SET_CHILD_SUBREAPER, 1, 0, 0, 0)
+        self.folder = Path(folder)
+        self.words = [*command, *environment.values()]
+        """All that the command was told."""
         self._mark = mark
         self._known: set[psutil.Process] = set()
         self._is_gone = False
@@ -103,6 +107,11 @@ class ProcessTree:
             with suppress(psutil.Error, OSError):
                 if os.getpgid(process.pid) != self._first.pid:
                     process.send_signal(number)
+
+    def freeze(self) -> None:
+        """Stop the process group at once, without the search of `send`."""
+        if not self._is_gone:
+            self._send_to_group(signal.SIGSTOP)
 
     def _send_to_group(self, number: signal.Signals) -> None:
         if self._has_its_id():

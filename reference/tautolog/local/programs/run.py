@@ -12,6 +12,7 @@ import time
 from typing import Final
 
 from tautolog.client.traffic import Traffic
+from tautolog.history.consumption import Kind
 from tautolog.local.programs.names import FAULTS
 from tautolog.local.programs.process_tree import POLL_S, ProcessTree
 from tautolog.local.programs.sessions import Sessions
@@ -51,7 +52,7 @@ class Run:
         self.fault = fault
         if fault == "kill":
             self.tree.send(signal.SIGKILL)
-            self._break_connections()
+            self._reconnect()
         elif fault == "stop":
             self._kill_at = time.monotonic() + GRACE_S
             self.tree.send(signal.SIGTERM)
@@ -60,24 +61,32 @@ class Run:
             if fault == "pause":
                 self.tree.send(signal.SIGSTOP)
         words = f"{FAULTS[fault]} {when}".strip()
-        self._traffic.note(self.name, "fault", f"{words}, and its session ends" if self.is_absent else words)
+        self.note("fault", f"{words}, and its session ends" if self.is_absent else words)
 
     def resume(self) -> None:
         """End a pause or a cut. After a cut, the connections are broken, and what was under way is lost."""
         if self.fault == "pause":
             self.tree.send(signal.SIGCONT)
             self.reachable.set()
-            self._traffic.note(self.name, "fault", "continues")
+            self.note("fault", "continues")
         elif self.fault == "cut_off":
-            self._break_connections()
-            self._traffic.note(self.name, "fault", "reaches Kafka again")
+            self._reconnect()
+            self.note("fault", "reaches Kafka again")
         else:
             return
         self.fault = None
 
-    def _break_connections(self) -> None:
+    def note(self, kind: Kind, text: str) -> None:
+        """Add an event of this run."""
+        self._traffic.note(self.name, kind, text)
+
+    def break_connections(self) -> None:
+        """Break the connections to Kafka. What was under way is lost."""
         while self.connections:
             self.connections.pop().abort()
+
+    def _reconnect(self) -> None:
+        self.break_connections()
         self.reachable.set()
 
     async def until_ended(self) -> str:
@@ -95,8 +104,8 @@ class Run:
         if not self.has_ended:
             await self.tree.kill()
             if not self.reachable.is_set():
-                self._break_connections()
-            self._traffic.note(self.name, "ended", "" if self.fault == "kill" else words)
+                self._reconnect()
+            self.note("ended", "" if self.fault == "kill" else words)
             self.has_ended = True
         await self.sessions.abort_transactions()
         await self.sessions.leave_groups()

@@ -13,9 +13,11 @@ from itertools import count
 from pathlib import Path
 from typing import IO, TYPE_CHECKING, Any, Final
 
-from tautolog.client.traffic import COMMITS, HEARTBEATS, Conversation, Exchange, Traffic
+from tautolog.client.traffic import COMMITS, HEARTBEATS, Conversation, Exchange, Frames, Traffic
 from tautolog.local.broker_process import BrokerError
-from tautolog.local.programs import moments
+from tautolog.local.programs.dependencies import Dependency, redirect
+from tautolog.local.programs.faults import Fault
+from tautolog.local.programs.refusals import Refusals
 from tautolog.local.programs.sessions import Sessions, Tell
 from tautolog.local.proxy import CHUNK, Tap
 from tautolog.protocol.messages import api_keys
@@ -24,8 +26,8 @@ if TYPE_CHECKING:
     from tautolog.local.programs.program import Program
     from tautolog.local.programs.run import Run
 
-AWAITED: Final = COMMITS | HEARTBEATS | {api_keys.JOIN_GROUP}
-"""The answers that matter after the end of a run: they say whether its commit counts, and under which id it is a member."""
+AWAITED: Final = COMMITS | HEARTBEATS | {api_keys.JOIN_GROUP, api_keys.PRODUCE}
+"""The answers that matter after the end of a run: they say whether its commit or produce counts, and under which id it is a member."""
 LAST_ANSWER_S: Final = 60.0
 
 
@@ -35,37 +37,49 @@ class ClientTap(Tap):
     def __init__(self, conversation: Conversation) -> None:
         self._conversation = conversation
 
-    async def request(self, data: bytes) -> None:
+    async def request(self, data: bytes) -> bytes:
         """Read bytes of the client."""
         self._conversation.sent(data)
+        return data
 
-    async def answer(self, data: bytes) -> None:
+    async def answer(self, data: bytes) -> bytes:
         """Read bytes of the broker."""
         self._conversation.answered(data)
+        return data
 
 
 class RunTap(Tap):
-    """Follows a connection of a run, and holds its messages for the faults."""
+    """Follows a connection of a run, and holds or refuses its messages for the faults. Only whole frames pass."""
 
     def __init__(self, conversation: Conversation, program: Program, run: Run, client: asyncio.WriteTransport) -> None:
         self._conversation = conversation
-        self._program = program
+        self._striker = program.striker
         self._run = run
         self._client = client
-        run.connections.add(client)
+        self._requests, self._answers = Frames(), Frames()
+        self._refusals = Refusals()
+        program.connected(run, client)
 
-    async def request(self, data: bytes) -> None:
+    async def request(self, data: bytes) -> bytes:
         """Read bytes of the program."""
-        for exchange in self._conversation.sent(data):
-            self._run.sessions.note(exchange)
-            await self._program.meet(self._run, exchange, moments.of_request(exchange))
+        await self._striker.delay()
+        frames = list(self._requests.add(data))
+        for index, frame in enumerate(frames):
+            for exchange in self._conversation.sent(frame):
+                self._run.sessions.note(exchange)
+                if error := await self._striker.meet_kafka_request(self._run, exchange):
+                    frames[index] = self._refusals.replace_request(exchange, error)
         await self._pass()
+        return b"".join(frames) if self._requests.is_kafka else data
 
-    async def answer(self, data: bytes) -> None:
+    async def answer(self, data: bytes) -> bytes:
         """Read bytes of the broker."""
+        await self._striker.delay()
+        data = self._whole(data)
         for exchange in await self._answered(data):
-            await self._program.meet(self._run, exchange, moments.of_answer(exchange))
+            await self._striker.meet_kafka_response(self._run, exchange)
         await self._pass()
+        return data
 
     async def closed(self, answers: asyncio.StreamReader) -> None:
         """Read the last answers that matter."""
@@ -75,8 +89,12 @@ class RunTap(Tap):
                 while any(one.key in AWAITED for one in self._conversation.waiting) and (
                     data := await answers.read(CHUNK)
                 ):
-                    for exchange in await self._answered(data):
+                    for exchange in await self._answered(self._whole(data)):
                         await self._run.sessions.leave_unknown(exchange)
+
+    def _whole(self, data: bytes) -> bytes:
+        frames = b"".join(map(self._refusals.replace_response, self._answers.add(data)))
+        return frames if self._answers.is_kafka else data
 
     async def _answered(self, data: bytes) -> list[Exchange]:
         exchanges = self._conversation.answered(data)
@@ -104,22 +122,29 @@ class Programs:
 
     def tap(self, client_id: str, client: asyncio.WriteTransport) -> Tap:
         """Return the tap for a new connection."""
-        ports = client.get_extra_info("peername")[1], client.get_extra_info("sockname")[1]
         for program in self._programs.values():
-            for run in program.runs.values():
-                if not run.has_ended and run.tree.has_connection(*ports):
-                    return RunTap(Conversation(self.traffic, run.name), program, run, client)
+            if run := program.run_of(client, is_own=False):
+                return RunTap(Conversation(self.traffic, run.name), program, run, client)
         return ClientTap(Conversation(self.traffic, f"client {client_id}".strip()))
 
     async def start(
-        self, log: str, name: str, command: list[str], environment: dict[str, str], folder: str, instances: int
+        self,
+        log: str,
+        name: str,
+        command: list[str],
+        environment: dict[str, str],
+        folder: str,
+        instances: int,
+        dependencies: dict[str, tuple[str, int]] | None = None,
     ) -> None:
-        """Start a program."""
+        """Start a program, and a proxy for each of its dependencies."""
         from tautolog.local.programs.process_tree import ProcessTree  # noqa: PLC0415  # only programs need psutil
         from tautolog.local.programs.program import Program  # noqa: PLC0415  # same
         from tautolog.local.programs.run import Run  # noqa: PLC0415  # same
 
         numbers = count(1)
+        proxies = {key: Dependency(key, (host, port)) for key, (host, port) in (dependencies or {}).items()}
+        command, environment = redirect(command, environment, proxies.values())
 
         def start(instance: int, output: IO[bytes]) -> Run:
             run = f"{name} run {next(numbers)}"
@@ -128,9 +153,9 @@ class Programs:
             tree = ProcessTree(command, own, folder, output, f"{log}:{next(self._marks)}")
             return Run(run, tree, Sessions(self._tell, self._owners), self.traffic)
 
-        self._programs[log] = Program(start, instances, Path(log))
+        self._programs[log] = Program(start, instances, Path(log), proxies)
         try:
-            self._programs[log].begin()
+            await self._programs[log].begin()
         except (OSError, ValueError) as error:
             await self.close(log)
             raise BrokerError(f"{command[0]} cannot be started: {error}") from None
@@ -144,11 +169,29 @@ class Programs:
         """Cause a fault now."""
         await self._get(log).strike_all(fault)
 
-    async def arm(self, log: str, *armed: Any) -> None:
-        """Let a fault wait for its moment, or without arguments no fault."""
-        from tautolog.local.programs.program import Armed  # noqa: PLC0415  # as above
+    async def arm(self, log: str, topic: str, faults: list[str], timeout_s: float) -> None:
+        """Let faults wait for their moments, one after the other, and count the moments and the requests from 0."""
+        program = self._get(log)
+        try:
+            parsed = [Fault.parse(text) for text in faults]
+        except ValueError as error:
+            raise BrokerError(str(error)) from None
+        for fault in parsed:
+            if fault.dependency and fault.dependency not in program.dependencies:
+                raise BrokerError(f"{fault}: the program has no dependency {fault.dependency}")
+        program.striker.arm(topic, parsed, timeout_s)
 
-        self._get(log).arm(Armed(*armed) if armed else None)
+    async def disarm(self, log: str) -> None:
+        """Begin no more faults."""
+        self._get(log).striker.disarm()
+
+    async def delay(self, log: str, most_s: float, seed: int) -> None:
+        """Delay each message of a program by a random time, which harms no correct program."""
+        self._get(log).striker.delay_by(most_s, seed)
+
+    async def other_places(self, log: str) -> list[str]:
+        """Return where a program may have written a dead letter that no proxy has seen."""
+        return self._get(log).other_places()
 
     async def state(self, log: str) -> dict[str, Any]:
         """Describe a program."""

@@ -100,6 +100,8 @@ class Check:
         self.how = how
         self.ignored: set[str] = set()
         """Ids from before the check."""
+        self.unordered: set[str] = set()
+        """Ids whose results may come late, because Kafka has refused them once."""
         self.comparison = Comparison({}, [])
         """The last comparison."""
         self.earlier_results = 0
@@ -234,7 +236,7 @@ class Check:
         if "duplicates" not in self._allow:
             faults[Duplicated] = found.duplicates
         if "reordering" not in self._allow:
-            faults[Reordered] = [one.late for one in found.reorderings]
+            faults[Reordered] = [one.late for one in found.reorderings if one.late not in self.unordered]
         before = self._suspected
         self._suspected = {(kind, one): before.get((kind, one), now) for kind, names in faults.items() for one in names}
         for (kind, name), since in self._suspected.items():
@@ -243,7 +245,8 @@ class Check:
                 raise self._failure(kind, name, [one for one in faults[kind] if one != name], found)
         return bool(self._suspected)
 
-    def _is_committed(self, record: Record) -> bool:
+    def is_committed(self, record: Record) -> bool:
+        """Whether Kafka will not deliver a record again."""
         groups = self._committed.get(record.partition)
         if groups is None:  # a share group acknowledges records, and has no events for that
             return any(one.committed > record.offset for one in self._standing(record))
@@ -258,7 +261,7 @@ class Check:
 
     def _is_lost(self, now: float, found: Comparison, name: str, *, timed_out: bool) -> bool:
         record = found.records[name][-1]
-        committed = self._is_committed(record)
+        committed = self.is_committed(record)
         if "reordering" not in self._allow and found.later_of_key(record):
             return (committed and not self._works_elsewhere) or timed_out
         if not timed_out or not self._has_rested(now):
@@ -281,10 +284,10 @@ class Check:
             return False
         if found.missing:
             last = [found.records[one][-1] for one in found.missing]
-            passed = all(self._is_committed(one) or found.later_of_partition(one) for one in last)
+            passed = all(self.is_committed(one) or found.later_of_partition(one) for one in last)
             if "loss" not in self._allow or not passed or quiet_s < self._settle_s:
                 return False
-        if "duplicates" in self._allow or all(self._is_committed(one[-1]) for one in found.records.values()):
+        if "duplicates" in self._allow or all(self.is_committed(one[-1]) for one in found.records.values()):
             return True
         return quiet_s >= (self._timeout_s if self._committed else self._settle_s)
 
@@ -300,7 +303,9 @@ class Check:
             what, advice = "is lost", self._why_lost(records[-1])
         elif kind is Duplicated:
             what = f"was processed {_times(found.counts[name])}"
-            advice = "Kafka delivers a record again until a later offset is committed. If that does no harm, allow duplicates."
+            advice = "Kafka delivers a record again until a later offset is committed."
+            if len(self._receivers(records[0])) == 1:
+                advice = "Kafka has delivered it only once."
             if len(records) > 1:
                 advice = (
                     f"The topic has it {_times(len(records))}: a producer has sent it again, or the ids are not unique."
@@ -342,9 +347,9 @@ class Check:
         commits = (one for one in self._events if one.kind == "committed" and one.partition == record.partition)
         committer = next((one.actor for one in commits if one.end > record.offset), None)
         if committer is not None and committer not in receivers:
-            return "The consumer that committed past it never got it. Without auto.offset.reset=earliest, a new group begins at the end."
+            return "The consumer that committed past it never got it. A group without an offset begins where auto.offset.reset says."
         if len(receivers) > 1:
-            return "It came again, and still has no result. Does the application mark a record as done before it is?"
+            return f"Kafka has delivered it {_times(len(receivers))}, and it still has no result."
         if committer is not None:
             return "Its offset was committed without its result, so Kafka does not deliver it again."
         return "The application has gone on to later records of its key."

@@ -11,9 +11,9 @@ from pathlib import Path
 from typing import TYPE_CHECKING, Any, Final, Protocol, Self
 
 from tautolog.common.extras import how_to_install
-from tautolog.local.programs.names import FAULTS, MOMENTS
+from tautolog.local.programs.faults import choose, read_dependencies
 from tautolog.testing.application import options
-from tautolog.testing.application.check import NotProcessed, chosen
+from tautolog.testing.application.check import NotProcessed
 from tautolog.testing.application.comparison import Id
 from tautolog.testing.application.places import Results
 from tautolog.testing.application.real import Watcher, add_lines
@@ -70,6 +70,7 @@ class Program:
         env: Mapping[str, object],
         cwd: str | os.PathLike[str] | None,
         instances: int,
+        dependencies: Mapping[str, str] | None = None,
     ) -> None:
         __tracebackhide__ = True
         self.name = ""
@@ -77,6 +78,7 @@ class Program:
         self._ask = ask
         self._log = log
         self._folder = folder
+        self._dependencies = read_dependencies(dependencies or {})
         self._is_open = False
         self._passed: Callable[[int, int, int], None] = lambda *_: None
         self._repeat: Callable[[int], str] = options.repeat
@@ -108,7 +110,8 @@ class Program:
         given = {name: str(value) for name, value in env.items()}
         environment = {**os.environ, "PYTHONUNBUFFERED": "1", **addresses, **given}  # a kill would lose buffered output
         words = ["/bin/sh", "-c", command] if isinstance(command, str) else words
-        self._control("start", self.name, words, environment, str(Path(cwd or "").absolute()), instances)
+        folder = str(Path(cwd or "").absolute())
+        self._control("start", self.name, words, environment, folder, instances, self._dependencies)
         self._is_open = True
 
     def _control(self, command: str, *arguments: object) -> Any:
@@ -158,8 +161,8 @@ class Program:
         id: Id = None,  # noqa: A002  # the word that users look for
         allow: str | Iterable[str] = (),
         seeds: int | Iterable[int] = 3,
-        faults: str | Iterable[str] = tuple(FAULTS),
-        moments: str | Iterable[str] = tuple(MOMENTS),
+        faults: str | Iterable[str] | None = None,
+        moments: str | Iterable[str] | None = None,
         timeout: float = 30,
     ) -> dict[tuple[str, str], int]:
         """Send records to a topic, cause faults in the program, and assert that it has processed each record once and in order.
@@ -177,9 +180,11 @@ class Program:
             id: as for `Kafka.assert_processed`.
             allow: the same.
             seeds: how many seeds run, or which. A seed chooses the faults, their order and their moments.
-            faults: some of `kill`, `stop`, `pause` and `cut_off`. In each seed, the first of them strikes at each moment.
+            faults: some of `kill`, `stop`, `pause` and `cut_off`; in each seed, the first of them strikes at each moment. And some
+                of the errors `refuse_produce`, `reject_produce`, `fail_commit`, `abort_transaction`, `restart_broker` and `reset`.
+                By default all, but no error of Kafka if `moments` is given.
             moments: some of `after_fetch`, `before_commit`, `after_commit`, `before_produce`, `after_produce`, `in_transaction`
-                and `in_rebalance`.
+                and `in_rebalance`; at a dependency, `before_request` and `before_response`. By default all.
             timeout: how many seconds the program may need to start, from one result to the next, and from one commit to the next.
 
         """
@@ -187,11 +192,10 @@ class Program:
         from tautolog.testing.application.load import Load  # noqa: PLC0415  # other tests need not load it
         from tautolog.testing.application.survival import Survival  # noqa: PLC0415  # same
 
-        kinds, times = chosen(faults, FAULTS, "faults"), chosen(moments, MOMENTS, "moments")
+        kinds, times = choose(faults, moments, has_dependencies=bool(self._dependencies))
         numbers = list(range(seeds) if isinstance(seeds, int) else seeds)
-        for name, given in (("seeds", numbers), ("faults", kinds), ("moments", times)):
-            if not given:
-                raise ValueError(f"{name}: expected at least one")
+        if not numbers:
+            raise ValueError("seeds: expected at least one")
         real = self._kafka.real_name(topic)
         watcher = Watcher(self._ask, real, results, id, allow, timeout)
         watcher.actors = [f"{self.name} run "]

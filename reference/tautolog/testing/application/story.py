@@ -1,14 +1,26 @@
-"""The story of one record, in words and as a picture: who got it, who committed past it, and what struck them in between."""
+"""The story of one record, in words and as a picture: who got it, what they sent and committed, and what struck them in between."""
 
 from __future__ import annotations
 
-from collections.abc import Iterator, Sequence
+from collections import Counter
+from collections.abc import Iterable, Iterator, Sequence
+from itertools import groupby
 from typing import Final, NamedTuple
 
 from tautolog.history.consumption import Event
 from tautolog.testing.last_read import Record
 
-MOST_STEPS: Final = 14
+MOST_STEPS: Final = 30
+MOST_IN_A_ROW: Final = 6
+"""How many routine steps stand before each other step. The earlier ones are only counted."""
+ROUTINE: Final = {
+    "delivered": ("fetch", "fetches"),
+    "requested": ("request", "requests"),
+    "produced": ("produce", "produces"),
+    "committed": ("commit", "commits"),
+    "noted": ("other step", "other steps"),
+}
+"""The kinds of events that can be routine, and the words for one and for several."""
 MOST_FAULTS: Final = 3
 """How many faults and ends of an actor follow each delivery."""
 OUTAGE_S: Final = 10.0
@@ -24,6 +36,7 @@ class Step(NamedTuple):
 
     event: Event
     words: str
+    is_routine: bool = False
 
 
 class Story(NamedTuple):
@@ -37,29 +50,35 @@ class Story(NamedTuple):
 
     def __str__(self) -> str:
         width = max((len(step.event.actor) for step in self.steps), default=0)
-        lines = [f"  {self._time(event)}  {event.actor:{width}}  {words}" for event, words in self.steps]
+        lines = [f"  {self._time(event)}  {event.actor:{width}}  {words}" for event, words, _ in self.steps]
         return "\n".join([f"{self.headline} ({self.place})", *(lines or ["  No consumer was seen to fetch it."])])
 
     def _time(self, event: Event) -> str:
         return f"{event.seconds - self.began:7.3f} s"
 
     def picture(self) -> str:
-        """Return a page with Kafka and the actors side by side, and time from top to bottom."""
+        """Return a page with Kafka, the actors and their dependencies side by side, and time from top to bottom."""
         from tautolog_checkers import Outcome  # noqa: PLC0415  # only a failed test needs the checkers
         from tautolog_checkers.report.shell import document, plain  # noqa: PLC0415  # same
 
-        names = ["Kafka", *dict.fromkeys(step.event.actor for step in self.steps)]
+        servers = [step.event.text for step in self.steps if step.event.kind == "requested"]
+        names = dict.fromkeys(["Kafka", *(step.event.actor for step in self.steps), *servers])
         lanes = {name: MARGIN + 30 + COLUMN * number for number, name in enumerate(names)}
         kafka, height = lanes["Kafka"], ROW * (len(self.steps) + 1) + 20
-        ends = {event.actor: ROW * row + 20 for row, (event, _) in enumerate(self.steps, 1) if _is_end(event)}
+        ends = {event.actor: ROW * row + 20 for row, (event, *_) in enumerate(self.steps, 1) if _is_end(event)}
         shapes = []
         for name, x in lanes.items():
             shapes.append(f'<text class="name" x="{x}" y="16">{plain(name)}</text>')
             shapes.append(f'<path class="lane" d="M{x} 26V{ends.get(name, height)}"/>')
-        for row, (event, words) in enumerate(self.steps, 1):
+        for row, (event, words, _) in enumerate(self.steps, 1):
             x, y = lanes[event.actor], ROW * row + 20
             shapes.append(f'<text class="time" x="0" y="{y + 4}">{self._time(event)}</text>')
-            if event.topic:
+            if event.kind == "requested":
+                shapes.append(f'<path class="message" d="M{x} {y}H{lanes[event.text]}m0 0l-9 -4v8z"/>')
+                shapes.append(f'<text x="{x + 14}" y="{y - 8}">{plain(words)}</text>')
+            elif event.kind == "noted":
+                shapes.append(f'<text x="{x + 14}" y="{y + 4}">{plain(words)}</text>')
+            elif event.topic or event.kind == "produced":
                 start, end, back = (kafka, x, -9) if event.kind == "delivered" else (x, kafka, 9)
                 shapes.append(f'<path class="message" d="M{start} {y}H{end}m0 0l{back} -4v8z"/>')
                 shapes.append(f'<text x="{kafka + 14}" y="{y - 8}">{plain(words)}</text>')
@@ -85,40 +104,113 @@ def tell(headline: str, records: Sequence[Record], events: Sequence[Event]) -> S
         begin, end = min(one.seconds for one in found), max(one.seconds for one in found)
         outages = [one for one in events if one.kind == "outage" and begin - OUTAGE_S <= one.seconds <= end]
         found |= {one: Step(one, one.text) for one in outages[-MOST_FAULTS:]}
-    steps = [found.pop(event) for event in events if event in found]
-    if len(steps) > MOST_STEPS:
-        del steps[MOST_STEPS // 2 : -MOST_STEPS // 2]
+    steps = _shortened([found.pop(event) for event in events if event in found])
     return Story(headline, f"{key}{places} of {first.topic}", steps, events[0].seconds if events else 0)
+
+
+def tell_run(headline: str, place: str, events: Sequence[Event]) -> Story:
+    """Return the story of a whole run: its faults, and the steps around them."""
+    steps = [Step(one, words, one.kind in ROUTINE) for one in events if (words := _words(one, with_place=True))]
+    last = max((index for index, step in enumerate(steps) if not step.is_routine), default=len(steps))
+    after = _merged(steps[last + 1 :])
+    for index in range(min(len(after), MOST_IN_A_ROW)):  # what follows a fault says how the program has dealt with it
+        after[index] = after[index]._replace(is_routine=False)
+    return Story(headline, place, _shortened(steps[: last + 1] + after), events[0].seconds if events else 0)
+
+
+def _offsets(event: Event) -> str:
+    return f"offset {event.first}" if event.end - event.first <= 1 else f"offsets {event.first} to {event.end - 1}"
+
+
+def _words(event: Event, *, with_place: bool = False) -> str:
+    place = f" of partition {event.partition} of {event.topic}" * with_place
+    return {
+        "delivered": f"gets {_offsets(event)}{place}",
+        "committed": f"commits offset {event.end}{place}",
+        "refused": f"tries to commit offset {event.end}{place}, but Kafka answers {event.text}",
+        "produced": f"produces {_offsets(event)} of partition {event.partition} of {event.text}",
+        "requested": f"sends a request to {event.text}",
+    }.get(event.kind, event.text)
+
+
+def _merged(steps: Iterable[Step]) -> list[Step]:
+    """Make one step of equal ones in a row."""
+    found = []
+    for _, equal in groupby(steps, lambda step: (step.event.actor, step.words) if step.is_routine else step):
+        first, *others = equal
+        found.append(first._replace(words=f"{first.words} ({len(others) + 1} times)") if others else first)
+    return found
+
+
+def _shortened(steps: Iterable[Step]) -> list[Step]:
+    """Return a story that one can read. It says what it leaves out."""
+    found: list[Step] = []
+    for is_routine, group in groupby(steps, lambda step: step.is_routine):
+        row = list(group)
+        kept = _merged(row)
+        if is_routine and len(kept) > MOST_IN_A_ROW + 1:
+            kept = kept[-MOST_IN_A_ROW:]
+            found += _counted(row[: [step.event for step in row].index(kept[0].event)])
+        found += kept
+    if len(found) > MOST_STEPS:
+        middle = slice(MOST_STEPS // 2, -MOST_STEPS // 2)
+        note = found[middle][0].event._replace(kind="noted", text="")
+        found[middle] = [Step(note, f"… ({len(found[middle])} steps of all runs are left out)")]
+    return found
+
+
+def _counted(steps: Sequence[Step]) -> Iterator[Step]:
+    for actor in dict.fromkeys(step.event.actor for step in steps):
+        events = [step.event for step in steps if step.event.actor == actor]
+        counts = Counter(one.kind for one in events)
+        words = ", ".join(f"{count} {ROUTINE[kind][count > 1]}" for kind, count in counts.items())
+        yield Step(events[0]._replace(kind="noted", text=""), f"… ({words})")
 
 
 def _steps(record: Record, events: Sequence[Event]) -> Iterator[Step]:
     holders: dict[str, int] = {}
     """The actors that got the record, and how many more of their faults matter."""
+    working: set[str] = set()
+    """Those of them that have not committed past it."""
+    after_commit: dict[str, list[Step]] = {}
+    """What the others have done since. It matters only before their next fault."""
     is_past: dict[str, bool] = {}
     refused: set[str] = set()
     skipped = False
     for event in events:
+        actor = event.actor
         if event.kind in {"fault", "ended"}:
-            if holders.get(event.actor) and event.text:
-                holders[event.actor] -= 1
+            if holders.get(actor) and event.text:
+                holders[actor] -= 1
+                yield from after_commit.pop(actor, ())
                 yield Step(event, event.text)
+        elif event.kind in {"produced", "requested", "noted"}:
+            if actor in working:
+                yield Step(event, _words(event), is_routine=True)
+            elif actor in after_commit:
+                after_commit[actor].append(Step(event, _words(event), is_routine=True))
         elif event.partition != record.partition:
             continue
         elif event.kind == "delivered":
-            offsets = (
-                f"offset {event.first}" if event.end - event.first == 1 else f"offsets {event.first} to {event.end - 1}"
-            )
             if event.first <= record.offset < event.end:
-                yield Step(event, f"gets it{' again' * bool(holders)}, in a fetch of {offsets}")
-                holders[event.actor] = MOST_FAULTS
-            elif event.first > record.offset and event.actor not in holders and not skipped:
+                yield Step(event, f"gets it{' again' * bool(holders)}, in a fetch of {_offsets(event)}")
+                holders[actor] = MOST_FAULTS
+                working.add(actor)
+            elif event.first > record.offset and actor not in holders and not skipped:
                 skipped = True
-                yield Step(event, f"continues after it, with {offsets}")
+                yield Step(event, f"continues after it, with {_offsets(event)}")
         elif event.kind == "refused":
-            if event.end > record.offset and event.actor in holders.keys() - refused:
-                refused.add(event.actor)
-                yield Step(event, f"tries to commit offset {event.end}, but Kafka answers {event.text}")
-        elif is_past.get(event.text, False) != (event.end > record.offset):
-            is_past[event.text] = event.end > record.offset
-            where = "which is past it" if is_past[event.text] else "which goes back to it"
-            yield Step(event, f"commits offset {event.end}, {where}")
+            if event.end > record.offset and actor in holders.keys() - refused:
+                refused.add(actor)
+                yield Step(event, _words(event))
+        elif event.end > record.offset:
+            if actor in working or not is_past.get(event.text):
+                yield Step(event, f"{_words(event)}, which is past it")
+            if actor in working:
+                after_commit[actor] = []
+            working.discard(actor)
+            is_past[event.text] = True
+        elif is_past.pop(event.text, False):
+            yield Step(event, f"{_words(event)}, which goes back to it")
+        elif actor in working:
+            yield Step(event, _words(event), is_routine=True)

@@ -2,6 +2,9 @@
 
 The load follows the results. It keeps a few records waiting, so a fast program is busy when a fault strikes, and a slow one gets no
 backlog. A seed kills the program at each moment that it has, so a bug in one of these windows does not depend on the seed.
+
+A seed has up to three parts: the faults of the processes, the errors of the dependencies, and the errors of Kafka. Each part ends with
+a verdict, because an error can excuse a missing result, and a kill cannot.
 """
 
 from __future__ import annotations
@@ -10,8 +13,10 @@ import random
 import time
 from collections import Counter
 from collections.abc import Callable, Sequence
-from typing import Any, Final, NamedTuple
+from typing import Any, Final
 
+from tautolog.local.programs.faults import MOST_REQUESTS, Fault, fits, moments_of, variable_of
+from tautolog.local.programs.names import ERRORS, FAULTS, KINDS, MOMENTS
 from tautolog.testing.application.check import Unfinished
 from tautolog.testing.application.comparison import id_of, ids_of
 from tautolog.testing.application.load import Load
@@ -20,23 +25,19 @@ from tautolog.testing.last_read import Record
 
 MOST_AT_ONCE: Final = 24
 """The most records between two looks, unless the topic has more partitions."""
+BUSY_RATE: Final = 600
+"""While a fault waits for a commit, the load keeps a program busy that processes up to so many records in a second."""
 MOMENT_S: Final = 7.0
 """How long a fault waits for its moment while the program makes progress, unless the timeout is longer. Most clients commit every 5 s."""
+LAST_REQUEST_S: Final = 0.3
+"""How long after the result of a record a request may still belong to it."""
 COMMITS: Final = frozenset({"before_commit", "after_commit"})
 FAILURES: Final = 5
 """After so many ends in a row that no fault has caused, waiting for a program makes no sense."""
 
 
-class Planned(NamedTuple):
-    """A fault of a seed. `share` is from 0 to 1; it chooses the time after a fetch, and the instance for a rebalance."""
-
-    fault: str
-    moment: str
-    share: float
-
-
-def plan(seed: int, faults: Sequence[str], moments: Sequence[str]) -> list[Planned]:
-    """Return the faults of a seed: the first kind at each moment, and each other kind in the work and at one more moment.
+def plan(seed: int, faults: Sequence[str], moments: Sequence[str]) -> list[Fault]:
+    """Return the faults of the processes: the first kind at each moment, and each other kind in the work and at one more moment.
 
     The first kind strikes the work three times, because the windows inside of a handler are not visible in the protocol.
 
@@ -46,11 +47,20 @@ def plan(seed: int, faults: Sequence[str], moments: Sequence[str]) -> list[Plann
     chance = random.Random(seed)  # noqa: S311  # no secret
     work = [moment for moment in moments if moment == "after_fetch"]
     others = [moment for moment in moments if moment != "after_fetch"]
-    pairs = [(faults[0], moment) for moment in others + 3 * work]
+    pairs = [(fault, moment) for fault in faults[:1] for moment in others + 3 * work]
     for fault in faults[1:]:
         pairs += [(fault, moment) for moment in work + chance.sample(others, min(1, len(others)))]
     chance.shuffle(pairs)
-    return [Planned(*pair, chance.random()) for pair in pairs]
+    return [Fault(*pair, share=chance.random()) for pair in pairs]
+
+
+def plan_errors(seed: int, errors: Sequence[str], moments: Sequence[str]) -> list[Fault]:
+    """Return each error once, at the first of its moments that is among these."""
+    chance = random.Random(seed)  # noqa: S311  # no secret
+    found = ((kind, [one for one in moments_of(kind) if one in moments]) for kind in errors)
+    faults = [Fault(kind, times[0], share=chance.random()) for kind, times in found if times]
+    chance.shuffle(faults)
+    return faults
 
 
 def require_working(state: dict[str, Any]) -> None:
@@ -67,6 +77,8 @@ class Survival:
         self.struck: Counter[tuple[str, str]] = Counter()
         """How often each fault has struck at each moment."""
         self.records = 0
+        self.knows_dead_letters = False
+        """Whether the test has named the places of the dead letters. Otherwise a record may be in a place that the check does not read."""
         self._control = control
         self._watcher = watcher
         self._check = watcher.check
@@ -79,6 +91,18 @@ class Survival:
         self._moment_s = max(MOMENT_S, timeout_s)
         self._missed: set[str] = set()
         """The moments for which a fault has waited in vain. No other fault waits for them."""
+        self._requests: dict[tuple[str, str, str], int] = {}
+        """How many requests of a record each kind of fault has struck at each moment of each dependency."""
+        self._used: set[str] = set()
+        """The dependencies that have got a request."""
+        self._looked_at = self._moved_at = 0.0
+        self._is_too_fast = False
+        self._is_unordered = False
+        self._find_places: Callable[[], list[str]] = list
+        """Returns where the program may have put a dead letter in this part of the seed."""
+        self._new_topics: set[str] = set()
+        self._excused: dict[str, list[str]] = {}
+        """The records without a result that may be dead letters, and their possible places."""
 
     def begin(self, partitions: int, earlier: Callable[[], list[Record]]) -> None:
         """Wait until the program reads the topic, since a new group may begin at its end. Note which ids are from earlier."""
@@ -127,22 +151,87 @@ class Survival:
         """Run one seed, or raise `NotProcessed`."""
         __tracebackhide__ = True
         self._check.excuse(time.monotonic())
-        self._until_progress()
         before = self.struck.total()
         try:
-            for planned in plan(seed, faults, [moment for moment in moments if self._may_come(moment)]):
-                if self._may_come(planned.moment) and self._strike(planned):
-                    self.struck[planned[:2]] += 1
-                    self._until_progress()
+            self._until_progress()
+            self._strike_processes(seed, [one for one in faults if one in FAULTS], moments)
+            self._strike_dependencies(seed, faults, moments)
+            self._strike_with_errors(seed, faults, moments)
+            self._finish()
         finally:
-            self._control("arm")
+            self._control("disarm")
+        if unused := sorted(self._state["requests"].keys() - self._used):
+            raise Unfinished(
+                f"the program has sent nothing to the proxy of {unused[0]}. It must take that address from its arguments "
+                f"or its environment, such as {variable_of(unused[0])}_ADDRESS."
+            )
         if self.struck.total() == before:
-            raise Unfinished(f"no fault has struck, because the program had none of the moments {', '.join(moments)}")
+            raise Unfinished(
+                f"no fault has struck, because the program had none of the moments {', '.join(moments)} "
+                f"at which {', '.join(faults)} can strike"
+            )
+
+    def _strike_processes(self, seed: int, faults: Sequence[str], moments: Sequence[str]) -> None:
+        __tracebackhide__ = True
+        if "before_response" in moments:
+            for kind in self._at_dependencies(faults):
+                self._go_through(seed, kind, "before_response")
+        self._strike_each(plan(seed, faults, self._coming(moments)))
+
+    def _strike_dependencies(self, seed: int, faults: Sequence[str], moments: Sequence[str]) -> None:
+        """A request that is held is an error too, for a program with a short timeout."""
+        __tracebackhide__ = True
+        pairs = [("reset", moment) for moment in moments_of("reset") if "reset" in faults]
+        pairs += [(kind, "before_request") for kind in self._at_dependencies(faults)[:1]]
+        pairs = [pair for pair in pairs if pair[1] in moments]
+        if pairs and self._state["requests"]:
+            self._next_part(self._topics)
+            for kind, moment in pairs:
+                self._go_through(seed, kind, moment)
+
+    def _strike_with_errors(self, seed: int, faults: Sequence[str], moments: Sequence[str]) -> None:
+        """A test with the default faults may be older than its program's first error, so a dead letter may be anywhere."""
+        __tracebackhide__ = True
+        errors = [kind for kind in faults if kind in ERRORS and fits(kind, self._state)]
+        if planned := plan_errors(seed, errors, self._coming(moments)):
+            self._next_part(self._anywhere if set(faults) == set(KINDS) else self._topics)
+            self._is_unordered = True  # a client sends the records behind a failed one, before its program hears of it
+            self._strike_each(planned)
+
+    def _at_dependencies(self, faults: Sequence[str]) -> list[str]:
+        """The first kind, and a pause if another instance can do the same work meanwhile."""
+        kinds = [one for one in faults if one in FAULTS]
+        return kinds[:1] + ["pause"] * ("pause" in kinds[1:] and self._state["instances"] > 1)
+
+    def _next_part(self, find_places: Callable[[], list[str]]) -> None:
+        __tracebackhide__ = True
+        self._finish()
+        self._find_places = list if self.knows_dead_letters else find_places
+
+    def _topics(self) -> list[str]:
+        return [f"the topic {topic}" for topic in sorted(self._new_topics)]
+
+    def _anywhere(self) -> list[str]:
+        return self._topics() or self._control("other_places")
+
+    def _finish(self) -> None:
+        """Wait for the verdict on all records until now."""
+        __tracebackhide__ = True
+        if not self._sent:
+            return
         self._send(self._load.round)  # a later record of each key shows a loss at once
         while not self._look():
             self._watcher.wait()
+        if self._excused:
+            for name in ids_of(self._watcher.results(), self._check.how):
+                self._excused.pop(name, None)  # it was only late
         self._check.ignored |= self._check.comparison.records.keys()
-        self._sent = []
+        self._sent, self._compared = [], 0
+        self._find_places, self._is_unordered = list, False
+        self._new_topics.clear()
+
+    def _coming(self, moments: Sequence[str]) -> list[str]:
+        return [moment for moment in moments if moment in MOMENTS and self._may_come(moment)]
 
     def _may_come(self, moment: str) -> bool:
         """A member of a group may commit only every few seconds. The other moments have come with the first results, or never will."""
@@ -157,6 +246,18 @@ class Survival:
                 f"{', '.join(missed)} did not come within {self._moment_s:g} s, so no fault has struck there. If that is rare "
                 "in this program, choose a longer timeout. If it never happens, choose the other moments."
             )
+        if self._excused:
+            name, places = next(iter(self._excused.items()))
+            found.append(
+                f"{len(self._excused)} of the records, such as {name!r:.40}, have no result after an error. They are lost, "
+                f"unless they are dead letters in {' or '.join(places[:3])}. Name the dead letters, or the faults, to check that."
+            )
+        for dependency in self._state["requests"]:
+            counts = [count for (*_, name), count in self._requests.items() if name == dependency]
+            if counts and not max(counts):
+                found.append(f"no record has caused a request to {dependency}, so no fault has struck there")
+            elif MOST_REQUESTS in counts:
+                found.append(f"only the first {MOST_REQUESTS} requests of a record to {dependency} have had faults")
         if unused := self._state["unused"]:
             found.append(
                 f"{unused} of the instances never had a connection to Kafka beside the others. "
@@ -164,26 +265,88 @@ class Survival:
             )
         return found
 
-    def _strike(self, planned: Planned) -> bool:
-        """Keep the program busy until the fault has struck and has ended. Return False if its moment did not come."""
+    def _go_through(self, seed: int, kind: str, moment: str) -> None:
+        """Strike each request of a record to each dependency. Later seeds strike one request, among those of several records."""
         __tracebackhide__ = True
-        struck, deadline = self._state["struck"], time.monotonic() + self._moment_s
-        processed = self._check.comparison.processed
-        self._control("arm", planned.fault, planned.moment, self._check.topic, planned.share)
-        while self._refresh()["struck"] == struck:
-            if self._state["striking"]:  # a paused program may hold the lock of its results
+        for dependency in self._state["requests"]:
+            key = kind, moment, dependency
+            if key not in self._requests:
+                count = 0
+                while count < MOST_REQUESTS and self._strike_alone(Fault(*key, count + 1)):
+                    count += 1
+                self._requests[key] = count
+            elif self._requests[key]:
+                number = random.Random(f"{seed} {key}").randint(1, 2 * self._requests[key])  # noqa: S311  # no secret
+                self._strike_each([Fault(*key, number)])
+
+    def _strike_alone(self, fault: Fault) -> bool:
+        """Give an idle program one record, so that the number of a request says which it is. Return False if there is no such request."""
+        __tracebackhide__ = True
+        self._until_idle()
+        self._arm(fault)
+        self._send(1)
+        busy_at = time.monotonic()
+        while self._refresh()["armed"] and time.monotonic() < busy_at + LAST_REQUEST_S:
+            self._look()
+            if self._is_busy():
+                busy_at = time.monotonic()
+            self._watcher.wait()
+        return self._conclude(fault)
+
+    def _until_idle(self) -> None:
+        """A program may also send requests without a record, so the wait for its last one has a limit."""
+        __tracebackhide__ = True
+        while self._is_busy():
+            self._watcher.wait()
+            self._look()
+        deadline, requests = time.monotonic() + LAST_REQUEST_S, None
+        while requests != (requests := self._refresh()["requests"]) and time.monotonic() < deadline:
+            time.sleep(POLL_S)
+
+    def _strike_each(self, faults: Sequence[Fault]) -> None:
+        __tracebackhide__ = True
+        for fault in faults:
+            if fault.dependency or self._may_come(fault.moment):
+                self._strike(fault)
+
+    def _strike(self, fault: Fault) -> None:
+        """Keep the program busy until the fault has struck, or until it is clear that its moment does not come."""
+        __tracebackhide__ = True
+        deadline, processed = time.monotonic() + self._moment_s, self._check.comparison.processed * bool(self._sent)
+        self._arm(fault)
+        while self._refresh()["armed"]:
+            if self._state["striking"]:
                 deadline = time.monotonic() + self._moment_s
-                time.sleep(POLL_S)
-                self._check.excuse(time.monotonic())
+                self._stand_by()
             elif time.monotonic() > deadline and self._check.comparison.processed > processed + self._load.round:
-                self._control("arm")
-                if not self._refresh()["striking"] and self._state["struck"] == struck:
-                    self._missed |= COMMITS if planned.moment in COMMITS else {planned.moment}
-                    return False
+                break
             else:
-                self._work()
+                self._work(keep_busy=fault.moment == "after_commit")
+        if not self._conclude(fault) and not fault.dependency:
+            self._missed |= COMMITS if fault.moment in COMMITS else {fault.moment}
+
+    def _arm(self, fault: Fault) -> None:
+        self._refresh()
+        self._control("arm", self._check.topic, [str(fault)], self._timeout_s)
+
+    def _conclude(self, fault: Fault) -> bool:
+        """Wait until a fault is over, and the program works again. Return False if the fault has not begun."""
+        __tracebackhide__ = True
+        if self._state["armed"]:
+            self._control("disarm")
+        while self._refresh()["striking"]:
+            self._stand_by()
+        if not self._state["struck"]:
+            return False
+        self.struck[fault.kind, fault.moment] += 1
         self._check.excuse(time.monotonic())
+        self._until_progress()
         return True
+
+    def _stand_by(self) -> None:
+        """Read no results during a fault, because a paused program may hold their lock."""
+        time.sleep(POLL_S)
+        self._check.excuse(time.monotonic())
 
     def _until_progress(self) -> None:
         """Wait for the result of a new record. It is sent in any case, because all records that wait may be lost."""
@@ -194,14 +357,31 @@ class Survival:
             self._work()
         self._refresh()
 
-    def _work(self) -> None:
-        __tracebackhide__ = True
-        before = self._check.comparison.processed
-        self._look()
+    def _waiting(self) -> int:
+        """How many records the program has not yet reached."""
         found, starts = self._check.comparison, self._starts()
         missing = (found.records[name][-1] for name in found.missing)
-        waiting = sum(one.offset >= starts[one.partition] and not found.later_of_partition(one) for one in missing)
-        wanted = max(self._load.round, min(3 * (found.processed - before), MOST_AT_ONCE))
+        return sum(one.offset >= starts[one.partition] and not found.later_of_partition(one) for one in missing)
+
+    def _is_busy(self) -> bool:
+        """A program that has nothing but dropped records left would never be idle, so a committed record does not count for long."""
+        found = self._check.comparison
+        if len(self._sent) > self._compared:
+            return True
+        is_committed = all(self._check.is_committed(found.records[name][-1]) for name in found.missing)
+        return bool(self._waiting()) and not (is_committed and time.monotonic() > self._moved_at + SETTLE_S)
+
+    def _work(self, *, keep_busy: bool = False) -> None:
+        """Look, and send more records. With `keep_busy`, the program must be in a handler whenever its timer commits."""
+        __tracebackhide__ = True
+        before, since = self._check.comparison.processed, self._looked_at
+        self._look()
+        done, waiting = self._check.comparison.processed - before, self._waiting()
+        wanted = min(3 * done, MOST_AT_ONCE)
+        if keep_busy and not self._is_too_fast:
+            self._is_too_fast = not waiting and done > max(MOST_AT_ONCE, BUSY_RATE * (self._looked_at - since))
+            wanted = 4 * done
+        wanted = max(self._load.round, wanted)
         if waiting < wanted and len(self._sent) == self._compared:
             self._send(wanted - waiting)
         self._watcher.wait()
@@ -209,7 +389,21 @@ class Survival:
     def _look(self) -> bool:
         __tracebackhide__ = True
         self._refresh()
-        return self._watcher.look(self._hand_over)
+        self._excuse_dead_letters()
+        before, self._looked_at = self._check.comparison.processed, time.monotonic()
+        is_done = self._watcher.look(self._hand_over)
+        if self._check.comparison.processed != before:
+            self._moved_at = time.monotonic()
+        return is_done
+
+    def _excuse_dead_letters(self) -> None:
+        """A program may write a dead letter after an error. If it has written to a place that nobody reads, nothing proves a loss."""
+        found = self._check.comparison
+        last = {name: found.records[name][-1] for name in found.missing if name not in self._check.ignored}
+        passed = [name for name, one in last.items() if self._check.is_committed(one) and found.later_of_partition(one)]
+        if passed and (places := self._find_places()):
+            self._excused |= dict.fromkeys(passed, places)
+            self._check.ignored.update(passed)
 
     def _hand_over(self) -> list[Record]:
         self._compared = len(self._sent)
@@ -217,7 +411,11 @@ class Survival:
 
     def _refresh(self) -> dict[str, Any]:
         __tracebackhide__ = True
-        self._state = self._control("state")
+        before, self._state = self._state, self._control("state")
+        self._used |= {name for name, count in self._state["requests"].items() if count}
+        self._new_topics.update(self._state["topics_after_error"])
+        if before and before["revived"] != self._state["revived"]:
+            self._check.excuse(time.monotonic())
         require_working(self._state)
         return self._state
 
@@ -226,4 +424,7 @@ class Survival:
         sent = self._load.send(number, self._check)
         self._sent += sent
         self.records += number
+        self._moved_at = time.monotonic()
+        if self._is_unordered:
+            self._check.unordered.update(filter(None, (id_of(one, self._check.how) for one in sent)))
         return sent

@@ -1,0 +1,163 @@
+"""A fault as a value that names its place exactly, so that it can be armed, printed and given again. The process of a test needs it."""
+
+from __future__ import annotations
+
+import re
+from collections.abc import Collection, Iterable, Mapping, Sequence
+from typing import Any, Final, NamedTuple
+
+from tautolog.local.programs.names import (
+    ALL_MOMENTS,
+    DEPENDENCY_MOMENTS,
+    ERRORS,
+    FAULTS,
+    KINDS,
+    MOMENTS_OF_ERRORS,
+)
+
+DEPENDENCY: Final = r"[A-Za-z][A-Za-z0-9_-]*"
+"""The name of a dependency."""
+MOST_REQUESTS: Final = 20
+"""How many requests to one dependency get their own faults."""
+MOST_REPEATS: Final = 3
+"""The same for one moment in the traffic with Kafka."""
+_TEXT: Final = re.compile(rf"(\w+)@(\w+)(?::({DEPENDENCY}))?(?:#([1-9]\d*))?(?:~(0\.\d+))?")
+
+
+class Fault(NamedTuple):
+    """`kind` strikes when `moment` comes for the `number`-th time after the fault was armed.
+
+    `share` is from 0 to below 1. It chooses the time after a fetch, and the instance that causes a rebalance.
+
+    >>> fault = Fault("reset", "before_response", "db", 3)
+    >>> str(fault), Fault.parse(str(fault)) == fault
+    ('reset@before_response:db#3', True)
+    >>> fault.words
+    'has its connection reset between its request 3 to db and the response'
+    """
+
+    kind: str
+    moment: str
+    dependency: str = ""
+    number: int = 1
+    share: float = 0.0
+
+    def __str__(self) -> str:
+        dependency = f":{self.dependency}" if self.dependency else ""
+        number = f"#{self.number}" if self.dependency or self.number > 1 else ""
+        share = f"~{min(self.share, 0.99):.2f}" if self.share else ""
+        return f"{self.kind}@{self.moment}{dependency}{number}{share}"
+
+    @classmethod
+    def parse(cls, text: str) -> Fault:
+        """Read what `str` returns, or raise `ValueError`."""
+        found = _TEXT.fullmatch(text)
+        if found is None:
+            raise ValueError(f"{text!r} is no fault: write it like kill@after_commit or reset@before_request:db#2")
+        kind, moment, dependency, number, share = found.groups("")
+        _chosen(kind, KINDS, text)
+        _chosen(moment, moments_of(kind), text)
+        if bool(dependency) != (moment in DEPENDENCY_MOMENTS):
+            raise ValueError(
+                f"{text}: {' and '.join(DEPENDENCY_MOMENTS)} need a dependency, and no other moment has one"
+            )
+        return cls(kind, moment, dependency, int(number or 1), float(share or 0))
+
+    @property
+    def when(self) -> str:
+        """Its moment in the words of a story."""
+        return ALL_MOMENTS[self.moment].format(number=self.number, dependency=self.dependency)
+
+    @property
+    def words(self) -> str:
+        """A sentence without its subject. An error with only one moment need not name it."""
+        return f"{KINDS[self.kind]} {self.when}" if len(moments_of(self.kind)) > 1 else KINDS[self.kind]
+
+
+def moments_of(kind: str) -> Sequence[str]:
+    """Return the moments at which a kind of fault can strike."""
+    return MOMENTS_OF_ERRORS.get(kind) or tuple(ALL_MOMENTS)
+
+
+def _chosen(given: str | Iterable[str], known: Collection[str], name: str) -> list[str]:
+    names = [given] if isinstance(given, str) else list(given)
+    if not names:
+        raise ValueError(f"{name}: expected at least one")
+    for one in names:
+        if one not in known:
+            raise ValueError(f"{name}: there is no {one!r}; choose from {', '.join(known)}")
+    return names
+
+
+def choose(
+    faults: str | Iterable[str] | None, moments: str | Iterable[str] | None, *, has_dependencies: bool = True
+) -> tuple[list[str], list[str]]:
+    """Return the kinds and the moments of a test, or raise `ValueError`. None stands for the default.
+
+    A test that names only its moments gets no errors of Kafka, because it asks what happens if the program ends there.
+
+    >>> choose(None, "after_commit")
+    (['kill', 'stop', 'pause', 'cut_off', 'reset'], ['after_commit'])
+    """
+    times = _chosen(ALL_MOMENTS if moments is None else moments, ALL_MOMENTS, "moments")
+    if faults is None:
+        kinds = list(KINDS) if moments is None else [*FAULTS, "reset"]
+    else:
+        kinds = _chosen(faults, KINDS, "faults")
+        for kind in kinds:
+            if not set(times) & set(moments_of(kind)):
+                raise ValueError(f"faults: {kind} needs one of the moments {', '.join(moments_of(kind))}")
+    named = [*(kinds if faults is not None else ()), *(times if moments is not None else ())]
+    for one in named:
+        if not has_dependencies and one in {"reset", *DEPENDENCY_MOMENTS}:
+            raise ValueError(f"{one} strikes at a dependency, but the program has none")
+    return kinds, times
+
+
+def read_dependencies(given: Mapping[str, str]) -> dict[str, tuple[str, int]]:
+    """Return the host and the port of each dependency, or raise `ValueError`.
+
+    >>> read_dependencies({"db": "[::1]:5432"})
+    {'db': ('::1', 5432)}
+    """
+    found = {}
+    for name, address in given.items():
+        parts = re.fullmatch(r"(?:\[([\w:.]+)\]|([\w.-]+)):(\d{1,5})", str(address))
+        if not re.fullmatch(DEPENDENCY, name) or parts is None or not 0 < int(parts[3]) < 1 << 16:
+            raise ValueError(f"dependency {name}={address}: write a name and HOST:PORT, such as db=127.0.0.1:5432")
+        found[name] = parts[1] or parts[2], int(parts[3])
+    if len({variable_of(name) for name in found}) < len(found) or len(set(found.values())) < len(found):
+        raise ValueError(f"dependencies {', '.join(found)}: each needs a name and an address of its own")
+    return found
+
+
+def variable_of(dependency: str) -> str:
+    """Return how the environment variables of a dependency begin."""
+    return dependency.upper().replace("-", "_")
+
+
+def fits(kind: str, state: Mapping[str, Any]) -> bool:
+    """Whether a program with this state can get an error at all, if it has the moment."""
+    return kind != "fail_commit" or state["commits_offsets"]
+
+
+def possible(kinds: Sequence[str], moments: Sequence[str], state: Mapping[str, Any]) -> list[Fault]:
+    """Return the faults that can strike in a run like the one that had this state in the end.
+
+    Those that find most come first: the first kind and the errors at each place, then at the repeats of a moment, then the other kinds.
+    """
+    found = []
+    for kind in kinds:
+        for moment in (one for one in moments_of(kind) if one in moments and fits(kind, state)):
+            if moment in DEPENDENCY_MOMENTS:
+                counts = {name: min(count, MOST_REQUESTS) for name, count in state["requests"].items()}
+            else:
+                counts = {"": min(state["moments"].get(moment, 0), 1 if moment == "in_rebalance" else MOST_REPEATS)}
+            share = 0.5 * (moment == "after_fetch")
+            found += [Fault(kind, moment, name, n + 1, share) for name, count in counts.items() for n in range(count)]
+
+    def rank(fault: Fault) -> tuple[bool, int, bool]:
+        is_other = fault.kind == "restart_broker" or fault.kind not in {kinds[0], *ERRORS}
+        return is_other, 1 if fault.dependency else fault.number, not fault.dependency
+
+    return sorted(found, key=rank)

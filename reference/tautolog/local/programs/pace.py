@@ -1,0 +1,48 @@
+"""How fast a program works and commits, from the times of its messages. It reads no clock."""
+
+from __future__ import annotations
+
+from collections import deque
+from statistics import median_high
+from typing import Final
+
+LONGEST_WORK_S: Final = 0.25
+"""The latest time of a fault `after_fetch`. A longer time to the next commit is that of a timer, and not of the work."""
+USUAL_COMMIT_S: Final = 5.0
+"""The interval of the automatic commit in most clients."""
+MARGIN_S: Final = 0.5
+LONGEST_HOLD_S: Final = 20.0
+"""Most clients give up a request after 30 s."""
+
+
+class Pace:
+    """The pace of all runs of a program."""
+
+    def __init__(self) -> None:
+        self.work_s = 0.02
+        """The time from the last fetch of records to their commit."""
+        self._fetched_at: dict[str, float] = {}
+        self._committed_at: dict[str, float] = {}
+        self._intervals: deque[float] = deque(maxlen=15)
+
+    def fetched(self, run: str, now: float) -> None:
+        """Note that a run has got records."""
+        self._fetched_at.setdefault(run, now)
+
+    def committed(self, run: str, now: float) -> bool:
+        """Note that a run sends a commit. Return whether it has got records since its last one."""
+        if run in self._committed_at:
+            self._intervals.append(now - self._committed_at[run])
+        self._committed_at[run] = now
+        if run not in self._fetched_at:
+            return False
+        self.work_s = min(now - self._fetched_at.pop(run), LONGEST_WORK_S)
+        return True
+
+    def hold_s(self, *, may_commit: bool) -> float:
+        """After so long without a commit, it is clear that the program waits for a request that is held.
+
+        The median ignores the times in which the program had no records, and the commit with which it gives up a partition.
+        """
+        interval_s = median_high(self._intervals) if self._intervals else USUAL_COMMIT_S * may_commit
+        return min(1.1 * interval_s + MARGIN_S, LONGEST_HOLD_S)

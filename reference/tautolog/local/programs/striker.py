@@ -1,0 +1,359 @@
+"""Lets the faults of a program wait for their moments, one after the other.
+
+It makes the bad moment, and does not race for it. The proxies ask before they pass a message, so it can hold one side until the other
+has moved:
+
+* A produce, or a request to a dependency, is held until Kafka has stored a commit, or until it is clear that the program waits.
+* A program is frozen when its commit arrives, and stays so until Kafka has stored it. So its handler cannot finish meanwhile.
+"""
+
+from __future__ import annotations
+
+import asyncio
+import random
+import time
+from collections import Counter, deque
+from collections.abc import Awaitable, Callable, Iterable
+from contextlib import suppress
+from functools import partial
+from typing import TYPE_CHECKING, Any, Final
+
+from tautolog.client.traffic import FETCHES, Exchange, Place
+from tautolog.local.programs import moments
+from tautolog.local.programs.faults import Fault
+from tautolog.local.programs.names import ERRORS
+from tautolog.local.programs.pace import Pace
+from tautolog.local.programs.process_tree import POLL_S
+from tautolog.local.programs.refusals import REFUSALS
+from tautolog.protocol.errors import ErrorCode
+from tautolog.protocol.messages import api_keys
+
+if TYPE_CHECKING:
+    from tautolog.local.programs.dependencies import Connection
+    from tautolog.local.programs.program import Program
+    from tautolog.local.programs.run import Run
+
+UNDER_WAY_S: Final = 0.25
+"""A commit that is stored so soon after the begin of a hold may be an earlier one, so the hold goes on until this time."""
+RESPONSE_S: Final = 2.0
+"""How long a fault waits for a response. A request such as a long poll may have none."""
+REFUSE_S: Final = 3.0
+"""How long produces are refused at most."""
+RESTART_S: Final = 1.0
+"""How long the brokers are away in a restart."""
+TAKEOVER_S: Final = 8.0
+"""How long a run is absent at most. Another instance hears of the rebalance with its next heartbeat, after 3 to 5 s."""
+ABSENT_S: Final = 0.5
+"""How long a run is absent after the takeover, or if nobody can take over."""
+
+Step = Callable[[], Awaitable[None]]
+
+
+class Striker:
+    """The faults of one program, and what it has seen of the program's traffic."""
+
+    def __init__(self, program: Program) -> None:
+        self.first_error_at: float | None = None
+        """The time of day at which the program first had a reason for a dead letter."""
+        self._program = program
+        self._pace = Pace()
+        self._topic = ""
+        self._timeout_s = 0.0
+        self._waiting: deque[Fault] = deque()
+        self._passed = 0
+        """How often the moment of the first waiting fault has come."""
+        self._striking = self._revived = 0
+        self._struck: list[str] = []
+        self._moments: Counter[str] = Counter()
+        self._requests: Counter[str] = Counter()
+        self._seen: set[str] = set()
+        self._commit_keys: set[int] = set()
+        self._commits: Counter[Run] = Counter()
+        self._readers: dict[Place, Run] = {}
+        self._starts: dict[Place, int] = {}
+        """Where the present reader of each partition has begun."""
+        self._usual_topics: set[str] = set()
+        self._topics_after_error: set[str] = set()
+        self._awaited: object = None
+        """The request or the connection whose response the present fault waits for."""
+        self._responded, self._begun = asyncio.Event(), asyncio.Event()
+        self._refused: tuple[Run, set[str], ErrorCode] | None = None
+        self._brokers_are_away = False
+        self._watches: list[asyncio.Task[None]] = []
+        self._most_delay_s, self._chance = 0.0, random.Random(0)  # noqa: S311  # no secret
+
+    def state(self) -> dict[str, Any]:
+        """Describe the faults for the process of the test. The counts begin with the last `arm`."""
+        return {
+            "striking": bool(self._striking),
+            "struck": self._struck,
+            "armed": len(self._waiting),
+            "revived": self._revived,
+            "moments": self._moments,
+            "requests": {name: self._requests[name] for name in self._program.dependencies},
+            "topics_after_error": sorted(self._topics_after_error),
+            "seen": sorted(self._seen),
+            "commits_offsets": not self._commit_keys or api_keys.OFFSET_COMMIT in self._commit_keys,
+            "reads": [(*place, offset) for place, offset in self._starts.items()],
+        }
+
+    def arm(self, topic: str, faults: Iterable[Fault], timeout_s: float) -> None:
+        """Let faults wait for their moments. The program reads `topic`, and may need `timeout_s` for a step."""
+        self._topic, self._timeout_s, self._waiting = topic, timeout_s, deque(faults)
+        self._struck, self._moments, self._requests, self._topics_after_error = [], Counter(), Counter(), set()
+        self._prepare()
+
+    def disarm(self) -> None:
+        """Begin no more faults. One that has begun goes on to its end."""
+        self._waiting.clear()
+        while self._watches:
+            self._watches.pop().cancel()
+
+    def delay_by(self, most_s: float, seed: int) -> None:
+        """Delay each message by a random time from now on."""
+        self._most_delay_s = most_s
+        self._chance.seed(seed)
+
+    async def delay(self) -> None:
+        """Wait before a message passes."""
+        if self._most_delay_s:
+            await asyncio.sleep(self._chance.uniform(0, self._most_delay_s))
+
+    # The proxies hold a message until these methods return.
+
+    async def meet_kafka_request(self, run: Run, exchange: Exchange) -> ErrorCode | None:
+        """Look at a request to Kafka. Return the error with which it must be refused."""
+        if self._brokers_are_away:
+            run.break_connections()
+            return None
+        if run.has_ended:
+            return None
+        moment = moments.of_request(exchange)
+        self._note_request(run, exchange, moment)
+        if fault := self._take(run, partial(_begins_at_request, exchange, moment)):
+            if fault.kind in REFUSALS:
+                self._launch(run, fault, exchange=exchange)
+                return REFUSALS[fault.kind][1]
+            if fault.moment == "after_commit":
+                run.tree.freeze()
+                self._launch(run, fault, self._expect(exchange))
+            else:
+                holds = fault.moment == "before_produce" and fault.kind not in ERRORS
+                await self._launch(run, fault, self._hold(run, "its produce") if holds else None).wait()
+        elif self._refused is not None and moment == "before_produce":
+            refused, topics, error = self._refused
+            if run is refused and topics & _topics(exchange):
+                return error
+        return None
+
+    async def meet_kafka_response(self, run: Run, exchange: Exchange) -> None:
+        """Look at a response of Kafka."""
+        if run.has_ended:
+            return
+        moment = moments.of_answer(exchange)
+        self._note_response(run, exchange, moment)
+        await self.hold_response(exchange)
+        if moment == "after_fetch" and self._topic and self._topic not in _topics(exchange):
+            return
+        if fault := self._take(run, partial(_begins_at_response, exchange, moment)):
+            if moment == "after_fetch":
+                self._launch(run, fault, partial(asyncio.sleep, fault.share * self._pace.work_s))
+            else:
+                await self._launch(run, fault).wait()
+
+    async def meet_request(self, run: Run, connection: Connection) -> None:
+        """Look at the first bytes of a request to a dependency."""
+        name = connection.dependency
+        self._requests[name] += 1
+        fault = self._take(run, lambda one: one.dependency == name)
+        if fault is not None and fault.moment == "before_request":
+            hold = None if fault.kind == "reset" else self._hold(run, f"its request {fault.number} to {name}")
+            self._note_error()  # the program may give up a request that is held
+            await self._launch(run, fault, hold, connection=connection).wait()
+            if fault.kind in {"kill", "reset"}:
+                return
+        elif fault is not None:
+            self._launch(run, fault, self._expect(connection), connection=connection)
+        run.note("requested", name)
+
+    async def hold_response(self, request: object) -> None:
+        """If a fault waits for this response, let it strike first."""
+        if self._awaited is request:
+            self._responded.set()
+            await self._begun.wait()
+
+    # what the traffic tells
+
+    def _note_moment(self, moment: str | None) -> None:
+        if moment is not None:
+            self._seen.add(moment)
+            self._moments[moment] += 1
+
+    def _note_request(self, run: Run, exchange: Exchange, moment: str | None) -> None:
+        self._note_moment(moment)
+        if exchange.key in FETCHES:
+            for place in exchange.places:
+                if self._readers.get(place) is not run:
+                    self._readers[place], self._starts[place] = run, exchange.offsets.get(place, 0)
+        if moment == "before_commit":
+            self._commit_keys.add(exchange.key)
+            if self._pace.committed(run.name, time.monotonic()):
+                self._program.forget_failures()
+        elif moment == "before_produce" and self.first_error_at is None:
+            self._usual_topics |= _topics(exchange)
+        elif moment == "before_produce":
+            self._topics_after_error |= _topics(exchange) - self._usual_topics
+
+    def _note_response(self, run: Run, exchange: Exchange, moment: str | None) -> None:
+        self._note_moment(moment)
+        if moment == "after_fetch":
+            self._pace.fetched(run.name, time.monotonic())
+        if moments.is_commit(exchange):
+            self._commits[run] += 1
+
+    def _note_error(self) -> None:
+        self.first_error_at = self.first_error_at or time.time()
+
+    @property
+    def _may_commit(self) -> bool:
+        return bool(self._seen & {"before_commit", "in_rebalance"})
+
+    # the course of a fault
+
+    def _prepare(self) -> None:
+        """A stable group has no rebalance, so for that moment a first fault causes one."""
+        self._passed = 0
+        if self._waiting and self._waiting[0].moment == "in_rebalance":
+            self._striking += 1
+            self._program.spawn(self._cause_rebalance(self._waiting[0]))
+
+    async def _cause_rebalance(self, fault: Fault) -> None:
+        run = self._program.runs[1 + int(fault.share * len(self._program.runs))]
+        self._program.strike(run, fault.kind)
+        await self._outlast(run)
+        self._striking -= 1
+
+    def _take(self, run: Run, begins: Callable[[Fault], bool]) -> Fault | None:
+        """Return the first waiting fault, if this message is the one that it waits for."""
+        if self._striking or not self._waiting or run.fault is not None or not begins(self._waiting[0]):
+            return None
+        self._passed += 1
+        return self._waiting.popleft() if self._passed >= self._waiting[0].number else None
+
+    def _launch(
+        self,
+        run: Run,
+        fault: Fault,
+        first: Step | None = None,
+        *,
+        exchange: Exchange | None = None,
+        connection: Connection | None = None,
+    ) -> asyncio.Event:
+        """Let a fault strike after the step `first`. The event says that it has begun."""
+        self._striking += 1
+        self._begun = asyncio.Event()
+        if fault.kind in ERRORS:
+            self._note_error()
+        if exchange is not None and exchange.key == api_keys.PRODUCE:
+            self._refused = run, _topics(exchange), REFUSALS[fault.kind][1]
+        self._program.spawn(self._strike(run, fault, first, connection, self._begun))
+        return self._begun
+
+    async def _strike(
+        self, run: Run, fault: Fault, first: Step | None, connection: Connection | None, begun: asyncio.Event
+    ) -> None:
+        struck = self._struck
+        try:
+            if first is not None:
+                await first()
+            if fault.kind in ERRORS:
+                self._program.tell(run, fault)
+            else:
+                self._program.strike(run, fault.kind, fault.when)
+            if fault.kind == "reset" and connection is not None:
+                connection.reset()
+            elif fault.kind == "restart_broker":
+                self._brokers_are_away = True
+                for one in self._program.runs.values():
+                    one.break_connections()
+        finally:
+            begun.set()
+        await (self._outlast_error(run) if fault.kind in ERRORS else self._outlast(run))
+        struck.append(str(fault))
+        self._striking -= 1
+        self._prepare()
+
+    def _expect(self, request: object) -> Step:
+        """Return the step that waits for the response to a request."""
+        self._awaited, self._responded = request, asyncio.Event()
+
+        async def wait() -> None:
+            with suppress(TimeoutError):
+                await asyncio.wait_for(self._responded.wait(), RESPONSE_S)
+            self._awaited = None
+
+        return wait
+
+    def _hold(self, run: Run, what: str) -> Step:
+        """Return the step that waits until the program has committed, or clearly waits."""
+        run.note("noted", f"has {what} held by the network")
+        return partial(self._until_commit, run, self._pace.hold_s(may_commit=self._may_commit))
+
+    async def _until_commit(self, run: Run, limit_s: float) -> None:
+        commits, deadline = self._commits[run], time.monotonic() + limit_s
+        await asyncio.sleep(UNDER_WAY_S)
+        while self._commits[run] == commits and not run.has_ended and time.monotonic() < deadline:  # noqa: ASYNC110  # the end of a process is polled anyway
+            await asyncio.sleep(POLL_S)
+
+    async def _outlast(self, run: Run) -> None:
+        """Wait until a fault is over. An absent run returns when another instance works on its partitions."""
+        places = [place for place, reader in self._readers.items() if reader is run]
+        await self._program.take_effect(run)
+        if not run.reachable.is_set():
+            deadline = time.monotonic() + TAKEOVER_S * bool(
+                places and len(self._program.runs) > 1 and "in_rebalance" in self._seen
+            )
+            while time.monotonic() < deadline and all(self._readers[place] is run for place in places):  # noqa: ASYNC110  # same
+                await asyncio.sleep(POLL_S)
+            await asyncio.sleep(ABSENT_S)
+            run.resume()
+        self._program.forget_failures()
+
+    async def _outlast_error(self, run: Run) -> None:
+        runs = list(self._program.runs.values()) if self._brokers_are_away else [run]
+        if self._brokers_are_away:
+            await asyncio.sleep(RESTART_S)
+        elif self._refused is not None:
+            await self._until_commit(run, REFUSE_S)
+        self._brokers_are_away, self._refused = False, None
+        self._program.forget_failures()
+        if self._may_commit:
+            self._watches += [self._program.spawn(self._revive(one)) for one in runs]
+
+    async def _revive(self, run: Run) -> None:
+        """Kill a run that has given up after an error, as a health check would. Often only the thread of its consumer has ended."""
+        commits = self._commits[run]
+        wait_s = max(self._timeout_s / 2, self._pace.hold_s(may_commit=True))
+        await asyncio.sleep(wait_s)
+        if self._commits[run] == commits and not run.has_ended and run.fault is None:
+            self._revived += 1
+            self._program.strike(run, "kill", f"because it has committed nothing for {wait_s:.0f} s after an error")
+
+
+def _topics(exchange: Exchange) -> set[str]:
+    return {topic for topic, _ in exchange.places}
+
+
+def _freezes(fault: Fault, exchange: Exchange) -> bool:
+    return fault.moment == "after_commit" and fault.kind in {"kill", "pause"} and exchange.key == api_keys.OFFSET_COMMIT
+
+
+def _begins_at_request(exchange: Exchange, moment: str | None, fault: Fault) -> bool:
+    if fault.kind in REFUSALS:
+        is_new = moment is not None or exchange.key == api_keys.TXN_OFFSET_COMMIT
+        return is_new and exchange.key == REFUSALS[fault.kind][0]
+    return moment == ("before_commit" if _freezes(fault, exchange) else fault.moment)
+
+
+def _begins_at_response(exchange: Exchange, moment: str | None, fault: Fault) -> bool:
+    return moment == fault.moment and fault.kind not in REFUSALS and not _freezes(fault, exchange)

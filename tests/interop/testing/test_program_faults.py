@@ -1,0 +1,172 @@
+"""The held messages, the errors and the dependencies of `assert_survives` find the usual bugs, and blame no correct program."""
+
+from __future__ import annotations
+
+import re
+import socket
+import socketserver
+import sys
+import threading
+from pathlib import Path
+
+import pytest
+
+from support import redis_server
+from support.command import command
+from support.served import wait_for
+from tautolog.local.ports import free_port
+from tautolog.testing.application.check import Lost, Unfinished
+
+pytestmark = pytest.mark.slow
+
+SHIPPING = [sys.executable, "-P", str(Path(__file__).parents[2] / "support" / "shipping_program.py")]
+TIMER = ("enable.auto.commit=true", "auto.commit.interval.ms=1500")
+
+
+@pytest.fixture
+def shipping(kafka, tmp_path):
+    """Run a mode of the program under faults."""
+
+    def survive(*arguments, results=None, dependencies=None, allow="duplicates", seeds=1, **options):
+        for topic in ("orders", "parcels", "dead"):
+            kafka.topic(topic, exact=True)
+        program = kafka.run([*SHIPPING, *arguments], cwd=tmp_path, dependencies=dependencies)
+        results = results or (lambda: kafka.records("parcels", "read_committed"))
+        return program.assert_survives("orders", results, allow=allow, seeds=seeds, **options)
+
+    return survive
+
+
+@pytest.fixture
+def redis(tmp_path):
+    if redis_server.find() is None:
+        pytest.skip(redis_server.MISSING)
+    server = redis_server.RedisServer(tmp_path / "redis").start()
+    with server.client() as client:
+        yield {
+            "dependencies": {"redis": f"127.0.0.1:{server.port}"},
+            "results": lambda: client.lrange("parcels", 0, -1),
+        }
+    server.stop()
+
+
+def test_produce_is_held_until_the_timer_commits(shipping):
+    with pytest.raises(Lost, match=r"(?s)held by the network.*which is past it.*is killed before its produced records"):
+        shipping("timer-unawaited", *TIMER, faults="kill", moments="before_produce")
+
+
+def test_quick_handler_is_frozen_when_its_timer_commits(shipping, tmp_path):
+    with pytest.raises(Lost, match=r"(?s)which is past it.*is killed just after a commit"):
+        shipping("timer-quick", *TIMER, results=tmp_path / "parcels", faults="kill", moments="after_commit", seeds=20)
+
+
+@pytest.fixture
+def only_errors(monkeypatch):
+    """The default faults, without the time for the kills."""
+    monkeypatch.setattr("tautolog.testing.application.survival.plan", lambda *_: [])
+
+
+@pytest.mark.usefixtures("only_errors")
+def test_default_faults_find_an_ignored_error_of_a_produce(shipping):
+    story = r"(?s)rejected for good.*Kafka answers TOPIC_AUTHORIZATION_FAILED.*which is past it"
+    with pytest.raises(Lost, match=story):
+        shipping("ignores")
+
+
+@pytest.mark.usefixtures("only_errors")
+def test_dead_letter_in_a_file_is_not_called_a_loss(shipping):
+    with pytest.warns(UserWarning, match=r"unless they are dead letters in \S+/dead\."):
+        struck = shipping("dead-file")
+    assert {kind for kind, _ in struck} == {"refuse_produce", "reject_produce", "fail_commit", "restart_broker"}
+
+
+def test_dead_letter_in_a_topic_is_not_called_a_loss(shipping):
+    with pytest.warns(UserWarning, match="unless they are dead letters in the topic dead"):
+        shipping("dead-topic", faults="reject_produce")
+
+
+def test_program_that_gives_up_without_an_end_is_started_again(shipping, kafka):
+    assert shipping("gives-up", faults="reject_produce", timeout=8)
+    assert "because it has committed nothing for 4 s after an error" in kafka.programs[0].output
+
+
+def test_aborted_transaction_loses_its_record_unless_the_consumer_goes_back(shipping):
+    with pytest.raises(Lost, match=r"(?s)must abort its transaction.*aborts its transaction.*which is past it"):
+        shipping("transaction-goes-on", faults="abort_transaction")
+
+
+def test_transaction_that_ends_its_program_survives_errors(shipping):
+    assert len(shipping("transaction", faults=["abort_transaction", "reject_produce"], allow=())) == 2
+
+
+def test_one_command_finds_the_key_before_the_work(redis, monkeypatch, tmp_path):
+    options = ["--dependency", f"redis={redis['dependencies']['redis']}", "--results", "parcels"]
+    monkeypatch.chdir(tmp_path)
+    monkeypatch.setattr(sys, "argv", ["", "test", "--topic", "orders", *options, "--", *SHIPPING, "redis-key-first"])
+    code, text = command(*sys.argv[1:])
+    assert code == 1, text
+    story = "sends a request to redis.*is killed between its request 1 to redis and the response.*gets it again"
+    assert re.search(story, text, re.DOTALL), text
+
+
+@pytest.mark.parametrize(
+    ("mode", "options", "story"),
+    [
+        ("redis-swallows", {"faults": "reset"}, "has its connection reset before its request 2 reaches redis"),
+        ("redis-unawaited", {"faults": "kill", "moments": "before_request"}, "held by the network.*which is past it"),
+    ],
+)
+def test_request_that_never_reaches_the_dependency_loses_a_record(shipping, redis, mode, options, story):
+    with pytest.raises(Lost, match=f"(?s){story}"):
+        shipping(mode, **redis, **options)
+
+
+def test_correct_program_survives_faults_at_each_request_of_a_record(shipping, redis):
+    moments = ["before_request", "before_response"]
+    struck = shipping("redis", **redis, faults=["kill", "reset"], moments=moments, allow=())
+    assert struck == {(kind, moment): 2 for kind in ("kill", "reset") for moment in moments}
+
+
+def test_dependency_that_the_program_does_not_use_is_named(shipping):
+    with pytest.raises(Unfinished, match=r"nothing to the proxy of my-db.*MY_DB_ADDRESS"):
+        shipping("crashes", dependencies={"my-db": f"127.0.0.1:{free_port()}"}, moments="before_response")
+
+
+class Upper(socketserver.StreamRequestHandler):
+    """Responds to each line, and to the end of the requests."""
+
+    def handle(self):
+        for line in self.rfile:
+            self.server.lines.append(line)
+            self.wfile.write(line.upper())
+        self.wfile.write(b"end")
+
+
+def test_armed_faults_strike_their_requests_one_after_the_other(kafka):
+    with socketserver.ThreadingTCPServer(("127.0.0.1", 0), Upper) as server:
+        server.lines, port = [], server.server_address[1]
+        threading.Thread(target=server.serve_forever, args=[0.02]).start()
+        try:
+            environment = {"URL": f"db://localhost:{port}/{port}"}
+            line = "echo {db} $URL $DB_PORT; sleep 600"
+            program = kafka.run(line, env=environment, dependencies={"db": f"127.0.0.1:{port}"})
+            wait_for(lambda: "db://" in program.output and program.output.endswith("\n"))
+            address, url, proxy = program.output.split()[-3:]
+            assert (address, url) == (f"127.0.0.1:{proxy}", f"db://127.0.0.1:{proxy}/{port}")
+
+            def ask(text):
+                with socket.create_connection(("127.0.0.1", int(proxy)), 30) as connection:
+                    try:
+                        connection.sendall(text)
+                        connection.shutdown(socket.SHUT_WR)
+                        return connection.makefile("rb").read()
+                    except OSError:
+                        return None
+
+            faults = ["reset@before_request:db#2", "reset@before_response:db#1"]
+            program._control("arm", "", faults, 30)
+            assert [ask(b"%c\n" % letter) for letter in b"abcd"] == [b"A\nend", None, None, b"D\nend"]
+            assert server.lines == [b"a\n", b"c\n", b"d\n"]
+            assert program._control("state").items() >= {"struck": faults, "requests": {"db": 4}, "armed": 0}.items()
+        finally:
+            server.shutdown()

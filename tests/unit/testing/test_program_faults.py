@@ -1,0 +1,91 @@
+"""The values that name faults, how long a message is held, and the stories."""
+
+from __future__ import annotations
+
+import pytest
+
+from tautolog.history.consumption import Event
+from tautolog.local.programs.faults import Fault, choose, possible, read_dependencies
+from tautolog.local.programs.names import FAULTS
+from tautolog.local.programs.pace import Pace
+from tautolog.testing.application.story import MOST_STEPS, tell, tell_run
+from tautolog.testing.last_read import as_record
+
+STATE = {"requests": {"db": 2}, "moments": {"after_fetch": 9, "before_commit": 1}, "commits_offsets": True}
+
+
+def test_each_possible_fault_can_be_printed_and_given_again():
+    faults = possible(*choose(None, None), STATE)
+    assert [Fault.parse(str(one)) for one in faults] == faults
+    assert {one.kind for one in faults} == {*FAULTS, "reset", "fail_commit", "restart_broker"}
+    assert list(map(str, faults[:2])) == ["kill@before_response:db#1", "kill@before_response:db#2"]
+
+
+@pytest.mark.parametrize(
+    ("call", "message"),
+    [
+        (lambda: Fault.parse("kill"), "is no fault"),
+        (lambda: Fault.parse("reset@after_commit"), "no 'after_commit'"),
+        (lambda: Fault.parse("kill@before_request"), "need a dependency"),
+        (lambda: choose(["kill", "fail_commit"], "after_fetch"), "fail_commit needs one of the moments before_commit"),
+        (lambda: choose("reset", None, has_dependencies=False), "the program has none"),
+        (lambda: choose([], None), "at least one"),
+        (lambda: read_dependencies({"db": "5432"}), "HOST:PORT"),
+        (lambda: read_dependencies({"db": "localhost:65536"}), "HOST:PORT"),
+        (lambda: read_dependencies({"db": "localhost:1", "DB": "localhost:2"}), "of its own"),
+    ],
+)
+def test_wrong_choice_is_refused(call, message):
+    with pytest.raises(ValueError, match=message):
+        call()
+
+
+@pytest.mark.parametrize(
+    ("commits", "least_s", "most_s"),
+    [([], 5, 7), ([0, 5, 10, 10.01], 5, 7), ([0, 0.01, 0.02, 9], 0.3, 1), ([0, 60], 10, 29)],
+)
+def test_hold_outlasts_the_timer_of_a_program_that_has_one(commits, least_s, most_s):
+    pace = Pace()
+    for second in commits:
+        pace.committed("run 1", second)
+    assert least_s < pace.hold_s(may_commit=True) < most_s
+
+
+RECORD = as_record("orders", 0, 0, 40, 0, 0, None, b"a", [])
+
+
+def events(*rows):
+    return [Event(second, *row) for second, row in enumerate(rows)]
+
+
+def got(actor):
+    return actor, "delivered", "", "orders", 0, 0, 41
+
+
+def work(actor, offset):
+    return [
+        *[(actor, "requested", "db")] * 2,
+        (actor, "produced", "parcels", "", 1, offset, offset + 1),
+        (actor, "committed", "group", "orders", 0, -1, offset + 1),
+    ]
+
+
+def test_story_has_the_produce_and_the_commit_of_a_zombie():
+    story = tell(
+        "it", [RECORD], events(got("a"), ("a", "fault", "is paused"), got("b"), *work("b", 40), *work("a", 40))
+    )
+    each = ["sends a request to db (2 times)", "produces offset 40 of partition 1 of parcels"]
+    assert [step.words for step in story.steps[3:]] == [*each, "commits offset 41, which is past it"] * 2
+    assert ">db</text>" in story.picture()
+
+
+def test_long_story_counts_what_it_leaves_out():
+    rows = [got("a"), *(row for offset in range(41) for row in work("a", offset)), ("a", "fault", "is killed")]
+    words = [step.words for step in tell("it", [RECORD], events(*rows)).steps]
+    assert words[1] == "… (78 requests, 39 produces, 38 commits)"
+    assert words[-2:] == ["commits offset 41, which is past it", "is killed"]
+    assert len(words) == 10
+    story = tell_run("it", "here", events(*rows * 9, *work("b", 0)))
+    assert len(story.steps) == MOST_STEPS + 1
+    assert "left out" in str(story)
+    assert story.steps[-1].words == "commits offset 1 of partition 0 of orders"
