@@ -318,7 +318,7 @@ def _of_leader(replica: Replica, config: Callable[[str], int]) -> Iterator[Due]:
     reached = min(
         (ends.get(node_id, -1) for node_id in partition.isr if node_id != partition.node_id), default=replica.end
     )
-    if enough and not partition.flushing and replica.high_watermark < reached:
+    if enough and not (partition.flushing or partition.holds_commits) and replica.high_watermark < reached:
         yield f"all in-sync replicas have offset {replica.high_watermark}, but it is not committed", 0
 
 

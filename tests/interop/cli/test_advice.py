@@ -97,7 +97,7 @@ def test_partition_is_not_given_up_onto_a_drained_broker(operator):
     assert operator.run("cluster give-up alone:0") == "alone:0 continues without records on broker 1\n"
 
 
-def test_transaction_whose_marker_was_given_up(operator):
+def test_transaction_whose_marker_was_given_up(operator, tmp_path, monkeypatch):
     operator.create("orders", [2, 3])
     producer = Producer({"bootstrap.servers": operator.served.bootstrap, "transactional.id": "shop", "log_level": 0})
     producer.init_transactions(TIMEOUT_S)
@@ -115,8 +115,9 @@ def test_transaction_whose_marker_was_given_up(operator):
     operator.run("cluster give-up orders:0")
     operator.served.restart(2)
     operator.run("produce orders", stdin=b"later\n")
-    wait_for(lambda: "records-set-aside" in operator.problems())
-    operator.run("cluster set-aside --discard")
+    monkeypatch.chdir(tmp_path)
+    operator.follow("records-set-aside")
+    assert list((tmp_path / "DIRECTORY").iterdir())
     assert operator.run("consume orders --isolation read_committed") == ""
     wait_for(lambda: operator.problems().keys() <= {"hanging-transaction"})
     operator.run("cluster health", 1)

@@ -131,7 +131,7 @@ class ByLogs:
                 self._runtime.report("warning", f"{topic.name}-{log.partition_index}: {text}, so the logs are compared")
                 first.append(PartitionDoubtsRecord(*key, partition.doubts._replace(disputed=True)))
                 first += self._deposed(topic, log.partition_index, rules(topic))
-            elif broker.node_id == partition.leader and log.lost_end > log.end_offset:
+            elif broker.node_id == partition.leader and comparing.whole_at(log) > log.end_offset:
                 first += _noted_loss(partition, broker, log) + self._deposed(topic, log.partition_index, rules(topic))
             elif partition.replicas == [broker.node_id] and log.end_offset != partition.doubts.synced_end:
                 doubts = partition.doubts._replace(synced_by=broker.node_id, synced_end=log.end_offset)
@@ -376,8 +376,8 @@ def _noted_loss(partition: PartitionImage, broker: RegisteredBroker, log: Report
         for one in doubts.lost
         if (one.node_id, one.directory_id) != (broker.node_id, directory_id) or log.end_offset < one.end_offset
     ]
-    if log.lost_end > log.end_offset and not any(one.node_id == broker.node_id for one in lost):
-        lost.append(LostReplica(broker.node_id, directory_id, log.lost_end))
+    if comparing.whole_at(log) > log.end_offset and not any(one.node_id == broker.node_id for one in lost):
+        lost.append(LostReplica(broker.node_id, directory_id, comparing.whole_at(log)))
     if lost == doubts.lost:
         return []
     return [PartitionDoubtsRecord(log.topic_id, log.partition_index, doubts._replace(lost=lost))]

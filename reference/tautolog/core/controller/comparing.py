@@ -31,6 +31,14 @@ def end_of(log: ReportedLog) -> Point:
     return point_at(log, log.end_offset)
 
 
+def whole_at(log: ReportedLog) -> int:
+    """Return the end that a log needs to count as whole again. It has a loss if that is above its end.
+
+    Of the records that an opening has cut, only the first one counts, because the others need not have been committed.
+    """
+    return max(log.lost_end, log.end_offset + 1) if log.is_cut else log.lost_end
+
+
 def has(log: ReportedLog, point: Point) -> bool:
     """Whether a log reaches this point. Records that it has deleted or no longer names the epoch of count as equal."""
     epoch, end_offset = point

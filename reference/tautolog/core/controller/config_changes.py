@@ -20,7 +20,13 @@ from tautolog.core.configs.definitions import BadValue, Definition, Resource, So
 from tautolog.core.controller.creation import Refusal, check_topic_configs
 from tautolog.core.metadata import names
 from tautolog.core.metadata.image import Image
-from tautolog.core.metadata.records import NO_LEADER, ConfigRecord, MetadataRecord, PartitionChangeRecord
+from tautolog.core.metadata.records import (
+    NO_LEADER,
+    ConfigRecord,
+    MetadataRecord,
+    PartitionChangeRecord,
+    PartitionDoubtsRecord,
+)
 from tautolog.core.runtime.reloading import Part
 from tautolog.protocol.errors import ErrorCode
 
@@ -133,7 +139,7 @@ def no_longer_eligible(
     """Return the records that must come first if `changes` contain `min.insync.replicas`.
 
     With a smaller value, the leader can commit records without the others. So replicas that are not in sync are no
-    longer eligible (KIP-966).
+    longer eligible (KIP-966), and no longer count as complete but for a crash.
     """
     if not any(isinstance(change, ConfigRecord) and change.name == MIN_INSYNC for change in changes):
         return []
@@ -141,12 +147,14 @@ def no_longer_eligible(
         topics = [image.topics[resource]]
     else:
         topics = [topic for topic in image.topics.values() if MIN_INSYNC not in topic.configs]
-    return [
-        PartitionChangeRecord(index, topic.topic_id, eligible_leader_replicas=[])
-        for topic in topics
-        for index, partition in enumerate(topic.partitions)
-        if partition.elr and partition.leader != NO_LEADER
-    ]
+    records: list[MetadataRecord] = []
+    for topic in topics:
+        for index, partition in enumerate(topic.partitions):
+            if partition.elr and partition.leader != NO_LEADER:
+                records.append(PartitionChangeRecord(index, topic.topic_id, eligible_leader_replicas=[]))
+            if partition.doubts.crashed and partition.leader != NO_LEADER:
+                records.append(PartitionDoubtsRecord(topic.topic_id, index, partition.doubts._replace(crashed=[])))
+    return records
 
 
 def ignored_min_insync(image: Image, config: BrokerConfig) -> str | None:

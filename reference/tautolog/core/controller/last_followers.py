@@ -4,11 +4,9 @@ After a power cut of all machines, the controller takes the replicas out one aft
 their sessions end. With `min.insync.replicas=1`, the last one may commit alone, so the others count as behind. If its machine never
 returns, the partition would wait for ever, although that replica has been dead all the time.
 
-A leader commits without a follower only after it has read that change in the metadata. So the change also notes the follower in
-`Doubts.crashed`, which lets `by_logs` elect it after `unclean.recovery.timeout.ms`. The note goes as soon as the leader has fetched it.
-
-A leader that reads the note and then loses its connection to the controller before its next fetch can still commit alone. If it stays away
-for that timeout, the follower leads without these records, and the old leader sets them aside when it returns.
+So the change also notes the follower in `Doubts.crashed`, which lets `by_logs` elect it after `unclean.recovery.timeout.ms`. The note goes as
+soon as the leader has fetched it, and the leader commits nothing until it has read that, too (`holds_commits`). So a noted follower has had
+all committed records.
 """
 
 from __future__ import annotations
@@ -19,7 +17,7 @@ from typing import Final
 from tautolog.core.controller.controller import Controller
 from tautolog.core.controller.elections import Outcome, Rules
 from tautolog.core.metadata import data_version
-from tautolog.core.metadata.image import PartitionImage, Topic
+from tautolog.core.metadata.image import Image, PartitionImage, Topic
 from tautolog.core.metadata.records import MetadataRecord, PartitionDoubtsRecord
 from tautolog.core.runtime.reloading import Part
 from tautolog.core.runtime.timers import Timer
@@ -98,6 +96,12 @@ class LastFollowers:
         self.settle()
         if self._unheard:
             self._timer = self._controller.runtime.after(LOOK_MS, self._look)
+
+
+def holds_commits(image: Image, partition: PartitionImage) -> bool:
+    """Whether the leader must wait until the controller has removed a note."""
+    is_noted = bool(partition.doubts.crashed) and len(partition.isr) == 1
+    return is_noted and not data_version.older_than(image, SINCE_VERSION)
 
 
 def _commits_alone(partition: PartitionImage, rules: Rules) -> bool:

@@ -6,14 +6,17 @@ The last line has a checksum. If the file is missing or damaged, the whole log i
 
 from __future__ import annotations
 
+from bisect import bisect_right
+from collections.abc import Sequence
 from typing import Any, Final, NamedTuple
 
+from tautolog.core.log.segment import Segment
 from tautolog.protocol.messages._base import Buffer
 from tautolog.protocol.records.crc32c import crc32c
 
 FILE: Final = "log-checkpoint"
 _VERSION: Final = 0
-_LISTS: Final = "segments", "swapping"
+_LISTS: Final = "segments", "sizes", "swapping"
 
 
 class Checkpoint(NamedTuple):
@@ -41,15 +44,20 @@ class Checkpoint(NamedTuple):
     """If not 0, the log is empty, and all segment files must go (`emptying`). They ended at this offset."""
     segments: tuple[int, ...] = ()
     """The base offsets of the segments up to `segment` (`listing`). A checkpoint from before data version 5 has none."""
+    sizes: tuple[int, ...] = ()
+    """The bytes of each of these segments. They count only for those before `segment`, and not while a swap is announced."""
     swapping: tuple[int, ...] = ()
     """The segments that a rewritten file is about to replace, or has just replaced."""
     shortenings: int = 0
     """How often the log has given up records below the end in the manifest. That end counts only with the same number."""
+    last_epoch: int = 0
+    """The leader epoch of the record before the recovery point, if known. A file of the epochs that lacks it is an older one."""
     number: int = 0
     """Grows with the checkpoints of a log, so that one from an older copy of the directory replaces no newer one."""
 
     def scanning_from(self, base_offset: int, *, snapshot: int) -> Checkpoint:
         """Return a checkpoint for the same log that requires a scan from the start of this segment."""
+        kept = bisect_right(self.segments, base_offset)
         return self._replace(
             recovery_point=base_offset,
             segment=base_offset,
@@ -59,8 +67,16 @@ class Checkpoint(NamedTuple):
             max_timestamp=-1,
             max_offset=base_offset,
             snapshot=snapshot,
-            segments=tuple(base for base in self.segments if base <= base_offset),
+            segments=self.segments[:kept],
+            sizes=self.sizes[:kept],
+            last_epoch=0,
         )
+
+    def listing(self, segments: Sequence[Segment]) -> Checkpoint:
+        """Return this checkpoint with the list of these segments."""
+        kept = [one for one in segments if one.base_offset <= self.segment]
+        sizes = (max(one.size, one.listed_size) if one.base_offset < self.segment else 0 for one in kept)
+        return self._replace(segments=tuple(one.base_offset for one in kept), sizes=tuple(sizes))
 
     def voids(self, snapshot: int) -> bool:
         """If the checkpoint knows no producers, earlier snapshots are from records that the log has given up."""
@@ -70,7 +86,7 @@ class Checkpoint(NamedTuple):
         """Return the content of the file."""
         lines = [f"version {_VERSION}\n"]
         for name, value in self._asdict().items():
-            if value or name not in {"discarded_to", "shortenings", "number", *_LISTS}:
+            if value or name not in {"discarded_to", "shortenings", "last_epoch", "number", *_LISTS}:
                 lines.append(f"{name} {','.join(map(str, value)) if name in _LISTS else value}\n")
         text = "".join(lines).encode()
         return text + f"crc32c {crc32c(text)}\n".encode()

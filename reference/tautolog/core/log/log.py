@@ -103,7 +103,7 @@ class Log:
         self.end_offset = 0
         self.size_bytes = 0
         self.high_watermark = 0
-        """All records below it are committed. The owner sets it; `open` restores it from the last checkpoint."""
+        """All records below it are committed. The owner sets it; `open` restores it from the checkpoint and the manifest."""
         self.unscanned = 0
         """The data that a start after a crash must scan: bytes, and `BATCH_COST` for each batch."""
         self.ahead: Ahead | None = None
@@ -205,7 +205,8 @@ class Log:
         self.start_offset = recovery.start_offset
         self.end_offset = recovery.end_offset
         self.unscanned = recovery.scanned_bytes + recovery.scanned_batches * BATCH_COST
-        self.high_watermark = min(max(recovery.checkpoint.high_watermark, self.start_offset), self.end_offset)
+        committed = max(recovery.checkpoint.high_watermark, recovery.committed_end, self.start_offset)
+        self.high_watermark = min(committed, self.end_offset)
         if self.unscanned > _SCANNED_MUCH:
             yield from self._preparing_checkpoint()
             self.checkpoint()
@@ -239,6 +240,15 @@ class Log:
         self._work.logs.pop(self, None)
         self._install([])
         self._rounds.stop()
+
+    def note_ends(self, led_epoch: int) -> None:
+        """Tell the next opening in this process what this log has had. `led_epoch` is that of a leader with followers, or -1."""
+        committed_end = min(
+            self.high_watermark, self.end_offset
+        )  # an interrupted truncation may have lowered only the end
+        self._watch.manifest.note(self.folder, committed_end=committed_end)
+        if led_epoch >= 0:
+            self._watch.manifest.note(self.folder, written_epoch=led_epoch, written_end=self.end_offset)
 
     def _install(self, segments: list[Segment]) -> None:
         """Use this list of segments from now on."""
@@ -350,6 +360,7 @@ class Log:
             max_timestamp=largest[0],
             max_offset=largest[1],
             snapshot=self._snapshots.newest,
+            last_epoch=max(self.epochs.epoch_at(self.end_offset - 1), 0),
         )
 
     def _complete(self, planned: Checkpoint, scanned: int) -> None:
@@ -377,11 +388,10 @@ class Log:
             self.epochs.changed = False
 
     def _write_checkpoint(self, checkpoint: Checkpoint) -> None:
-        checkpoint = checkpoint._replace(
+        checkpoint = checkpoint.listing(self._segments)._replace(
             start_offset=self.start_offset,
             high_watermark=self.high_watermark,
             cleaned_to=self._cleaned_to,
-            segments=tuple(self._bases[: bisect_right(self._bases, checkpoint.segment)]),
             swapping=self._swapping,
             shortenings=max(checkpoint.shortenings, self._written.shortenings),
             number=self._written.number,

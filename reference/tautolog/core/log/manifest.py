@@ -7,7 +7,8 @@ Each line has a checksum and a JSON object, and the last note about a folder cou
 end in a torn line, and so does a file that has grown too long. Its first line has all notes. The older files go when it is durable.
 
 A line may be lost or damaged. An older end then counts, which is still true. But an old note of a leader's commits is worse than none, so
-any doubt drops those.
+any doubt drops those. A loss is in two lines, because nothing else may know of it. A file that the disk refuses to read is not damaged: it
+stays, and no log opens until it can be read or an operator has removed it.
 """
 
 from __future__ import annotations
@@ -31,7 +32,9 @@ SPARE_BYTES: Final = 64 << 10
 """A new file begins when the last one has grown by this much, and by three times its first line."""
 
 _READS: Final = 3
-"""A read can fail once, and the next write would then replace notes that are still there."""
+"""A read can return wrong bytes once, and the next write would then replace notes that are still there."""
+_STORED: Final = 7
+"""So many fields of a note are written."""
 _NAME: Final = re.compile(rf"{PREFIX}(\d{{1,18}})", re.ASCII)
 # The files of data version 4. The first one has the lines of a manifest, with the first two fields of each note.
 _OLD_COMMITS: Final = "leader-commits"
@@ -57,6 +60,11 @@ class Note(NamedTuple):
     """The same for records that an opening has set aside, if they may have been acknowledged. Health names them as an error."""
     may_be_torn: bool = False
     """Whether no opening has read the log since a power cut. That may have come before the last process, which could not open it."""
+    committed_end: int = 0
+    """The high watermark at which this process has closed the log after an exception, until the next opening."""
+    written_epoch: int = NO_EPOCH
+    written_end: int = 0
+    """If it has led others then: that epoch, and the end of the log. It must not give out these offsets again in that epoch."""
 
     @property
     def former_end(self) -> int:
@@ -97,19 +105,32 @@ class Manifest:
         self._unwritten: dict[str, Note] = {}  # with the note that the files have
         self._is_outdated = False  # whether the files are damaged, or have notes that no longer count
         self._is_refused = False  # whether the last write has failed
+        self._unread: tuple[dict[str, None], bool, bool] | None = None  # the arguments of a `load` that has failed
         self._number = 0
         self._room = 0  # the bytes that may be appended to the last file
 
     def load(self, folders: Collection[str], *, kept_data: bool, syncs_always: bool = False) -> None:
         """Read the notes about `folders`, before the first opening. `kept_data` rules out a power cut since the last process."""
+        self._unread = dict.fromkeys(folders), kept_data, syncs_always
+        with suppress(StorageError):
+            self.require()
+
+    def require(self) -> None:
+        """Finish `load`. Raises `StorageError` if the disk still refuses it."""
         storage = self._storage
-        assert storage is not None
-        found, is_whole = dict[str, Note](), False
-        for _ in range(_READS):
-            with suppress(StorageError):
-                found, is_whole = read(storage.list(""), lambda name: storage.read(name, 0, storage.size(name)))
-            if is_whole:
+        if self._unread is None or storage is None:
+            return
+        folders, kept_data, syncs_always = self._unread
+        results: list[tuple[dict[str, Note], bool]] = []
+        for attempts_left in reversed(range(_READS)):
+            try:
+                results.append(read(storage.list(""), lambda name: storage.read(name, 0, storage.size(name))))
+            except StorageError as error:
+                if not results and not attempts_left:
+                    raise StorageError(f"{error}; if the files {PREFIX}* stay unreadable, remove them") from error
+            if results and results[-1][1]:
                 break
+        self._unread, (found, is_whole) = None, results[-1]
         self._notes = {folder: found[folder] for folder in folders if folder in found}
         self._is_outdated = not is_whole or len(self._notes) < len(found)
         for folder in () if kept_data else folders:
@@ -135,7 +156,7 @@ class Manifest:
     def _change(self, folder: str, **fields: Any) -> None:
         old = self.of(folder)
         new = self._notes[folder] = old._replace(**fields)
-        if self._unwritten.setdefault(folder, old) == new:
+        if self._unwritten.setdefault(folder, old)[:_STORED] == new[:_STORED]:
             del self._unwritten[folder]
         if new == _EMPTY:
             del self._notes[folder]
@@ -144,14 +165,21 @@ class Manifest:
         """Note a loss, and wait for the disk, because the caller is about to remove its evidence. Raises `StorageError`."""
         old = self.of(folder)
         if lost_end > old.lost_end or set_aside_to > old.set_aside_to:
-            self._change(folder, lost_end=max(lost_end, old.lost_end), set_aside_to=max(set_aside_to, old.set_aside_to))
-            try:
-                self.write()
-            except StorageError:
-                self._change(folder, **old._asdict())
-                raise
-            if self._storage is not None:
-                self._storage.sync_all()
+            self.note_durably(
+                folder, lost_end=max(lost_end, old.lost_end), set_aside_to=max(set_aside_to, old.set_aside_to)
+            )
+
+    def note_durably(self, folder: str, **fields: Any) -> None:
+        """`note`, and wait for the disk. Raises `StorageError`, and then changes nothing."""
+        old = self.of(folder)
+        self._change(folder, **fields)
+        try:
+            self.write()
+        except StorageError:
+            self._change(folder, **old._asdict())
+            raise
+        if self._storage is not None:
+            self._storage.sync_all()
 
     def take_old_loss(self, storage: Storage, folder: str) -> None:
         """Move the file `OLD_LOST_END` into the note. If it is damaged, only an operator or another replica can end the loss."""
@@ -180,6 +208,8 @@ class Manifest:
 
     def forget(self, folder: str) -> None:
         """The broker deletes this folder. The note goes at once, or else a replica that returns would miss its records."""
+        if self._unread is not None:
+            self._unread[0].pop(folder, None)
         self.note(folder, **_EMPTY._asdict())
         if folder in self._unwritten:
             self._write_at_once()
@@ -224,9 +254,15 @@ class Manifest:
         self._is_outdated = self._is_refused = False
 
     def _append(self, storage: Storage, notes: dict[str, Note]) -> int:
-        text = json.dumps(notes, separators=(",", ":")).encode()
-        storage.append(f"{PREFIX}{self._number}", b"%08x%s\n" % (zlib.crc32(text), text))
-        return len(text)
+        losses = {folder: note for folder, note in notes.items() if note.former_end}
+        lines = b"".join(map(_line, [notes, losses] if losses else [notes]))
+        storage.append(f"{PREFIX}{self._number}", lines)
+        return len(lines)
+
+
+def _line(notes: dict[str, Note]) -> bytes:
+    text = json.dumps({folder: note[:_STORED] for folder, note in notes.items()}, separators=(",", ":")).encode()
+    return b"%08x%s\n" % (zlib.crc32(text), text)
 
 
 def read(names: list[str], content: Callable[[str], Buffer]) -> tuple[dict[str, Note], bool]:

@@ -6,8 +6,8 @@ before the first invalid batch. One line in the broker's log names the file and 
 and indexes then match the end of the log.
 
 An invalid batch is *damage* if it lies below the synced end in the manifest, or if it has its full length and the power has not failed.
-Any other one is a *torn write*. A rest with an intact batch is set aside in both cases (`aside`), and any other is removed. Damage, and an
-end below the synced one, are a loss, which the manifest keeps.
+Any other one is a *torn write*. A rest with an intact batch is set aside in both cases (`aside`). Any other one has no record that a program
+could read, so it only goes to a file `INVALID` in the log's folder. Damage, and an end below the synced one, are a loss, which the manifest keeps.
 """
 
 from __future__ import annotations
@@ -15,7 +15,7 @@ from __future__ import annotations
 from bisect import bisect_left, bisect_right
 from collections.abc import Iterator
 from contextlib import suppress
-from itertools import count
+from itertools import count, pairwise
 from operator import attrgetter
 from typing import Final
 
@@ -52,6 +52,9 @@ from tautolog.protocol.messages._base import Buffer
 from tautolog.protocol.records.batch import HEADER, HEADER_SIZE, Batch
 from tautolog.protocol.records.errors import RecordsError
 from tautolog.protocol.records.timestamps import mend
+
+INVALID: Final = ".log.invalid"
+"""The bytes that openings have cut at the offset in this name. The first opening with a later start of the log removes them."""
 
 _OFFSET_BYTES: Final = 8
 _FOREIGN: Final = aside.Reason(
@@ -138,6 +141,8 @@ class Recovery:
         self.producers = ProducerStates()
         self.start_offset = 0
         self.end_offset = 0
+        self.committed_end = 0
+        """The manifest says that the log has had the records below it, and that they were committed."""
         self.scanned_bytes = 0
         self.scanned_batches = 0
         self.snapshots: list[int] = []
@@ -153,8 +158,7 @@ class Recovery:
         self._watch = watch or Watch()
         self._manifest = self._watch.manifest
         self._synced_end = 0
-        self._kept_data = self._watch.rules_out_power_cut(folder)
-        self._cut = self._settled = self._lost_checkpoint = self._restorable = False
+        self._kept_data = self._cut = self._settled = self._lost_checkpoint = self._restorable = False
         self._states_from = 0  # the producer states contain all batches below this offset
 
     def run(self, *, restorable: bool = False) -> Work:
@@ -163,6 +167,8 @@ class Recovery:
         A `restorable` log keeps the place of missing records, because another replica or an operator may bring them back.
         """
         self._restorable = restorable
+        self._manifest.require()
+        self._kept_data = self._watch.rules_out_power_cut(self._folder)
         names = self._storage.list(self._folder)
         known = self._read_checkpoint(names)
         names = self._finish_swaps(known or Checkpoint(), names)
@@ -183,7 +189,9 @@ class Recovery:
             known = self._replace_checkpoint(bases, names)
         self.checkpoint = known or Checkpoint()
         self.start_offset = self.checkpoint.start_offset
-        self._synced_end = self._manifest.of(self._folder).synced_end_with(self.checkpoint)
+        note = self._manifest.of(self._folder)
+        self._synced_end = note.synced_end_with(self.checkpoint)
+        self.committed_end = max(self._synced_end, note.committed_end)
         if known is None:
             self.start_offset = self._start_without_checkpoint(bases[0] if bases else 0, names)
         foreign, missing = yield from listing.comparing(self._storage, self._folder, self.checkpoint, names)
@@ -198,8 +206,12 @@ class Recovery:
             self._replace_segment(base, base, bases[bisect_right(bases, base)], names)
         bases = sorted([*bases, *missing])
         self._remove_void_snapshots(names)
+        for offset in offsets_of(names, INVALID):
+            if offset < self.start_offset:
+                self._storage.remove(file_name(self._folder, offset, INVALID))
         bases = yield from self._usable(bases)
         yield from self._find_segments(bases, names, needed_from)
+        self._compare_sizes()
         yield from self._read_producers(names)
         if self.segments:
             starts = [segment.base_offset for segment in self.segments]
@@ -237,17 +249,33 @@ class Recovery:
         self._note_result()
 
     def _note_result(self) -> None:
-        """Compare the end of the log with the manifest. One note turns a synced end into a loss, so it needs no sync."""
-        note, synced_end = self._manifest.of(self._folder), self._synced_end
+        """Compare the end of the log with the manifest."""
+        note, end = self._manifest.of(self._folder), self.end_offset
         lost_end = note.lost_end
-        if self._restorable and synced_end > max(self.end_offset, note.set_aside_to):
-            lost_end = max(lost_end, synced_end)
-            self._report("error", f"{self._folder} ends at offset {self.end_offset}, but was synced up to {synced_end}")
-        self._manifest.note(
-            self._folder, synced_end=min(synced_end, self.end_offset), lost_end=lost_end, may_be_torn=False
-        )
-        if self.end_offset >= max(lost_end, note.set_aside_to):
+        if self._restorable and self.committed_end > max(end, note.set_aside_to):
+            lost_end = max(lost_end, self.committed_end)
+            how = "synced" if self.committed_end == self._synced_end else "committed"
+            self._report("error", f"{self._folder} ends at offset {end}, but was {how} up to {self.committed_end}")
+        result = {"synced_end": min(self._synced_end, end), "lost_end": lost_end, "committed_end": 0}
+        if self._synced_end > end:  # or after the next crash, other records at these offsets would count as committed
+            self._manifest.note_durably(self._folder, **result)
+        self._manifest.note(self._folder, may_be_torn=False, **result)
+        if end >= max(lost_end, note.set_aside_to):
             self._manifest.end_loss(self._folder)
+
+    def _compare_sizes(self) -> None:
+        """A segment that is shorter than the checkpoint says is damaged at its end."""
+        point = self.checkpoint
+        sizes = dict(zip(point.segments, point.sizes, strict=False))
+        for segment, following in pairwise(self.segments):
+            if segment.base_offset < point.segment and segment.base_offset not in point.swapping:
+                segment.listed_size = sizes.get(segment.base_offset, 0)
+                is_reported = max(segment.base_offset, self.start_offset) in self.suspicions
+                if segment.size < segment.listed_size and following.base_offset > self.start_offset and not is_reported:
+                    self._report(
+                        "warning", f"{segment.log_path} has {segment.size} bytes, but had {segment.listed_size}"
+                    )
+                    self.suspicions.append(following.base_offset - 1)
 
     def _finish_swaps(self, point: Checkpoint, names: list[str]) -> list[str]:
         if stale := listing.unannounced_swaps(point, names):
@@ -291,7 +319,7 @@ class Recovery:
             ):  # a killed process may have given it its final name
                 self._storage.mark_dirty(file_name(self._folder, base, LOG))
             self._storage.sync_all()
-            self.checkpoint = point._replace(segments=kept, swapping=())
+            self.checkpoint = point.listing(self.segments)._replace(swapping=())
             self._storage.replace(f"{self._folder}/{FILE}", self.checkpoint.encode())
             self._cut = True
 
@@ -451,10 +479,12 @@ class Recovery:
         if EPOCHS_FILE in names:
             if self.epochs.load(self._read(EPOCHS_FILE)):
                 stored = self.epochs.entries
-                if not stored or stored[0][1] <= self.start_offset:
+                if max(self.epochs.latest, 0) < self.checkpoint.last_epoch:
+                    stored = []  # the file is from an older copy of the directory
+                elif not stored or stored[0][1] <= self.start_offset:
                     self.epochs.truncate_from_end(point)
                     return
-                self.epochs.clear()  # a power cut has undone a deletion, but has kept the file without its epochs
+                self.epochs.clear()  # or a power cut has undone a deletion, but has kept the file without its epochs
             else:
                 self._report("warning", f"{self._folder}/{EPOCHS_FILE} is damaged: epochs are read from the log")
         until = min(point, stored[0][1]) if stored else point
@@ -609,6 +639,10 @@ class Recovery:
         into = yield from self._setting_aside(
             (segment, size) if rest else None, [one.log_path for one in later], self.end_offset, cause
         )
+        if into is None and self._watch.sets_aside:
+            yield from self._keeping_invalid(
+                [(segment.log_path, kept, size), *((one.log_path, 0, one.size) for one in later)]
+            )
         if self._restorable and into is None and rest and self._is_damage(*rest):
             self._manifest.note_loss(self._folder, self.end_offset + 1)  # this batch may have been acknowledged
         line = f"{segment.log_path}: truncated at position {kept}, offset {self.end_offset}: {why}; {size - kept} bytes removed"
@@ -621,6 +655,17 @@ class Recovery:
             segment_after.remove(into)
         if size > kept:
             self._storage.truncate(segment.log_path, kept)
+
+    def _keeping_invalid(self, parts: list[tuple[str, int, int]]) -> Work:
+        """Copy these parts of files. They have no intact record, so a full disk must not keep the log closed for their sake."""
+        try:
+            for part in parts:
+                yield from aside.copying(self._storage, *part, file_name(self._folder, self.end_offset, INVALID))
+        except StorageError as error:
+            self._report(
+                "warning", f"{self._folder}: the invalid bytes at offset {self.end_offset} are not kept: {error}"
+            )
+        self._storage.sync_all()
 
     def _is_damage(self, path: str, position: int, size: int) -> bool:
         """Whether the invalid batch at `position` of a file with `size` bytes was once whole. The end of a process only cuts one short."""

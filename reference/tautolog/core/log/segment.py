@@ -86,6 +86,7 @@ class Segment:
         "index",
         "interval",
         "lacks_entries",
+        "listed_size",
         "log_path",
         "modified_ms",
         "rebuilds",
@@ -103,6 +104,8 @@ class Segment:
         self.base_offset = base_offset
         self.log_path = file_name(folder, base_offset, LOG)
         self.size = 0
+        self.listed_size = 0
+        """The size that the checkpoint had for this file when its log was opened."""
         self.index = OffsetIndex()
         self.times = TimeIndex()
         self.interval = interval
@@ -133,6 +136,11 @@ class Segment:
         self.complete = True
         self._loaded = self._times_checked = False
         self._indexed = indexed
+
+    @property
+    def is_short(self) -> bool:
+        """Whether this complete file has lost bytes. Its offsets cannot show that if the log has gaps."""
+        return self.size < max(self.listed_size, 1)
 
     def path(self, suffix: str) -> str:
         """Return the path of the file with this suffix."""
@@ -264,7 +272,7 @@ class Segment:
         self.index, self.times = OffsetIndex(), TimeIndex()
         self._last_indexed, self._max_timestamp, self._max_offset = 0, -1, self.base_offset
         self._loaded, self.complete = True, False
-        self.size = 0
+        self.size = self.listed_size = 0
         for suffix, length in ((INDEX, keep[0] * OFFSET_ENTRY), (TIMEINDEX, keep[1] * TIME_ENTRY)):
             path = self.path(suffix)
             if self._storage.size(path) > length:
@@ -508,7 +516,7 @@ class Segment:
     def cut(self, position: int, offset: int, largest: tuple[int, int]) -> None:
         """Update the segment after its file was truncated to `position`. The next offset is `offset`."""
         self.complete, self._files_in_doubt = False, True
-        self.size = position
+        self.size, self.listed_size = position, 0
         self.index.cut(position)
         tip = self.index.around(MAX_RELATIVE_OFFSET)[2]
         self.times.cut_offset(min(offset - self.base_offset, tip + 1))

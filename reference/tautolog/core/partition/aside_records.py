@@ -35,8 +35,8 @@ from tautolog.protocol.records.batch import Batch
 from tautolog.protocol.topic_partition import TopicPartition
 
 ADVICE: Final = (
-    "save them as backup files: tautolog cluster set-aside --save DIRECTORY; "
-    "or give them up: tautolog cluster set-aside --discard"
+    "--discard in place of --save would give them up; "
+    "to save them as backup files, run: tautolog cluster set-aside --save DIRECTORY"
 )
 NAMED: Final = 10
 """So many entries of each kind are problems of their own. One more problem has the rest."""

@@ -30,7 +30,7 @@ from tautolog.core.metadata.image import PartitionImage, RegisteredBroker, Topic
 from tautolog.core.metadata.publisher import Metadata
 from tautolog.core.partition.aside_records import AsideRecords
 from tautolog.core.partition.folders import Folders
-from tautolog.core.partition.notes import is_uncommitted
+from tautolog.core.partition.notes import may_be_acknowledged
 from tautolog.core.partition.partition import Partition, ReturnedLog
 from tautolog.core.runtime.node import CONTROLLERS, Answer, Durable, Outcome
 from tautolog.core.runtime.ports import StorageError
@@ -262,15 +262,15 @@ class Leftovers:
             self._confirmed(folder, log, leader)
             return
         del self.undecided[folder]
-        if state is not None and first_offset >= log.high_watermark:
-            note, end, syncs_always = (
-                self._watch.manifest.of(folder),
-                (last_epoch, log.end_offset),
-                self._watch.syncs_always,
-            )
-            committed = committed and not is_uncommitted(
-                note, state.doubts, first_offset, end, syncs_always=syncs_always
-            )
+        committed = state is None or may_be_acknowledged(
+            self._watch.manifest.of(folder),
+            state.doubts,
+            first_offset,
+            (last_epoch, log.end_offset),
+            high_watermark=log.high_watermark,
+            was_behind=not doubtful,
+            syncs_always=self._watch.syncs_always,
+        )
         if committed:
             self._lacked[folder] = first_offset
         why = f"the replica was moved away, but leader {leader.node_id} lacks them"

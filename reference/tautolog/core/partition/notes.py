@@ -4,12 +4,13 @@ An end is noted after the sync that it describes, so no response waits for a sec
 
 A leader crashes, misses the next election, and returns with records that the new leader lacks. Either nobody had copied them yet, or the new
 leader runs with an older copy of its directory. They are set aside in both cases, but only the second one needs an operator. The note of
-its commits tells them apart (`is_uncommitted`).
+its commits tells them apart (`may_be_acknowledged`).
 """
 
 from __future__ import annotations
 
-from itertools import islice
+from collections.abc import Callable
+from functools import partial
 from typing import Final
 
 from tautolog.core.log.manifest import Manifest, Note
@@ -17,21 +18,38 @@ from tautolog.core.metadata.doubts import Doubts
 from tautolog.core.partition.partition import Partition
 from tautolog.core.runtime.node import Durable
 from tautolog.core.runtime.runtime import Runtime
+from tautolog.core.runtime.timers import Action
 
 PAUSE_MS: Final = 200
-"""The time between two writes. It is a millisecond for each leader of the last write, if that is more."""
+"""The time between two rounds. It is a millisecond for `_NOTES_PER_MS` notes of the last one, if that is more."""
 AT_ONCE: Final = 1000
-"""The logs whose ends wait for the same sync."""
+"""The logs that one step looks at."""
+_NOTES_PER_MS: Final = 20
 
 
-def is_uncommitted(note: Note, doubts: Doubts, offset: int, end: tuple[int, int], *, syncs_always: bool) -> bool:
-    """Whether a former leader has not committed its records from `offset` on. `end` has the last epoch and the end offset of its log.
+def may_be_acknowledged(
+    note: Note,
+    doubts: Doubts,
+    offset: int,
+    end: tuple[int, int],
+    *,
+    high_watermark: int,
+    was_behind: bool,
+    syncs_always: bool,
+) -> bool:
+    """Whether it is an error, and not only a warning, that a leader lacks a replica's records from `offset` on.
 
-    Its last commits may lack a note. So each successor must be one that should have them, also after a power cut.
+    It is one unless the replica knows of no commit among them, and an ordinary event explains them: it `was_behind` the elected
+    replicas, or it has led and noted that it has not committed them. `end` has the last epoch and the end offset of its log.
     """
-    if not 0 <= end[0] <= note.led_epoch or offset < note.led_end or doubts.gave_up(*end):
+    if offset < high_watermark:
+        return True
+    if was_behind:
         return False
-    return all(one.seemed_complete and (syncs_always or not one.after_crash) for one in doubts.passed_over(*end))
+    if not 0 <= end[0] <= note.led_epoch or offset < note.led_end or doubts.gave_up(*end):
+        return True
+    # Its last commits may lack a note. So each successor must be one that should have them, also after a power cut.
+    return not all(one.seemed_complete and (syncs_always or not one.after_crash) for one in doubts.passed_over(*end))
 
 
 class Notes:
@@ -58,8 +76,8 @@ class Notes:
 
     def close(self) -> None:
         """Note all ends. The caller has just synced them."""
-        self._take_ends(len(self.manifest.growing))
-        self._synced()
+        self._take_ends(list(self.manifest.growing))
+        self._note_ends(list(self.manifest.awaiting_sync))
         self.manifest.try_to_write()
 
     def _wake(self) -> None:
@@ -67,39 +85,60 @@ class Notes:
             self._pauses = True
             self._runtime.after(0, self._write)
 
+    def _in_steps(self, handle: Callable[[list[str]], None], folders: list[str], then: Action) -> None:
+        handle(folders[:AT_ONCE])
+        if len(folders) > AT_ONCE:
+            self._runtime.after(1, partial(self._in_steps, handle, folders[AT_ONCE:], then))
+        else:
+            then()
+
     def _write(self) -> None:
-        manifest, (leaders, self._leaders) = self.manifest, (self._leaders, {})
-        for folder, (partition, epoch, epoch_start) in leaders.items():
-            manifest.note(folder, led_epoch=epoch, led_end=max(epoch_start, partition.high_watermark))
+        """Run one round: write what is known, and take the ends that the next sync makes true."""
+        self._in_steps(self._note_commits, list(self._leaders), partial(self._look, len(self._leaders)))
+
+    def _note_commits(self, folders: list[str]) -> None:
+        for folder in filter(self._leaders.__contains__, folders):
+            partition, epoch, epoch_start = self._leaders.pop(folder)
+            self.manifest.note(folder, led_epoch=epoch, led_end=max(epoch_start, partition.high_watermark))
             partition.on_commit = self.commits
-        has_written = manifest.try_to_write()
+
+    def _look(self, leaders: int) -> None:
+        has_written = self.manifest.try_to_write()
         if has_written:
             self._runtime.when_durable(lambda: None, Durable.DATA, forced=False)
-        looks = bool(manifest.growing) and not self._awaits_sync
-        if looks:
-            self._take_ends(AT_ONCE)
-        if manifest.awaiting_sync and not self._awaits_sync:
-            self._awaits_sync = True
-            self._runtime.when_synced(self._synced)
-        self._pauses = has_written or looks
-        if self._pauses:
-            self._runtime.after(max(PAUSE_MS, len(leaders)), self._write)
+        folders = [] if self._awaits_sync else list(self.manifest.growing)
 
-    def _take_ends(self, most: int) -> None:
+        def end() -> None:
+            if self.manifest.awaiting_sync and not self._awaits_sync:
+                self._awaits_sync = True
+                self._runtime.when_synced(self._synced)
+            self._pauses = has_written or bool(folders or self._leaders)
+            if self._pauses:
+                self._runtime.after(max(PAUSE_MS, (leaders + len(folders)) // _NOTES_PER_MS), self._write)
+
+        self._in_steps(self._take_ends, folders, end)
+
+    def _take_ends(self, folders: list[str]) -> None:
         manifest = self.manifest
-        for folder in list(islice(manifest.growing, most)):
-            log = manifest.growing.pop(folder)
+        for folder in filter(manifest.growing.__contains__, folders):
+            log = manifest.growing[folder]
             if log.grows:
                 end, note = log.end_to_note(), manifest.of(folder)
                 if end != (note.synced_end, note.shortenings):
                     manifest.awaiting_sync[folder] = end
-            if log.grows:  # not all is committed yet; the others come first next time
-                manifest.growing[folder] = log
+            if not log.grows:  # else not all is committed yet
+                del manifest.growing[folder]
 
     def _synced(self) -> None:
-        manifest, self._awaits_sync = self.manifest, False
-        for folder, (synced_end, shortenings) in manifest.awaiting_sync.items():
+        def end() -> None:
+            self._awaits_sync = False
+            if self.manifest.growing:
+                self._wake()
+
+        self._in_steps(self._note_ends, list(self.manifest.awaiting_sync), end)
+
+    def _note_ends(self, folders: list[str]) -> None:
+        manifest = self.manifest
+        for folder in filter(manifest.awaiting_sync.__contains__, folders):
+            synced_end, shortenings = manifest.awaiting_sync.pop(folder)
             manifest.note(folder, synced_end=synced_end, shortenings=shortenings)
-        manifest.awaiting_sync.clear()
-        if manifest.growing:
-            self._wake()

@@ -113,12 +113,14 @@ class Partition:
         "deletions",
         "doubts",
         "flushes",
+        "holds_commits",
         "in_sync",
         "index",
         "isr",
         "leader",
         "leader_epoch",
         "log",
+        "lost_in_epoch",
         "node_id",
         "on_commit",
         "partition_epoch",
@@ -152,8 +154,12 @@ class Partition:
         self.remote = RemoteLog()
         """The remote segments in the committed metadata. `log` has only the local records."""
         self.doubts = NO_DOUBTS
+        self.holds_commits = False
+        """Whether the controller may still elect a follower that has left the in-sync replicas (`controller/last_followers.py`)."""
         self.was_in_sync = False
         """Whether this replica has been in sync since its log was opened. Then no older copy has taken the place of its files."""
+        self.lost_in_epoch: int | None = None
+        """The leader epoch at the opening of its log, if that has found a loss which an election may not know (`reports`)."""
         self.returned_with: ReturnedLog | None = None
         self.on_commit: Callable[[Partition], None] | None = None
         """On a leader with followers: called when the high watermark has moved."""
@@ -346,7 +352,7 @@ class Partition:
         elif self.flushes is None:
             self.high_watermark = offset
             return
-        if offset <= self.high_watermark:
+        if offset <= self.high_watermark or self.holds_commits:
             return
         self.high_watermark = offset
         if self.on_commit is not None:

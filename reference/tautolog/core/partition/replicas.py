@@ -22,6 +22,7 @@ from tautolog.core.channel import ControllerChannel
 from tautolog.core.configs import effective
 from tautolog.core.configs.broker import BrokerConfig
 from tautolog.core.configs.definitions import Resource
+from tautolog.core.controller.last_followers import holds_commits
 from tautolog.core.errors import InvariantBroken
 from tautolog.core.log.aside import is_entry
 from tautolog.core.log.config import LogConfig
@@ -89,8 +90,6 @@ class Replicas:
         self._opener: Job | None = None
         self._changing = False
         self._retried: set[TopicPartition] = set()
-        self._led_to: dict[TopicPartition, tuple[int, int]] = {}  # a leader's epoch and end offset before a reload
-        self._committed_to: dict[TopicPartition, int] = {}  # the high watermark before a reload, until the log is open
         self.partitions: dict[TopicPartition, Partition] = {}
         self.set_aside: dict[TopicPartition, set[str]] = {}
         """The partitions that are set aside, each with the work that has failed: `OPENING`, or a task of `maintenance`."""
@@ -197,20 +196,19 @@ class Replicas:
 
     def _place(self, partition: Partition, state: image.PartitionImage) -> None:
         state = self.replication.reports.permitted(partition, state)
-        if self._led_to and self._would_repeat_offsets((partition.topic, partition.index), partition.log, state):
+        if _would_repeat_offsets(partition.log, state):
             state = attrs.evolve(state, leader=NO_LEADER, isr=[])  # also if the controller refuses the report
         if not self.restarts.holds_back(partition, state):
             before = partition.leader_epoch, len(partition.replicas)
+            held, partition.holds_commits = partition.holds_commits, holds_commits(self._metadata.image, state)
             partition.update(state, self._runtime.now, self._runtime.without)
+            if held and partition.leads:
+                partition.advance_high_watermark()
+                partition.announce()
             self.replication.placed(partition)
             if partition.leads and before != (partition.leader_epoch, len(partition.replicas)):
                 self._notes.commits(partition)
                 self.synced_ends.leads(partition)
-
-    def _would_repeat_offsets(self, key: TopicPartition, log: Log, state: image.PartitionImage) -> bool:
-        """The followers would not notice it if other records got the same offsets in the same epoch."""
-        epoch, end_offset = self._led_to.get(key, (NO_EPOCH, 0))
-        return epoch == state.leader_epoch and log.end_offset < end_offset
 
     def _state_of(self, partition: Partition) -> image.PartitionImage | None:
         topic = self._metadata.image.by_id.get(partition.topic_id)
@@ -263,14 +261,13 @@ class Replicas:
         topic = self._metadata.image.by_id[topic.topic_id]  # it may have changed meanwhile
         runtime, key, state = self._runtime, (topic.name, index), topic.partitions[index]
         log.config = self.log_config(topic)
-        self._committed_to.pop(key, None)
         partition = Partition(topic.name, topic.topic_id, index, log, node_id=self._node_id, report=runtime.report)
         self.partitions[key] = partition
         if self.set_aside.pop(key, None) is not None:
             runtime.report("info", f"{topic.name}-{index} is open again")
         self._flush_as_configured(partition)
         self.leftovers.opened(partition, state)
-        self.replication.reports.opened(log, state)
+        self.replication.reports.opened(partition, log, state)
         self._place(partition, state)
         if topic.name in INTERNAL and not self._changing:  # its coordinator has heard of it when it was not open yet
             runtime.after(0, partial(self._metadata.repeat, topic.topic_id, index))
@@ -294,13 +291,8 @@ class Replicas:
             self._folders.make_room(folder)
             restorable = len(topic.partitions[index].replicas) > 1 or self.replication.reports.possible
             yield from log.opening(runtime.now, restorable=restorable)
-            # The files show a loss only below the recovery point. Records that the recovery has set aside are not lost.
-            committed = self._committed_to.get(key, 0)
-            if restorable and committed > max(log.end_offset, log.noted.set_aside_to):
-                self.watch.manifest.note_loss(folder, committed)
-            log.high_watermark = max(log.high_watermark, min(committed, log.end_offset))
             state = self._metadata.image.by_id[topic.topic_id].partitions[index]
-            if repeats := self._would_repeat_offsets(key, log, state):
+            if repeats := _would_repeat_offsets(log, state):
                 # Only the first, because the others need not have been committed.
                 self.watch.manifest.note_loss(folder, log.end_offset + 1)
         except Exception as error:  # a failure stays in its partition
@@ -312,7 +304,7 @@ class Replicas:
         else:
             if not repeats:
                 return log
-            why = f"its log ends at offset {log.end_offset}, but this leader has written up to {self._led_to[key][1]}"
+            why = f"its log ends at offset {log.end_offset}, but this leader has written up to {log.noted.written_end}"
             if self.replication.reports.possible:  # the report of the loss ends this epoch
                 runtime.report("error", f"{topic.name}-{index} needs another leader: {why}")
                 return log
@@ -346,15 +338,12 @@ class Replicas:
         topic = self._metadata.image.by_id.get(partition.topic_id)
         if self.partitions.get(key) is not partition or topic is None:
             return
-        if partition.leads and len(partition.replicas) > 1:
-            self._led_to[key] = partition.leader_epoch, old.end_offset
-        # An interrupted truncation may have lowered only the end.
-        self._committed_to[key] = min(old.high_watermark, old.end_offset)
+        old.note_ends(partition.leader_epoch if partition.leads and len(partition.replicas) > 1 else NO_EPOCH)
         with suppress(StorageError):  # recovery removes what remains of a round of the cleaner
             old.abandon()
         log = finish(self._recovering(topic, partition.index))
         state = topic.partitions[partition.index]
-        if log is not None and self.replication.reports.opened(log, state, again=True) and partition.leads:
+        if log is not None and self.replication.reports.opened(partition, log, state, again=True) and partition.leads:
             log.abandon()  # the next opening reports the loss
             log = None
         if log is None:
@@ -363,7 +352,6 @@ class Replicas:
             self._close(self.partitions.pop(key))
             self._runtime.after(0, partial(self._metadata.repeat, partition.topic_id, partition.index))
             return
-        del self._committed_to[key]
         partition.log = log
         partition.was_in_sync = partition.was_in_sync and log.end_offset >= old.end_offset
         if partition.flushes is not None:
@@ -433,8 +421,8 @@ class Replicas:
         key = topic.name, index
         partition = self.partitions.pop(key, None)
         had_files = key in self._unopened or key in self.set_aside
-        for known in (self._unopened, self.set_aside, self._led_to, self._committed_to):
-            known.pop(key, None)
+        self._unopened.pop(key, None)
+        self.set_aside.pop(key, None)
         if partition is not None:
             self._close(partition)
             with suppress(StorageError):  # the file of the cleaner is deleted with the folder
@@ -471,3 +459,9 @@ class Replicas:
         else:
             return True
         return False
+
+
+def _would_repeat_offsets(log: Log, state: image.PartitionImage) -> bool:
+    """The followers would not notice it if other records got the same offsets in the same epoch."""
+    note = log.noted
+    return note.written_epoch == state.leader_epoch and log.end_offset < note.written_end

@@ -18,6 +18,7 @@ from typing import Final, cast
 import attrs
 
 from tautolog.core.channel import ControllerChannel
+from tautolog.core.controller import comparing
 from tautolog.core.log.log import Log
 from tautolog.core.metadata import data_version
 from tautolog.core.metadata.doubts import SINCE_VERSION
@@ -39,20 +40,27 @@ REPORT_LOGS: Final = api_keys.REPORT_LOGS, (0, 0)
 AT_ONCE: Final = 200
 """The logs in one request. The controller may elect a leader for each of them in one step."""
 MOST_EPOCHS: Final = 100
+CUTS_SINCE_VERSION: Final = 5
+"""A controller with an older data version ignores `is_cut`."""
 AGAIN_MS: Final = 250
 """While a partition has no leader, a request without logs asks so often whether the controller is still the same."""
 
 
-def lost_end_of(log: Log, partition: Partition | PartitionImage, node_id: int) -> int:
-    """Return the offset below which this log has had the records. It has lost some if that is above its end.
+def has_loss(log: Log, partition: Partition | PartitionImage, node_id: int) -> bool:
+    """Whether a replica must report its log before it may lead."""
+    return _lost_end(log, partition, node_id) > log.end_offset or _is_cut(log, partition)
 
-    An only replica goes on without the records that its start has set aside. Any other reports them, because another replica may
-    have them. It names only the first, because the others need not have been committed.
-    """
+
+def _lost_end(log: Log, partition: Partition | PartitionImage, node_id: int) -> int:
+    """The offset below which this log has had the records, by the manifest or the metadata. Those that are set aside are not lost."""
     synced_end = _synced_end(partition, node_id)
     has_synced = synced_end <= max(log.end_offset, log.noted.set_aside_to, partition.remote.end_offset)
-    is_cut = len(partition.replicas) > 1 and log.noted.set_aside_to > log.end_offset
-    return max(log.noted.lost_end, 0 if has_synced else synced_end, log.end_offset + 1 if is_cut else 0)
+    return max(log.noted.lost_end, 0 if has_synced else synced_end)
+
+
+def _is_cut(log: Log, partition: Partition | PartitionImage) -> bool:
+    """Whether an opening has set records aside that another replica may have. An only replica goes on without them."""
+    return len(partition.replicas) > 1 and log.noted.set_aside_to > log.end_offset
 
 
 def _synced_end(partition: Partition | PartitionImage, node_id: int) -> int:
@@ -67,8 +75,6 @@ class LogReports:
         self._channel = channel
         self._metadata = metadata
         self._node_id = node_id
-        self._hidden: dict[str, int] = {}
-        """The folders with a loss that an election may not know, each with the leader epoch at its recovery."""
         self._leaderless: dict[Partition, int] = {}
         """With the leader epoch, as in `_unsent`."""
         self._unsent: dict[Partition, int] = {}
@@ -90,51 +96,48 @@ class LogReports:
         """Whether the controller still lacks the report of a partition without a leader."""
         return self.possible and not self._refused and any(one in self._leaderless for one in self._unsent)
 
-    def opened(self, log: Log, state: PartitionImage, *, again: bool = False) -> bool:
+    def opened(self, partition: Partition, log: Log, state: PartitionImage, *, again: bool = False) -> bool:
         """A recovery has ended. Return whether it has found a loss although this replica may be elected without a report.
 
         A broker leaves the in-sync replicas when it registers. But a log can be loaded `again`, and the metadata alone elects an
         only replica. In both cases the controller may count the replica as in sync before `state` shows it.
         """
         electable = again or self._node_id in state.isr or state.replicas == [self._node_id]
-        if electable and self._has_loss(log, state):
-            self._hidden[log.folder] = state.leader_epoch
-        else:
-            self._hidden.pop(log.folder, None)
-        return log.folder in self._hidden
+        partition.lost_in_epoch = state.leader_epoch if electable and self._has_loss(log, state) else None
+        return partition.lost_in_epoch is not None
 
     def permitted(self, partition: Partition, state: PartitionImage) -> PartitionImage:
         """Return the state that a partition may take. With such a loss it reports its log, and does not give these offsets out again."""
-        log = partition.log
-        if log.folder not in self._hidden:
+        log, epoch = partition.log, partition.lost_in_epoch
+        if epoch is None:
             return state
-        compared = any(one.leader_epoch > self._hidden[log.folder] for one in state.doubts.elections)
+        compared = any(one.leader_epoch > epoch for one in state.doubts.elections)
         # A later leader was elected in spite of the known loss, and takes this replica in sync only with all committed records.
         replaced = (
-            state.leader_epoch > self._hidden[log.folder]
+            state.leader_epoch > epoch
             and state.leader not in {NO_LEADER, self._node_id}
             and state.doubts.has_lost(self._node_id)
             and self._node_id not in state.isr
         )
         if compared or replaced or not self._has_loss(log, state):
-            del self._hidden[log.folder]
+            partition.lost_in_epoch = None
             return state
         return attrs.evolve(state, leader=NO_LEADER, isr=[]) if state.leader == self._node_id else state
 
     def _has_loss(self, log: Log, state: PartitionImage) -> bool:
-        return lost_end_of(log, state, self._node_id) > log.end_offset and self.possible
+        return has_loss(log, state, self._node_id) and self.possible
 
     def placed(self, partition: Partition) -> None:
         """A partition has a new state."""
         log = partition.log
-        if log.folder in self._hidden:
+        if partition.lost_in_epoch is not None:
             partition.was_in_sync = False
         # Until the metadata has the new end of an only replica, the records that are set aside explain its former one.
         elif self._node_id in partition.isr and (
             log.noted.lost_end or _synced_end(partition, self._node_id) <= log.end_offset
         ):
             log.integrity.watch.manifest.end_loss(log.folder)
-        matters = len(partition.replicas) > 1 or lost_end_of(log, partition, self._node_id) or partition.doubts.lost
+        matters = len(partition.replicas) > 1 or _lost_end(log, partition, self._node_id) or partition.doubts.lost
         if partition.leader >= 0 or not matters:
             self.removed(partition)
         elif self._leaderless.get(partition) != partition.leader_epoch:
@@ -180,7 +183,7 @@ class LogReports:
     def _described(self, partition: Partition, leader_epoch: int) -> ReportedLog:
         log = partition.log
         epochs = [ReportedEpoch(*one) for one in log.epochs.entries[-MOST_EPOCHS:] if one[1] < log.end_offset]
-        return ReportedLog(
+        reported = ReportedLog(
             partition.topic_id,
             partition.index,
             leader_epoch,
@@ -189,8 +192,12 @@ class LogReports:
             log.end_offset,
             epochs if log.start_offset < log.end_offset else [],
             partition.was_in_sync,
-            lost_end_of(log, partition, self._node_id),
+            _lost_end(log, partition, self._node_id),
+            _is_cut(log, partition),
         )
+        if reported.is_cut and data_version.older_than(self._metadata.image, CUTS_SINCE_VERSION):
+            reported.lost_end = comparing.whole_at(reported)
+        return reported
 
     def _answered(self, sent: dict[Partition, int], broker_epoch: int, outcome: Outcome) -> None:
         self._busy = False
@@ -198,7 +205,7 @@ class LogReports:
         self._refused = not isinstance(outcome, Answer) and outcome.kind is FailureKind.UNSUPPORTED
         if self._refused:
             for partition in sent:
-                self._hidden.pop(partition.log.folder, None)
+                partition.lost_in_epoch = None
         answer = cast("ReportLogsResponse", outcome.message) if isinstance(outcome, Answer) else None
         if answer is None or answer.error_code:
             self._send_after(AGAIN_MS)

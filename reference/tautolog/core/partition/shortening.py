@@ -27,7 +27,7 @@ from tautolog.core.log.aside import Reason
 from tautolog.core.log.epochs import NO_EPOCH
 from tautolog.core.metadata.publisher import Metadata
 from tautolog.core.partition.cuts import cut_aside
-from tautolog.core.partition.notes import is_uncommitted
+from tautolog.core.partition.notes import may_be_acknowledged
 from tautolog.core.partition.partition import Partition, ReturnedLog
 from tautolog.core.partition.reports import LogReports
 from tautolog.core.runtime.protections import Protection
@@ -62,16 +62,26 @@ class Shortening:
             partition.truncate(offset, again)
         elif (why := self._why_leader_wins(partition, offset, leader_committed)) is not None:
             # A replica that was known to be behind, with records older than the winner's, most likely has the tail of a former leader.
-            acknowledged = committed or any(one.lacked(*end) or partition.node_id in one.trusted for one in elections)
-            acknowledged = acknowledged and not _is_uncommitted_tail(partition, offset)
-            cut_aside(self._runtime, partition, offset, Reason(why, acknowledged=acknowledged), again)
+            behind = not any(one.lacked(*end) or partition.node_id in one.trusted for one in elections)
+            self._cut(partition, offset, why, again, was_behind=behind)
         else:
             self._dispute(partition, again)
 
     def _cut_returned(self, partition: Partition, returned: ReturnedLog, offset: int, again: Action) -> None:
         why = f"the replica was moved away, but leader {partition.leader} lacks them"
-        acknowledged = returned.acknowledged or max(offset, partition.log.start_offset) < partition.log.high_watermark
-        acknowledged = acknowledged and not _is_uncommitted_tail(partition, offset)
+        self._cut(partition, offset, why, again, was_behind=not returned.acknowledged)
+
+    def _cut(self, partition: Partition, offset: int, why: str, again: Action, *, was_behind: bool) -> None:
+        log = partition.log
+        acknowledged = may_be_acknowledged(
+            log.noted,
+            partition.doubts,
+            max(offset, log.start_offset),
+            (_last_epoch(partition), log.end_offset),
+            high_watermark=log.high_watermark,
+            was_behind=was_behind,
+            syncs_always=log.integrity.watch.syncs_always,
+        )
         cut_aside(self._runtime, partition, offset, Reason(why, acknowledged), again)
 
     def disputes_epoch(self, partition: Partition, again: Action) -> bool:
@@ -116,8 +126,7 @@ class Shortening:
             return False
         first = min(min(one.end_offset, max(log.end_offset_for_epoch(one.last_epoch)[1], 0)) for one in lacking)
         why = f"leader {partition.leader} lacked them, and its log begins behind them now"
-        first = max(first, log.start_offset)
-        cut_aside(self._runtime, partition, first, Reason(why, not _is_uncommitted_tail(partition, first)), again)
+        self._cut(partition, first, why, again, was_behind=False)
         return True
 
 
@@ -136,14 +145,6 @@ def _differs_from_remote(partition: Partition) -> int:
 
     both = range(log.start_offset, min(log.end_offset, remote.end_offset))
     return both[bisect_left(both, 1, key=differs)] if both and differs(both[-1]) else log.end_offset
-
-
-def _is_uncommitted_tail(partition: Partition, offset: int) -> bool:
-    log = partition.log
-    end, syncs_always = (_last_epoch(partition), log.end_offset), log.integrity.watch.syncs_always
-    return offset >= log.high_watermark and is_uncommitted(
-        log.noted, partition.doubts, offset, end, syncs_always=syncs_always
-    )
 
 
 def _last_epoch(partition: Partition) -> int:

@@ -12,7 +12,7 @@ from typing import Final, NamedTuple
 from tautolog.core.runtime.node import METADATA_FOLDER
 from tautolog.core.runtime.ports import NewerDataError, Storage, StorageError
 from tautolog.core.runtime.reloading import Part
-from tautolog.protocol.messages._base import ZERO_UUID
+from tautolog.protocol.messages._base import ZERO_UUID, Buffer
 
 CHANGES = Part.METADATA_LOG
 
@@ -33,10 +33,13 @@ class ElectionState(NamedTuple):
 def load(storage: Storage) -> ElectionState:
     """Return the last saved state, or the initial state if there is none. Raises `StorageError`."""
     size = storage.size(PATH)
-    if not size:
-        return ElectionState()
+    return decode(storage.read(PATH, 0, size)) if size else ElectionState()
+
+
+def decode(content: Buffer) -> ElectionState:
+    """Return the state in the content of the file. Raises `StorageError`."""
     try:
-        found = json.loads(bytes(storage.read(PATH, 0, size)))
+        found = json.loads(bytes(content))
         if int(dict(found).get("data_version", VERSION)) > VERSION:  # its fields may have another meaning
             raise NewerDataError(f"{PATH} has the version {found['data_version']}, which needs a newer Tautolog")
         return ElectionState(

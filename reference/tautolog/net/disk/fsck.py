@@ -26,11 +26,12 @@ from tautolog.core.log.epochs import NO_EPOCH
 from tautolog.core.log.integrity import Watch
 from tautolog.core.log.log import Log
 from tautolog.core.log.manifest import Manifest
+from tautolog.core.log.recovery import INVALID
 from tautolog.core.log.segment import LOG, file_name, offsets_of
 from tautolog.core.metadata.image import Image, PartitionImage
 from tautolog.core.metadata.publisher import Metadata
 from tautolog.core.partition.folders import DELETED, Folders, owned_folders
-from tautolog.core.partition.reports import lost_end_of
+from tautolog.core.partition.reports import has_loss
 from tautolog.core.quorum import state
 from tautolog.core.quorum.log import MetadataLog
 from tautolog.core.quorum.voters import Voters
@@ -83,7 +84,7 @@ class _WithoutCopies(Overlay):
     """Forgets the copy of the records that a start sets aside. Nothing reads it, and it may be as large as a segment."""
 
     def append(self, path: str, data: Buffer) -> int:
-        return super().append(path, b"" if path.endswith(aside.COPYING) else data)
+        return super().append(path, b"" if path.endswith((aside.COPYING, INVALID)) else data)
 
 
 class Inspection:
@@ -170,7 +171,7 @@ class Inspection:
         log = Log(runtime.storage, folder, config, runtime.report, runtime.when_durable, watch=self._watch)
         finish(log.opening(runtime.now, restorable=True))
         self._losses(folder, log.start_offset, log.end_offset)
-        if lost_end_of(log, partition, self._node_id) > log.end_offset:
+        if has_loss(log, partition, self._node_id):
             text = f"{folder}: records from offset {log.end_offset} on are lost; without another replica, the partition waits"
             self._add(Kind.LOST, folder, text)
         complete_from = log.end_offset if config.compacts else self._checkpoint(folder).cleaned_to
@@ -205,6 +206,7 @@ class Inspection:
         """Read a recovered log, and count its intact records. Below `complete_from`, compaction may have removed offsets."""
         storage, records = self._runtime.storage, 0
         segments = _segments(storage, folder)
+        short = {one.log_path for one in log.segments if one.is_short} if log else set()
         for index, (expected, path) in enumerate(segments):
             limit = segments[index + 1][0] if index + 1 < len(segments) else end
             position, offset = 0, expected
@@ -214,7 +216,8 @@ class Inspection:
                     self._gap(path, range(position, at), range(offset, batch.base_offset), max(start, complete_from))
                     position, offset = at + batch.size, batch.next_offset
                     records += batch.record_count if offset > start else 0
-            self._gap(path, range(position, storage.size(path)), range(offset, limit), max(start, complete_from))
+            whole_from = start if path in short else max(start, complete_from)
+            self._gap(path, range(position, storage.size(path)), range(offset, limit), whole_from)
         return records
 
     def _gap(self, path: str, positions: range, offsets: range, complete_from: int) -> None:

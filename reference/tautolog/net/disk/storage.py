@@ -34,6 +34,7 @@ from pathlib import Path
 from typing import TypeVar
 
 from tautolog.core.log import checkpoint
+from tautolog.core.quorum import state
 from tautolog.core.runtime.limits import SHIPPED, NodeLimits
 from tautolog.core.runtime.ports import Extent, NotCached, StorageError, StorageFull, SyncFailed
 from tautolog.net.disk.cold_reads import ColdRead, KeptReads
@@ -649,7 +650,8 @@ def final_name(name: str) -> str:
 def replacements(names: Iterable[str], read: Callable[[str], Buffer]) -> list[tuple[str, str | None]]:
     """Return the unfinished replacements among files, the oldest first. Each has its final name, or None if it is incomplete or stale.
 
-    A checkpoint may wait for its sync for a long time. So a copy of a running node has such files, and a later copy over it keeps them.
+    A copy of a running node has such files, and a later copy over it keeps them. An older checkpoint or vote must not return that way. An
+    opening notices older leader epochs by the checkpoint, and an older version of any other file costs only work or a warning.
     """
     present = dict.fromkeys(names)
 
@@ -657,17 +659,27 @@ def replacements(names: Iterable[str], read: Callable[[str], Buffer]) -> list[tu
         content = read(path)
         if crc32c(content) != int(checksum, 16):
             return False
-        if target.rpartition("/")[2] != checkpoint.FILE or target not in present:
+        if target not in present or (new := _age(target, content)) is None:
             return True
-        new = checkpoint.Checkpoint.decode(content)
         try:
-            old = checkpoint.Checkpoint.decode(read(target))
+            old = _age(target, read(target))
         except OSError:  # the new content mends that
             return True
-        return new is None or old is None or new.number >= old.number
+        return old is None or new >= old
 
     found = sorted(filter(None, map(_REPLACEMENT.fullmatch, present)), key=lambda match: int(match[2]))
     return [(match[0], match[1] if is_valid(match[0], match[1], match[3]) else None) for match in found]
+
+
+def _age(path: str, content: Buffer) -> tuple[int, ...] | None:
+    """What grows with each content of this file, or None if it has nothing like that or is damaged."""
+    if path.rpartition("/")[2] == checkpoint.FILE and (point := checkpoint.Checkpoint.decode(content)):
+        return (point.number,)
+    if path.endswith(state.PATH):
+        with contextlib.suppress(StorageError):
+            vote = state.decode(content)
+            return vote.epoch, vote.voted_id != state.NOBODY
+    return None
 
 
 def _finish_replacements(system: System, root: str, threads: _Threads) -> None:

@@ -24,6 +24,7 @@ class ReportedLog(Message):
     epochs: list[ReportedEpoch] = NEW
     was_in_sync: bool = False
     lost_end: int = 0
+    is_cut: bool = False
 
 
 class ReportLogsRequest(Message):

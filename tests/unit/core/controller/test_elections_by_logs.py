@@ -7,12 +7,14 @@ from tautolog.core.channel import ControllerChannel
 from tautolog.core.controller.by_logs import ByLogs
 from tautolog.core.controller.disks import handed_over
 from tautolog.core.controller.elections import Rules
+from tautolog.core.controller.last_followers import LastFollowers
 from tautolog.core.controller.partitions import UNCLEAN
 from tautolog.core.log import aside
 from tautolog.core.log.log import Log
 from tautolog.core.log.segment import LOG, file_name
 from tautolog.core.metadata import data_version, disks
 from tautolog.core.metadata.doubts import NO_DOUBTS
+from tautolog.core.partition import notes
 from tautolog.core.partition.fetcher import Fetcher
 from tautolog.core.partition.notes import PAUSE_MS, Notes
 from tautolog.core.partition.replicas import OPEN_AGAIN_MS
@@ -23,6 +25,11 @@ from tautolog.protocol.errors import ErrorCode
 from tautolog.protocol.messages import api_keys
 from tautolog.protocol.messages.broker_heartbeat import BrokerHeartbeatRequest
 from tautolog.protocol.messages.elect_leaders import ElectLeadersRequest
+from tautolog.protocol.messages.incremental_alter_configs import (
+    AlterableConfig,
+    AlterConfigsResource,
+    IncrementalAlterConfigsRequest,
+)
 from tautolog.protocol.messages.unregister_broker import UnregisterBrokerRequest
 from tautolog.protocol.records.record import records
 from tautolog.sim import requests
@@ -1190,3 +1197,54 @@ def test_replica_is_not_elected_if_the_last_leader_has_gone_on_without_it(contro
     world.kill(1)
     world.restart(2)
     assert not world.run(3 * SESSION_MS, lambda: world.state.leader >= 0)
+
+
+def test_leader_commits_nothing_alone_while_its_last_follower_may_be_elected(monkeypatch):
+    world = World((1, 2), min_insync_replicas=1)
+    world.write(2)
+    with monkeypatch.context() as patch:
+        patch.setattr(LastFollowers, "settle", lambda _: None)  # as if the leader's next fetch did not arrive
+        world.kill(2)
+        assert (world.state.isr, world.state.doubts.crashed) == ([1], [2])
+        world.produce(1, "t", 0, b"3")
+        assert not world.run(300, lambda: len(world.acknowledged["t", 0]) == 3)
+    assert world.run(300, lambda: len(world.acknowledged["t", 0]) == 3)
+    assert not world.state.doubts.crashed
+
+
+def test_crashed_replica_no_longer_counts_as_complete_if_its_leader_may_commit_alone():
+    world = World((1, 2), min_insync_replicas=2)
+    world.write(2)
+    world.kill(2, power=True)
+    world.processes[1].paused = True
+    world.restart(2)
+    world.kill(2)
+    world.processes[1].resume()
+    assert (world.state.isr, world.state.doubts.crashed) == ([1], [2])
+    change = AlterConfigsResource(2, "t", [AlterableConfig("min.insync.replicas", 0, "1")])
+    assert not world.ask(OTHER, IncrementalAlterConfigsRequest([change]), 1).responses[0].error_code
+    world.run(100)
+    world.write(1)
+    assert not world.state.doubts.crashed
+
+
+def test_leader_that_cannot_commit_shows_what_was_committed_before_a_power_cut():
+    world = World(min_insync_replicas=3, unclean_recovery_timeout_ms=1000)
+    world.write(3)
+    world.run(2500)
+    for node_id in (1, 2, 3):
+        world.processes[node_id].power_off(silent=True)
+    world.restart(1, 2)
+    assert world.run(1000 + 2 * SESSION_MS, lambda: world.state.leader in {1, 2})
+    world.run(100)
+    assert world.processes[world.state.leader].broker.replicas.get("t", 0).high_watermark == 3
+
+
+def test_each_of_many_busy_logs_is_noted_within_a_second(monkeypatch):
+    monkeypatch.setattr(notes, "AT_ONCE", 2)
+    world = World((1, 2), partitions=21)
+    for index in range(21):
+        world.produce(1, "t", index, b"1")
+    world.run(1000)
+    found = [one.log.noted for one in world.processes[1].broker.replicas.of_topic("t")]
+    assert {(note.synced_end, note.led_end) for note in found} == {(1, 1)}

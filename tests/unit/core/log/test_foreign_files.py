@@ -11,6 +11,10 @@ from tautolog.core.log import aside
 from tautolog.core.log.checkpoint import FILE, Checkpoint
 from tautolog.core.log.integrity import DamagedData, Watch
 from tautolog.core.log.log import Log
+from tautolog.core.quorum import state
+from tautolog.net.disk.storage import replacements
+from tautolog.protocol.records.crc32c import crc32c
+from tautolog.sim.disk import SimDisk
 
 ENTRY = "orders-0@" + "A" * 22
 
@@ -146,7 +150,7 @@ def test_checkpoint_of_an_earlier_release_trusts_the_files_and_gets_a_list():
     records, path = everything(tried.log), f"{FOLDER}/{FILE}"
     tried.close()
     known = Checkpoint.decode(tried.content(path))
-    tried.disk.replace(path, known._replace(segments=(), number=0).encode())
+    tried.disk.replace(path, known._replace(segments=(), sizes=(), last_epoch=0, number=0).encode())
     tried.disk.sync_all()  # or the start would drop it as a stale replacement
     assert everything(tried.reopen()) == records
     assert not Checkpoint.decode(tried.content(path)).segments
@@ -190,3 +194,40 @@ def test_copy_with_the_new_list_but_without_the_merged_file_is_damaged():
         with pytest.raises(DamagedData):
             everything(log)
         assert len(aside.entries(tried.disk)) == 1
+
+
+def test_compacted_segment_that_ends_early_is_damaged():
+    tried, _ = merged_twice()
+    tried.close()
+    first, _ = next(tried.log.batches(0))
+    tried.disk.truncate(tried.path(0), first.size)
+    for _ in range(2):
+        log, _ = started(tried)
+        assert log.integrity.suspicions
+        with pytest.raises(DamagedData, match="missing"):
+            everything(log)
+        log.delete_before(log.start_offset + 1)  # its next checkpoint still has the right size
+
+
+def test_leader_epochs_of_an_older_copy_are_not_used():
+    tried = TryLog()
+    tried.fill(2, 10, epoch=1)
+    tried.checkpoint()
+    older = files(tried)["leader-epoch-checkpoint"]
+    tried.fill(2, 10, epoch=2)
+    tried.close()
+    tried.disk.replace(f"{FOLDER}/leader-epoch-checkpoint", older)
+    assert tried.reopen().epochs.entries == [(1, 0), (2, 2)]
+
+
+@pytest.mark.parametrize(("epoch", "voted_id", "counts"), [(4, 1, False), (5, -1, False), (5, 2, True), (6, -1, True)])
+def test_vote_of_an_older_copy_does_not_return(epoch, voted_id, counts):
+    def content(vote):
+        disk = SimDisk()
+        state.save(disk, vote)
+        return bytes(disk.read(state.PATH, 0, 1000))
+
+    other = content(state.ElectionState(epoch, voted_id=voted_id))
+    name = f"{state.PATH}~7~{crc32c(other):08x}"
+    found = {state.PATH: content(state.ElectionState(5, voted_id=2)), name: other}
+    assert replacements(found, found.get) == [(name, state.PATH if counts else None)]

@@ -267,3 +267,47 @@ def test_crashes_and_truncations_are_never_a_loss(seed, policy):
             cut(log.truncate, offset)
         elif step == 18 and not chance.below(4):
             cut(log.restart_at, max(log.start_offset - 3, 0) if chance.below(2) else log.end_offset + 3)
+
+
+def test_loss_outlives_each_damaged_line():
+    def with_loss():
+        node = with_records(3, TAILS["zeros"])
+        node.start()
+        node.sync()
+        return node
+
+    disk = with_loss().disk
+    content = bytes(disk.read("manifest-2", 0, disk.size("manifest-2")))
+    for position in range(20, len(content), 40):
+        node = with_loss()
+        node.disk.rot("manifest-2", position, 1)
+        assert node.start().lost_end == 4
+
+
+def test_no_log_opens_and_no_note_is_lost_while_the_manifest_cannot_be_read(monkeypatch):
+    node = with_records(4)
+    read_file = node.disk.read
+
+    def refuse(path, *rest):
+        if path.startswith("manifest"):
+            raise StorageError(f"{path}: Permission denied")
+        return read_file(path, *rest)
+
+    with monkeypatch.context() as patch:
+        patch.setattr(node.disk, "read", refuse)
+        with pytest.raises(StorageError, match="remove them"):
+            node.start()
+        node.manifest.write()
+        node.sync()
+    finish(node.log.opening(START, restorable=True))
+    assert node.log.noted.lost_end == 4
+
+
+def test_invalid_tail_stays_in_a_file_until_the_log_begins_behind_it():
+    node, path = with_records(3, TAILS["cut short"]), PATH.replace("0.log", "3.log.invalid")
+    node.start(kept_data=False)
+    node.append(2)
+    for start, kept in ((3, TAILS["cut short"]), (4, b"")):
+        node.log.delete_before(start)
+        node.start()
+        assert (node.disk.read(path, 0, 1000) if node.disk.size(path) else b"") == kept

@@ -513,12 +513,9 @@ class TestMove:
         targets = [world.first, world.second][:others]
 
         def moving():
-            world.run(5000)
-            move(world, world.first)
-            world.run(1000)
-            world.flip(world.first, 8)
-            world.restart(world.first, cleanly=False)
-            world.run(4000)
+            self.forget_commits(world)
+            self.lose_as_only_replica(world)
+            world.run(3000)
             if away:
                 move(world, world.first, world.third)
 
@@ -531,6 +528,22 @@ class TestMove:
         assert aside_offsets(world.processes[world.third].disk) == list(range(8, 24, 2))
         assert world.stored(world.third) == world.stored(world.first)
 
+    def test_replica_that_is_moved_back_brings_back_what_it_knows_to_be_committed(self, world):
+        def moving():
+            self.lose_as_only_replica(world)
+            move(world, world.first, world.third)
+
+        world.restart(world.third, cleanly=False, meanwhile=moving)
+        world.run(3000)
+        assert [world.log(node_id).end_offset for node_id in (world.first, world.third)] == [24, 24]
+
+    def forget_commits(self, world):
+        """As if the third broker had ended right after the commits."""
+        disk = world.processes[world.third].disk
+        for name in disk.list(""):
+            if name.startswith("manifest-"):
+                disk.remove(name)
+
     def lose_as_only_replica(self, world):
         world.run(5000)
         move(world, world.first)
@@ -541,6 +554,7 @@ class TestMove:
 
     def test_move_back_to_a_partition_that_has_grown_keeps_the_lost_records_with_a_warning(self, world):
         def moving():
+            self.forget_commits(world)
             self.lose_as_only_replica(world)
             move(world, world.first, world.second)
             world.run(1000)
