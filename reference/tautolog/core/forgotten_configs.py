@@ -7,19 +7,26 @@ Therefore a node notes the configs of its start that keep more than their defaul
 noted value stays in force, and health warns. Any value that is given ends this, also the default itself.
 
 One config can have several names, and Kafka's server.properties has `log.retention.hours=168`. If the last start had that line too, and
-overrode it, it is no new choice.
+overrode it, it is no new choice. Nor is a line of the config file that `--set` has overridden with the same name (`OVERRIDDEN`).
+
+A release before data version 5 has noted nothing. But it would have deleted records that have expired long ago, unless it had a longer
+retention. So if its log has such records, and no retention is given, the node keeps all records until one is.
 """
 
 from __future__ import annotations
 
 import json
 from collections.abc import Callable, Iterator, Mapping
+from contextlib import suppress
+from itertools import chain
 from typing import Final
 
 from tautolog.core.configs import definitions
 from tautolog.core.configs.broker import BrokerConfig
 from tautolog.core.configs.definitions import Source
 from tautolog.core.configs.effective import log_config
+from tautolog.core.log.log import Log
+from tautolog.core.log.retention import newest_ms
 from tautolog.core.quorum import notes
 from tautolog.core.runtime.ports import StorageError
 from tautolog.core.runtime.problems import OwnProblem
@@ -27,7 +34,11 @@ from tautolog.core.runtime.runtime import Runtime
 
 FILE: Final = "kept-configs"
 KIND: Final = "config-forgotten"
+OVERRIDDEN: Final = "config.file.overridden"
+"""The lines of the config file that the command line overrides, as a JSON object. `tautolog serve` sets it."""
 _FOR_EVER: Final = 2**63
+_LONG_AGO_MS: Final = 86_400_000
+_RETENTION: Final = "log.retention.ms", "log.retention.minutes", "log.retention.hours"
 
 
 def _retention_ms(config: BrokerConfig) -> int:
@@ -40,7 +51,7 @@ def _time(name: str) -> Mapping[tuple[str, ...], Callable[[BrokerConfig], int]]:
 
 
 _KEEPS: Final[Mapping[tuple[str, ...], Callable[[BrokerConfig], int]]] = {
-    ("log.retention.ms", "log.retention.minutes", "log.retention.hours"): _retention_ms,
+    _RETENTION: _retention_ms,
     ("log.cleanup.policy",): lambda config: "delete" not in config.get_list("log.cleanup.policy"),
     ("log.cleaner.enable",): lambda config: not config.get_bool("log.cleaner.enable"),
     **_time("log.cleaner.delete.retention.ms"),
@@ -52,6 +63,15 @@ _KEEPS: Final[Mapping[tuple[str, ...], Callable[[BrokerConfig], int]]] = {
 """The names of each config whose default can delete something, and how much a value keeps. The limits in bytes are off by default."""
 
 
+NAMES: Final = frozenset(chain.from_iterable(_KEEPS))
+
+
+def _overridden(settings: Mapping[str, str]) -> dict[str, str]:
+    with suppress(ValueError, TypeError):
+        return dict(json.loads(settings.get(OVERRIDDEN, "")))
+    return {}
+
+
 class ForgottenConfigs:
     """The configs that one node keeps from its last start."""
 
@@ -59,6 +79,7 @@ class ForgottenConfigs:
         self._runtime = runtime
         self._config = config
         self._kept: dict[str, str] = {}
+        self._noted: dict[str, str] = {}
         runtime.problems.watch(self._problems)
 
     def start(self) -> None:
@@ -66,18 +87,44 @@ class ForgottenConfigs:
         runtime = self._runtime
         last: dict[str, str] = json.loads(notes.load(runtime.storage, FILE) or "{}")
         given, noted = dict(self._config.all_layers())[Source.STATIC_BROKER], dict[str, str]()
+        was_overridden, overridden = _overridden(last), _overridden(given)
         for names, keeps in _KEEPS.items():
             values = {name: given[name] for name in names if name in given}
             before = {name: last[name] for name in names if name in last}
-            if values.items() < before.items() and keeps(BrokerConfig(before)) > keeps(BrokerConfig(values)):
-                self._kept |= {name: text for name, text in before.items() if name not in values}
-                values = before
-            if len(values) > 1 or (values and keeps(BrokerConfig(values)) > keeps(BrokerConfig({}))):
+            old_lines = {name: text for name, text in values.items() if was_overridden.get(name) == text}
+            chosen = {name: text for name, text in values.items() if name in overridden or name not in old_lines}
+            if chosen.items() < before.items() and keeps(BrokerConfig(before)) > keeps(BrokerConfig(values)):
+                self._kept |= {name: text for name, text in before.items() if name not in chosen}
+                values, overridden = before, old_lines | overridden
+            overrides = len(values) > 1 or not overridden.keys().isdisjoint(values)
+            if overrides or (values and keeps(BrokerConfig(values)) > keeps(BrokerConfig({}))):
                 noted |= values
+        self._noted = last
+        self._keep(noted | ({OVERRIDDEN: json.dumps(overridden)} if overridden else {}))
+
+    def opened(self, log: Log, topic_configs: Mapping[str, str]) -> bool:
+        """Look at a log that was just opened. Return whether the configs have changed."""
+        if not log.is_unlisted or not log.config.deletes or "retention.ms" in topic_configs:
+            return False
+        layers = (layer for source, layer in self._config.all_layers() if source is not Source.DEFAULT)
+        if any(name in layer for layer in layers for name in _RETENTION):
+            return False
+        with suppress(StorageError):  # then retention cannot read its age either
+            if newest_ms(log.segments[0]) < self._runtime.now.wall_ms - log.config.retention_ms - _LONG_AGO_MS:
+                text = "has records that the default retention would have deleted before the upgrade"
+                self._runtime.report("warning", f"{log.folder} {text}, so the last start may have had a longer one")
+                self._kept[_RETENTION[0]] = "-1"
+                self._keep(self._noted | {_RETENTION[0]: "-1"})
+                return True
+        return False
+
+    def _keep(self, noted: dict[str, str]) -> None:
+        runtime = self._runtime
         self._config.keep(self._kept)
         for problem in self._problems():
             runtime.report("warning", f"this node {problem.text}; {problem.advice}")
-        if noted != last:
+        if noted != self._noted:
+            self._noted = noted
             try:
                 notes.save(runtime.storage, FILE, json.dumps(noted))
             except StorageError as error:  # a broker with a full disk must start, so that its operator can make room

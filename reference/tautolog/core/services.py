@@ -165,6 +165,7 @@ class Services(Runtime):
         self.peers = Peers(self.quorum, self.metadata, config, self.identity, self.lifecycle, self.node_endpoint)
         remote_reads = RemoteReads(self, self.metadata, config, self.object_store, cluster_id)
         self.replicas = Replicas(self, self.metadata, config, self.channel, remote_reads, node_id=node_id)
+        self.replicas.changes_configs = self.forgotten_configs.opened
         self.replicas.watch.kept_data, self.replicas.watch.syncs_always = kept_data, syncs_always
         self.tiering = Tiering(
             self,

@@ -1,4 +1,4 @@
-"""A rolling upgrade from the previous version to this one, while `tautolog record` uses the cluster."""
+"""A rolling upgrade from an earlier version to this one, while `tautolog record` uses the cluster, and a start after `kill -9`."""
 
 import json
 import subprocess
@@ -7,6 +7,7 @@ from contextlib import ExitStack
 from pathlib import Path
 
 import pytest
+from tools.releases import COMMITS
 
 from support.command import command
 from support.raw_client import RawClient
@@ -18,23 +19,30 @@ from tautolog.protocol.messages.alter_user_scram_credentials import (
     ScramCredentialUpsertion,
 )
 from tautolog.protocol.messages.metadata import MetadataRequest
+from tautolog.protocol.records.record import build
+from tautolog.sim import requests
 
 pytestmark = pytest.mark.slow
 
-PREVIOUS = "47867c5"
-"""A commit with data version 1. After a release, this is its tag."""
+FIRST = "47867c5"
+"""A commit with data version 1."""
 TAUTOLOG = (sys.executable, "-m", "tautolog")
 
 
-@pytest.fixture
-def brokers(tmp_path):
-    """Three running brokers of the previous version."""
+def program_of(commit, folder):
     archive = subprocess.run(
-        ["git", "archive", PREVIOUS, "reference"], cwd=Path(__file__).parents[3], capture_output=True, check=False
+        ["git", "archive", commit, "reference"], cwd=Path(__file__).parents[3], capture_output=True, check=False
     )
     if archive.returncode:
-        pytest.skip(f"this clone does not have {PREVIOUS}")
-    subprocess.run(["tar", "x"], cwd=tmp_path, input=archive.stdout, check=True)
+        pytest.skip(f"this clone does not have {commit}")
+    subprocess.run(["tar", "x"], cwd=folder, input=archive.stdout, check=True)
+    return "env", f"PYTHONPATH={folder}/reference", *TAUTOLOG
+
+
+@pytest.fixture
+def brokers(request, tmp_path):
+    """Three running brokers of the commit in the parameter."""
+    program = program_of(request.param, tmp_path)
     with ExitStack() as stack:
         ports, started = reserve(6, stack), []
         for node in (1, 2, 3):
@@ -48,9 +56,7 @@ def brokers(tmp_path):
                 "offsets.topic.replication.factor": 3,
                 "min.insync.replicas": 2,
             }
-            broker = Served(
-                tmp_path / str(node), settings, program=("env", f"PYTHONPATH={tmp_path}/reference", *TAUTOLOG)
-            )
+            broker = Served(tmp_path / str(node), settings, program=program)
             broker.port = ports[node - 1]
             stack.callback(broker.stop)
             broker.launch()
@@ -82,6 +88,7 @@ def add_user(broker):
         return client.ask(51, 0, AlterUserScramCredentialsRequest([], [user])).results[0]
 
 
+@pytest.mark.parametrize("brokers", [FIRST], indirect=True)
 def test_rolling_upgrade_loses_nothing(brokers, tmp_path):
     history, bootstrap = tmp_path / "history.jsonl", ",".join(broker.bootstrap for broker in brokers)
     options = ["--bootstrap", bootstrap, "--out", history, "--seconds", "3600", "--rate", "100", "--json"]
@@ -107,3 +114,52 @@ def test_rolling_upgrade_loses_nothing(brokers, tmp_path):
         assert broker.stop() == 0
         code, text = command("fsck", broker.data)
         assert code == 0, text
+
+
+@pytest.mark.parametrize("brokers", COMMITS[-1:], indirect=True)
+def test_brokers_of_the_last_release_are_killed_and_upgraded_one_by_one(brokers, tmp_path):
+    history, bootstrap = tmp_path / "history.jsonl", ",".join(broker.bootstrap for broker in brokers)
+    options = ["--bootstrap", bootstrap, "--out", history, "--seconds", "3600", "--rate", "100", "--json"]
+    with Program([*TAUTOLOG, "record", *options], stdout=subprocess.PIPE) as record:
+        wait_for(history.exists)
+        wait_for_work(brokers[0], history)
+        for broker in brokers:
+            broker.kill()
+            broker.stop()
+            broker.program = TAUTOLOG
+            wait_for_work(broker.start(), history)
+        record.terminate()
+        output = record.communicate(timeout=TIMEOUT_S)[0]
+    assert record.returncode == 0, output
+    assert command("cluster", "health", "--wait", str(TIMEOUT_S), "--bootstrap", bootstrap)[0] == 0
+
+
+def test_old_records_of_the_last_release_outlive_a_kill_and_forgotten_settings(tmp_path):
+    """First its `--set` is forgotten. Then one of this version is, which has overridden a line of the file."""
+    config = tmp_path / "server.properties"
+    config.write_text("log.initial.task.delay.ms=0\nlog.flush.offset.checkpoint.interval.ms=100\n")
+    program = program_of(COMMITS[-1], tmp_path)
+    broker = Served(tmp_path / "1", {"log.retention.ms": -1}, arguments=["--config", str(config)], program=program)
+
+    def keeps_them():
+        wait_for(
+            lambda: "without log.retention.ms=-1" in command("cluster", "health", "--bootstrap", broker.bootstrap)[1]
+        )
+        assert command("consume", "ledger", "--bootstrap", broker.bootstrap) == (0, "old\nold\n")
+
+    with broker, RawClient(broker.address) as client:
+        assert command("topic", "create", "ledger", "--bootstrap", broker.bootstrap)[0] == 0
+        for _ in range(2):
+            answer = client.ask(0, 9, requests.produce("ledger", build([(None, b"old")], timestamp=1000), 0))
+            assert not answer.responses[0].partition_responses[0].error_code
+            wait_for(lambda: list(broker.data.glob("ledger-0*/log-checkpoint")))
+        broker.kill()
+    broker.program, broker.settings = TAUTOLOG, {}
+    with broker:
+        keeps_them()
+    config.write_text(config.read_text() + "log.retention.ms=7d\n")
+    broker.settings = {"log.retention.ms": -1}
+    assert broker.start().stop() == 0
+    broker.settings = {}
+    with broker:
+        keeps_them()

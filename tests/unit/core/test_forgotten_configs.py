@@ -5,6 +5,7 @@ import pytest
 from support.stepper import WALL_MS
 from support.whole_broker import WholeBroker
 from tautolog.core.configs.effective import log_config
+from tautolog.core.log.log import Log
 from tautolog.protocol.messages.incremental_alter_configs import (
     AlterableConfig,
     AlterConfigsResource,
@@ -98,3 +99,31 @@ def test_value_in_another_unit_that_was_overridden_is_no_choice(hours, kept_ms):
         assert (log_config(world.broker.config, {}).retention_ms, len(warnings(world))) == (kept_ms, 1)
     start_again(world, {"log.retention.hours": "2"})
     assert (log_config(world.broker.config, {}).retention_ms, warnings(world)) == (7_200_000, [])
+
+
+@pytest.mark.parametrize("choice", ["another line", "--set"])
+def test_line_of_the_file_that_was_overridden_is_no_choice(choice):
+    overridden = {"config.file.overridden": '{"log.retention.ms": "5000"}'}
+    world = WholeBroker(log_retention_ms=86_400_000, **overridden)
+    for _ in range(2):
+        start_again(world, {"log.retention.ms": "5000"})
+        assert (log_config(world.broker.config, {}).retention_ms, len(warnings(world))) == (86_400_000, 1)
+    chosen = {"log.retention.ms": "6000"} if choice == "another line" else {"log.retention.ms": "5000"} | overridden
+    start_again(world, chosen)
+    assert (log_config(world.broker.config, {}).retention_ms, warnings(world)) == (int(chosen["log.retention.ms"]), [])
+
+
+@pytest.mark.parametrize(("days", "stays"), [(30, True), (7.5, False)])
+def test_first_start_after_an_upgrade_keeps_what_the_last_release_has_kept(days, stays, monkeypatch):
+    world = WholeBroker()
+    world.controller.create_topic("ledger", 1, {})
+    record = Record(0, WALL_MS - int(days * 86_400_000), b"key", b"old")
+    world.ask(requests.produce("ledger", build([record]), 0), 9)
+    with monkeypatch.context() as patch:
+        patch.setattr(Log, "is_unlisted", True)
+        start_again(world)
+    for _ in range(2):
+        assert (start_after_retention(world), len(warnings(world))) == (0, 1) if stays else not warnings(world)
+        start_again(world)
+    start_again(world, {"log.retention.hours": "168"})
+    assert (start_after_retention(world), warnings(world)) == (1, [])

@@ -44,7 +44,7 @@ def restore_lost(brokers: Sequence[ServerProcess]) -> None:
     for process, partition, spoiled in found:
         others = [one for one in brokers if one is not process and one.is_serving]
         copies = [one.node.replicas.get(partition.topic, partition.index) for one in others]
-        # A merge needs the whole log of a replica, so any damage there counts.
+        # A new copy needs the whole log of a replica, so any damage there counts.
         intact = [one for one in copies if one is not None and not any(one is damaged for _, damaged, _ in found)]
         has_copy = any(
             one.node_id in partition.isr and one.log.start_offset <= partition.log.start_offset < one.log.end_offset

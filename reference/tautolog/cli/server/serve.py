@@ -2,9 +2,10 @@
 
 from __future__ import annotations
 
+import json
 import os
 from collections.abc import Iterator
-from contextlib import contextmanager
+from contextlib import contextmanager, suppress
 from functools import partial
 from pathlib import Path
 
@@ -89,6 +90,7 @@ def serve(
     or SIGTERM stops the broker. Exit codes: 0 stopped, 64 wrong usage, 70 a bug in tautolog, 74 the disk failed.
     """
     from tautolog.cli.server.environment import read_environment
+    from tautolog.core import forgotten_configs
     from tautolog.core.configs.broker import BrokerConfig
     from tautolog.core.runtime.ports import StorageError, SyncFailed
     from tautolog.core.runtime.store_calls import URL
@@ -107,10 +109,16 @@ def serve(
             chosen = data or (Path(given["log.dirs"]) if "log.dirs" in given else None)
             with _refusals():
                 written = node_file.placed(config, written, chosen, printing.problem)
+        overridden = {name: written[name] for name in given if name in written and name in forgotten_configs.NAMES}
         written |= given
         settings = {name: values.config(name, text) for name, text in written.items()}
     except ValueError as error:
         raise Usage(str(error)) from None
+    for name, text in overridden.items():
+        with suppress(ValueError):  # the next start refuses such a line
+            overridden[name] = values.config(name, text)
+    if overridden:
+        settings[forgotten_configs.OVERRIDDEN] = json.dumps(overridden)
     listen, advertise = (text and ",".join(map(values.plain_address, text.split(","))) for text in (listen, advertise))
     policy, interval_ms = syncing(settings, fsync, fsync_interval_ms)
     paths = {URL: remote_storage or settings.get(URL), "audit.log": observing.audit_log or settings.get("audit.log")}

@@ -420,6 +420,7 @@ log.dirs.refuse.empty|works|boolean|false||medium|static|internal
 log.damage.discard|works|list|||low|cluster|internal
 log.scrub.bytes.per.second|works|long|2097152|0..|low|cluster|internal
 log.scrub.interval.ms|works|long|21600000|1..|low|cluster|internal
+config.file.overridden|works|string|||low|static|internal
 allow.anonymous.listeners|works|list|||medium|static|internal
 remote.read.cache.bytes|works|long|67108864|1..|low|cluster|internal
 remote.upload.backlog.bytes|works|long|67108864|0..|medium|cluster|internal

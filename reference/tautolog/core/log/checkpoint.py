@@ -48,6 +48,8 @@ class Checkpoint(NamedTuple):
     """The bytes of each of these segments. They count only for those before `segment`, and not while a swap is announced."""
     swapping: tuple[int, ...] = ()
     """The segments that a rewritten file is about to replace, or has just replaced."""
+    copying: int = 0
+    """If not 0, rewritten files that are not announced are from a repair that has not ended. They replace nothing, and can go."""
     shortenings: int = 0
     """How often the log has given up records below the end in the manifest. That end counts only with the same number."""
     last_epoch: int = 0
@@ -86,7 +88,7 @@ class Checkpoint(NamedTuple):
         """Return the content of the file."""
         lines = [f"version {_VERSION}\n"]
         for name, value in self._asdict().items():
-            if value or name not in {"discarded_to", "shortenings", "last_epoch", "number", *_LISTS}:
+            if value or name not in {"discarded_to", "copying", "shortenings", "last_epoch", "number", *_LISTS}:
                 lines.append(f"{name} {','.join(map(str, value)) if name in _LISTS else value}\n")
         text = "".join(lines).encode()
         return text + f"crc32c {crc32c(text)}\n".encode()

@@ -8,6 +8,7 @@ version, the number of entries, and one line `epoch offset` for each entry.
 from __future__ import annotations
 
 from bisect import bisect_right
+from collections.abc import Mapping
 from typing import Final
 
 from tautolog.protocol.messages._base import Buffer
@@ -49,6 +50,15 @@ class EpochCache:
             epochs.append(epoch)
             starts.append(start_offset)
         self.changed = True
+
+    def include(self, starts: Mapping[int, int], start_offset: int) -> None:
+        """Batches of these epochs are at these offsets. A log that was copied from a compacted one may not have seen them."""
+        before, changed = self.entries, self.changed
+        known = dict(before)
+        self.clear()
+        for epoch in sorted({*known, *starts}):
+            self.assign(epoch, max(min(one[epoch] for one in (known, starts) if epoch in one), start_offset))
+        self.changed = changed or self.entries != before
 
     def epoch_at(self, offset: int) -> int:
         """Return the leader epoch of the record at `offset`, or -1."""

@@ -33,7 +33,9 @@ class Differences(NamedTuple):
 
 def unannounced_swaps(point: Checkpoint, names: list[str]) -> list[int]:
     """Return the rewritten files that must not replace a segment, because the log has not announced that."""
-    return [base for base in offsets_of(names, SWAP) if point.segments and base not in point.swapping]
+    return [
+        base for base in offsets_of(names, SWAP) if (point.segments or point.copying) and base not in point.swapping
+    ]
 
 
 def first_listed(point: Checkpoint) -> int:

@@ -26,7 +26,7 @@ fetch.
 from __future__ import annotations
 
 from bisect import bisect_left, bisect_right
-from collections.abc import Callable, Iterator
+from collections.abc import Callable, Iterator, Mapping
 from contextlib import suppress
 from functools import partial
 from itertools import accumulate, chain, pairwise
@@ -130,6 +130,7 @@ class Log:
         self._emptying = Emptying(folder, report, when_durable)
         self._reindexing = Reindexing(self._segments, report, when_durable)
         self._swapping: tuple[int, ...] = ()  # what the checkpoint announces
+        self._copying = False  # whether the folder may have rewritten files of a repair that are not announced
         self._cleaned_to = 0
         self._future_segment = -1  # the last one that was reported
         self.uncleanable = False
@@ -159,6 +160,11 @@ class Log:
     def noted(self) -> Note:
         """What the manifest says about this log."""
         return self._watch.manifest.of(self.folder)
+
+    @property
+    def is_unlisted(self) -> bool:
+        """Whether it has records, and its checkpoint is from before data version 5."""
+        return self.start_offset < self.recovery_point and bool(self.size_bytes) and not self._written.segments
 
     @property
     def checkpointed_to(self) -> int:
@@ -393,6 +399,7 @@ class Log:
             high_watermark=self.high_watermark,
             cleaned_to=self._cleaned_to,
             swapping=self._swapping,
+            copying=int(self._copying),
             shortenings=max(checkpoint.shortenings, self._written.shortenings),
             number=self._written.number,
         )
@@ -1007,10 +1014,7 @@ class Log:
         """Run one round of the cleaner: finish an interrupted round, then clean the segments below the recovery point."""
         if self.repairing or self.integrity.unrepaired:
             return
-        for segment, following in pairwise(self._segments.copy()):
-            if segment.log_path.endswith(SWAP):
-                yield from finish_swap(self._storage, segment, following.base_offset)
-                self._swapped()
+        yield from self._finishing_swaps()
         if not self.config.compacts or self.uncleanable:
             return
         if self._active is not None and self._written.segment < self._active.base_offset:
@@ -1036,7 +1040,7 @@ class Log:
             purge_to=(self.end_offset if purge_to is None else purge_to) if all_in_sync() else 0,
             producers=self.producers,
             known_to=min(self._snapshots.offsets, default=0),
-            swap=self._cleaner_swapping,
+            swap=self._swap,
             batches=self._to_clean,
             limits=self.limits,
         )
@@ -1056,11 +1060,20 @@ class Log:
             self._snapshots.forget_aborted(markers)
             self.producers.forget_aborted(markers)
 
-    def _cleaner_swapping(self, old: list[Segment], new: Segment, end_offset: int) -> Round:
-        return self._swap(old, new, end_offset, [segment.base_offset for segment in old[1:]])
+    def _finishing_swaps(self) -> Round:
+        """Complete the swaps that were interrupted. The files of a repair that has not announced them go, before a later swap does that."""
+        if self._copying:
+            for base in offsets_of(self._storage.list(self.folder), SWAP):
+                self._storage.remove(file_name(self.folder, base, SWAP))
+            yield WAIT
+            self._copying = False
+        for segment, following in pairwise(self._segments.copy()):
+            if segment.log_path.endswith(SWAP):
+                yield from finish_swap(self._storage, segment, following.base_offset)
+                self._swapped()
 
-    def _swap(self, old: list[Segment], new: Segment, end_offset: int, covered: list[int] | None) -> Round:
-        """Let the complete `.log.cleaned` file of `new` replace the `old` segments. See `finish_swap` for the other arguments."""
+    def _swap(self, old: list[Segment], new: Segment, end_offset: int) -> Round:
+        """Let the complete `.log.cleaned` file of `new` replace the `old` segments, which end at `end_offset`."""
         new.finish()
         self._swapping = tuple(sorted({*self._swapping, *(segment.base_offset for segment in old)}))
         self._write_checkpoint(self._written)
@@ -1068,8 +1081,8 @@ class Log:
         # From now on the rewritten file is valid, also after a crash: first with this name, then with that of the first old segment.
         self._storage.rename(new.path(CLEANED), new.path(SWAP))
         new.log_path = new.path(SWAP)
-        self._replace(old, new)
-        yield from finish_swap(self._storage, new, end_offset, covered)
+        self._replace(old, [new])
+        yield from finish_swap(self._storage, new, end_offset, [segment.base_offset for segment in old[1:]])
         self._swapped()
 
     def _swapped(self) -> None:
@@ -1083,12 +1096,13 @@ class Log:
             with suppress(StorageError):  # then the next checkpoint drops it
                 self._write_checkpoint(self._written)
 
-    def _replace(self, old: list[Segment], new: Segment) -> None:
+    def _replace(self, old: list[Segment], new: list[Segment]) -> None:
         first = bisect_left(self._bases, old[0].base_offset)
-        self._segments[first : first + len(old)] = [new]
-        self._reindexing.adopt(new)
-        del self._bases[first + 1 : first + len(old)]
-        self.size_bytes += new.size - sum(segment.size for segment in old)
+        self._segments[first : first + len(old)] = new
+        self._bases[first : first + len(old)] = [segment.base_offset for segment in new]
+        for segment in new:
+            self._reindexing.adopt(segment)
+        self.size_bytes += sum(segment.size for segment in new) - sum(segment.size for segment in old)
         self._forget()
 
     # repairs
@@ -1116,9 +1130,36 @@ class Log:
         """Return an empty segment that can replace `old`."""
         return self._new_segment(old.base_offset, Instant(0, old.modified_ms))
 
-    def swapping(self, old: Segment, new: Segment) -> Round:
-        """Replace a segment by one whose batches are in its `.log.cleaned` file."""
-        return self._swap([old], new, self.integrity.end_of(old), None)
+    def swapping(self, old: list[Segment], new: list[Segment]) -> Round:
+        """Replace each of these adjacent segments by one whose batches are in its `.log.cleaned` file.
+
+        A power cut could keep only some of the new names. So all files are renamed first, and then one checkpoint announces them.
+        """
+        yield from self._finishing_swaps()
+        yield WAIT  # an earlier announcement may end only when its final names are durable
+        self._swapping, self._copying = (), True
+        self._write_checkpoint(self._written)
+        yield WAIT
+        for segment in new:
+            segment.finish()
+            self._storage.rename(segment.path(CLEANED), segment.path(SWAP))
+            segment.log_path = segment.path(SWAP)
+            yield steps.FILE
+        yield WAIT
+        self._swapping, self._copying = tuple(segment.base_offset for segment in new), False
+        try:
+            self._write_checkpoint(self._written)
+        except StorageError:
+            self._swapping, self._copying = (), True
+            raise
+        self._replace(old, new)
+        yield from self._finishing_swaps()
+
+    def expect_copies(self, offset: int, epochs: Mapping[int, int]) -> None:
+        """Batches of another replica will replace those from `offset` on. `epochs` has the first offset of each of their epochs."""
+        self.epochs.include(epochs, self.start_offset)
+        self._write_epochs()
+        self.clean_again_from(offset)
 
     def clean_again_from(self, offset: int) -> None:
         """Records from this offset on may have returned, so the cleaner must find their keys again."""

@@ -280,7 +280,7 @@ class Recovery:
     def _finish_swaps(self, point: Checkpoint, names: list[str]) -> list[str]:
         if stale := listing.unannounced_swaps(point, names):
             first = listing.first_listed(point)
-            self._set_foreign_aside([base for base in stale if base >= first], SWAP)
+            self._set_foreign_aside([base for base in stale if base >= first and not point.copying], SWAP)
             for base in stale:
                 self._settle()
                 self._storage.remove(file_name(self._folder, base, SWAP))

@@ -9,7 +9,7 @@ A new state of an open partition applies at once. Logs are opened in slices, or 
 from __future__ import annotations
 
 from collections import OrderedDict
-from collections.abc import Iterator
+from collections.abc import Callable, Iterator, Mapping
 from contextlib import suppress
 from functools import partial
 from itertools import filterfalse
@@ -100,6 +100,8 @@ class Replicas:
         if Protection.SET_ASIDE in runtime.without:
             self.watch.sets_aside = False
         self.synced_ends = SyncedEnds(runtime, channel, metadata, config, self.partitions, node_id)
+        self.changes_configs: Callable[[Log, Mapping[str, str]], bool] = lambda _log, _configs: False
+        """`ForgottenConfigs.opened`."""
         self.turns = Turns(runtime)
         self.remote_reads = remote_reads
         self.searches = Searches(runtime, remote_reads)
@@ -260,6 +262,9 @@ class Replicas:
             return
         topic = self._metadata.image.by_id[topic.topic_id]  # it may have changed meanwhile
         runtime, key, state = self._runtime, (topic.name, index), topic.partitions[index]
+        if self.changes_configs(log, topic.configs):
+            self._log_configs.clear()
+            runtime.after(0, partial(self._configure_topics, list(self._metadata.image.topics)))
         log.config = self.log_config(topic)
         partition = Partition(topic.name, topic.topic_id, index, log, node_id=self._node_id, report=runtime.report)
         self.partitions[key] = partition
@@ -382,8 +387,11 @@ class Replicas:
             changed = list(self._metadata.image.topics)
         else:
             changed = [name for kind, name in changes.configs if kind == Resource.TOPIC]
-        if changed:
-            self._runtime.slices.urgent.start("a change of configs", self._configuring(changed))
+        self._configure_topics(changed)
+
+    def _configure_topics(self, names: list[str]) -> None:
+        if names:
+            self._runtime.slices.urgent.start("a change of configs", self._configuring(names))
 
     def _configuring(self, names: list[str]) -> Work:
         for name in names:

@@ -21,8 +21,8 @@ from tautolog.core.metadata.publisher import Metadata
 from tautolog.core.partition.partition import Partition
 from tautolog.core.repair import copies
 from tautolog.core.repair.copies import NoCopy, Repairing, RepairSource
-from tautolog.core.repair.merging import Merge
 from tautolog.core.repair.overwriting import overwriting
+from tautolog.core.repair.recopying import Recopy
 from tautolog.core.repair.replacing import Replacement
 from tautolog.core.runtime.node import CONTROLLERS, Durable, Token
 from tautolog.core.runtime.ports import StorageError
@@ -237,7 +237,7 @@ class Repairs:
         self._report(case)
         yield from replacement.closing(segment)
         case.discarded = segment
-        yield from replacement.rewriting(segment, {})
+        yield from replacement.discarding(segment)
 
     def _replacement(self, case: _Case) -> Replacement:
         def swapped() -> None:
@@ -269,7 +269,7 @@ class Repairs:
                 raise NoCopy(obstacle)
 
         while different and integrity.unrepaired:
-            yield from Merge(self._runtime, log, source, self._replacement(case)).run()
+            yield from Recopy(self._runtime, log, source, self._replacement(case)).run()
         if integrity.unrepaired:
             raise NoCopy(obstacle or "has a copy, but the disk does not keep it")
 

@@ -1,13 +1,18 @@
-"""Replaces a segment by one without its damaged ranges, in the cleaner's way: after a crash, the log has the old file or the new one."""
+"""Replaces segments by ones without their damaged ranges. After a crash, the log has all the old files or all the new ones."""
 
 from __future__ import annotations
 
-from collections.abc import Callable, Iterator
+from collections import deque
+from collections.abc import Callable
 from contextlib import suppress
-from typing import Final, TypeAlias
+from functools import partial
+from itertools import islice
+from typing import Final
 
+from tautolog.common.steps import FILE, Steps
+from tautolog.core.log.aborted import Aborted
 from tautolog.core.log.compaction import CLEANED, WAIT, Stopped
-from tautolog.core.log.integrity import BatchPlace, Damage
+from tautolog.core.log.integrity import BatchPlace
 from tautolog.core.log.log import Log
 from tautolog.core.log.segment import Segment
 from tautolog.core.log.survey import check_cost
@@ -15,15 +20,102 @@ from tautolog.core.repair.copies import Repairing
 from tautolog.core.runtime.ports import StorageError
 from tautolog.core.runtime.runtime import Runtime
 from tautolog.protocol.messages._base import Buffer
-from tautolog.protocol.records.batch import HEADER_SIZE, NO_PRODUCER_ID, NO_SEQUENCE, Batch, assign, parse
+from tautolog.protocol.records.batch import HEADER_SIZE, NO_PRODUCER_ID, NO_SEQUENCE, assign, parse
 from tautolog.protocol.records.control import ControlType, EndMarker, build_end_marker
 from tautolog.protocol.records.record import seal
 from tautolog.protocol.records.timestamps import mend
 
 _PIECE: Final = 1 << 18
 
-Keeps: TypeAlias = Callable[[Batch, Buffer], "Repairing[Buffer | None]"]
-"""Returns what stays of a batch: the same buffer, a batch with fewer records, or None."""
+
+class NewSegment:
+    """The `.log.cleaned` file that replaces the segment `old` of `log`.
+
+    It keeps the marker of each transaction that the log knows as aborted. Without it, a consumer would never see the end of this
+    transaction, and skip the producer's later records.
+    """
+
+    def __init__(self, log: Log, old: Segment) -> None:
+        self.segment = log.segment_like(old)
+        self._log = log
+        self._old = old
+        self._next_offset, self._end_offset = old.base_offset, log.integrity.end_of(old)
+        aborted = log.producers.aborted_between(old.base_offset, self._end_offset)
+        inside = (one for one in aborted if old.base_offset <= one.last_offset < self._end_offset)
+        self._aborted = deque(sorted(inside, key=lambda one: one.last_offset))
+        self._out = bytearray()
+
+    def add(self, data: Buffer) -> int:
+        """Add the next batch, and return the cost."""
+        batch = parse(data)
+        cost = self._add_markers(batch.base_offset)
+        while self._aborted and self._aborted[0].last_offset < batch.next_offset:
+            ended = self._aborted.popleft()
+            if not batch.record_count:  # an earlier repair has left an empty batch in its place
+                return cost + self._append(self._marker(ended))
+        return cost + self._append(data)
+
+    def finish(self) -> int:
+        """Write the rest, and return the cost. As after the cleaner, the file ends with its last offset."""
+        cost = self._add_markers(self._end_offset)
+        if self._next_offset < self._end_offset:
+            self._append(self._empty_batch(self._end_offset - 1, self.segment.largest[0]))
+        self._flush()
+        return cost + FILE
+
+    def _add_markers(self, below: int) -> int:
+        cost = 0
+        while self._aborted and self._aborted[0].last_offset < below:
+            cost += FILE + self._append(self._marker(self._aborted.popleft()))
+        return cost
+
+    def _append(self, data: Buffer) -> int:
+        batch = parse(data)
+        cost = mend(data, batch)
+        self.segment.note(batch, self.segment.size)
+        self._next_offset = batch.next_offset
+        self._out += data
+        if len(self._out) >= _PIECE:
+            self._flush()
+        return cost + check_cost(batch.size)
+
+    def _flush(self) -> None:
+        self._log.integrity.storage.append(self._old.path(CLEANED), bytes(self._out))
+        self._out.clear()
+
+    def _marker(self, ended: Aborted) -> Buffer:
+        """Return the marker in the old segment, or a new one if that is damaged."""
+        log, offset = self._log, ended.last_offset
+        if not any(damage.start.offset <= offset < damage.end.offset for damage in log.integrity.damages):
+            for batch, chunk in islice(log.batches(offset), 1):
+                if batch.is_control and batch.base_offset == offset:
+                    return bytes(chunk[batch.position : batch.position + batch.size])
+        known = log.producers.producers.get(ended.producer_id)
+        data = build_end_marker(
+            EndMarker(ControlType.ABORT, 0 if known is None else max(known.coordinator_epoch, 0)),
+            timestamp=self._old.largest[0],
+            producer_id=ended.producer_id,
+            producer_epoch=0 if known is None else known.epoch,
+        )
+        assign(data, parse(data), offset, log.epochs.epoch_at(offset))
+        return data
+
+    def _empty_batch(self, offset: int, timestamp: int) -> bytearray:
+        out = bytearray(HEADER_SIZE)
+        seal(
+            out,
+            base_offset=offset,
+            leader_epoch=self._log.epochs.epoch_at(offset),
+            attributes=0,
+            last_offset_delta=0,
+            base_timestamp=timestamp,
+            max_timestamp=timestamp,
+            producer_id=NO_PRODUCER_ID,
+            producer_epoch=-1,
+            base_sequence=NO_SEQUENCE,
+            record_count=0,
+        )
+        return out
 
 
 class Replacement:
@@ -45,99 +137,47 @@ class Replacement:
             if not log.may_replace(segment):
                 raise StorageError("the log has no checkpoint behind the damage yet")
 
-    def rewriting(self, segment: Segment, copies: dict[int, memoryview], keeps: Keeps | None = None) -> Repairing[None]:
-        """Replace a segment by one with `copies`, which are keyed by offset, in its damaged ranges."""
-        log, storage, path = self._log, self._runtime.storage, segment.path(CLEANED)
-        target, out = log.segment_like(segment), bytearray()
-        end_offset, changed = segment.base_offset, any(damage.segment is segment for damage in log.integrity.unrepaired)
-
-        def add(data: Buffer) -> int:
-            nonlocal end_offset
-            header = parse(data)
-            cost = mend(data, header)
-            target.note(header, target.size)
-            end_offset = header.next_offset
-            out.extend(data)
-            if len(out) >= _PIECE:
-                storage.append(path, bytes(out))
-                out.clear()
-            return cost + check_cost(header.size)
-
-        storage.remove(path)
+    def replacing(
+        self, old: list[Segment], writing: Callable[[dict[Segment, NewSegment]], Repairing[None]]
+    ) -> Repairing[None]:
+        """Replace adjacent segments by the batches that `writing` adds for each of them."""
+        log, storage, new = self._log, self._runtime.storage, dict[Segment, NewSegment]()
         try:
-            for item in self._merged(segment, copies):
-                if isinstance(item, int):
-                    yield item
-                    continue
-                batch, data = item
-                rest = data if keeps is None else (yield from keeps(batch, data))
-                changed = changed or rest is not data
-                yield check_cost(batch.size) if rest is None else add(rest)
-            if changed:
-                # A scan of the log takes a gap between two segments for lost data.
-                if end_offset < log.integrity.end_of(segment):
-                    add(self._empty_batch(log.integrity.end_of(segment) - 1, target.largest[0]))
-                storage.append(path, bytes(out))
-                for step in log.swapping(segment, target):
-                    self._swapped()
-                    yield step
+            for segment in old:
+                new[segment] = NewSegment(log, segment)
+                storage.remove(segment.path(CLEANED))
+                yield FILE
+            yield from writing(new)
+            for one in new.values():
+                yield one.finish()
+            for step in log.swapping(old, [one.segment for one in new.values()]):
                 self._swapped()
-            storage.remove(path)
+                yield step
+            self._swapped()
         except (Exception, Stopped):
-            if log.segments:  # or the folder may belong to another log by now
+            for segment in new if log.segments else ():  # or the folder may belong to another log by now
                 with suppress(StorageError):
-                    storage.remove(path)
+                    storage.remove(segment.path(CLEANED))
             raise
 
-    def _merged(self, segment: Segment, copies: dict[int, memoryview]) -> Iterator[tuple[Batch, Buffer] | int]:
-        """Yield the batches, and between them the pauses for the disk."""
+    def discarding(self, segment: Segment) -> Repairing[None]:
+        """Replace a segment by one with only its intact batches."""
+        return self.replacing([segment], partial(self._copying_intact, segment))
+
+    def _copying_intact(self, segment: Segment, new: dict[Segment, NewSegment]) -> Steps[None]:
         integrity, place = self._log.integrity, BatchPlace(0, segment.base_offset)
         for damage in [*(known for known in integrity.damages if known.segment is segment), None]:
-            try:
-                batches = integrity.walking(segment, place, segment.size if damage is None else damage.start.position)
-                while found := (yield from batches.next()):
-                    _, batch, chunk = found
-                    place = BatchPlace(0, batch.next_offset)
-                    data = memoryview(chunk)[batch.position : batch.position + batch.size]
-                    yield parse(data), data
-            except StorageError:
-                integrity.suspect(place.offset)
-                raise
-            if damage is not None:
-                place = damage.end
-                inside = {at: data for at, data in copies.items() if damage.start.offset <= at < place.offset}
-                for _, data in sorted((self._abort_markers(damage) | inside).items()):
-                    yield parse(data), data
-
-    def _abort_markers(self, damage: Damage) -> dict[int, memoryview]:
-        """Without its marker, a consumer would never see the end of an aborted transaction, and skip the producer's later records."""
-        log, markers = self._log, {}
-        for aborted in log.producers.aborted_between(damage.start.offset, damage.end.offset):
-            if damage.start.offset <= aborted.last_offset < damage.end.offset:
-                known = log.producers.producers.get(aborted.producer_id)
-                data = build_end_marker(
-                    EndMarker(ControlType.ABORT, 0 if known is None else max(known.coordinator_epoch, 0)),
-                    timestamp=damage.segment.largest[0],
-                    producer_id=aborted.producer_id,
-                    producer_epoch=0 if known is None else known.epoch,
-                )
-                assign(data, parse(data), aborted.last_offset, log.epochs.epoch_at(aborted.last_offset))
-                markers[aborted.last_offset] = memoryview(data)
-        return markers
-
-    def _empty_batch(self, offset: int, timestamp: int) -> bytearray:
-        out = bytearray(HEADER_SIZE)
-        seal(
-            out,
-            base_offset=offset,
-            leader_epoch=self._log.epochs.epoch_at(offset),
-            attributes=0,
-            last_offset_delta=0,
-            base_timestamp=timestamp,
-            max_timestamp=timestamp,
-            producer_id=NO_PRODUCER_ID,
-            producer_epoch=-1,
-            base_sequence=NO_SEQUENCE,
-            record_count=0,
-        )
-        return out
+            batches = integrity.walking(segment, place, segment.size if damage is None else damage.start.position)
+            offset = place.offset
+            while True:
+                try:
+                    found = yield from batches.next()
+                except StorageError:
+                    integrity.suspect(offset)
+                    raise
+                if not found:
+                    break
+                _, batch, chunk = found
+                offset = batch.next_offset
+                yield new[segment].add(memoryview(chunk)[batch.position : batch.position + batch.size])
+            place = place if damage is None else damage.end

@@ -84,6 +84,7 @@ _RULES: Final = Rules(
                 "_planned",
                 "_uncommitted",
                 "_swapping",
+                "_copying",
                 "uncleanable",
             ),  # helpers, work under way
             *("purged_to", "leader_purged_to"),  # a start forgets them, which only keeps tombstones for longer

@@ -184,27 +184,30 @@ class Compaction(Rule):
         if not replica.log.cleaner_waits:
             del self._began_ms[replica]
 
-    def _replace(self, replica: Replica, replace: Callable[..., None], old: list[Segment], new: Segment) -> None:
+    def _replace(self, replica: Replica, replace: Callable[..., None], old: list[Segment], new: list[Segment]) -> None:
         segments = replica.log.segments
         end = segments[segments.index(old[-1]) + 1].base_offset
         replica.update()
         replace(old, new)
-        written = replica.read(new)
-        paths = new.path(compaction.CLEANED), new.log_path
-        content = b"".join(entry.data for entry in written)
-        if not any(replica.disk.durable_read(path, 0, new.size) == content for path in paths):
-            replica.fail(f"{new.log_path} replaces segments before it is durable", Guarantee.DURABLE)
-        merges = replica.log.repairing
-        if not merges and not replica.log.config.compacts:
+        written: list[Entry] = []
+        for segment in new:
+            entries = replica.read(segment)
+            paths = segment.path(compaction.CLEANED), segment.log_path
+            content = b"".join(entry.data for entry in entries)
+            if not any(replica.disk.durable_read(path, 0, segment.size) == content for path in paths):
+                replica.fail(f"{segment.log_path} replaces segments before it is durable", Guarantee.DURABLE)
+            written += entries
+        repairs = replica.log.repairing
+        if not repairs and not replica.log.config.compacts:
             replica.fail("the cleaner changes a log whose cleanup.policy has no compact", Guarantee.COMPACTION)
-        first, last = replica.index(max(new.base_offset, replica.start)), replica.index(end)
+        first, last = replica.index(max(new[0].base_offset, replica.start)), replica.index(end)
         after = [entry for entry in written if entry.end > replica.start]
-        if not merges:
+        if not repairs:
             _Rewrite(replica, replica.entries[first:last], after, self._began_ms[replica]).check()
         replica.committed.compacted = True
-        values = _values(replica) if merges else {}
+        values = _values(replica) if repairs else {}
         replica.replace([*replica.entries[:first], *after, *replica.entries[max(first, last) :]])
-        if merges and (changed := sorted(values.items() ^ _values(replica).items())):
+        if repairs and (changed := sorted(values.items() ^ _values(replica).items())):
             replica.fail(f"a repair changes the value of the key {changed[0][0][:60]!r}", Guarantee.COMPACTION)
 
 
@@ -342,8 +345,8 @@ class Recovery(Rule):
         super().__init__(observer)
         self._last: dict[tuple[SimDisk, int, str], Replica] = {}
         """The last copy of each folder on each disk."""
-        self._merged: dict[Replica, tuple[Segment, int, list[Entry]]] = {}
-        """The last segment that a repair has written for a log, its end offset, and the batches of the log before that."""
+        self._repaired: dict[Replica, tuple[Segment, int, list[Entry]]] = {}
+        """The first segment that the last repair has written for a log, the end offset of the last one, and the batches of the log before that."""
 
     def watch(self, node: Node) -> None:
         """A replica can move away before this process has opened it. If it returns, it begins with an empty log."""
@@ -380,14 +383,14 @@ class Recovery(Rule):
                 text = f"the batch at offset {entry.base} was durable, but the recovered log has the offsets"
                 replica.fail(f"{text} {replica.start} to {replica.end} without it", Guarantee.DURABLE)
 
-    def _replacing(self, replica: Replica, _old: list[Segment], new: Segment) -> None:
+    def _replacing(self, replica: Replica, _old: list[Segment], new: list[Segment]) -> None:
         if replica.log.repairing:
-            self._merged[replica] = new, replica.log.integrity.end_of(new), replica.entries.copy()
+            self._repaired[replica] = new[0], replica.log.integrity.end_of(new[-1]), replica.entries.copy()
 
     def _durable(self, last: Replica, recovered: Replica) -> list[Entry]:
         """A repair also adds batches: copies, and an empty last one. If a power cut has undone its swap, the old batches count instead."""
         entries = last.between(last.start, last.durable_end)
-        new, end, before = self._merged.pop(last, (None, 0, []))
+        new, end, before = self._repaired.pop(last, (None, 0, []))
         if new is None or not new.log_path.endswith(compaction.SWAP) or all(map(recovered.has, entries)):
             return entries
         old = [one for one in before if max(new.base_offset, last.start) < one.end <= min(end, last.durable_end)]

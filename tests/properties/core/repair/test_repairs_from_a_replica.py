@@ -376,8 +376,8 @@ def test_operator_gives_up_only_the_damaged_offsets(draws):
 @pytest.mark.parametrize("segment_bytes", [2000, 500])
 @pytest.mark.parametrize("cleaned", ["own", "other"])
 @drawn(size(1, 50))
-def test_merge_neither_loses_a_value_nor_brings_a_deleted_key_back(cleaned, segment_bytes, draws):
-    """This history has each kind of record that a wrong merge would bring back or lose. Random ones rarely do."""
+def test_new_copy_neither_loses_a_value_nor_brings_a_deleted_key_back(cleaned, segment_bytes, draws):
+    """This history has each kind of record that a mix of both logs would bring back or lose. Random ones rarely do."""
     node = UnequalReplicas(draws, compacts=True)
     node.write_and_clean(cleaned, segment_bytes)
     node.source, files = node.other, dict(node.disk.files)

@@ -1,6 +1,6 @@
 """Old batches change on the disks of replicas that compact at their own times and start again. The damage is repaired in time.
 
-One replica stays intact, because a merge needs its whole log.
+One replica stays intact, because a new copy needs its whole log.
 """
 
 import pytest

@@ -40,6 +40,7 @@ OF_THE_LOG = {
 ELSEWHERE = {f"topic:{name}": test for name, test in OF_THE_LOG.items()} | {
     "allow.everyone.if.no.acl.found": "unit/core/api/test_permissions.py::test_everyone_may_use_only_resources_without_any_acl",
     "authorizer.class.name": "interop/net/test_permissions_and_quotas.py::test_produce_names_the_missing_permission",
+    "config.file.overridden": "unit/core/test_forgotten_configs.py::test_line_of_the_file_that_was_overridden_is_no_choice",
     "auto.create.topics.enable": "unit/core/api/test_metadata.py::test_auto_creation_can_be_disabled",
     "auto.replica.rebalance.enable": "unit/core/controller/test_spreading.py::test_nothing_moves_if_it_is_switched_off",
     **dict.fromkeys(
@@ -97,7 +98,7 @@ ELSEWHERE = {f"topic:{name}": test for name, test in OF_THE_LOG.items()} | {
     "clock.settle.ms": "simulation/core/test_clocks.py::test_jump_of_all_clocks_counts_when_it_has_lasted",
     "controller.former.addresses": "interop/local/test_moved_directories.py::test_two_copies_of_a_cluster_run_side_by_side",
     "log.dirs.refuse.empty": "simulation/core/test_identity.py::test_careful_node_starts_with_an_empty_directory_only_on_purpose",
-    "log.damage.discard": "unit/core/repair/test_merging.py::test_operator_gives_up_only_the_named_range",
+    "log.damage.discard": "unit/core/repair/test_recopying.py::test_operator_gives_up_only_the_named_range",
     "log.dirs": "unit/core/api/test_partition_admin.py::test_directory_has_its_configured_name",
     "max.connection.creation.rate": "unit/net/test_client_limits.py::test_refused_connections_do_not_count_for_a_rate",
     **dict.fromkeys(

@@ -114,3 +114,11 @@ def test_damaged_file_is_not_used(content):
     loaded = cache((7, 7))
     assert not loaded.load(content)
     assert (loaded.entries, loaded.changed) == ([], True)
+
+
+def test_batches_of_another_replica_add_epochs_and_earlier_starts():
+    epochs = EpochCache()
+    for epoch, start in ((1, 5), (4, 30), (6, 50)):
+        epochs.assign(epoch, start)
+    epochs.include({1: 3, 2: 10, 4: 20, 6: 55}, 5)
+    assert epochs.entries == [(1, 5), (2, 10), (4, 20), (6, 50)]

@@ -9,10 +9,13 @@ from support.sizes import seeds
 from tautolog.common.steps import finish
 from tautolog.core.log import aside
 from tautolog.core.log.checkpoint import FILE, Checkpoint
+from tautolog.core.log.compaction import CLEANED, WAIT
 from tautolog.core.log.integrity import DamagedData, Watch
 from tautolog.core.log.log import Log
+from tautolog.core.log.rewriting import emptied
 from tautolog.core.quorum import state
 from tautolog.net.disk.storage import replacements
+from tautolog.protocol.records.batch import parse
 from tautolog.protocol.records.crc32c import crc32c
 from tautolog.sim.disk import SimDisk
 
@@ -231,3 +234,28 @@ def test_vote_of_an_older_copy_does_not_return(epoch, voted_id, counts):
     name = f"{state.PATH}~7~{crc32c(other):08x}"
     found = {state.PATH: content(state.ElectionState(5, voted_id=2)), name: other}
     assert replacements(found, found.get) == [(name, state.PATH if counts else None)]
+
+
+@pytest.mark.parametrize("seed", seeds(2, 20))
+def test_power_cut_in_a_repair_leaves_all_old_segments_or_all_new_ones(seed):
+    def repair(tried):
+        log, old = tried.log, tried.log.segments[:-1]
+        new = [log.segment_like(segment) for segment in old]
+        for batch, _ in [*log.batches(0)][:6]:
+            segment, data = new[batch.base_offset // 2], emptied(batch)
+            segment.note(parse(data), tried.disk.append(segment.path(CLEANED), data))
+        for step in log.swapping(old, new):
+            if step == WAIT:
+                tried.storage.sync_all()
+                tried.settle()
+
+    done, calls, found = False, 0, set()
+    while not done:
+        tried = TryLog(segment_bytes=1000)
+        tried.fill(8, 400)
+        tried.checkpoint()
+        done = tried.cut_short(calls, Seeded(seed + calls).below(1 << 30), partial(repair, tried))
+        found.add(len(everything(tried.log)))
+        assert not [text for level, text in tried.reports if level != "info"]
+        calls += 1
+    assert found == {8, 2}

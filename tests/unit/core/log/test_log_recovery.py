@@ -294,7 +294,9 @@ class TestCheckpoints:
         tried = grown(checkpoint=6)
         known = Checkpoint.decode(tried.content(f"{FOLDER}/{FILE}"))
         size = tried.log.size_bytes // 10
-        assert known == Checkpoint(0, 6, 6, 0, 6 * size, 1, 1, 1005, 5, 6, 0, segments=(0,), sizes=(0,), last_epoch=1, number=1)
+        assert known == Checkpoint(
+            0, 6, 6, 0, 6 * size, 1, 1, 1005, 5, 6, 0, segments=(0,), sizes=(0,), last_epoch=1, number=1
+        )
         assert Checkpoint.decode(known.encode()) == known
 
     @pytest.mark.parametrize(

@@ -6,6 +6,7 @@ import pytest
 
 from support.damaged_cluster import DamagedCluster
 from support.sizes import seeds
+from tautolog.core.repair.copies import RepairSource
 from tautolog.core.repair.repairs import Repairs
 from tautolog.protocol.records.control import ControlType, EndMarker
 from tautolog.protocol.records.record import batch_records
@@ -236,7 +237,7 @@ def test_operator_gives_up_only_the_named_range(named):
     assert table(world, 1) == {b"a": b"stays", b"c": b"later"}
 
 
-def test_second_damage_before_the_empty_batch_of_an_earlier_repair():
+def test_second_damage_after_a_new_copy():
     world = DamagedCluster(**COMPACTED)
     world.write((b"a", b"stays"), (b"b", b"old"))
     world.write((b"b", b"older"), (b"c", b"old"))
@@ -249,7 +250,6 @@ def test_second_damage_before_the_empty_batch_of_an_earlier_repair():
     for offset in (3, 0):
         destroy(world, world.first, offset)
         assert repaired(world, world.first), world.problems(world.first)
-        assert world.log(world.first).batch_at(2).base_offset == 3
     assert table(world, world.first) == {b"a": b"stays"}
 
 
@@ -273,7 +273,7 @@ def test_tombstone_counts_although_its_transaction_is_left_out():
     assert table(world, world.first) == {b"b": b"stays", b"c": b"stays", b"d": b"3"}
 
 
-def test_empty_batch_of_an_earlier_repair_is_not_a_marker(monkeypatch):
+def test_copies_of_two_replicas_keep_each_transaction_whole(monkeypatch):
     world = DamagedCluster(**COMPACTED | {"brokers": 3})
     own, cleaned, whole = world.processes
     world.write((b"a", b"stays"))
@@ -286,4 +286,30 @@ def test_empty_batch_of_an_earlier_repair_is_not_a_marker(monkeypatch):
         monkeypatch.setattr(Repairs, "_others", lambda *_, source=source: [source])
         destroy(world, own, offset)
         assert repaired(world, own)
-        assert [record.offset for record in world.log(own).records(0)][:2] == [0, 3], offset
+        assert table(world, own) == {b"a": b"stays", b"b": b"new"}, offset
+
+
+def test_copy_is_not_used_if_the_other_cleaner_has_run_meanwhile(monkeypatch):
+    world = DamagedCluster(**COMPACTED)
+    world.write((b"a", b"old"), (b"b", b"stays"))
+    world.write((b"a", None))
+    clean(world, world.first)
+    fetching, held = RepairSource.fetching, []
+
+    def slowly(source, offset, *rest):
+        """The old value comes from before the other cleaner, and all later batches from after it."""
+        copies = yield from fetching(source, offset, *rest)
+        if not rest and offset == 0 and len(held) < 2:
+            yield held.append
+        return copies[:1]
+
+    monkeypatch.setattr(RepairSource, "fetching", slowly)
+    destroy(world, world.first, 0)
+    assert world.run(1000, lambda: held)
+    world.act(world.first, lambda _: held[0]())
+    assert world.run(1000, lambda: held[1:])
+    for _ in range(3):
+        clean(world, world.second)
+    world.act(world.first, lambda _: held[1]())
+    assert repaired(world, world.first)
+    assert table(world, world.first) == {b"b": b"stays"}
