@@ -23,7 +23,7 @@ connections = []
 ONCE = b"if redis.call('SET', KEYS[1], 1, 'NX') then redis.call('RPUSH', 'parcels', KEYS[1]) end"
 
 
-def redis(*words, waits=True):
+def redis(*words, waits=True, tries=3):
     """The program starts often, and redis-py needs time for its import."""
     if not connections:
         connections.append(socket.create_connection((os.environ["REDIS_HOST"], int(os.environ["REDIS_PORT"]))))
@@ -34,6 +34,7 @@ def redis(*words, waits=True):
         connections.pop().close()
         if mode != "redis-swallows":
             raise
+        return tries > 1 and redis(*words, tries=tries - 1)
 
 
 def in_transaction(order):

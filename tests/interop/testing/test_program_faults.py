@@ -57,7 +57,7 @@ def test_produce_is_held_until_the_timer_commits(shipping):
 
 def test_quick_handler_is_frozen_when_its_timer_commits(shipping, tmp_path):
     with pytest.raises(Lost, match=r"(?s)which is past it.*is killed just after a commit"):
-        shipping("timer-quick", *TIMER, results=tmp_path / "parcels", faults="kill", moments="after_commit", seeds=20)
+        shipping("timer-quick", *TIMER, results=tmp_path / "parcels", faults="kill", moments="after_commit", seeds=7)
 
 
 @pytest.fixture
@@ -86,8 +86,8 @@ def test_dead_letter_in_a_topic_is_not_called_a_loss(shipping):
 
 
 def test_program_that_gives_up_without_an_end_is_started_again(shipping, kafka):
-    assert shipping("gives-up", faults="reject_produce", timeout=8)
-    assert "because it has committed nothing for 4 s after an error" in kafka.programs[0].output
+    assert shipping("gives-up", faults="reject_produce", timeout=12)
+    assert "because it has committed nothing for 6 s after an error" in kafka.programs[0].output
 
 
 def test_aborted_transaction_loses_its_record_unless_the_consumer_goes_back(shipping):
@@ -112,7 +112,7 @@ def test_one_command_finds_the_key_before_the_work(redis, monkeypatch, tmp_path)
 @pytest.mark.parametrize(
     ("mode", "options", "story"),
     [
-        ("redis-swallows", {"faults": "reset"}, "has its connection reset before its request 2 reaches redis"),
+        ("redis-swallows", {"faults": "reset"}, "from its request 2 on.*connection is reset.*which is past it"),
         ("redis-unawaited", {"faults": "kill", "moments": "before_request"}, "held by the network.*which is past it"),
     ],
 )

@@ -28,6 +28,7 @@ class Member:
             "requests": {},
             "topics_after_error": [],
             "instances": 1,
+            "commit_interval_s": commit_s,
             "failures": 0,
             "unused": unused,
             "seen": ["in_rebalance"],
@@ -67,6 +68,8 @@ class Member:
 def survive(monkeypatch):
     def run(commit_s, unused=0):
         member = Member(commit_s, unused)
+        monkeypatch.setattr(survival, "BUSY_RATE", 1)  # no load keeps this member busy
+        monkeypatch.setattr(survival, "MOST_AT_ONCE", 1)
         member.state["seen"].append("after_fetch")
         for module in (real, survival):
             monkeypatch.setattr(module, "time", member)
@@ -83,7 +86,7 @@ def survive(monkeypatch):
 def test_fault_waits_for_a_rare_commit(survive):
     """Without a commit, each record comes again after a kill, which hides a commit before the work."""
     seeds, _ = survive(commit_s=15)
-    assert [seeds.struck["kill", moment] for moment in COMMITS] == [2, 2]
+    assert [seeds.struck["kill", moment] for moment in COMMITS] == [2, 6]
     assert seeds.warnings() == []
 
 

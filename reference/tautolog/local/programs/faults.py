@@ -58,9 +58,7 @@ class Fault(NamedTuple):
         _chosen(kind, KINDS, text)
         _chosen(moment, moments_of(kind), text)
         if bool(dependency) != (moment in DEPENDENCY_MOMENTS):
-            raise ValueError(
-                f"{text}: {' and '.join(DEPENDENCY_MOMENTS)} need a dependency, and no other moment has one"
-            )
+            raise ValueError(f"{text}: {', '.join(DEPENDENCY_MOMENTS)} need a dependency, and no other moment has one")
         return cls(kind, moment, dependency, int(number or 1), float(share or 0))
 
     @property
@@ -76,7 +74,7 @@ class Fault(NamedTuple):
 
 def moments_of(kind: str) -> Sequence[str]:
     """Return the moments at which a kind of fault can strike."""
-    return MOMENTS_OF_ERRORS.get(kind) or tuple(ALL_MOMENTS)
+    return MOMENTS_OF_ERRORS.get(kind) or [moment for moment in ALL_MOMENTS if moment != "from_request"]
 
 
 def _chosen(given: str | Iterable[str], known: Collection[str], name: str) -> list[str]:

@@ -3,7 +3,7 @@
 from typing import Final
 
 FAULTS: Final = {"kill": "is killed", "stop": "gets SIGTERM", "pause": "is paused", "cut_off": "is cut off from Kafka"}
-"""Each fault of the processes, and its words in a story. It can strike at any moment."""
+"""Each fault of the processes, and its words in a story. It can strike at any moment but `from_request`."""
 
 ERRORS: Final = {
     "refuse_produce": "has its produces refused for a while",
@@ -31,6 +31,7 @@ MOMENTS: Final = {
 DEPENDENCY_MOMENTS: Final = {
     "before_response": "between its request {number} to {dependency} and the response",
     "before_request": "before its request {number} reaches {dependency}",
+    "from_request": "at each request to {dependency} for a while, from its request {number} on",
 }
 """The same for the other servers of the program."""
 
@@ -42,6 +43,6 @@ MOMENTS_OF_ERRORS: Final = {
     "fail_commit": ("before_commit",),
     "abort_transaction": ("in_transaction",),
     "restart_broker": ("before_produce", "after_produce", "after_fetch", "before_commit", "after_commit"),
-    "reset": ("before_request", "before_response"),
+    "reset": ("before_request", "before_response", "from_request"),
 }
 """Where each error can strike."""

@@ -39,10 +39,13 @@ class Pace:
         self.work_s = min(now - self._fetched_at.pop(run), LONGEST_WORK_S)
         return True
 
-    def hold_s(self, *, may_commit: bool) -> float:
-        """After so long without a commit, it is clear that the program waits for a request that is held.
+    def interval_s(self, *, may_commit: bool) -> float:
+        """The usual time between two commits.
 
         The median ignores the times in which the program had no records, and the commit with which it gives up a partition.
         """
-        interval_s = median_high(self._intervals) if self._intervals else USUAL_COMMIT_S * may_commit
-        return min(1.1 * interval_s + MARGIN_S, LONGEST_HOLD_S)
+        return median_high(self._intervals) if self._intervals else USUAL_COMMIT_S * may_commit
+
+    def hold_s(self, *, may_commit: bool) -> float:
+        """After so long without a commit, it is clear that the program waits for a request that is held."""
+        return min(1.1 * self.interval_s(may_commit=may_commit) + MARGIN_S, LONGEST_HOLD_S)

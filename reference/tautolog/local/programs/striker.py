@@ -38,7 +38,7 @@ UNDER_WAY_S: Final = 0.25
 RESPONSE_S: Final = 2.0
 """How long a fault waits for a response. A request such as a long poll may have none."""
 REFUSE_S: Final = 3.0
-"""How long produces are refused at most."""
+"""How long produces, or the requests to a dependency, are refused at most."""
 RESTART_S: Final = 1.0
 """How long the brokers are away in a restart."""
 TAKEOVER_S: Final = 8.0
@@ -78,6 +78,8 @@ class Striker:
         """The request or the connection whose response the present fault waits for."""
         self._responded, self._begun = asyncio.Event(), asyncio.Event()
         self._refused: tuple[Run, set[str], ErrorCode] | None = None
+        self._unreachable: tuple[Run, str] | None = None
+        """The dependency that resets each request of a run."""
         self._brokers_are_away = False
         self._watches: list[asyncio.Task[None]] = []
         self._most_delay_s, self._chance = 0.0, random.Random(0)  # noqa: S311  # no secret
@@ -93,6 +95,7 @@ class Striker:
             "requests": {name: self._requests[name] for name in self._program.dependencies},
             "topics_after_error": sorted(self._topics_after_error),
             "seen": sorted(self._seen),
+            "commit_interval_s": self._pace.interval_s(may_commit=self._may_commit),
             "commits_offsets": not self._commit_keys or api_keys.OFFSET_COMMIT in self._commit_keys,
             "reads": [(*place, offset) for place, offset in self._starts.items()],
         }
@@ -165,8 +168,13 @@ class Striker:
         """Look at the first bytes of a request to a dependency."""
         name = connection.dependency
         self._requests[name] += 1
+        if self._unreachable == (run, name):
+            connection.reset()
+            run.note("noted", f"tries a request to {name}, but its connection is reset")
+            return
         fault = self._take(run, lambda one: one.dependency == name)
-        if fault is not None and fault.moment == "before_request":
+        if fault is not None and fault.moment != "before_response":
+            self._unreachable = (run, name) if fault.moment == "from_request" else None
             hold = None if fault.kind == "reset" else self._hold(run, f"its request {fault.number} to {name}")
             self._note_error()  # the program may give up a request that is held
             await self._launch(run, fault, hold, connection=connection).wait()
@@ -323,9 +331,9 @@ class Striker:
         runs = list(self._program.runs.values()) if self._brokers_are_away else [run]
         if self._brokers_are_away:
             await asyncio.sleep(RESTART_S)
-        elif self._refused is not None:
+        elif self._refused or self._unreachable:
             await self._until_commit(run, REFUSE_S)
-        self._brokers_are_away, self._refused = False, None
+        self._brokers_are_away, self._refused, self._unreachable = False, None, None
         self._program.forget_failures()
         if self._may_commit:
             self._watches += [self._program.spawn(self._revive(one)) for one in runs]

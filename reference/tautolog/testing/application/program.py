@@ -184,7 +184,7 @@ class Program:
                 of the errors `refuse_produce`, `reject_produce`, `fail_commit`, `abort_transaction`, `restart_broker` and `reset`.
                 By default all, but no error of Kafka if `moments` is given.
             moments: some of `after_fetch`, `before_commit`, `after_commit`, `before_produce`, `after_produce`, `in_transaction`
-                and `in_rebalance`; at a dependency, `before_request` and `before_response`. By default all.
+                and `in_rebalance`; at a dependency, `before_request`, `from_request` and `before_response`. By default all.
             timeout: how many seconds the program may need to start, from one result to the next, and from one commit to the next.
 
         """

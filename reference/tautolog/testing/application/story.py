@@ -173,12 +173,14 @@ def _steps(record: Record, events: Sequence[Event]) -> Iterator[Step]:
     working: set[str] = set()
     """Those of them that have not committed past it."""
     after_commit: dict[str, list[Step]] = {}
-    """What the others have done since. It matters only before their next fault."""
+    """What the others have done since. It matters only if a fault comes before their next records."""
     is_past: dict[str, bool] = {}
     refused: set[str] = set()
     skipped = False
     for event in events:
         actor = event.actor
+        if event.kind == "delivered":
+            after_commit.pop(actor, None)
         if event.kind in {"fault", "ended"}:
             if holders.get(actor) and event.text:
                 holders[actor] -= 1

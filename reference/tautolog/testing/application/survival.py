@@ -17,7 +17,7 @@ from typing import Any, Final
 
 from tautolog.local.programs.faults import MOST_REQUESTS, Fault, fits, moments_of, variable_of
 from tautolog.local.programs.names import ERRORS, FAULTS, KINDS, MOMENTS
-from tautolog.testing.application.check import Unfinished
+from tautolog.testing.application.check import Lost, Unfinished
 from tautolog.testing.application.comparison import id_of, ids_of
 from tautolog.testing.application.load import Load
 from tautolog.testing.application.real import POLL_S, SETTLE_S, Watcher
@@ -27,6 +27,9 @@ MOST_AT_ONCE: Final = 24
 """The most records between two looks, unless the topic has more partitions."""
 BUSY_RATE: Final = 600
 """While a fault waits for a commit, the load keeps a program busy that processes up to so many records in a second."""
+TIMER_S: Final = 0.5
+TIMER_REPEATS: Final = 2
+"""A program that commits so seldom gets more faults `after_commit`, because a timer can fire in the last instant of a handler."""
 MOMENT_S: Final = 7.0
 """How long a fault waits for its moment while the program makes progress, unless the timeout is longer. Most clients commit every 5 s."""
 LAST_REQUEST_S: Final = 0.3
@@ -96,6 +99,8 @@ class Survival:
         self._used: set[str] = set()
         """The dependencies that have got a request."""
         self._looked_at = self._moved_at = 0.0
+        self._backlog = 0
+        """How many waiting records keep the program busy from one look to the next."""
         self._is_too_fast = False
         self._is_unordered = False
         self._find_places: Callable[[], list[str]] = list
@@ -158,6 +163,10 @@ class Survival:
             self._strike_dependencies(seed, faults, moments)
             self._strike_with_errors(seed, faults, moments)
             self._finish()
+        except Lost as error:
+            if self._find_places is not list:
+                error.args = (f"{error}\nThe test names no dead letters, so a record that is one counts as lost.",)
+            raise
         finally:
             self._control("disarm")
         if unused := sorted(self._state["requests"].keys() - self._used):
@@ -176,7 +185,10 @@ class Survival:
         if "before_response" in moments:
             for kind in self._at_dependencies(faults):
                 self._go_through(seed, kind, "before_response")
-        self._strike_each(plan(seed, faults, self._coming(moments)))
+        planned = plan(seed, faults, self._coming(moments))
+        self._strike_each(planned)
+        if self._state["commit_interval_s"] >= TIMER_S:
+            self._strike_each([one for one in planned if one[:2] == (faults[0], "after_commit")] * TIMER_REPEATS)
 
     def _strike_dependencies(self, seed: int, faults: Sequence[str], moments: Sequence[str]) -> None:
         """A request that is held is an error too, for a program with a short timeout."""
@@ -184,6 +196,7 @@ class Survival:
         pairs = [("reset", moment) for moment in moments_of("reset") if "reset" in faults]
         pairs += [(kind, "before_request") for kind in self._at_dependencies(faults)[:1]]
         pairs = [pair for pair in pairs if pair[1] in moments]
+        pairs.sort(key=lambda pair: pair[1] == "from_request")  # it needs the most time
         if pairs and self._state["requests"]:
             self._next_part(self._topics)
             for kind, moment in pairs:
@@ -380,7 +393,7 @@ class Survival:
         wanted = min(3 * done, MOST_AT_ONCE)
         if keep_busy and not self._is_too_fast:
             self._is_too_fast = not waiting and done > max(MOST_AT_ONCE, BUSY_RATE * (self._looked_at - since))
-            wanted = 4 * done
+            wanted = self._backlog = max(4 * done, self._backlog)
         wanted = max(self._load.round, wanted)
         if waiting < wanted and len(self._sent) == self._compared:
             self._send(wanted - waiting)
