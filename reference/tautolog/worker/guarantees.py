@@ -73,7 +73,7 @@ GUARANTEES: Final = (
     Guarantee(
         "lease",
         "at least once, by one worker at a time; only a thread that is cut off from the store, or a process that stands "
-        "still, can outlast its lease: check message.token",
+        "still, can outlast its lease, unless the store loses it: check message.token",
         leases=True,
     ),
     Guarantee(

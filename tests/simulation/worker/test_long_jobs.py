@@ -19,6 +19,7 @@ from itertools import combinations
 import attrs
 import pytest
 from aiokafka import AIOKafkaProducer
+from redis.asyncio import Redis
 
 from support.sizes import seeds, size
 from tautolog.testing import simulated
@@ -223,6 +224,38 @@ async def test_thread_keeps_its_partition_while_its_worker_leaves_the_group_and_
     await jobs.done((0, 1))
     jobs.check()
     assert len(jobs.runs) == 3
+
+
+@pytest.mark.parametrize("guarantee", size(["at-least-once"], GUARANTEES))
+@simulated(seeds=seeds(1, 5), faults=())
+async def test_thread_keeps_its_partition_if_the_group_expels_its_worker(world, guarantee):
+    """Nobody tells a worker that its session has expired, so it has no rebalance."""
+    jobs = await Jobs(world, guarantee, "plain").prepare(partitions=1)
+    await jobs.send((0, b"k", 14))
+    first = jobs.start("first")
+    await jobs.begun(1)
+    first.cut_off(world.host("kafka-1"))
+    await jobs.send((0, b"k", 0))
+    jobs.start("second")
+    await jobs.done((0, 1))
+    jobs.check()
+    assert len(jobs.of(0, 0)) == 1 or guarantee == "transactional", "its commit cannot reach Kafka"
+
+
+@pytest.mark.parametrize("guarantee", size(["inbox"], ["inbox", "lease"]))
+@simulated(seeds=seeds(1, 5), faults=())
+async def test_thread_keeps_a_partition_whose_lease_the_store_has_lost(world, monkeypatch, guarantee):
+    monkeypatch.setattr(membership, "LOST_SECONDS", 1)
+    jobs = await Jobs(world, guarantee, "plain").prepare(partitions=1)
+    await jobs.send((0, b"k", 14))
+    jobs.start("first")
+    await jobs.begun(1)
+    async with Redis.from_url(jobs.settings["store"]) as client:
+        await client.delete(*await client.keys("*:holder:*"), *await client.keys("*:lease:*"))
+    await asyncio.sleep(6)
+    jobs.start("second")
+    await jobs.begun(2)
+    jobs.check()
 
 
 @simulated(seeds=seeds(1, 5), faults=())

@@ -11,7 +11,10 @@ from tautolog.worker.store.retrying import RetryingStore
 LEASE_SECONDS = 15.0
 """After a worker has crashed, other workers wait until its leases expire."""
 RENEW_SECONDS = 4.0
-ASK_SECONDS = 1.0
+ASK_SECONDS = 0.001
+"""A question about a lease takes it for this time, and so keeps nobody out who tries again after `ASK_AGAIN_SECONDS`."""
+ASK_AGAIN_SECONDS = 0.05
+NOT_GRANTED = 0
 SAFE_SHARE = 0.8
 """A worker relies on a lease for this share of its time. The rest is for cancelled handlers to end, and for the drift of clocks."""
 
@@ -43,9 +46,23 @@ class Leases:
         self._since |= dict.fromkeys(granted, since)
         return granted
 
+    async def keep(self, names: Collection[str]) -> None:
+        """Hold these leases until `hand_back`. One that another worker holds now is taken at the first renewal after its end."""
+        self._held = dict.fromkeys(names, NOT_GRANTED) | self._held  # so that a later `hand_back` waits for this call
+        async with self._renewing:
+            self._held = dict.fromkeys(names, NOT_GRANTED) | self._held  # an earlier one may have come first
+            if missing := [name for name in names if self._held[name] == NOT_GRANTED]:
+                granted = await self.take(missing)
+                if refused := [name for name in missing if name not in granted]:
+                    await asyncio.sleep(ASK_AGAIN_SECONDS)
+                    await self.take(refused)
+
     async def free(self, names: Collection[str]) -> Collection[str]:
-        """Return the names that no other worker holds. The only way to ask is to take them for a moment."""
-        if granted := await self._store.lease(names, self._owner, ASK_SECONDS):
+        """Return the names that nobody holds. The only way to ask is to take them for a moment.
+
+        That needs an owner of its own, or else the question would shorten and release a lease that this worker holds.
+        """
+        if granted := await self._store.lease(names, f"{self._owner}?", ASK_SECONDS):
             await self._store.release(granted)
         return granted
 
@@ -55,7 +72,7 @@ class Leases:
             name: self._held.pop(name) for name in list(self._held if names is None else names) if name in self._held
         }
         for name in held:
-            del self._since[name]
+            self._since.pop(name, None)
         if held and at_once:
             await self._store.release(held)
 

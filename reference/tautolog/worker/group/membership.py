@@ -28,7 +28,7 @@ from tautolog.worker.connections.refusals import DENIED, describe
 from tautolog.worker.delay.delays import Delays
 from tautolog.worker.delay.topics import Names
 from tautolog.worker.errors import CutOff, WorkerError
-from tautolog.worker.group.assigned import Assigned
+from tautolog.worker.group.assigned import Assigned, Job
 from tautolog.worker.group.fencing import Fencing
 from tautolog.worker.group.handovers import Handovers
 from tautolog.worker.group.leases import RENEW_SECONDS, Leases
@@ -61,6 +61,8 @@ LOST_SECONDS = 10.0
 """The worker joins the group again if it still has a partition this long after it lost the lease."""
 HANDOVER_SECONDS = 5.0
 """A rebalance waits this long for the store and for the commits. Then they go on beside it."""
+ASK_SECONDS, ANSWER_SECONDS = 1.0, 2.0
+"""How often a worker with a long job asks its coordinator, and how long it waits. Together they are shorter than a session."""
 NO_PARTITION = TopicPartition("", 0)
 
 FATAL = (*DENIED, InconsistentGroupProtocolError, InvalidGroupIdError, InvalidSessionTimeoutError)
@@ -198,7 +200,7 @@ class Membership(ConsumerRebalanceListener):  # type: ignore[misc]  # aiokafka h
         """Prepare all partitions for any assignment. aiokafka sends heartbeats until this returns."""
         self._assigned, self._rebalancing = [], True
         await self._hand_over()
-        busy = [one.topic_partition for one in self._owned.all if not one.lost]
+        busy = [one.topic_partition for one in self._owned.all if one.jobs.running or not one.lost]
         self._handovers.busy = busy if self._handovers.agreed else ()  # or else they have had their time
 
     def on_partitions_assigned(self, assigned: Collection[TopicPartition]) -> None:
@@ -230,7 +232,7 @@ class Membership(ConsumerRebalanceListener):  # type: ignore[misc]  # aiokafka h
     async def _work(self) -> None:
         self._runners.start(self._tasks, self._processor.process)
         of_group = self._watch_partitions(), self._watch_group(), self._watch_topics(), self._open_again()
-        self._of_group = list(map(self._begin, of_group))
+        self._of_group = list(map(self._begin, (*of_group, self._watch_coordinator())))
         of_handlers = self._save(), self._renew_leases(), self._watch_handlers(), self._delays.run()
         for routine in (*of_handlers, self._watch_stopping(), self._leave_early()):
             self._begin(routine)
@@ -477,6 +479,19 @@ class Membership(ConsumerRebalanceListener):  # type: ignore[misc]  # aiokafka h
                 self.leave(WorkerError(f"group {self._options.group} refuses this worker: {describe(error)}"))
             except KafkaError as error:
                 self.leave(CutOff(f"this worker is not in the group {self._options.group}: {error}"))
+
+    async def _watch_coordinator(self) -> None:
+        """Keep the partitions of long jobs while the group may expel this worker. It would learn of that too late."""
+        running: set[Job] = set()
+        while not self._options.guarantee.excludes_by_lease:
+            await asyncio.sleep(ASK_SECONDS)
+            before, running = running, set(self._runners.running)
+            if long := [job.partition.topic_partition for job in running & before]:
+                try:
+                    async with asyncio.timeout(ANSWER_SECONDS):
+                        await self._admin.committed(self._options.group, [min(long)])
+                except (KafkaError, TimeoutError):
+                    await self._owned.keep_busy()
 
     async def _save(self) -> None:
         while True:

@@ -80,6 +80,7 @@ class Opener:
         self._transactions = transactions
         self._unopened: dict[TopicPartition, Partition] = {}
         self._first_commits: dict[TopicPartition, OffsetAndMetadata] = {}
+        self._restarts: dict[Partition, int] = {}
         self._reset = cluster.settings["auto_offset_reset"]
 
     async def refresh(self) -> None:
@@ -123,7 +124,9 @@ class Opener:
             held = await self._leases.take(list(map(str, logs.values())), force=self._guarantee.takes_leases_over)
             self.leased |= {topic_partition for topic_partition in partitions if str(logs[topic_partition]) not in held}
             logs = {topic_partition: one for topic_partition, one in logs.items() if topic_partition not in self.leased}
-        known = await self._store.load(list(logs.values()))
+        restarts = list(map(_restarts_of, logs.values()))
+        known = await self._store.load([*logs.values(), *restarts])
+        self._restarts |= {note: _count(known[note]) for note in restarts}
         marks = {name: self._mark(topic) for name, topic in topics.items()}
         outdated = {
             topic_partition
@@ -176,17 +179,23 @@ class Opener:
     async def moved_meanwhile(self, partitions: Collection[Assigned]) -> list[Assigned]:
         """Of the partitions that were open during a rebalance, return those with the commit of another worker, or of an operator.
 
-        A worker that was not in the group for a while gets no other sign of that. Raises `KafkaError`.
+        A worker that was not in the group for a while gets no other sign of that. Another worker replaces the commit of an operator,
+        perhaps by one that equals this worker's. So the store counts the resets, too. Raises `KafkaError`.
         """
         before = {one: one.commit.offset for one in partitions}
         found = await self._admin.committed(self._group, [one.topic_partition for one in partitions])
+        restarts = await self._store.load([_restarts_of(one.log) for one in partitions])
 
         def is_own(partition: Assigned) -> bool:
-            commit = found.get(partition.topic_partition)
-            return commit is not None and (
-                before[partition] <= commit.offset <= partition.offsets.committable  # one may have got no answer
-                if commit.metadata == partition.commit.metadata
-                else commit == self._first_commits.get(partition.topic_partition)
+            commit, note = found.get(partition.topic_partition), _restarts_of(partition.log)
+            return (
+                commit is not None
+                and before[partition] <= commit.offset <= partition.offsets.committable  # one may have got no answer
+                and (
+                    commit.metadata == partition.commit.metadata
+                    or commit == self._first_commits.get(partition.topic_partition)
+                )
+                and _count(restarts[note]) <= self._restarts[note]
             )
 
         return [one for one in partitions if not is_own(one)]
@@ -245,6 +254,9 @@ class Opener:
                 kept = [range(one.start, min(one.stop, end)) for one in known[partition].finished if one.start < end]
             begin = Start(end if begin.offset is None else min(begin.offset, end), forget=True)
         if begin.forget:
+            note = _restarts_of(partition)
+            self._restarts[note] += 1
+            await self._store.save(Progress(finished={note: [range(self._restarts[note])]}), {})
             await self._store.forget(partition)
             if kept:
                 await self._store.save(Progress(finished={partition: kept}), {})
@@ -287,6 +299,15 @@ class Opener:
     def _mark(self, topic: Topic) -> str:
         plain = topic.uuid == ZERO_UUID or self._guarantee.in_store
         return MARK if plain else f"{MARK} {self._cluster.id} {topic.id}"
+
+
+def _restarts_of(partition: Partition) -> Partition:
+    """A note in the store. It has one finished offset for each time that the state of the partition was deleted."""
+    return Partition(f"restarts:{partition.topic_id}", partition.number)
+
+
+def _count(note: Known) -> int:
+    return sum(map(len, note.finished))
 
 
 def _is_of_worker(metadata: str | None) -> bool:

@@ -11,6 +11,8 @@ there for a job of minutes would halt its whole group. So it waits only for a mo
 The next owner opens a partition only when its handover lease is free. So a long job runs once, and only its partition waits. Kafka
 takes no commit of a partition that has moved, but the store takes its finished offsets, and the next owner skips these.
 
+A worker whose session expires has no rebalance. So it also takes the handover leases when its coordinator does not answer.
+
 The handlers of a partition that is being closed are cancelled after `stop_seconds`, except plain ones: a thread would run on anyway,
 so its result counts.
 
@@ -117,11 +119,14 @@ class Owned:
 
     async def hand_over(self) -> None:
         """After `suspend`: make the next owners wait for the handlers that still run, and save."""
-        busy = [one for one in self.all if one.jobs.running and not one.lost]
-        if busy and not self._options.guarantee.excludes_by_lease:
-            await self._leases.take([handover_of(one.log) for one in busy])
-            await self._leases.hand_back([handover_of(one.log) for one in busy if one.lost])  # released meanwhile
+        await self.keep_busy()
         await self.save()
+
+    async def keep_busy(self) -> None:
+        """Take the handover leases of the partitions that run a handler. A lost one needs it, too: its threads run on."""
+        busy = [handover_of(one.log) for one in self.all if one.jobs.running]
+        if busy and not self._options.guarantee.excludes_by_lease:  # its lease is renewed as long, also if it was lost
+            await self._leases.keep(busy)
 
     async def resume(self, partitions: Collection[Assigned]) -> None:
         """After a rebalance: let the partitions go on that have come back."""
@@ -154,12 +159,14 @@ class Owned:
         return late if self._transactions else []
 
     async def save(self) -> None:
-        """Save and commit all partitions, and release the closing ones whose handlers have ended."""
+        """Save and commit all partitions, and let the next owners have those whose handlers have ended."""
         async with self._saving:
             ended = [one for one in self.closing if not one.jobs.running]
+            idle = [one for one in self.open.values() if not one.jobs.running]
             await self._saver.save(self.all)
             if ended:
                 await self._release(ended)
+            await self._leases.hand_back([handover_of(one.log) for one in idle if not one.jobs.running])
 
     async def give_up(self, partitions: Collection[Assigned]) -> None:
         """Commit nothing more of these closing partitions."""
