@@ -658,10 +658,14 @@ class Recovery:
 
     def _keeping_invalid(self, parts: list[tuple[str, int, int]]) -> Work:
         """Copy these parts of files. They have no intact record, so a full disk must not keep the log closed for their sake."""
+        target = file_name(self._folder, self.end_offset, INVALID)
+        before = self._storage.size(target)
         try:
             for part in parts:
-                yield from aside.copying(self._storage, *part, file_name(self._folder, self.end_offset, INVALID))
+                yield from aside.copying(self._storage, *part, target)
         except StorageError as error:
+            with suppress(StorageError):  # the broker needs that room
+                self._storage.truncate(target, before)
             self._report(
                 "warning", f"{self._folder}: the invalid bytes at offset {self.end_offset} are not kept: {error}"
             )

@@ -311,3 +311,15 @@ def test_invalid_tail_stays_in_a_file_until_the_log_begins_behind_it():
         node.log.delete_before(start)
         node.start()
         assert (node.disk.read(path, 0, 1000) if node.disk.size(path) else b"") == kept
+
+
+def test_full_disk_costs_the_copy_of_an_invalid_tail_but_not_the_log(monkeypatch):
+    node, path = with_records(3, TAILS["cut short"]), PATH.replace("0.log", "3.log.invalid")
+
+    def fill(storage, *arguments):
+        storage.append(arguments[-1], b"a part")
+        raise StorageError("full")
+
+    monkeypatch.setattr(aside, "copying", fill)
+    node.start(kept_data=False)
+    assert (node.log.end_offset, node.disk.size(path)) == (3, 0)
