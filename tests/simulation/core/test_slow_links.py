@@ -10,7 +10,7 @@ from conformance.batches import NOW
 from support.extremes.lab import Lab, Socket
 from support.sizes import seeds
 from tautolog.core.runtime.limits import NodeLimits
-from tautolog.net.server.listener import STALLED_MS, SWEEP_MS
+from tautolog.net.server.listener import LINGER_MS, STALLED_MS, SWEEP_MS
 from tautolog.protocol.codec import decode_response, encode_request
 from tautolog.protocol.frames import split
 from tautolog.protocol.messages.api_keys import FETCH, PRODUCE
@@ -164,6 +164,18 @@ def test_peers_without_progress_lose_their_connections_only_in_a_crowded_queue(m
         at.until(lambda: has_answer(reading))
         assert sum("does not read its answers" in text for text in at.warnings) == 2
         assert at.queues.answers.total == 0
+
+
+def test_peer_that_stalls_at_the_begin_of_a_request_gives_back_the_buffer_of_its_last_one():
+    with neighbours(0) as at:
+        socket = Socket(at.lab, (at.broker.host, PORT))
+        socket.sendall(produce("slow", MB) + produce("slow", MB)[:100])
+        at.until(lambda: has_answer(socket))
+        assert at.queues.receiving.total > MB
+        at.wait(LINGER_MS + 2 * SWEEP_MS)
+        assert at.queues.receiving.total == 0
+        socket.sendall(produce("slow", MB)[100:])
+        at.until(lambda: len(split(memoryview(bytes(socket.data)))[0]) == 2)
 
 
 def test_slow_client_that_has_closed_its_side_gets_all_its_answers():

@@ -83,8 +83,8 @@ class NodeLimits(NamedTuple):
     """A smaller request neither counts in the queue of requests nor waits for it, so heartbeats and commits always pass."""
     unserved_bytes: int = 64 << 10
     """If requests have to wait and this many bytes are unserved, nothing more is read."""
-    unsent_bytes: int = 256 << 10
-    """If this many bytes of answers are ready, they are written before the next request is served."""
+    unsent_bytes: int = 64 << 10
+    """If this many bytes of answers are ready, they are written before the next request is served. A peer that never reads keeps them."""
     joined_bytes: int = 128 << 10
     """Small answers up to this size are joined, and written with one call."""
     shared_buffer_bytes: int = 256 << 10

@@ -23,6 +23,7 @@ from typing import Any, Final, NamedTuple, cast
 from tautolog.core.quorum import discovery
 from tautolog.core.runtime.node import Address, Answer, Call, Failure, FailureKind, Outcome
 from tautolog.core.runtime.queues import LINK_BYTES
+from tautolog.net.allocator import unfilled
 from tautolog.net.security.client import ClientSecurity
 from tautolog.net.security.tls import explain
 from tautolog.net.server.envelopes import unwrap, wrap
@@ -424,6 +425,6 @@ class _Frames:
             self._filled = len(data) - end
             # After an invalid size, `needed` is too small. Then the next byte lets `split` raise its error.
             size = min(max(needed, self._filled + 1), max(TRUSTED_BYTES, 2 * self._filled))
-            self._own = memoryview(bytearray(size))
+            self._own = memoryview(unfilled(size))
             self._own[: self._filled] = data[end:]
         return frames

@@ -333,7 +333,7 @@ class Connection(asyncio.BufferedProtocol):
         return self._transport.get_write_buffer_size()
 
     def sweep(self, now_ms: int, idle_ms: int) -> None:
-        """Close a connection that has been idle for `idle_ms`, and release a buffer that has been empty for `LINGER_MS`."""
+        """Close a connection that has been idle for `idle_ms`, and shrink a buffer that has got nothing for `LINGER_MS`."""
         if self.blocked_ms is not None:
             # The kernel takes more only when a third of its buffer is free, which can take a slow reader a minute.
             before, self._left = self._left, self.unsent + unsent_in_kernel(self._transport)
@@ -345,8 +345,8 @@ class Connection(asyncio.BufferedProtocol):
                 self.abort()
         elif (silent_ms > idle_ms and not self._answers.open) or (self._ended and self._has_gone(silent_ms)):
             self.close()
-        elif silent_ms > LINGER_MS and self._buffer.begin == self._buffer.end:
-            self._buffer.release()
+        elif silent_ms > LINGER_MS and self._buffer.end - self._buffer.begin < self._limits.unserved_bytes:
+            self._buffer.shrink()
             if self._large:
                 self._count_buffer()
 
@@ -443,10 +443,11 @@ class Connection(asyncio.BufferedProtocol):
         if self._state is not State.OPEN:
             buffer.release()
             return
-        buffer.settle()
+        receiving = self._queues.receiving
+        buffer.settle(crowded=receiving.crowded)
         if served or self._request_ms is None:
             self._request_ms = self.last_ms if buffer.end else None
-        if served and ((receiving := self._queues.receiving).crowded or receiving.finishing or receiving.slow):
+        if served and (receiving.crowded or receiving.finishing or receiving.slow):
             if receiving.crowded:
                 buffer.shrink()
             receiving.leave(self.peer.connection)

@@ -57,16 +57,19 @@ class ReceiveBuffer:
             yield data[begin + SIZE_BYTES : stop]
             self.begin = begin = self.served
 
-    def settle(self) -> None:
-        """Keep the incomplete frame, and release memory that is not needed."""
+    def settle(self, *, crowded: bool = False) -> None:
+        """Keep the incomplete frame, and release memory that is not needed.
+
+        A peer that has filled the shared buffer gets a large one, because each read has a fixed cost. While the large buffers are
+        `crowded`, it must ask for one first (`outgrown`).
+        """
         if self.begin == self.end:
             self.begin = self.end = 0
             if len(self.data) < len(self._shared):
                 self.data = self._shared
         elif self.data is self._shared:
-            self._move(
-                max(self._least_bytes, min(2 * self.end, len(self._shared)))
-            )  # more bytes of this frame will follow
+            size = min(2 * self.end, len(self._shared)) if crowded else 2 * self.end
+            self._move(max(self._least_bytes, size))
         elif self.begin > len(self.data) // 2:
             self._move_down()
 

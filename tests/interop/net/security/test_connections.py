@@ -221,5 +221,5 @@ def test_slow_clients_use_little_memory_and_are_closed(secured):
             assert client.log_in("admin", PASSWORD).error_code == 0
             assert client.end_offset("slow") > 0
         print(f"resident: {secured.resident_mb():.0f} MB")  # noqa: T201  # shown with -s
-        assert secured.resident_mb() < 400  # each of those that never read keeps its share of 256 KiB
+        assert secured.resident_mb() < 300
         assert slow.socket.recv(1) == b""
