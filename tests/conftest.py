@@ -10,6 +10,7 @@ from hypothesis import HealthCheck, Phase, settings
 
 from support import early_failures, reports
 from support.sizes import FIRST_SEED, size
+from tautolog.core import api
 from tautolog.core.errors import IllegalChange
 from tautolog.core.runtime.runtime import Runtime
 from tautolog.local.served import Served
@@ -22,6 +23,7 @@ PORT_IS_TAKEN = r"(?is)^(StartError|Refused|OSError): .*address already in use"
 
 # For the brokers that tests start: no test may pass over a contained exception.
 os.environ["TAUTOLOG_STOP_ON_BUG"] = "1"
+api.import_all()  # otherwise the count of the calls for a request would depend on the earlier tests
 
 settings.register_profile(
     "default", derandomize=True, max_examples=100, deadline=None, suppress_health_check=[HealthCheck.too_slow]

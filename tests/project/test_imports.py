@@ -10,6 +10,7 @@ ALL_OF = (
     "for one in pkgutil.walk_packages(package.__path__, 'tautolog.{0}.'): importlib.import_module(one.name)"
 )
 HELP = "from tautolog.cli.main import tautolog; tautolog(['--help'], standalone_mode=False)"
+TABLES = "import tautolog.cli.server.serve, tautolog.net.run; from tautolog.core import api; api.all_handlers()"
 
 
 @pytest.mark.slow
@@ -17,11 +18,12 @@ HELP = "from tautolog.cli.main import tautolog; tautolog(['--help'], standalone_
     ("program", "unwanted"),
     [
         (HELP, {"kafka", "aiokafka", "rich", "tautolog.core", "tautolog.protocol", "tautolog.net"}),
+        (TABLES, {"rich", "tautolog.client.link", "tautolog.core.api.create_acls", "tautolog.net.monitor.monitor"}),
         (ALL_OF.format("client"), {"kafka", "aiokafka", "click", "rich", "tautolog.cli", "tautolog.core.broker"}),
         (ALL_OF.format("console"), {"kafka", "click", "rich", "tautolog.cli"}),
         (ALL_OF.format("worker"), {"kafka", "tautolog.cli", "tautolog.net", "tautolog.core"}),
     ],
-    ids=["help", "client", "console", "worker"],
+    ids=["help", "serve", "client", "console", "worker"],
 )
 def test_import_loads_nothing_unwanted(program, unwanted):
     command = [sys.executable, "-c", f"{program}\nimport sys; print(*sys.modules, file=sys.stderr)"]

@@ -115,6 +115,7 @@ def test_every_api_module_defines_its_versions():
     for name in served:
         module = importlib.import_module(f"tautolog.core.api.{name}")
         first, last = api.handler_of(name).lowest, api.handler_of(name).last
+        assert name in api._AT_START or not {"VERSIONS", "ADVERTISED_SINCE"} & vars(module).keys(), name
         span = str(first) if first == last else f"{first}-{last}"
         assert span in (module.__doc__ or ""), f"{name}: its docstring does not name versions {span}"
 

@@ -38,6 +38,7 @@ def counts_statements() -> bool:
 
 def measured(run: Callable[[int], Result], seed: int) -> Result:
     """Run a seed. The result has the `handlers` and the `lines` that have run, and the `preconditions` that were true."""
+    api.import_all()  # the lines of a handler that no request has reached count, too
     with _handlers_called() as handlers, preconditions.counting() as counts, _lines_run() as lines:
         result = run(seed)
     return attrs.evolve(result, handlers=sorted(handlers), preconditions=counts, lines=lines)

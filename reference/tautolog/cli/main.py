@@ -11,6 +11,7 @@ from tautolog import __version__
 from tautolog.cli import old_names, windows
 from tautolog.cli.errors import UNKNOWN, Problem, Usage, abandon_output, run
 from tautolog.client.errors import Failed, InvalidInput
+from tautolog.common.importing import without_collections
 
 SECTIONS = {
     "Test an application or a Kafka": {
@@ -81,7 +82,8 @@ class LazyCommands(click.Group):
             return None
         if cmd_name not in windows.PORTABLE:
             windows.require_posix(f"the command {cmd_name}")
-        module = import_module(f"tautolog.cli.{COMMANDS[cmd_name][0]}")
+        with without_collections():
+            module = import_module(f"tautolog.cli.{COMMANDS[cmd_name][0]}")
         command: click.Command = getattr(module, cmd_name.replace("-", "_"))
         return old_names.with_old_options(command)
 

@@ -19,6 +19,7 @@ from pathlib import Path
 from typing import TYPE_CHECKING, NamedTuple
 
 from tautolog.common.descriptors import raise_limit
+from tautolog.core import api
 from tautolog.core.broker import Broker
 from tautolog.core.configs.broker import BrokerConfig
 from tautolog.core.configs.definitions import Resource
@@ -279,12 +280,25 @@ def run(options: Options, ready: Callable[[str], None]) -> BaseException | None:
                 "info", f"listening on {write_listeners(listeners.bound)}, node {broker.node_id} of {broker.cluster_id}"
             )
             ready(join(*listeners.first))
+            _import_later([handler.name for handler in api.all_handlers().values()])
 
         with asyncio.Runner(loop_factory=_fast_loop()) as runner:
             error = runner.run(serve())
         if error is None:
             stopped_cleanly(options.data)
         return error
+
+
+def _import_later(handlers: list[str], pause_s: float = 0.1) -> None:
+    """Import the handlers between the first requests. Later, an upgrade may have replaced their files, or the disk may be stuck."""
+
+    def import_next() -> None:
+        with contextlib.suppress(OSError):  # its first request tries again
+            api.load(handlers.pop())
+        _import_later(handlers, 0.001)
+
+    if handlers:
+        asyncio.get_running_loop().call_later(pause_s, import_next)
 
 
 def _object_store(options: Options) -> Backend | None:

@@ -17,6 +17,7 @@ from tautolog.cli.errors import BUG, DISK_FAILED, DONE, Usage
 from tautolog.cli.server.observing import ObservingOptions, observing_options
 from tautolog.client.config_files import read_settings
 from tautolog.common import values
+from tautolog.common.importing import without_collections
 from tautolog.net.disk.directory import Refused
 
 POLICIES = ("never", "interval", "always")
@@ -89,16 +90,17 @@ def serve(
     When the broker is ready, it prints one line with its address on standard output. The log goes to standard error. Ctrl-C
     or SIGTERM stops the broker. Exit codes: 0 stopped, 64 wrong usage, 70 a bug in tautolog, 74 the disk failed.
     """
-    from tautolog.cli.server.environment import read_environment
-    from tautolog.core import forgotten_configs
-    from tautolog.core.configs.broker import BrokerConfig
-    from tautolog.core.runtime.ports import StorageError, SyncFailed
-    from tautolog.core.runtime.store_calls import URL
-    from tautolog.local import node_file
-    from tautolog.net.options import combine, read_listeners
-    from tautolog.net.run import run
-    from tautolog.net.server.node import Fsync
-    from tautolog.net.server.server import DiskTooSlow
+    with without_collections():
+        from tautolog.cli.server.environment import read_environment
+        from tautolog.core import forgotten_configs
+        from tautolog.core.configs.broker import BrokerConfig
+        from tautolog.core.runtime.ports import StorageError, SyncFailed
+        from tautolog.core.runtime.store_calls import URL
+        from tautolog.local import node_file
+        from tautolog.net.options import combine, read_listeners
+        from tautolog.net.run import run
+        from tautolog.net.server.node import Fsync
+        from tautolog.net.server.server import DiskTooSlow
 
     if from_env and brokers is not None:
         raise Usage("--from-env has the configs of one node: leave out --brokers")

@@ -6,7 +6,7 @@ only.
 
 A handler supports all versions of its schema, unless its module names fewer in `VERSIONS`. With `ADVERTISED_SINCE` it also advertises
 older versions, which close the connection (Produce 0-2: an old librdkafka looks for them, but never uses them). The answer to ApiVersions
-is made from these modules.
+is made from these modules. A start imports only those in `_AT_START`. The first request for another one imports it, if nobody has called `load`.
 
 Each API for clients needs a rule in `tautolog.core.permissions.rules`. Long lists and repeated names are dealt with before a
 handler runs (`_lists`).
@@ -15,9 +15,9 @@ handler runs (`_lists`).
 from __future__ import annotations
 
 from collections.abc import Mapping
-from functools import cache
+from functools import cache, partial
 from importlib import import_module
-from typing import NamedTuple, TypeAlias
+from typing import Any, NamedTuple, TypeAlias
 
 from tautolog.core.api._lists import Handle as Handle  # its users import it from here
 from tautolog.core.api._lists import merging
@@ -152,6 +152,8 @@ OF_BROKERS = (
 """Requests of other nodes that any broker answers."""
 
 _OF_NODES = OF_CONTROLLER + CONFIG_CHANGES + OF_MEMBERS + OF_BROKERS + OF_TOOLS
+_AT_START = ("produce", "fetch", "init_producer_id")
+"""The modules that name their versions, and those whose requests are too frequent for one more call."""
 
 
 class Handler(NamedTuple):
@@ -165,12 +167,32 @@ class Handler(NamedTuple):
     handle: Handle
 
 
+@cache
 def handler_of(name: str) -> Handler:
     """The API of the module with this name."""
-    module = import_module(f"tautolog.core.api.{name}")
     key = getattr(api_keys, name.upper())
-    first, last = getattr(module, "VERSIONS", api_keys.VERSIONS[key])
-    return Handler(name, key, getattr(module, "ADVERTISED_SINCE", first), first, last, merging(name, module.handle))
+    first, last = api_keys.VERSIONS[key]
+    if name not in _AT_START:
+        return Handler(name, key, first, first, last, partial(_handle_lazily, name))
+    module = import_module(f"tautolog.core.api.{name}")
+    first, last = getattr(module, "VERSIONS", (first, last))
+    return Handler(name, key, getattr(module, "ADVERTISED_SINCE", first), first, last, load(name))
+
+
+@cache
+def load(name: str) -> Handle:
+    """Import the handler with this name."""
+    return merging(name, import_module(f"tautolog.core.api.{name}").handle)
+
+
+def _handle_lazily(name: str, *arguments: Any) -> Message | None:
+    return load(name)(*arguments)
+
+
+def import_all() -> None:
+    """Import each handler now, for a caller that measures requests."""
+    for handler in all_handlers().values():
+        load(handler.name)
 
 
 @cache
