@@ -164,6 +164,7 @@ class Services(Runtime):
         self.forgotten_configs = ForgottenConfigs(self, config)
         self.peers = Peers(self.quorum, self.metadata, config, self.identity, self.lifecycle, self.node_endpoint)
         remote_reads = RemoteReads(self, self.metadata, config, self.object_store, cluster_id)
+        self.kept_remote_reads = remote_reads.cache.room
         self.replicas = Replicas(self, self.metadata, config, self.channel, remote_reads, node_id=node_id)
         self.replicas.changes_configs = self.forgotten_configs.opened
         self.replicas.watch.kept_data, self.replicas.watch.syncs_always = kept_data, syncs_always

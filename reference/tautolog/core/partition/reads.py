@@ -119,7 +119,14 @@ def read_partition(
     if offset < end and diverging is NO_DIVERGENCE and has_room:
         try:
             records, ended = _next_records(
-                partition, remote, offset, max_bytes, end, at_least_one=at_least_one, committed=committed
+                partition,
+                remote,
+                offset,
+                max_bytes,
+                end,
+                at_least_one=at_least_one,
+                committed=committed,
+                connection=connection,
             )
             if committed and ended:
                 aborted = [AbortedTransaction(one.producer_id, one.first_offset) for one in ended]
@@ -161,6 +168,7 @@ def _next_records(
     *,
     at_least_one: bool,
     committed: bool,
+    connection: int,
 ) -> tuple[Buffer, Sequence[Aborted]]:
     """Return the first batches from `start` on that have a record or reach `end`, and the aborted transactions among them."""
     log, offset = partition.log, start
@@ -173,7 +181,7 @@ def _next_records(
             raise _NotKnownError
         old = None
         if offset < log.start_offset:
-            old = remote.read(partition, offset, max_bytes, end, at_least_one=at_least_one)
+            old = remote.read(partition, offset, max_bytes, end, at_least_one=at_least_one, connection=connection)
         if old is not None:
             records, offset, ended = old
         else:

@@ -8,6 +8,9 @@ use, none would advance. So a new range is *protected* until a reader has used i
 room waits in a queue. After that time it is *unused*: only a read that a reader waits for evicts it, and only if no used range is left.
 Reading ahead never waits, and stops when the protected and the unused ranges have half of the room.
 
+A wide fetch asks for many ranges, and a consumer with small responses keeps its range for long. So the connections take turns, and a range
+counts for its connection in a `ByteQueue` until its protection ends. The last quarter of the room is for connections that have none.
+
 A read without an answer may be stuck. After `PROTECTED_MS`, it no longer keeps the reads of other partitions waiting.
 """
 
@@ -24,7 +27,9 @@ from tautolog.core.partition.partition import WaitingConsumer
 from tautolog.core.remote.port import ObjectStore
 from tautolog.core.remote.rate import RateLimit
 from tautolog.core.remote.tasks import Task
+from tautolog.core.runtime.node import OWN_WORK
 from tautolog.core.runtime.ports import StorageError
+from tautolog.core.runtime.queues import ByteQueue, Lines
 from tautolog.core.runtime.runtime import Runtime
 from tautolog.core.runtime.store_calls import NotFound, StoreFailure
 from tautolog.core.runtime.timers import Action, Timer
@@ -40,6 +45,9 @@ FAILED_MS: Final = 500
 IDLE_MS: Final = 60_000
 """A range that nobody has asked for in this time is dropped, also from the queue."""
 MOST_QUEUED: Final = 10_000
+"""Beyond these, each connection may have one read in the queue."""
+_AHEAD: Final = -(1 << 40)
+"""Stands for the connection of a range that is read ahead. It must not keep back a read that its consumer waits for."""
 
 T = TypeVar("T")
 
@@ -122,7 +130,10 @@ class Cache:
         self._store = store
         self._rate = RateLimit(runtime, config, "remote.log.manager.fetch")
         self._entries: dict[Range, CachedRange[Any]] = {}
-        self._queue: OrderedDict[CachedRange[Any], None] = OrderedDict()
+        self.room = ByteQueue(config.get_int(SIZE), common=3 / 4)
+        self._counted: dict[CachedRange[Any], int] = {}  # each with the connection for which it counts there
+        self._lines = Lines[CachedRange[Any]](self.room)
+        self._queue = self._lines.connections
         self._protected: OrderedDict[CachedRange[Any], int] = OrderedDict()  # each with the end of its protection
         self._indexes: dict[CachedRange[Any], CachedRange[Any]] = {}  # what each protected entry `needs`
         self._unused: OrderedDict[CachedRange[Any], int] = OrderedDict()  # each with the end of this state
@@ -138,14 +149,17 @@ class Cache:
         """The number of reads that wait for room, for the rate limit or for other reads."""
         return len(self._queue)
 
-    def get(self, wanted: CachedRange[T], *, urgent: bool = False) -> CachedRange[T]:
+    def get(self, wanted: CachedRange[T], connection: int = OWN_WORK, *, urgent: bool = False) -> CachedRange[T]:
         """Return the entry for this range, with its value. Raises `NotLoaded` or `Unreadable`. An `urgent` read does not queue."""
         entry = self._entries.get(wanted.range)
         if entry is None:
-            if len(self._queue) >= MOST_QUEUED and not urgent:
+            if len(self._queue) >= MOST_QUEUED and self._lines.has_line(connection) and not urgent:
                 raise Unreadable(f"{MOST_QUEUED} reads are waiting for the object store")
             entry = self._entries[wanted.range] = wanted
-            self._queue[entry] = None
+            self._lines.add(entry, connection)
+        elif self._queue.get(entry) in self.room.held and connection not in self.room.held:
+            self._lines.remove(entry)  # the first one who has asked may have to wait for its other ranges
+            self._lines.add(entry, connection)
         entry.asked_ms = self._runtime.now.monotonic_ms
         if entry.error:
             raise Unreadable(f"{entry.range.key}: {entry.error}")
@@ -154,8 +168,7 @@ class Cache:
                 self._evictable.move_to_end(entry)
             return entry
         if entry in self._queue and (urgent or self._may_pass_stuck_reads(entry)):
-            del self._queue[entry]
-            self._read(entry)
+            self._read(entry, self._lines.remove(entry))
         self._advance()
         raise NotLoaded(entry)
 
@@ -181,7 +194,7 @@ class Cache:
         if busy or 2 * (self._held() + self._unused_size + wanted.weight) > self._config.get_int(SIZE):
             return False
         self._entries[wanted.range], wanted.asked_ms = wanted, self._runtime.now.monotonic_ms
-        self._read(wanted)
+        self._read(wanted, _AHEAD)
         return True
 
     def used(self, entry: CachedRange[Any]) -> None:
@@ -191,6 +204,7 @@ class Cache:
         if (index := self._indexes.pop(entry, None)) is not None:
             self.used(index)
         if self._protected.pop(entry, None) is not None:
+            self._stop_counting(entry)
             self._allow_eviction(entry)
             if self._queue:
                 self._look_in(0)
@@ -205,12 +219,17 @@ class Cache:
         while self._protected and next(iter(self._protected.values())) <= now_ms:
             entry, ended_ms = self._protected.popitem(last=False)
             self._indexes.pop(entry, None)
+            self._stop_counting(entry)
             self._unused[entry] = ended_ms + UNUSED_MS
             self._unused_size += entry.weight
         while self._unused and next(iter(self._unused.values())) <= now_ms:
             self._end_unused(entry := next(iter(self._unused)))
             self._allow_eviction(entry)
         return self.size - self._evictable_size - self._unused_size
+
+    def _stop_counting(self, entry: CachedRange[Any]) -> None:
+        if (connection := self._counted.pop(entry, None)) is not None:
+            self.room.add(connection, -entry.weight)
 
     def _end_unused(self, entry: CachedRange[Any]) -> bool:
         was_unused = self._unused.pop(entry, None) is not None
@@ -251,19 +270,21 @@ class Cache:
         """Begin the reads of the queue that may begin. One that is larger than the cache begins when it is alone."""
         now_ms = self._runtime.now.monotonic_ms
         while self._queue and len(self._reading) < self._config.get_int(AT_ONCE):
-            entry, held = next(iter(self._queue)), self._held()
-            if entry.asked_ms + IDLE_MS <= now_ms and not (entry.waiting or entry.then):
-                del self._queue[entry], self._entries[entry.range]
+            held = self._held()
+            self.room.resize(self._config.get_int(SIZE))
+            entry = self._lines.next(lambda one: one.weight)
+            if entry is not None and entry.asked_ms + IDLE_MS <= now_ms and not (entry.waiting or entry.then):
+                self._lines.remove(entry)
+                del self._entries[entry.range]
             elif wait_ms := self._rate.wait_ms():
                 self._look_in(wait_ms)
                 return
-            elif held and held + entry.weight > self._config.get_int(SIZE):
+            elif entry is None or (held and held + entry.weight > self._config.get_int(SIZE)):
                 if self._protected:
                     self._look_in(next(iter(self._protected.values())) - now_ms)
                 return
             else:
-                del self._queue[entry]
-                self._read(entry)
+                self._read(entry, self._lines.begin(entry))
 
     def _look_in(self, delay_ms: int) -> None:
         if self._timer is not None:
@@ -280,7 +301,9 @@ class Cache:
         if self.size:
             self._look_in(IDLE_MS)
 
-    def _read(self, entry: CachedRange[Any]) -> None:
+    def _read(self, entry: CachedRange[Any], connection: int) -> None:
+        self._counted[entry] = connection
+        self.room.add(connection, entry.weight)
         self._reading[entry] = self._runtime.now.monotonic_ms
         self.size += entry.weight
         self._evict()
@@ -309,6 +332,7 @@ class Cache:
         needed, entry.needs = entry.needs, None
         if entry.error:
             self.size -= entry.weight
+            self._stop_counting(entry)
             self._runtime.after(FAILED_MS, lambda: self._entries.__delitem__(entry.range))
             return [entry]
         self._protected[entry] = until_ms = self._runtime.now.monotonic_ms + PROTECTED_MS
@@ -317,7 +341,8 @@ class Cache:
         is_new = needed.range not in self._entries
         known = self._entries.setdefault(needed.range, needed)
         if is_new or known in self._queue:
-            self._queue.pop(known, None)
+            if not is_new:
+                self._lines.remove(known)
             known.value = needed.value
             self.size += known.weight
         elif known in self._evictable:

@@ -28,6 +28,7 @@ from tautolog.core.remote.objects import Chunk, Index, decode_index
 from tautolog.core.remote.paces import Paces
 from tautolog.core.remote.port import ObjectStore
 from tautolog.core.remote.segments import RemoteSegment
+from tautolog.core.runtime.node import OWN_WORK
 from tautolog.core.runtime.runtime import Runtime
 from tautolog.protocol.messages._base import Buffer
 from tautolog.protocol.records.batch import HEADER_SIZE, OVERHEAD, parse
@@ -113,6 +114,7 @@ class RemoteReads:
         *,
         at_least_one: bool,
         ahead: int = CHUNKS_AHEAD,
+        connection: int = OWN_WORK,
     ) -> Read | None:
         """Return what `Log.read` would. None means that the store has no batch from `offset` on.
 
@@ -122,11 +124,13 @@ class RemoteReads:
         self._paces.asked((partition.topic_id, partition.index, offset), self._runtime.now.monotonic_ms)
         try:
             for place in range(partition.remote.place_of(offset), len(segments)):
-                index = self.cache.get(self._index(partition, segments[place]))
+                index = self.cache.get(self._index(partition, segments[place]), connection)
                 self.cache.used(index)
                 if _value(index).place_of(offset) < len(_value(index).chunks):
                     segment = segments[place]
-                    return self._read(partition, segment, index, offset, max_bytes, end_offset, at_least_one, ahead)
+                    return self._read(
+                        partition, segment, index, offset, max_bytes, end_offset, at_least_one, ahead, connection
+                    )
         except NotLoaded as missing:
             self._await(partition, offset, missing.entry.range)
             raise
@@ -154,11 +158,14 @@ class RemoteReads:
         end_offset: int,
         at_least_one: bool,  # noqa: FBT001  # passed on
         ahead: int,
+        connection: int,
     ) -> Read:
         """Read from one segment: a part of a chunk, and the whole chunks after it that fit and are in memory."""
         chunks, aborted = _value(index)
         place, size = _value(index).place_of(offset), 0
-        entry: CachedRange[Batches] | None = self.cache.get(self._batches(partition, segment, chunks[place], index))
+        entry: CachedRange[Batches] | None = self.cache.get(
+            self._batches(partition, segment, chunks[place], index), connection
+        )
         parts: list[Buffer] = []
         position, first = (partition.topic_id, partition.index, offset), place
         while entry is not None:

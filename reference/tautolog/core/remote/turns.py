@@ -33,7 +33,7 @@ class RemoteTurns:
                 self._free -= not entry.error  # lost objects must not keep the other partitions waiting
 
     def read(
-        self, partition: Partition, offset: int, max_bytes: int, end_offset: int, *, at_least_one: bool
+        self, partition: Partition, offset: int, max_bytes: int, end_offset: int, *, at_least_one: bool, connection: int
     ) -> Read | None:
         """`RemoteReads.read`, but without records for a partition that must wait for its turn."""
         opens = partition not in self._open
@@ -41,7 +41,13 @@ class RemoteTurns:
             return Read(b"", offset, [])
         try:
             read = self._reads.read(
-                partition, offset, max_bytes, end_offset, at_least_one=at_least_one, ahead=self._ahead
+                partition,
+                offset,
+                max_bytes,
+                end_offset,
+                at_least_one=at_least_one,
+                ahead=self._ahead,
+                connection=connection,
             )
         except NotLoaded:
             self._free -= opens

@@ -19,9 +19,10 @@ votes and heartbeats must never wait for the data of clients, and each node has 
 from __future__ import annotations
 
 import math
+from collections import OrderedDict
 from collections.abc import Callable, Iterator
 from contextlib import suppress
-from typing import Final
+from typing import Final, Generic, TypeVar
 
 from tautolog.core.runtime.limits import SHIPPED, NodeLimits
 from tautolog.core.runtime.node import CONTROLLERS, Peer
@@ -46,6 +47,8 @@ WARN_AGAIN_MS: Final = 60_000
 BATCH_BYTES: Final = 256
 """What the objects for one batch of a Produce request count, in the request and again in its answer."""
 
+T = TypeVar("T")
+
 
 class ByteQueue:
     """The bytes of one queue. `held` has those of each connection that has any. Here a connection is quick if it has none.
@@ -55,6 +58,7 @@ class ByteQueue:
 
     __slots__ = (
         "_common",
+        "_common_part",
         "_most",
         "_most_of_one",
         "_share",
@@ -68,19 +72,24 @@ class ByteQueue:
     )
 
     def __init__(self, most: float, most_of_one: float = math.inf, *, common: float = 1 / 2) -> None:
-        self._most = most
-        self._common = common * most
+        self._common_part = common
         self._most_of_one = most_of_one
-        self._share = min(SHARE_BYTES, most / 256)  # the tiny queues of a simulation have tiny shares
         self.held: dict[int, int] = {}
         self.total = 0
-        self.crowded = self.full = False
+        self.resize(most)
         self.limited = 0
         """How often a connection had to wait, or got fewer records, while the queue was crowded."""
         self.waiting: dict[int, tuple[Callable[[], None], float]] = {}
         """The connections that were held back, in their order, each with the function that gives it a turn, and with its size."""
         self.freed = False
         """Whether the server must call `wake`. A step of the core calls nobody back."""
+
+    def resize(self, most: float) -> None:
+        """Change the size, for a queue that has it from a config."""
+        self._most = most
+        self._common = self._common_part * most
+        self._share = min(SHARE_BYTES, most / 256)  # the tiny queues of a simulation have tiny shares
+        self.crowded, self.full = self.total > self._common, self.total > most
 
     def add(self, connection: int, size: int) -> None:
         """Count `size` more bytes for a connection, or fewer if it is negative."""
@@ -230,10 +239,60 @@ class RecordQueue(ByteQueue):
         return sum(count_records(body) for _, _, body in self._kept.values())
 
 
-class Queues:
-    """The queues that all listeners for clients share. The node has two of them. Without `limited`, they only count."""
+class Lines(Generic[T]):
+    """Reads that wait for `room`, in one line for each connection. The connections take turns, so a long line delays only its own."""
 
-    __slots__ = ("_told", "_told_ms", "answers", "disk_reads", "receiving", "records", "requests")
+    __slots__ = ("_lines", "_room", "connections")
+
+    def __init__(self, room: ByteQueue) -> None:
+        self._room = room
+        # The connection whose turn it is comes first. Each read has whether it has lacked room.
+        self._lines: OrderedDict[int, OrderedDict[T, bool]] = OrderedDict()
+        self.connections: dict[T, int] = {}
+        """Each read that waits, with its connection."""
+
+    def has_line(self, connection: int) -> bool:
+        """Whether any read of this connection waits."""
+        return connection in self._lines
+
+    def add(self, read: T, connection: int, *, first: bool = False) -> None:
+        """Let a read wait behind those of its connection, or before all."""
+        self.connections[read] = connection
+        line = self._lines.setdefault(connection, OrderedDict())
+        line[read] = False
+        if first:
+            line.move_to_end(read, last=False)
+            self._lines.move_to_end(connection, last=False)
+
+    def next(self, size: Callable[[T], float], may_begin: Callable[[T], bool] | None = None) -> T | None:
+        """Return the next read of the first connection that has room for it."""
+        for connection, line in self._lines.items():
+            read = next(filter(may_begin, line), None)
+            if read is not None:
+                if self._room.admits(connection, size(read)):
+                    return read
+                self._room.limited += not line[read]
+                line[read] = True
+        return None
+
+    def begin(self, read: T) -> int:
+        """A read has had the turn of its connection. Return that."""
+        self._lines.move_to_end(self.connections[read])
+        return self.remove(read)
+
+    def remove(self, read: T) -> int:
+        """A read waits no more. Return its connection."""
+        connection = self.connections.pop(read)
+        del self._lines[connection][read]
+        if not self._lines[connection]:
+            del self._lines[connection]
+        return connection
+
+
+class Queues:
+    """The queues that all listeners for clients share. The node has three of them. Without `limited`, they only count."""
+
+    __slots__ = ("_told", "answers", "disk_reads", "receiving", "records", "remote_reads", "requests")
 
     def __init__(self, node: object = None, limits: NodeLimits = SHIPPED, *, limited: bool = True) -> None:
         scale = 1 if limited else UNLIMITED
@@ -242,8 +301,8 @@ class Queues:
         self.requests = ByteQueue(scale * REQUEST_BYTES, scale * REQUEST_SHARE_BYTES)
         self.answers: AnswerQueue = getattr(node, "kept_answers", None) or AnswerQueue(scale * limits.answer_bytes)
         self.disk_reads = ByteQueue(limits.disk_read_bytes)
-        self._told: dict[str, int] = {}
-        self._told_ms: int | None = None
+        self.remote_reads: ByteQueue = getattr(node, "kept_remote_reads", None) or ByteQueue(UNLIMITED)
+        self._told: dict[str, tuple[int, int]] = {}  # the count in the last line about each queue, and its time
 
     def by_name(self) -> dict[str, ByteQueue]:
         """The names are those of the log, the metrics and `docs/reference/limits.md`."""
@@ -253,15 +312,15 @@ class Queues:
             "requests": self.requests,
             "responses": self.answers,
             "disk-reads": self.disk_reads,
+            "remote-reads": self.remote_reads,
         }
 
     def warnings(self, now_ms: int) -> Iterator[str]:
-        """Yield a line for each queue that has limited clients since its last line. It does so at most once in `WARN_AGAIN_MS`."""
-        if self._told_ms is not None and now_ms - self._told_ms < WARN_AGAIN_MS:
-            return
+        """Yield a line for each queue that has limited clients since its last line. A queue gets at most one in `WARN_AGAIN_MS`."""
         for name, queue in self.by_name().items():
-            if count := queue.limited - self._told.get(name, 0):
-                self._told[name], self._told_ms = queue.limited, now_ms
+            told, told_ms = self._told.get(name, (0, now_ms - WARN_AGAIN_MS))
+            if (count := queue.limited - told) and now_ms - told_ms >= WARN_AGAIN_MS:
+                self._told[name] = queue.limited, now_ms
                 holds = f"it holds {queue.total >> 20} MiB for {len(queue.held)} connections"
                 yield f"the queue '{name}' was crowded, and has slowed clients down {count} times; now {holds}"
 

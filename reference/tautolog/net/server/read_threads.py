@@ -10,7 +10,7 @@ from __future__ import annotations
 
 import _thread
 import asyncio
-from collections import Counter, OrderedDict
+from collections import Counter
 from collections.abc import Callable, Iterator
 from concurrent.futures import Executor, Future
 from functools import partial
@@ -19,7 +19,7 @@ from typing import Any, Final, Protocol, TypeVar
 from tautolog.core.runtime.node import DiskRead
 from tautolog.core.runtime.ports import Extent, StorageError
 from tautolog.core.runtime.problems import OwnProblem
-from tautolog.core.runtime.queues import ByteQueue
+from tautolog.core.runtime.queues import ByteQueue, Lines
 from tautolog.net.disk.cold_reads import LEAST_BYTES, ColdRead
 
 MOST_THREADS: Final = 32
@@ -80,9 +80,7 @@ class ReadThreads:
         self._warn = warn
         self._loop = asyncio.get_running_loop()
         self._deadlines_s: dict[Extent, float] = {}  # of the reads without an outcome, the earliest first
-        self._queue: dict[Extent, int] = {}  # each with its connection
-        # The connection whose turn it is comes first. Each read has whether it has lacked room.
-        self._lines: OrderedDict[int, OrderedDict[Extent, bool]] = OrderedDict()
+        self._lines = Lines[Extent](room)
         self._queued: Counter[str] = Counter()  # for each file that has reads in the queue
         self._threads: dict[ColdRead, asyncio.Future[None]] = {}  # also those whose time is over
         self._began_s: dict[ColdRead, float] = {}
@@ -93,21 +91,16 @@ class ReadThreads:
         """Begin a read, or let it wait for its turn."""
         extent = effect.extent
         self._deadlines_s[extent] = self._loop.time() + TIMEOUT_S
-        self._queue[extent] = effect.connection
-        line = self._lines.setdefault(effect.connection, OrderedDict())
-        line[extent] = False
+        # Behind a long queue, the results of the earlier reads of the same attempt would be gone.
+        self._lines.add(extent, effect.connection, first=effect.again)
         self._queued[extent.path] += 1
-        if effect.again:  # behind a long queue, the results of its earlier reads would be gone
-            line.move_to_end(extent, last=False)
-            self._lines.move_to_end(effect.connection, last=False)
         self._begin_next()
         self._look_later()
 
     def close(self) -> None:
         """Give up all reads, without outcomes."""
         self._deadlines_s.clear()
-        self._queue.clear()
-        self._lines.clear()
+        self._lines = Lines(self._room)
         self._queued.clear()
         if self._timer is not None:
             self._timer.cancel()
@@ -123,21 +116,12 @@ class ReadThreads:
                 "reads-stalled", text, "Check the disk and the kernel's log. Only the disk or a restart frees them."
             )
 
-    def _next(self) -> Extent | None:
-        """Return the next read of the first connection that may begin one."""
-        for connection, line in self._lines.items():
-            extent = next((one for one in line if self._of_file[one.path] < MOST_OF_A_FILE), None)
-            if extent is not None:
-                if self._room.admits(connection, max(extent.length, LEAST_BYTES)):
-                    return extent
-                self._room.limited += not line[extent]
-                line[extent] = True
-        return None
-
     def _begin_next(self) -> None:
         # Thousands of consumers may wait for one file, so the files are asked before the queue is searched.
         while len(self._threads) < MOST_THREADS and any(self._of_file[path] < MOST_OF_A_FILE for path in self._queued):
-            extent = self._next()
+            extent = self._lines.next(
+                lambda one: max(one.length, LEAST_BYTES), lambda one: self._of_file[one.path] < MOST_OF_A_FILE
+            )
             if extent is None:
                 return
             try:
@@ -148,9 +132,7 @@ class ReadThreads:
                 continue
             if read is None:
                 return
-            connection = self._queue[extent]
-            self._lines.move_to_end(connection)
-            self._dequeue(extent)
+            connection = self._dequeue(extent, begins=True)
             self._room.add(connection, read.size)
             read.released = partial(self._room.add, connection, -read.size)
             self._began_s[read] = self._loop.time()
@@ -158,14 +140,11 @@ class ReadThreads:
             future = self._threads[read] = self._loop.run_in_executor(_Unjoined(), read.run)
             future.add_done_callback(partial(self._thread_ended, read))
 
-    def _dequeue(self, extent: Extent) -> None:
-        connection = self._queue.pop(extent)
-        del self._lines[connection][extent]
-        if not self._lines[connection]:
-            del self._lines[connection]
+    def _dequeue(self, extent: Extent, *, begins: bool = False) -> int:
         self._queued[extent.path] -= 1
         if not self._queued[extent.path]:
             del self._queued[extent.path]
+        return self._lines.begin(extent) if begins else self._lines.remove(extent)
 
     def _thread_ended(self, read: ColdRead, future: asyncio.Future[None]) -> None:
         if future.cancelled():
@@ -180,7 +159,7 @@ class ReadThreads:
 
     def _end(self, extent: Extent, *, timed_out: bool = False) -> None:
         """A thread whose time is over may end a later read of the same bytes, which then needs no thread."""
-        if extent in self._queue:
+        if extent in self._lines.connections:
             self._dequeue(extent)
         if self._deadlines_s.pop(extent, None) is not None:
             self._ended(extent, timed_out)
@@ -192,7 +171,7 @@ class ReadThreads:
     def _look(self) -> None:
         self._timer, now_s = None, self._loop.time()
         while self._deadlines_s and self._deadlines_s[extent := next(iter(self._deadlines_s))] <= now_s:
-            if extent not in self._queue:
+            if extent not in self._lines.connections:
                 self._warn(f"{extent.path}: the disk has not answered a read in {TIMEOUT_S} s")
             self._end(extent, timed_out=True)
         keeps = self._storage.age_reads(LOOK_MS)

@@ -45,8 +45,8 @@ class Readers:
         key, index = self.waiting[reader], None
         try:
             if self.needs:
-                self.cache.used(index := self.cache.get(self.entry(f"{key[:-1]}index")))
-            entry = self.cache.get(self.entry(key, index))
+                self.cache.used(index := self.cache.get(self.entry(f"{key[:-1]}index"), reader % 3))
+            entry = self.cache.get(self.entry(key, index), reader % 3)
         except cache.NotLoaded as missing:
             is_gone = woken is not None and woken.range == missing.entry.range
             assert not is_gone or self.room < 40, f"the range {key} is gone before its reader has got it"
@@ -123,3 +123,4 @@ def test_each_reader_gets_its_range_within_the_limits(draws):
     runtime.run(6 * STUCK_MS + 3 * cache.IDLE_MS)
     assert readers.waiting == {}, "the readers that still wait"
     assert (readers.cache.size, readers.cache.queued) == (0, 0), "the size and the queue of an idle cache"
+    assert readers.cache.room.held == {}, "what still counts for the connections"

@@ -27,9 +27,9 @@ class Reader(FakeRuntime):
     def entry(self, key, size=1):
         return cache.CachedRange(cache.Range(key, 0, size), bytes, lambda *_: None, size)
 
-    def ask(self, key, size=1, *, urgent=False):
+    def ask(self, key, size=1, connection=1, *, urgent=False):
         try:
-            return self.cache.get(self.entry(key, size), urgent=urgent)
+            return self.cache.get(self.entry(key, size), connection, urgent=urgent)
         except cache.NotLoaded as missing:
             return missing.entry
 
@@ -47,6 +47,7 @@ def reader(request):
     reader.answer(*reader.open)
     reader.run(3 * cache.IDLE_MS)
     assert (reader.cache.size, reader.cache.queued, reader.next_wake()) == (0, 0, None)
+    assert reader.cache.room.held == {}
 
 
 def test_stuck_reads_keep_no_urgent_read_and_no_other_folder_waiting(reader):
@@ -104,6 +105,30 @@ def test_read_ahead_leaves_room_to_the_readers_that_wait(reader):
     reader.run(cache.PROTECTED_MS)
     reader.cache.read_ahead(reader.entry("d", ROOM // 2))
     assert list(reader.open) == [], "beside a range that nobody has used"
+
+
+def test_connections_take_turns_at_the_store(reader):
+    for number in range(9):
+        reader.ask(f"wide/{number}")
+    reader.ask("quick", connection=2)
+    reader.answer(*reader.open)
+    assert list(reader.open) == ["wide/2", "quick"]
+    while reader.open:
+        reader.answer(*reader.open)
+
+
+@pytest.mark.parametrize("wanted", ["quick", "slow/11"], ids=["own", "also-wanted-by-the-slow-one"])
+def test_connection_that_keeps_its_ranges_leaves_room_to_one_that_has_none(reader, wanted):
+    for number in range(12):
+        reader.ask(f"slow/{number}", ROOM // 10)
+        reader.answer(*reader.open)
+    assert (reader.cache.room.held, reader.cache.room.limited) == ({1: 8 * ROOM // 10}, 1)
+    reader.ask(wanted, ROOM // 10, connection=2)
+    assert list(reader.open) == [wanted]
+    reader.run(cache.PROTECTED_MS)
+    while reader.open:
+        reader.answer(*reader.open)
+    assert reader.cache.queued == 0, "the slow one gets its ranges, too"
 
 
 def test_eviction_takes_the_oldest_range(reader):
