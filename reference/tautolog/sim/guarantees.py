@@ -56,6 +56,7 @@ class Guarantee(StrEnum):
     OUTBOX = "a record is sent if and only if its transaction commits, in the order of its key"
     # all parts
     LIMITS = "a limit holds back only those who exceed it, and only as much as it says"
+    QUICK_CLIENTS = "a slow client slows only itself, and keeps its connection while it makes progress"
     RESTORED = "a restart or a change of the leader must not change the stored state"
     NO_EARLY_EXPIRY = "nothing expires before its timeout"
     PROGRESS = "work that is due must be done"

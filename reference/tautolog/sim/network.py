@@ -77,6 +77,7 @@ class Link:
         "stays_cut",
         "stream",
         "target",
+        "window_bytes",
     )
 
     def __init__(self, source: str, target: str, stream: Stream) -> None:
@@ -90,6 +91,8 @@ class Link:
         """The bytes a second without a fault. 0 is unlimited."""
         self.bytes_per_second = 0
         """The bytes a second during a fault, or 0."""
+        self.window_bytes: int | None = None
+        """The bytes that a new connection may have under way, if they are fewer than its kernel takes."""
         self.cut = False
         self.stays_cut = False
         """Whether `heal` leaves the cut."""

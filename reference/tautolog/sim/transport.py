@@ -219,6 +219,7 @@ class SimTransport(asyncio.Transport):
         """Become an end of `connection`."""
         self.connection = connection
         self._pipe = connection.forward if connection.caller is self else connection.backward
+        self._kernel_bytes = self._pipe.link.window_bytes or self._kernel_bytes
         self.loop.transports[self] = None
 
     def begin(self, protocol: asyncio.BaseProtocol) -> None:

@@ -22,7 +22,7 @@ from tautolog.campaign.applications import (
     SharedState,
 )
 from tautolog.campaign.participants import Make, Participants
-from tautolog.campaign.swarm import repairs, settings, tiering
+from tautolog.campaign.swarm import neighbours, repairs, settings, tiering
 from tautolog.campaign.swarm.aiming import draw_aimed_faults
 from tautolog.campaign.swarm.faults import draw_bad_disks, draw_faults, draw_new_disks
 from tautolog.campaign.swarm.features import Feature, Focus, Mix
@@ -98,6 +98,7 @@ class Swarm(Participants):
         shared.filled = [(EXPIRING, 0)] * (Feature.RETENTION in mix)
         shared.filled += [(COPIES, 0)] * (Feature.COMPACTION in mix or Feature.PRODUCER_EXPIRY in mix)
         self.operators = Operators(self, mix)
+        self.neighbours = neighbours.Neighbours(self) if mix.slow_links else None
 
     def _stream(self, name: str) -> Stream:
         return self.world.choices.stream(f"workload/{name}")
@@ -115,6 +116,8 @@ class Swarm(Participants):
                     partitions,
                     configs | tiering.tiered_configs(self._stream(f"tiered/{topic}"), self.mix.pause_ms),
                 )
+        if self.neighbours is not None:
+            topics[neighbours.TOPIC] = 1, neighbours.CONFIGS
         return dict(topics)
 
     def groups(self) -> dict[str, Mapping[str, str]]:
@@ -167,6 +170,8 @@ class Swarm(Participants):
             moving = partial(MovingApplication, mix=mix, throttles=throttles if throttles.happens(400_000) else None)
             self.add(self.others, "mover", self.client(Admin, moving, request_timeout_ms=3 * timeout))
         self.operators.populate()
+        if self.neighbours is not None:
+            self.neighbours.start()
 
     def _several(self, role: list[ClientProcess], kind: str, counts: list[int], choose: Callable[[str], Make]) -> None:
         for number in range(1, self._stream(kind).pick(counts) + 1):

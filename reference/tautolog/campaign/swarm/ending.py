@@ -5,6 +5,7 @@
    Cordons are removed, because an internal topic may need each broker.
 2. The brokers return, and repair their damaged logs. Dead clients stay dead, so only timeouts can end their sessions and transactions. The controller
    moves the partitions that it has placed without a broker. Each broker votes, also with a new disk, unless an operator has removed it.
+   With slow links, a quick client must now stay quick (`neighbours.py`).
 3. The clients end without a word, and all brokers start again. So each state is loaded from a disk. With the feature
    `new-disks`, more disks are then replaced in turn. If a disk had the only replica of the topic `tiers`, an operator gives that up.
    Clocks that are too far apart are set during the restart, because nothing would expire.
@@ -217,6 +218,11 @@ class SwarmEnding(Ending):
         self._until(partial(repairs.unrepaired, self.participants.brokers))
         self._clients_finish()
         self._until(self._without_vote)
+        if (neighbours := self._swarm.neighbours) is not None:
+            neighbours.end()
+            self._until(neighbours.kept_bytes, self._cluster_rests)
+            neighbours.check()
+            self._clients_finish()
         if Feature.SPREADING in self._mix:  # sometimes the brokers start again in the middle of the moves
             self._until(partial(self._has_spread, early=self.world.choices.stream("workload/spread").happens(400_000)))
 

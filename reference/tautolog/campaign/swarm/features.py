@@ -106,6 +106,8 @@ _PER_MILLION: Final = {
     Feature.BOOTSTRAP_SERVERS: 300_000,
 }
 """How many seeds without a focus have each feature."""
+_SLOW_LINKS_PER_MILLION: Final = 100_000
+"""They are no feature, because each pair of features must meet, and a quota or a login may rightly delay a quick client."""
 
 
 class Focus(StrEnum):
@@ -204,6 +206,8 @@ class Mix:
     focus: Focus = Focus.ANY
     settings: Mapping[str, str] = attrs.field(factory=dict)
     """The configs of the brokers."""
+    slow_links: bool = False
+    """Whether clients on slow links crowd the queues of a broker (`neighbours.py`)."""
 
     def __contains__(self, feature: Feature) -> bool:
         return feature in self.features
@@ -244,6 +248,7 @@ def draw_mix(
     drawn_brokers, timeout_ms = stream.pick(odds.brokers), stream.pick([600, 400, 1000])
     late = stream.pick([Fsync.NEVER, Fsync.INTERVAL])
     brokers = brokers or drawn_brokers
+    slow_links = features is None and choices.stream("mix/slow-links").happens(_SLOW_LINKS_PER_MILLION)
     timeout_ms = 600 if focus is Focus.HEALING else timeout_ms
     if features is None:
         # each feature has its own stream, so a new feature does not change the others of a seed
@@ -266,4 +271,6 @@ def draw_mix(
     if fsync is not Fsync.ALWAYS:
         chosen.add(Feature.LATE_SYNCS)
     seconds = seconds or {Focus.MOVES: 3, Focus.HEALING: 6}.get(focus, 2 + timeout_ms // 200)
-    return Mix(frozenset(chosen), brokers, seconds, timeout_ms, fsync, focus)
+    if focus is Focus.HEALING or chosen & {Feature.LOGINS, Feature.QUOTAS}:
+        slow_links = False
+    return Mix(frozenset(chosen), brokers, seconds, timeout_ms, fsync, focus, slow_links=slow_links)

@@ -10,6 +10,7 @@ from collections.abc import Mapping, Sequence
 from typing import Final, NamedTuple
 
 from tautolog.campaign import sharing
+from tautolog.campaign.swarm import neighbours
 from tautolog.campaign.swarm.features import Feature, Focus, Mix
 from tautolog.campaign.swarm.operators import logins
 from tautolog.core.metadata import displaced
@@ -252,7 +253,7 @@ def topic_configs(choices: Choices, mix: Mix, *, expiring: bool) -> dict[str, st
 
 def limits(choices: Choices, mix: Mix) -> NodeLimits:
     """Draw the limits that are tiny in this run."""
-    chosen: dict[str, int] = {}
+    chosen: dict[str, int] = dict(neighbours.LIMITS) if mix.slow_links else {}
     for field, (values, names, of_producers) in _LIMITS.items():
         if Feature.SMALL_LIMITS not in mix and (not of_producers or mix.focus is Focus.ANY):
             continue
@@ -265,4 +266,5 @@ def limits(choices: Choices, mix: Mix) -> NodeLimits:
 def tiny(drawn: NodeLimits) -> dict[str, int]:
     """The limits that a real broker does not have, as a history names them."""
     changed = (field for field in _LIMITS if getattr(drawn, field) != getattr(SHIPPED, field))
-    return {name: getattr(drawn, field) for field in changed for name in _LIMITS[field].names.split()}
+    named = {name: getattr(drawn, field) for field in changed for name in _LIMITS[field].names.split()}
+    return named | {field: value for field, value in neighbours.LIMITS.items() if getattr(drawn, field) == value}
