@@ -34,7 +34,7 @@ from tautolog.sim.shrinking import STREAMS
 KNOWN_BUGS: Final = Path(__file__).with_name("known_bugs")
 """The folder with the plans of known bugs. The name of each file is the protection that the plan switches off."""
 SETTINGS: Final = ("fsync", "constant", "tautolog", "configs", "models", "members", "checksums")
-WORKLOAD: Final = ("profile", "brokers", "seconds", "clients", "focus", "features", "drill")
+WORKLOAD: Final = ("profile", "brokers", "seconds", "clients", "focus", "features", "slow_links", "drill")
 MOST_BROKERS: Final = 99
 MODELS: Final = ("quorum", "replication-elr", "groups")
 """The models that a plan can name."""
@@ -126,7 +126,9 @@ def run_plan(plan: Plan, watch: Watch | None = None, *, all_clients: bool = Fals
 
 def _mix(plan: Plan, choices: Choices) -> Mix | None:
     work = plan.workload
-    features = work.get("features")
+    features, slow_links = work.get("features"), work.get("slow_links", False)
+    if type(slow_links) is not bool or (slow_links and not PROFILES[work["profile"]].swarm):
+        raise PlanError(f"has a workload with a wrong 'slow_links': {slow_links}; the profile swarm can have true")
     if not PROFILES[work["profile"]].swarm:
         if features is not None or "focus" in work:
             raise PlanError(f"has 'features' or a 'focus', but the profile {work['profile']} has none")
@@ -146,6 +148,7 @@ def _mix(plan: Plan, choices: Choices) -> Mix | None:
         features=list(map(Feature, features)),
         brokers=work["brokers"],
         seconds=work["seconds"],
+        slow_links=slow_links,
     )
 
 

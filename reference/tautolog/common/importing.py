@@ -16,4 +16,6 @@ def without_collections() -> Iterator[None]:
         yield
     finally:
         if was_enabled:
+            gc.freeze()  # these two move the new objects to the oldest generation, without a look at them
+            gc.unfreeze()
             gc.enable()

@@ -71,6 +71,8 @@ def _fewer_features(plan: Plan) -> Iterator[Plan]:
     """Plans with fewer features. Late syncs are a feature, too, but the setting `fsync` decides them."""
     if "features" not in plan.workload:
         return
+    if plan.workload.get("slow_links"):
+        yield _with(plan, slow_links=False)
     for features in _parts(plan.workload["features"]):
         yield _with(plan, features=list(features))
     yield attrs.evolve(plan, settings={**plan.settings, "fsync": "always"})

@@ -1,8 +1,8 @@
 """Seeds of `swarm` with slow links hold, and report a broker whose queues are common to all clients."""
 
-import attrs
 import pytest
 
+from tautolog.campaign.plans import run_plan
 from tautolog.campaign.profiles import PROFILES
 from tautolog.campaign.run import Run
 from tautolog.campaign.swarm.features import draw_mix
@@ -12,9 +12,8 @@ from tautolog.sim.choices import Seeded
 
 
 def run():
-    mix = attrs.evolve(draw_mix(Seeded(0), features=(), brokers=1, seconds=1), slow_links=True)
-    configs = {"connections.max.idle.ms": "600000"}
-    return Run(Seeded(0), PROFILES["swarm"], None, mix=mix, configs=configs, plan=[]).execute()
+    mix = draw_mix(Seeded(0), features=(), brokers=1, seconds=1, slow_links=True)
+    return Run(Seeded(0), PROFILES["swarm"], None, mix=mix, plan=[]).execute()
 
 
 def test_some_seeds_have_slow_links():
@@ -27,6 +26,7 @@ def test_quick_client_stays_quick_although_the_queues_are_crowded():
     assert not result.outcome, result.verdict.reason
     assert b"'receiving' was crowded" in result.history
     assert b"'responses' was crowded" in result.history
+    assert run_plan(result.plan).digest == result.digest
 
 
 def blocked_for_long(connection, now_ms):

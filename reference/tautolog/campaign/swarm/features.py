@@ -214,7 +214,8 @@ class Mix:
 
     def as_json(self) -> dict[str, object]:
         """The entries that a plan of `swarm` has in addition to those of other profiles."""
-        return {"focus": str(self.focus), "features": sorted(map(str, self.features))}
+        slow_links = {"slow_links": True} if self.slow_links else {}
+        return {"focus": str(self.focus), "features": sorted(map(str, self.features)), **slow_links}
 
     @property
     def pause_ms(self) -> int:
@@ -240,6 +241,7 @@ def draw_mix(
     features: Collection[Feature] | None = None,
     brokers: int | None = None,
     seconds: int | None = None,
+    slow_links: bool = False,
 ) -> Mix:
     """Draw a mix, still without its settings. The arguments replace what the seed would draw. Given `features` need no focus."""
     if focus is None:
@@ -248,9 +250,9 @@ def draw_mix(
     drawn_brokers, timeout_ms = stream.pick(odds.brokers), stream.pick([600, 400, 1000])
     late = stream.pick([Fsync.NEVER, Fsync.INTERVAL])
     brokers = brokers or drawn_brokers
-    slow_links = features is None and choices.stream("mix/slow-links").happens(_SLOW_LINKS_PER_MILLION)
     timeout_ms = 600 if focus is Focus.HEALING else timeout_ms
     if features is None:
+        slow_links = slow_links or choices.stream("mix/slow-links").happens(_SLOW_LINKS_PER_MILLION)
         # each feature has its own stream, so a new feature does not change the others of a seed
         per_million = {one: 10_000 * odds.percent.get(one, 0) or _PER_MILLION[one] // odds.rarer for one in Feature}
         features = [one for one in Feature if choices.stream(f"mix/{one}").happens(per_million[one])]
