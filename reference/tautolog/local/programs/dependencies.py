@@ -21,7 +21,6 @@ from tautolog.local.proxy import CHUNK, listen
 from tautolog.net.addresses import join
 
 if TYPE_CHECKING:
-    from tautolog.local.programs.program import Program
     from tautolog.local.programs.run import Run
     from tautolog.local.programs.striker import Striker
 
@@ -92,11 +91,13 @@ class Dependency:
         self._serving: asyncio.Server | None = None
         self._tasks: set[asyncio.Task[None]] = set()
 
-    async def serve(self, program: Program, say: Callable[[str], None]) -> None:
-        """Accept the connections of a program. `say` writes into its output."""
+    async def serve(
+        self, striker: Striker, run_of: Callable[[asyncio.BaseTransport], Run | None], say: Callable[[str], None]
+    ) -> None:
+        """Accept the connections of a program. `run_of` finds their runs, and `say` writes into its output."""
 
         def connected(reader: asyncio.StreamReader, writer: asyncio.StreamWriter) -> None:
-            task = asyncio.create_task(self._connect(program, say, reader, writer))
+            task = asyncio.create_task(self._connect(striker, run_of(writer.transport), say, reader, writer))
             self._tasks.add(task)
             task.add_done_callback(self._tasks.discard)
 
@@ -110,17 +111,21 @@ class Dependency:
         await asyncio.gather(*self._tasks, return_exceptions=True)
 
     async def _connect(
-        self, program: Program, say: Callable[[str], None], requests: asyncio.StreamReader, client: asyncio.StreamWriter
+        self,
+        striker: Striker,
+        run: Run | None,
+        say: Callable[[str], None],
+        requests: asyncio.StreamReader,
+        client: asyncio.StreamWriter,
     ) -> None:
         with closing(client), suppress(OSError):
-            run = program.run_of(client.transport)
             try:
                 responses, server = await asyncio.open_connection(*self.target, limit=CHUNK)
             except OSError as error:
                 say(f"{self.name} cannot be reached at {join(*self.target)}: {error}")
                 return
             with closing(server):
-                await Connection(self.name, program.striker, run, client, server).carry(requests, responses)
+                await Connection(self.name, striker, run, client, server).carry(requests, responses)
 
 
 def redirect(

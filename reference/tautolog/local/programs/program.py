@@ -27,7 +27,7 @@ class Program:
         self.runs: dict[int, Run] = {}
         """The last run of each instance."""
         self.dependencies = dependencies
-        self.striker = Striker(self)
+        self.striker = Striker(self, dependencies)
         self._start = start
         self._numbers = range(1, instances + 1)
         self._folder = log.parent
@@ -46,7 +46,7 @@ class Program:
             self._start_run(number)
             self.spawn(self._keep_running(number))
         for dependency in self.dependencies.values():
-            await dependency.serve(self, self._say)
+            await dependency.serve(self.striker, self.run_of, self._say)
 
     async def close(self) -> None:
         """Kill all processes for good."""

@@ -13,10 +13,10 @@ import asyncio
 import random
 import time
 from collections import Counter, deque
-from collections.abc import Awaitable, Callable, Iterable
+from collections.abc import Awaitable, Callable, Coroutine, Iterable
 from contextlib import suppress
 from functools import partial
-from typing import TYPE_CHECKING, Any, Final
+from typing import TYPE_CHECKING, Any, Final, Protocol
 
 from tautolog.client.traffic import FETCHES, Exchange, Place
 from tautolog.local.programs import moments
@@ -29,8 +29,6 @@ from tautolog.protocol.errors import ErrorCode
 from tautolog.protocol.messages import api_keys
 
 if TYPE_CHECKING:
-    from tautolog.local.programs.dependencies import Connection
-    from tautolog.local.programs.program import Program
     from tautolog.local.programs.run import Run
 
 UNDER_WAY_S: Final = 0.25
@@ -49,13 +47,44 @@ ABSENT_S: Final = 0.5
 Step = Callable[[], Awaitable[None]]
 
 
+class Target(Protocol):
+    """What the faults need of a program."""
+
+    runs: dict[int, Run]
+
+    def spawn(self, work: Coroutine[Any, Any, None]) -> asyncio.Task[None]:
+        """Start a task that ends with the program."""
+
+    def strike(self, run: Run, fault: str, when: str = "") -> None:
+        """Begin a fault of the processes."""
+
+    def tell(self, run: Run, error: Fault) -> None:
+        """Note an error."""
+
+    async def take_effect(self, run: Run) -> None:
+        """Wait until a fault of the processes has its effect."""
+
+    def forget_failures(self) -> None:
+        """Note that the ends until now have an explanation."""
+
+
+class Connection(Protocol):
+    """What they need of a connection to a dependency."""
+
+    dependency: str
+
+    def reset(self) -> None:
+        """Break it."""
+
+
 class Striker:
     """The faults of one program, and what it has seen of the program's traffic."""
 
-    def __init__(self, program: Program) -> None:
+    def __init__(self, program: Target, dependencies: Iterable[str]) -> None:
         self.first_error_at: float | None = None
         """The time of day at which the program first had a reason for a dead letter."""
         self._program = program
+        self._dependencies = list(dependencies)
         self._pace = Pace()
         self._topic = ""
         self._timeout_s = 0.0
@@ -92,7 +121,7 @@ class Striker:
             "armed": len(self._waiting),
             "revived": self._revived,
             "moments": self._moments,
-            "requests": {name: self._requests[name] for name in self._program.dependencies},
+            "requests": {name: self._requests[name] for name in self._dependencies},
             "topics_after_error": sorted(self._topics_after_error),
             "seen": sorted(self._seen),
             "commit_interval_s": self._pace.interval_s(may_commit=self._may_commit),
