@@ -57,8 +57,17 @@ HANDED_OUT = {
 """Classes whose objects a program gets but does not create."""
 
 INTERNAL = {
-    "Kafka": {"begin_test", "end_test", "begin_shared_test", "end_shared_test", "report", "carry_out", "real_name"},
-    "Program": {"report", "report_to", "require_working"},
+    "Kafka": {
+        "begin_test",
+        "end_test",
+        "begin_shared_test",
+        "end_shared_test",
+        "report",
+        "carry_out",
+        "real_name",
+        "topic_configs",
+    },
+    "Program": {"report", "report_to", "require_working", "is_open", "log", "start_again"},
     "Message": {"restore", "original_offset", "origin", "first_timestamp", "last_span"},
     "Outbox": {"seal", "is_for", "add", "trace"},
     "Host": {"process"},

@@ -284,7 +284,7 @@ class Conversation:
             backlog.fetches_shared(self._actor, exchange.places)
         elif exchange.key == api_keys.OFFSET_FETCH:
             for topic in (topic for group in request.groups or [request] for topic in group.topics or ()):
-                name = topic.name or self._traffic.topics.get(topic.topic_id, "")
+                name = topic.name or self._traffic.topics.get(getattr(topic, "topic_id", b""), "")
                 backlog.assigned(self._actor, [(name, number) for number in topic.partition_indexes])
 
     def _learn_acknowledgements(self, exchange: Exchange) -> None:

@@ -314,6 +314,10 @@ class Kafka(Brokers):
         """Return the name that a topic of this test has in Kafka."""
         return self._topics.get(topic, topic)
 
+    def topic_configs(self) -> dict[str, dict[str, str]]:
+        """Return the configs of each topic that `topic` has created, by its real name."""
+        return {real: self._created_with[name] for name, real in self._topics.items()}
+
     def _close_registry(self) -> None:
         if self._registry is not None:
             self._registry.close()

@@ -8,6 +8,7 @@ import shlex
 import subprocess
 import sys
 from pathlib import Path
+from xml.etree import ElementTree as ET
 
 import pytest
 
@@ -15,6 +16,7 @@ from support.command import command
 from tautolog.local.python import TAUTOLOG
 
 BILLING = [sys.executable, "-P", str(Path(__file__).parents[2] / "support" / "billing_program.py")]
+SHAPED = [sys.executable, "-P", str(Path(__file__).parents[2] / "support" / "shaped_program.py")]
 
 
 def run(folder, *arguments):
@@ -63,7 +65,9 @@ def test_correct_program_holds_and_leaves_no_files(tmp_path):
     program = [*BILLING, "commit-last", "bootstrap.servers={bootstrap}"]
     done = run(tmp_path, "test", *options, "--value", "order-{n}", "--seed", "5", "--json", *program)
     assert done.returncode == 0, done.stdout + done.stderr
-    assert json.loads(done.stdout).items() >= {"outcome": "holds", "passed_seeds": [5], "faults": 1}.items()
+    document = json.loads(done.stdout)
+    assert document.items() >= {"outcome": "holds", "passed_seeds": [5], "faults": 1}.items()
+    assert any("--instances 2" in text for text in document["not_tried"])
     assert [path.name for path in tmp_path.iterdir()] == ["charged"]
     assert "order-1\n" in (tmp_path / "charged").read_text()
 
@@ -75,11 +79,54 @@ def test_program_that_never_fetches_is_unknown(tmp_path):
     assert done.stdout.startswith("unknown: the program has fetched nothing from orders")
 
 
+@pytest.mark.slow
+def test_file_of_options_finds_a_difference_and_the_reports_have_it(tmp_path):
+    options = f"""
+        command = {json.dumps([*SHAPED, "lines"])}
+        topic = "orders"
+        results-topic = ["lines"]
+        ignore = "at"
+        faults = "kill"
+        moments = ["after_produce"]
+        seeds = 2
+        records = 6
+        set = {{ log.retention.hours = 1 }}
+    """
+    (tmp_path / "test.toml").write_text(options, encoding="utf-8-sig")
+    done = run(tmp_path, "test", "--config", "test.toml", "--json", "--junit-xml", "reports/test.xml")
+    assert done.returncode == 1, done.stdout + done.stderr
+    document = json.loads(done.stdout)
+    assert "the results differ after kill@after_produce" in document["failure"]
+    assert 'too many in lines: {"order": ' in document["failure"]
+    assert "tautolog test --seed 0 --config test.toml --json" in document["failure"]
+    assert (document["faults"] > 0, "run 2 starts" in document["output"]) == (True, True)
+    [suite] = ET.parse(tmp_path / "reports/test.xml").getroot()
+    assert (suite.get("tests"), suite.get("failures")) == ("1", "1")
+    assert suite.find("testcase/failure").text == document["failure"]
+
+
+@pytest.mark.parametrize(
+    ("text", "message"),
+    [
+        ('topics = "orders"', "there is no option 'topics'"),
+        ("value = {id = 1}", "value: expected a text or a number"),
+        ('results_topic = "a"\nresults-topic = "b"', "results-topic is there twice"),
+        ("topic = ", "not valid TOML"),
+        ('topic = "orders"', "say which program to test"),
+    ],
+)
+def test_wrong_file_of_options_is_refused(tmp_path, text, message):
+    (tmp_path / "test.toml").write_text(text)
+    code, said = command("test", "--config", tmp_path / "test.toml")
+    assert (code, message in said) == (64, True), said
+
+
 @pytest.mark.parametrize(
     ("options", "message"),
     [
-        ([], "give one of --results"),
-        (["--results", "a", "--results-topic", "b"], "give one of --results"),
+        ([], "give --results"),
+        (["--results", "a", "--value", "1", "--value", "2"], "--value is given 2 times"),
+        (["--results", "a", "--header", "h=1", "--header", "h=2"], "--header: each needs a name of its own"),
         (["--results", "a", "--seed", "1", "--seeds", "2"], "leave out --seeds"),
         (["--results", "a", "--allow", "loss,twice"], "--allow: there is no 'twice'"),
     ],

@@ -124,7 +124,9 @@ def test_commits_of_copies_do_not_hold_the_check(results, expected):
         look(TIMEOUT)
 
 
-@pytest.mark.parametrize(("events", "expected"), [([], Unfinished), ([ENDED], Lost)])
+@pytest.mark.parametrize(
+    ("events", "expected"), [([], Unfinished), ([ENDED._replace(seconds=9)], Unfinished), ([ENDED], Lost)]
+)
 def test_results_of_earlier_runs_are_named_and_excuse_a_loss_before_any_fault(events, expected):
     check = Check("orders", None, (), TIMEOUT, SETTLE)
     check.earlier_results = 7

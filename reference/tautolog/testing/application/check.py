@@ -104,6 +104,8 @@ class Check:
         """Ids whose results may come late, because Kafka has refused them once."""
         self.comparison = Comparison({}, [])
         """The last comparison."""
+        self.optional: set[str] = set()
+        """Ids that only fill a batch. They need a result only if a later record of their partition has one."""
         self.earlier_results = 0
         """How many results were there before the check, although their records are not in this Kafka."""
         self.hint = ""
@@ -151,7 +153,7 @@ class Check:
     def failed_to_read(self, now: float, error: Exception) -> None:
         """Raise an error of the user's function, unless a later call may work."""
         __tracebackhide__ = True
-        if isinstance(error, MISTAKES) or self._quiet_s(now) >= self._timeout_s:
+        if isinstance(error, MISTAKES) or self.quiet_s(now) >= self._timeout_s:
             raise error
 
     def look(self, now: float, results: Any, records: Iterable[Record]) -> bool:
@@ -168,14 +170,18 @@ class Check:
         done = [self._ids(place) for place in places]
         self._results = [one for place in places if isinstance(place, list) for one in place]
         found = self.comparison = Comparison(expected, *done, given_up=self._given_up(letters, expected))
-        self._note_progress(now, found)
-        timed_out = self._quiet_s(now) >= self._timeout_s
+        if self.optional:
+            unneeded = self.optional & self.starved()
+            needed = {name: some for name, some in expected.items() if name not in unneeded}
+            found = self.comparison = Comparison(needed, *done, given_up=found.counts)
+        self._note_progress(now, found, expected)
+        timed_out = self.quiet_s(now) >= self._timeout_s
         if self._suspect(now, found, timed_out=timed_out):
             return False
-        if self._is_done(found, self._quiet_s(now)):
+        if self._is_done(found, self.quiet_s(now)):
             return True
         will_know = self._rests_since is not None and not self._has_rested(now)
-        if timed_out and not (will_know and self._quiet_s(now) < 2 * self._timeout_s):
+        if timed_out and not (will_know and self.quiet_s(now) < 2 * self._timeout_s):
             raise self._unfinished(now, found)
         return False
 
@@ -195,13 +201,13 @@ class Check:
         """A dead letter or a copy may have another format than its record."""
         with suppress(Exception):  # the user's function may raise anything
             return id_of(record, self.how) or ""
-        return ""
+        return id_of(record, None) or ""
 
-    def _note_progress(self, now: float, found: Comparison) -> None:
+    def _note_progress(self, now: float, found: Comparison, expected: dict[str, list[Record]]) -> None:
         """The commit of a copy is no progress, or a record that circles would hold the check for ever."""
         firsts: dict[int, int] = {}
         ends: dict[int, int] = {}
-        for records in found.records.values():
+        for records in expected.values():
             firsts[records[0].partition] = max(records[0].offset + 1, firsts.get(records[0].partition, 0))
             for record in records:
                 ends[record.partition] = max(record.offset + 1, ends.get(record.partition, 0))
@@ -222,7 +228,18 @@ class Check:
     def _has_rested(self, now: float) -> bool:
         return self._rests_since is not None and now - self._rests_since >= self._timeout_s
 
-    def _quiet_s(self, now: float) -> float:
+    def starved(self) -> set[str]:
+        """Return the ids without a result that the application has not gone past."""
+        found = self.comparison
+        return {one for one in found.missing if not found.later_of_partition(found.records[one][-1])}
+
+    @property
+    def is_fetched(self) -> bool:
+        """Whether the application runs, and has fetched all its records."""
+        return bool(self._backlog) and all(one.is_fetched for one in self._backlog)
+
+    def quiet_s(self, now: float) -> float:
+        """Return the time since the last progress."""
         if self._moved_at is None:
             self._moved_at = now
         return now - self._moved_at
@@ -236,7 +253,8 @@ class Check:
         if "duplicates" not in self._allow:
             faults[Duplicated] = found.duplicates
         if "reordering" not in self._allow:
-            faults[Reordered] = [one.late for one in found.reorderings if one.late not in self.unordered]
+            late = (one.late for one in found.reorderings)
+            faults[Reordered] = [one for one in late if one not in self.unordered and one not in self.optional]
         before = self._suspected
         self._suspected = {(kind, one): before.get((kind, one), now) for kind, names in faults.items() for one in names}
         for (kind, name), since in self._suspected.items():
@@ -323,13 +341,24 @@ class Check:
         if others:
             named = ", ".join(f"{one!r:.40}" for one in others[:NAMED])
             advice += f"\nThe same happened to {len(others)} more: {named}{', …' * (len(others) > NAMED)}"
-        if kind is not Reordered and not any(one.kind in {"fault", "ended", "outage"} for one in self._events):
+        if kind is not Reordered and self._is_before_faults(records[-1]):
             if self.earlier_results and kind is Lost:
                 kind, what = Unfinished, "has no result"
             elif self.hint:
                 advice += f"\nNo fault had struck yet. {self.hint}"
         story = tell(f"record {name!r:.80} {what}", records, self._events)
         return kind(f"{story}\n{advice}{self._of_earlier_runs() * (kind is not Reordered)}", story)
+
+    def _is_before_faults(self, record: Record) -> bool:
+        """A fault just after a commit can lose the committed record. So the application must have gone on, or have had time."""
+        commits: list[float] = []
+        for event in self._events:
+            if event.kind == "committed" and event.partition == record.partition and event.end > record.offset:
+                commits.append(event.seconds)
+            elif event.kind in {"fault", "ended", "outage"}:
+                has_gone_on = len(commits) > 1 or any(one + self._settle_s < event.seconds for one in commits)
+                return has_gone_on and len(self._receivers(record)) <= 1
+        return True
 
     def _of_earlier_runs(self) -> str:
         return bool(self.earlier_results) * (
@@ -352,7 +381,9 @@ class Check:
             return f"Kafka has delivered it {_times(len(receivers))}, and it still has no result."
         if committer is not None:
             return "Its offset was committed without its result, so Kafka does not deliver it again."
-        return "The application has gone on to later records of its key."
+        if self.is_committed(record):
+            return "It was acknowledged without its result, so Kafka does not deliver it again."
+        return "The application has gone on to later records."
 
     def _unfinished(self, now: float, found: Comparison) -> NotProcessed:
         if not found.records:

@@ -12,6 +12,8 @@ if TYPE_CHECKING:
 
 _configs: list[pytest.Config] = []
 """The configurations of the running sessions. A test can run pytest in its own process."""
+_not_tried: dict[str, list[str]] = {}
+"""What each `assert_survives` that has passed has left out, by its test."""
 
 
 def pytest_addoption(parser: pytest.Parser) -> None:
@@ -30,6 +32,21 @@ def pytest_configure(config: pytest.Config) -> None:
         raise pytest.UsageError(f"--fault-seeds {count}: expected a number from 1 on, and no --fault-seed")
     _configs.append(config)
     config.add_cleanup(_configs.pop)  # type: ignore[arg-type]  # pytest ignores the result
+
+
+def note_not_tried(texts: list[str]) -> None:
+    """Keep these sentences for the summary of the session."""
+    if _configs:
+        _not_tried[os.environ.get("PYTEST_CURRENT_TEST", "").rpartition(" ")[0]] = texts
+
+
+def pytest_terminal_summary(terminalreporter: pytest.TerminalReporter) -> None:
+    """Say what the tests that have passed do not prove."""
+    if _not_tried and terminalreporter.verbosity >= 0:
+        terminalreporter.section("not tried by assert_survives")
+        for test, texts in _not_tried.items():
+            terminalreporter.line("\n  ".join([test, *texts]))
+    _not_tried.clear()
 
 
 def seeds(of_test: list[int]) -> list[int]:

@@ -2,29 +2,32 @@
 
 from __future__ import annotations
 
+import logging
 import os
+import time
 import warnings
 from collections.abc import Callable, Iterable, Mapping, Sequence
 from contextlib import suppress
 from importlib.util import find_spec
 from pathlib import Path
-from typing import TYPE_CHECKING, Any, Final, Protocol, Self
+from typing import TYPE_CHECKING, Any, Final, Self
 
 from tautolog.common.extras import how_to_install
 from tautolog.local.programs.faults import choose, read_dependencies
 from tautolog.testing.application import options
 from tautolog.testing.application.check import NotProcessed
 from tautolog.testing.application.comparison import Id
-from tautolog.testing.application.places import Results
-from tautolog.testing.application.real import Watcher, add_lines
+from tautolog.testing.application.places import Results, named
+from tautolog.testing.application.real import Deadline, add_lines
 
 if TYPE_CHECKING:
+    from tautolog.testing.application.checks import Topics
     from tautolog.testing.application.load import Part
-    from tautolog.testing.last_read import Record
 
 Command = str | Sequence[str | os.PathLike[str]]
 OUTPUT_LINES: Final = 40
 """How many lines of the output the report of a failed test has."""
+PROGRESS_S: Final = 10.0
 SOURCES: Final = frozenset({".py", ".js", ".mjs", ".cjs", ".ts", ".jar", ".rb", ".go", ".php", ".dll", ".sh", ".exs"})
 
 
@@ -34,27 +37,25 @@ def name_of(words: Sequence[str]) -> str:
     >>> name_of(["node", "src/billing.js", "--fast"]), name_of(["python", "-m", "shop"]), name_of(["./bin/shop"])
     ('billing', 'shop', 'shop')
     """
-    named = [
+    files = [
         word
         for before, word in zip(["", *words], words, strict=False)
-        if before == "-m" or Path(word).suffix in SOURCES
+        if before == "-m" or (Path(word).suffix in SOURCES and before not in {"-cp", "-classpath"})
     ]
-    return Path((named or words)[0]).stem
+    return Path((files or words)[0]).stem
 
 
-class Topics(Protocol):
-    """What a program needs of the fixture."""
+def _logging() -> Callable[[str], None]:
+    """Return a function that logs the progress now and then."""
+    due = time.monotonic() + PROGRESS_S
 
-    bootstrap: str
+    def show(text: str) -> None:
+        nonlocal due
+        if time.monotonic() >= due:
+            due = time.monotonic() + PROGRESS_S
+            logging.getLogger("tautolog.testing").info(text)
 
-    def topic(self, name: str, *, exact: bool) -> str:
-        """Create a topic."""
-
-    def real_name(self, topic: str) -> str:
-        """Return the name that a topic has in Kafka."""
-
-    def records(self, topic: str) -> list[Record]:
-        """Read a topic."""
+    return show
 
 
 class Program:
@@ -74,15 +75,19 @@ class Program:
     ) -> None:
         __tracebackhide__ = True
         self.name = ""
+        self.not_tried: list[str] = []
+        """What the last `assert_survives` has left out, and how to try it."""
         self._kafka = kafka
         self._ask = ask
         self._log = log
         self._folder = folder
         self._dependencies = read_dependencies(dependencies or {})
         self._is_open = False
-        self._passed: Callable[[int, int, int], None] = lambda *_: None
-        self._repeat: Callable[[int], str] = options.repeat
-        self._start(command, env, cwd, instances)
+        self.report_to(lambda *_: None, options.repeat)
+        self._cwd, self._instances = Path(cwd or "").absolute(), instances
+        self._registry = None if "SCHEMA_REGISTRY_URL" not in env else str(env["SCHEMA_REGISTRY_URL"])
+        self._launch = self._prepare(command, env, instances)
+        self.start_again()
 
     def __repr__(self) -> str:
         return f"<program {self.name}>"
@@ -93,9 +98,8 @@ class Program:
     def __exit__(self, *error: object) -> None:
         self.close()
 
-    def _start(
-        self, command: Command, env: Mapping[str, object], cwd: str | os.PathLike[str] | None, instances: int
-    ) -> None:
+    def _prepare(self, command: Command, env: Mapping[str, object], instances: int) -> tuple[list[str], dict[str, str]]:
+        """Return the words of the command, and its environment."""
         __tracebackhide__ = True
         if find_spec("psutil") is None:
             raise ModuleNotFoundError(f"kafka.run() needs psutil: {how_to_install('testing')}", name="psutil")
@@ -109,10 +113,7 @@ class Program:
         addresses = dict.fromkeys(("KAFKA_BOOTSTRAP_SERVERS", "TAUTOLOG_BOOTSTRAP"), self._kafka.bootstrap)
         given = {name: str(value) for name, value in env.items()}
         environment = {**os.environ, "PYTHONUNBUFFERED": "1", **addresses, **given}  # a kill would lose buffered output
-        words = ["/bin/sh", "-c", command] if isinstance(command, str) else words
-        folder = str(Path(cwd or "").absolute())
-        self._control("start", self.name, words, environment, folder, instances, self._dependencies)
-        self._is_open = True
+        return ["/bin/sh", "-c", command] if isinstance(command, str) else words, environment
 
     def _control(self, command: str, *arguments: object) -> Any:
         __tracebackhide__ = True
@@ -152,8 +153,8 @@ class Program:
 
     def assert_survives(
         self,
-        topic: str,
-        results: Results,
+        topic: str | Iterable[str] | None = None,
+        results: Results | Mapping[str, Results] | None = None,
         *,
         value: Part = "{n}",
         key: Part | None = None,
@@ -164,15 +165,29 @@ class Program:
         faults: str | Iterable[str] | None = None,
         moments: str | Iterable[str] | None = None,
         timeout: float = 30,
+        deadline: float = 900,
+        results_topics: str | Iterable[str] = (),
+        dead_letters: str | Results | Iterable[str | Results] = (),
+        reset: str | Callable[[], object] | None = None,
+        compare: bool = False,
+        ignore: str | Iterable[str] = (),
+        last_value: str | Iterable[str] = (),
+        load: str | os.PathLike[str] | Iterable[str | os.PathLike[str]] = (),
+        load_command: str | Callable[[int], object] | None = None,
+        records: int | None = None,
     ) -> dict[tuple[str, str], int]:
-        """Send records to a topic, cause faults in the program, and assert that it has processed each record once and in order.
+        """Send records, cause faults in the program, and assert that it has processed each record once and in order.
+
+        With `compare`, assert instead that its results equal those of a run without faults. Then each run starts all programs of
+        the test again, and Kafka keeps only the topics of `kafka.topic`, with the records that they had before this call.
 
         Returns how often each fault has struck at each moment. A moment that the program does not have is left out. It warns
         if a fault has waited for its moment in vain, or if an instance has not run beside the others.
 
         Args:
-            topic: the topic that the program reads.
-            results: as for `Kafka.assert_processed`. Results from before the call are ignored.
+            topic: the topic that the program reads. Several topics imply `compare`, and each gets each record.
+            results: as for `Kafka.assert_processed`, or several of these in a dict by their names. The check by ids ignores
+                results from before the call. With `compare`, a function may return any rows, dicts or records, or one dict.
             value: the value of record number 1, 2, …: a text in which `{n}` stands for the number, or a function of the number.
                 What the function returns is sent as JSON, unless it is a text or bytes.
             key: the same for the key. By default, each partition gets two keys.
@@ -186,42 +201,101 @@ class Program:
             moments: some of `after_fetch`, `before_commit`, `after_commit`, `before_produce`, `after_produce`, `in_transaction`
                 and `in_rebalance`; at a dependency, `before_request`, `from_request` and `before_response`. By default all.
             timeout: how many seconds the program may need to start, from one result to the next, and from one commit to the next.
+            deadline: how many seconds a seed may need, or with `compare` one of its runs.
+            results_topics: topics whose records are results.
+            dead_letters: where the program has the records that it gives up: topics, or files and functions with their values.
+            reset: a function, or a line for the shell, that deletes the results and all other state of the program. It runs
+                while the program is stopped.
+            compare: whether to compare with a run without faults, which needs no ids. The next four arguments imply it.
+            ignore: the fields that are not compared, each as `FIELD` or `PLACE:FIELD`.
+            last_value: the places in which only the last value of each key counts, each as `TOPIC` or `PLACE:FIELD`.
+            load: files with the records to send: backups, or JSON Lines as for `tautolog produce --json`.
+            load_command: sends one request to a service that reads no topic. It is a line for the shell with `{n}`, or a function
+                of that number. The service has accepted the request if it prints or returns something, and does not fail.
+            records: how many records or requests each run of the comparison gets.
 
         """
         __tracebackhide__ = True
-        from tautolog.testing.application.load import Load  # noqa: PLC0415  # other tests need not load it
-        from tautolog.testing.application.survival import Survival  # noqa: PLC0415  # same
+        from tautolog.testing.application import checks  # noqa: PLC0415  # other tests need not load it
+        from tautolog.testing.application.wishes import Wishes  # noqa: PLC0415  # same
 
+        faults, moments = (one if one is None or isinstance(one, str) else list(one) for one in (faults, moments))
         kinds, times = choose(faults, moments, has_dependencies=bool(self._dependencies))
         numbers = list(range(seeds) if isinstance(seeds, int) else seeds)
         if not numbers:
             raise ValueError("seeds: expected at least one")
-        real = self._kafka.real_name(topic)
-        watcher = Watcher(self._ask, real, results, id, allow, timeout)
-        watcher.actors = [f"{self.name} run "]
-        partitions = self._ask("partitions", real) or self._ask("partitions", self._kafka.topic(real, exact=True))
-        survival = Survival(
-            self._control, watcher, Load(self._ask, real, partitions, value, key, headers or {}), timeout
+        wishes = Wishes(
+            topics=topic,
+            places=named(results),
+            results_topics=results_topics,
+            dead_letters=dead_letters,
+            value=value,
+            key=key,
+            headers=headers or {},
+            how=id,
+            allow=allow,
+            faults=faults,
+            moments=moments,
+            timeout_s=timeout,
+            deadline_s=deadline,
+            compare=compare,
+            reset=reset,
+            load=load,
+            load_command=load_command,
+            records=records,
+            last_value=last_value,
+            ignore=ignore,
         )
+        limit = Deadline(deadline, self._progress or _logging())
+        setting = checks.Setting(self._kafka, self._ask, self._control, self._cwd, self._registry, wishes, limit)
         again: list[str] = []
         try:
-            survival.begin(partitions, lambda: self._kafka.records(real))
+            check: checks.Seeds = checks.by_equality(setting, kinds) if wishes.compares else checks.by_ids(setting)
             for seed in options.seeds(numbers):
                 again = [self._repeat(seed)]
-                survival.run(seed, kinds, times)
-                self._passed(seed, survival.records, survival.struck.total())
+                limit.begin(f"seed {seed}")
+                try:
+                    check.run(seed, kinds, times)
+                except NotProcessed:
+                    self._failed(seed, check.records, check.struck.total())
+                    raise
+                self._passed(seed, check.records, check.struck.total())
         except NotProcessed as error:
             add_lines(error, self._folder, *again)
             raise
-        for text in survival.warnings():
+        for text in check.warnings():
             warnings.warn(text, stacklevel=2)
-        return dict(survival.struck)
+        self.not_tried = wishes.not_tried(check.struck, self._instances, self._dependencies)
+        options.note_not_tried(self.not_tried)
+        return dict(check.struck)
 
     # for the fixtures and the command
 
-    def report_to(self, passed: Callable[[int, int, int], None], repeat: Callable[[int], str]) -> None:
-        """`passed` gets each seed that has passed, and the records and faults until then. `repeat` says how to run one again."""
-        self._passed, self._repeat = passed, repeat
+    def report_to(
+        self,
+        passed: Callable[[int, int, int], None],
+        repeat: Callable[[int], str],
+        failed: Callable[[int, int, int], None] = lambda *_: None,
+        progress: Callable[[str], None] | None = None,
+    ) -> None:
+        """`passed` or `failed` gets each seed, and the records and faults until then. `repeat` says how to run one again."""
+        self._passed, self._repeat, self._failed, self._progress = passed, repeat, failed, progress
+
+    @property
+    def log(self) -> Path:
+        """The file with the output."""
+        return self._log
+
+    @property
+    def is_open(self) -> bool:
+        """Whether the program is started again when it ends."""
+        return self._is_open
+
+    def start_again(self) -> None:
+        """Start the program, or start it again after `close`."""
+        __tracebackhide__ = True
+        self._control("start", self.name, *self._launch, str(self._cwd), self._instances, self._dependencies)
+        self._is_open = True
 
     def require_working(self) -> None:
         """Raise if the program ends again and again."""

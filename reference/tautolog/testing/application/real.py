@@ -8,7 +8,7 @@ import tempfile
 import time
 from collections.abc import Callable, Iterable
 from pathlib import Path
-from typing import Any, Final
+from typing import TYPE_CHECKING, Any, Final
 
 from tautolog.client.backlog import Standing
 from tautolog.history.consumption import Event
@@ -16,6 +16,9 @@ from tautolog.testing.application.check import Check, Lost, NotProcessed, Unfini
 from tautolog.testing.application.comparison import Id
 from tautolog.testing.application.places import Results, reader
 from tautolog.testing.last_read import Hidden, Record, noting_hidden, read_all, until_visible
+
+if TYPE_CHECKING:
+    from tautolog.testing.application.load import Filler
 
 SETTLE_S: Final = 2.0
 POLL_S: Final = 0.08
@@ -64,6 +67,7 @@ class Watcher:
         self.check = Check(topic, how, allow, timeout_s, SETTLE_S)
         self.results = reader(results)
         self.deadline = Deadline()
+        self.filler: Filler | None = None
         self.actors: list[str] = []
         """The beginnings of the names of the application's actors. Without any, each client belongs to it."""
         self.check.read = lambda name: read_all(ask, [(name, number) for number in range(ask("partitions", name))])
@@ -109,9 +113,13 @@ class Watcher:
             self.check.failed_to_read(time.monotonic(), error)
             return False
         try:
-            return self.check.look(time.monotonic(), results, records())
+            fillers = self.filler.records if self.filler else []
+            is_done = self.check.look(time.monotonic(), results, [*records(), *fillers])
         finally:
             self._look_s = time.monotonic() - began
+        if self.filler is not None:
+            self.filler.feed(time.monotonic(), self.check)
+        return is_done
 
     def wait(self) -> None:
         """Wait for the time of the next look."""

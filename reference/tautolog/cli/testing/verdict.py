@@ -1,0 +1,93 @@
+"""The verdict of `tautolog test`: as text, as JSON, and as a report in the XML format of JUnit."""
+
+from __future__ import annotations
+
+from pathlib import Path
+from typing import Any, Final
+from xml.etree import ElementTree as ET
+
+import attrs
+
+from tautolog.cli import printing
+from tautolog.cli.errors import DONE, UNKNOWN, VIOLATED, Usage
+from tautolog.common.text import escaped
+
+OUTCOMES: Final = {DONE: "holds", VIOLATED: "violated", UNKNOWN: "unknown"}
+OUTPUT_LINES: Final = 200
+
+
+@attrs.define
+class Verdict:
+    """`seconds` has the time of each seed that has passed. `log` has all output of the program, unless it was deleted."""
+
+    name: str
+    code: int = DONE
+    seconds: dict[int, float] = attrs.field(factory=dict)
+    total_s: float = 0.0
+    records: int = 0
+    faults: int = 0
+    moments: list[str] = attrs.field(factory=list)
+    failure: str | None = None
+    warnings: list[str] = attrs.field(factory=list)
+    not_tried: list[str] = attrs.field(factory=list)
+    output: str = ""
+    log: str | None = None
+
+    @property
+    def last_output(self) -> list[str]:
+        """The end of what the program has printed."""
+        return self.output.splitlines()[-OUTPUT_LINES:]
+
+    def document(self) -> dict[str, Any]:
+        """Return what `--json` prints."""
+        return {
+            "outcome": OUTCOMES[self.code],
+            "passed_seeds": list(self.seconds),
+            "records": self.records,
+            "faults": self.faults,
+            "failure": self.failure,
+            "warnings": self.warnings,
+            "not_tried": self.not_tried,
+            "output": "\n".join(self.last_output),
+            "log": self.log,
+        }
+
+    def show(self) -> None:
+        """Print it for people."""
+        if self.failure is not None:
+            printing.lines(f"{OUTCOMES[self.code]}: {self.failure}")
+            return
+        printing.line(f"holds, with faults at these moments: {', '.join(self.moments)}")
+        printing.lines("\n  ".join(["not tried:", *self.not_tried]))
+
+    def write_junit(self, path: Path) -> None:
+        """Write a test case for each seed. A violation is a failure, and "unknown" is an error, so neither passes a gate."""
+        suite = ET.Element("testsuite", name="tautolog", time=f"{self.total_s:.3f}", skipped="0")
+        for seed, seconds in self.seconds.items():
+            self._case(suite, f"seed {seed}", seconds)
+        if self.failure is not None:
+            case = self._case(suite, "verdict", self.total_s - sum(self.seconds.values()))
+            lines = self.failure.split("\n")
+            problem = ET.SubElement(case, "failure" if self.code == VIOLATED else "error", type=OUTCOMES[self.code])
+            problem.set("message", escaped(lines[0]))
+            problem.text = _text(lines)
+        suite.set("tests", str(len(suite)))
+        suite.set("failures", str(int(self.code == VIOLATED)))
+        suite.set("errors", str(int(self.code == UNKNOWN)))
+        ET.SubElement(suite, "system-out").text = _text(self.last_output)
+        ET.SubElement(suite, "system-err").text = _text(self.warnings + [f"not tried: {one}" for one in self.not_tried])
+        root = ET.Element("testsuites")
+        root.append(suite)
+        try:
+            path.parent.mkdir(parents=True, exist_ok=True)
+            ET.ElementTree(root).write(path, "utf-8", xml_declaration=True)
+        except OSError as error:
+            raise Usage(f"--junit-xml {path}: {error.strerror}") from None
+
+    def _case(self, suite: ET.Element, name: str, seconds: float) -> ET.Element:
+        return ET.SubElement(suite, "testcase", classname=escaped(self.name), name=name, time=f"{seconds:.3f}")
+
+
+def _text(lines: list[str]) -> str:
+    """XML cannot hold the escape codes with which programs colour their output."""
+    return "\n".join(map(escaped, lines))

@@ -1,0 +1,370 @@
+"""Chooses the runs of the check without ids, gives the verdict, and shrinks a difference.
+
+It must not blame a correct program. So a difference counts only if all of this holds:
+
+* The run with faults has waited the whole timeout for its missing results.
+* Runs without faults, with other delays and another order of the partitions, have equal results.
+* No choice of the input whose effect is uncertain explains it. Such input is a refused request, or a record with a dead letter.
+"""
+
+from __future__ import annotations
+
+from collections import Counter
+from collections.abc import Callable, Collection, Iterator, Sequence
+from contextlib import suppress
+from itertools import combinations
+from typing import Final, NamedTuple
+
+from tautolog.common.text import count
+from tautolog.local.programs.faults import Fault
+from tautolog.local.programs.names import ERRORS
+from tautolog.testing.application.check import Different, NotProcessed, Unfinished
+from tautolog.testing.application.equality.difference import (
+    Difference,
+    between,
+    half_done,
+    serial_fields,
+    variation,
+    words_in,
+)
+from tautolog.testing.application.equality.inputs import Item, Source, marks
+from tautolog.testing.application.equality.lines import Line, View
+from tautolog.testing.application.equality.schedule import runs_of
+from tautolog.testing.application.equality.trial import CHUNK, RESERVE, TIMER_S, Habits, Outcome, Task
+from tautolog.testing.application.story import Story, tell, tell_run
+
+SIZE: Final = 37
+"""So many records are enough for the faults of a run. It is prime, so that a program with batches shows them at once."""
+BUSY_TRIES: Final = 3
+MOST_BUSY: Final = 3000
+"""The most records that keep a program busy until its timer commits."""
+BATCHES: Final = 5
+MOST_UNCERTAIN: Final = 3
+"""Each combination of so many uncertain items can get a run of its own."""
+SHRINK_S: Final = 25.0
+"""After this time, no further run begins to make a difference smaller."""
+
+
+class Runner(NamedTuple):
+    """How an experiment runs the program. `probe` is the first run, which fills `habits`."""
+
+    habits: Habits
+    probe: Callable[[Task], Outcome]
+    run: Callable[[Task], Outcome]
+    now: Callable[[], float]
+
+
+class Found(NamedTuple):
+    """A run with faults, and how it differs."""
+
+    task: Task
+    outcome: Outcome
+    difference: Difference
+
+
+class Experiment:
+    """The check of one program. `size` is the number of records in a run, if the user has chosen it."""
+
+    def __init__(
+        self, runner: Runner, source: Source, view: View, size: int | None, timeout_s: float, *, allows_loss: bool
+    ) -> None:
+        self.struck: Counter[tuple[str, str]] = Counter()
+        """How often each fault has struck at each moment."""
+        self.records = 0
+        self._doubts: list[str] = []
+        """Why the verdict is unknown, unless a later run of the seed finds a violation."""
+        self._runner, self._habits = runner, runner.habits
+        self._source, self._view, self._timeout_s = source, view, timeout_s
+        self._size = size or source.size or SIZE + RESERVE * (not source.topics)
+        self._allows_loss = allows_loss
+        self._items: list[Item] = []
+        self._references: dict[tuple[int, ...], Outcome] = {}
+        self._warnings: dict[str, None] = {}
+        self._missed: list[Fault] = []
+        """The faults for which the input of a whole run was not enough."""
+        self._is_patient = False
+        self._seeds = 0
+
+    def begin(self, places: Collection[str]) -> None:
+        """Run twice without faults, or raise `Unfinished` if the results vary."""
+        __tracebackhide__ = True
+        self._items = self._source.first(self._size)
+        first = self._runner.probe(Task("the first run without faults", self._items))
+        if unused := self._view.unused(first.lines):
+            raise ValueError(
+                f"no result has the field {unused[0]}; one of them is {_example(first.lines, unused[0].place)}"
+            )
+        for place in places:
+            if not any(line.place == place for line in first.lines):
+                self._warnings[f"{place} has no results without faults: is its name right?"] = None
+        if batch := self._habits.batch:
+            self._items = self._source.first(max(self._size, BATCHES * batch))
+        elif len(first.sent) <= len(self._items):
+            self._references[_numbers(self._items)] = first
+        while not self._is_repeatable(self._items, None):
+            pass
+
+    def warnings(self) -> list[str]:
+        """Say in which ways the seeds that have passed prove less than the user expects."""
+        missed = dict.fromkeys(f"{one.kind}@{one.moment}" for one in self._missed if one[:2] not in self.struck)
+        never = f"{', '.join(missed)} did not come in a whole run, so no fault has struck there. More records may help."
+        return list(self._warnings) + [never] * bool(missed)
+
+    def run(self, seed: int, kinds: Sequence[str], moments: Sequence[str]) -> None:
+        """Run one seed, or raise `NotProcessed`."""
+        __tracebackhide__ = True
+        runs = list(self._tasks(runs_of(seed, kinds, moments, self._habits.state, is_first=not self._seeds)))
+        self._seeds += 1
+        before, number = self.struck.total(), 0
+        while runs:
+            number += 1
+            task = runs.pop(0)._replace(name=f"seed {seed}, run {number}")
+            found = self._try(task, self._timeout_s)
+            struck, left = found.outcome.struck, found.outcome.left
+            self.records += len(task.items)
+            self.struck.update((fault.kind, fault.moment) for fault in struck)
+            self._missed += left[: not struck]
+            if left := left[not struck :]:
+                runs.insert(0, task._replace(faults=left))
+            if found.difference.is_certain:
+                runs[:0] = self._conclude(found)
+            elif found.difference and len(struck) > 1:  # fewer faults leave fewer items uncertain
+                runs[:0] = [task._replace(faults=half) for half in _halves(struck)]
+            elif found.difference:
+                self._doubts.append(
+                    f"after {', '.join(map(str, struck))}, too much input may or may not have taken effect to say whether "
+                    f"these results are right:\n{found.difference.words()}"
+                )
+        if self._doubts:
+            raise Unfinished(self._doubts[0])
+        if self.struck.total() == before:
+            raise Unfinished(
+                f"no fault has struck, because the program had none of the moments {', '.join(moments)} "
+                f"at which {', '.join(kinds)} can strike"
+            )
+
+    def _tasks(self, runs: list[list[Fault]]) -> Iterator[Task]:
+        """A commit by a timer must find the program in a handler, so that fault has a run with a long backlog.
+
+        It strikes several times, because the timer can fire in the last instant of a handler.
+        """
+        habits = self._habits
+        for faults in runs:
+            busy = [one for one in faults if habits.has_timer and one[:2] == ("kill", "after_commit")]
+            if others := [one for one in faults if one not in busy]:
+                yield Task("", self._items, others)
+            if busy:
+                size = min(MOST_BUSY, round(BUSY_TRIES * TIMER_S / max(habits.work_s, 0.001)))
+                items = self._source.first(max(size, len(self._items)))
+                yield Task("", items, busy * BUSY_TRIES, chunk=max(CHUNK, -(-len(items) // BUSY_TRIES)))
+
+    # references
+
+    def _reference(self, items: Sequence[Item]) -> Outcome:
+        __tracebackhide__ = True
+        key = _numbers(items)
+        if key not in self._references:
+            self._references[key] = self._runner.run(Task("a run without faults", items)) if items else Outcome()
+        return self._references[key]
+
+    def _bounds(self, items: Sequence[Item]) -> list[list[Line]]:
+        """The results that must be there, and those that may be.
+
+        Which records stay behind in a batch that is not full differs between runs. But more records push each of them out.
+        """
+        __tracebackhide__ = True
+        if not (batch := self._habits.batch):
+            return [self._reference(items).lines]
+        more = self._source.first(items[-1].number + 2 * batch)[items[-1].number :]
+        return [self._reference(items[: -2 * batch]).lines, self._reference([*items, *more]).lines]
+
+    def _is_repeatable(self, items: Sequence[Item], awaited: Sequence[Line] | None) -> bool:
+        """Run with harmless delays. Return False if the earlier runs have not waited long enough, and raise if the results vary."""
+        __tracebackhide__ = True
+        view, bounds = self._view, self._bounds(items)
+        expected = view.of(bounds[0] if awaited is None else awaited)
+        task = Task("a run with harmless delays", items, (), expected, delays=len(self._references) + self._seeds)
+        is_late = awaited is not None and self._habits.quiet_s > Habits().quiet_s
+        second = self._runner.run(task._replace(patience_s=self._timeout_s / 3 * is_late))
+        difference = between(view.of(second.lines), [view.of(one) for one in bounds])
+        if not difference:
+            return True
+        comparable = second.lines[: len(bounds[0])] if self._habits.batch else second.lines
+        fields, last_values, others = variation(view, bounds[0], comparable)
+        if others and not self._is_patient:
+            self._is_patient, self._habits.quiet_s = True, max(self._habits.quiet_s, self._timeout_s / 3)
+            self._references.clear()
+            return False
+        advice = [f"{_field(one.name)} of {one.place} varies: leave it out with --ignore {one}" for one in fields]
+        advice += [
+            f"only the last value of each key of {one} is the same: give --last-value {one}" for one in last_values
+        ]
+        advice += [
+            f"no single field explains it for {one}. Does `reset` delete all state? Do the results depend on the time, or on the "
+            "order between partitions?"
+            for one in others
+        ]
+        lines = difference.words("only the first time", "only the second time")
+        raise Unfinished("\n".join(["the results vary without any fault, so they cannot be compared", lines, *advice]))
+
+    # runs with faults
+
+    def _try(self, task: Task, patience_s: float) -> Found:
+        __tracebackhide__ = True
+        expected = None if self._allows_loss else self._view.of(self._bounds(task.items)[0])
+        outcome = self._runner.run(task._replace(expected=expected, patience_s=patience_s))
+        for topic in outcome.unnamed if outcome.given_up else ():
+            self._warnings[
+                f"{topic} was taken for dead letters, because the program wrote to it only after an error"
+            ] = None
+        return Found(task, outcome, self._difference(self._view, task.items, outcome))
+
+    def _uncertain(self, items: Sequence[Item], outcome: Outcome) -> set[int]:
+        """What is refused or given up without any fault is not uncertain."""
+        calm = Outcome() if self._habits.batch else self._reference(items)
+        return (outcome.refused - calm.refused) | (outcome.given_up - calm.given_up)
+
+    def _difference(self, view: View, items: Sequence[Item], outcome: Outcome) -> Difference:
+        __tracebackhide__ = True
+        actual, references = view.of(outcome.lines), [view.of(one) for one in self._bounds(items)]
+        found = between(actual, references, is_complete=not self._habits.batch)
+        if found and (uncertain := self._uncertain(items, outcome)):
+
+            def add(taken: Collection[int], *, is_complete: bool) -> Difference:
+                kept = [one for one in items if one.number not in uncertain or one.number in taken]
+                references.extend(view.of(one) for one in self._bounds(kept))
+                return between(actual, references, is_complete=is_complete and not self._habits.batch)
+
+            found = add((), is_complete=len(uncertain) == 1)
+            halves = half_done(actual, references[-1], references[0], uncertain & outcome.refused)
+            if found.doubtful and len(outcome.struck) == 1 and len(uncertain) <= MOST_UNCERTAIN:
+                choices = [one for size in range(1, len(uncertain)) for one in combinations(sorted(uncertain), size)]
+                for taken in choices:
+                    if not (found := add(taken, is_complete=taken == choices[-1])):
+                        break
+            found = found._replace(missing=found.missing | halves)
+        return found._replace(missing=Counter()) if self._allows_loss else found
+
+    def _conclude(self, found: Found) -> list[Task]:
+        """Raise, unless something excuses a difference. Return the task if it must run again."""
+        __tracebackhide__ = True
+        view, (task, outcome, difference) = self._view, found
+        for field in serial_fields(view, self._bounds(task.items)[0], outcome.lines):
+            if not self._difference(view.without(field), task.items, outcome):
+                raise Unfinished(
+                    f"the results differ only in {_field(field.name)} of {field.place}, which numbers the lines. A rollback leaves "
+                    f"a gap in such numbers. If that does no harm, leave it out with --ignore {field}\n{difference.words()}"
+                )
+        if doubt := self._doubt(found):
+            self._doubts.append(f"{doubt}\n{difference.words()}")
+            return []
+        if not self._is_repeatable(task.items, outcome.lines if difference.extra else None):
+            return [task]
+        raise self._failure(self._shrunk(found))
+
+    def _doubt(self, found: Found) -> str:
+        """Say why dead letters may explain a difference."""
+        outcome = found.outcome
+        usual = {line.place for line in self._bounds(found.task.items)[-1]}
+        has_errors = any(one.kind in ERRORS or one.moment == "before_request" for one in outcome.struck)
+        if has_errors and (new := [line.place for line in found.difference.extra if line.place not in usual]):
+            return f"{new[0]} has results only after an error. If they are dead letters, name them as such, and not as results."
+        if not found.difference.missing:
+            return ""
+        calm = Outcome() if self._habits.batch else self._reference(found.task.items)
+        if len(outcome.strangers) > len(calm.strangers):
+            letter = outcome.strangers[-1]
+            return (
+                f"results are missing, and the dead letter {letter.value!r:.80} in {letter.topic} has the value of no record. "
+                "So it is not known which records were given up."
+            )
+        errors = [one for one in outcome.struck if one.kind in ERRORS and one.kind != "reset"]
+        names = {line.place for line in outcome.lines}
+        if errors and (places := [one for one in outcome.elsewhere if one.rpartition("/")[2] not in names]):
+            return (
+                f"results are missing after an error of Kafka. They are lost, unless they are dead letters in {' or '.join(places[:3])}. "
+                "Name the dead letters, or the faults, to get a verdict."
+            )
+        return ""
+
+    # shrinking
+
+    def _shrunk(self, found: Found) -> Found:
+        """Find one fault and few records that differ too. A program runs in real time, so this may stop before."""
+        deadline = self._runner.now() + SHRINK_S
+        is_smaller = True
+        while is_smaller:
+            is_smaller = False
+            for items, faults in self._smaller(found):
+                if self._runner.now() > deadline:
+                    return found
+                with suppress(NotProcessed):  # what is already found counts
+                    smaller = self._try(found.task._replace(name="a smaller run", items=items, faults=faults), 0)
+                    if smaller.outcome.struck and smaller.difference.is_certain and not self._doubt(smaller):
+                        is_last = len(items) < len(found.task.items)
+                        found, is_smaller = smaller, not is_last
+                        break
+        return found
+
+    def _suspects(self, found: Found) -> list[Item]:
+        """The items that the differing lines seem to come from."""
+        words = {word for line in found.difference.missing + found.difference.extra for word in words_in(line)}
+        of_items = marks(found.task.items)
+        return [one for one in found.task.items if of_items[one.number] & words]
+
+    def _smaller(self, found: Found) -> Iterator[tuple[Sequence[Item], Sequence[Fault]]]:
+        items, faults = found.task.items, found.outcome.struck
+        if len(faults) > 1:
+            likely = [found.outcome.fed[one.number] for one in self._suspects(found) if one.number in found.outcome.fed]
+            yield from ((items, [one]) for one in likely[:1] if one in faults)
+            yield from ((items, half) for half in _halves(faults))
+        elif not self._habits.batch and found.task.chunk == CHUNK:
+            sizes = (2, 6) if self._source.topics else (RESERVE + 2,)
+            yield from ((items[:size], faults) for size in sizes if size < len(items))
+
+    def _failure(self, found: Found) -> Different:
+        task, outcome, difference = found
+        faults = ", ".join(map(str, outcome.struck))
+        size = count(len(task.items), "record" if self._source.topics else "request")
+        story = self._story(found, f"the results differ after {faults}, with {size}")
+        advice = []
+        reference = self._bounds(task.items)[0]
+        if difference.missing and difference.extra:
+            advice += [
+                f"They differ only in {_field(one.name)} of {one.place}."
+                for one in variation(self._view, reference, outcome.lines).fields[:1]
+            ]
+        elif difference.extra and difference.extra.keys() <= self._view.of(reference).keys():
+            advice.append(
+                "These results are there more often than without faults. If that does no harm, allow duplicates."
+            )
+        if outcome.refused and difference.missing:
+            advice.append(
+                "An accepted request must have all its results. Any other request must have all of them, or none."
+            )
+        return Different(
+            "\n".join([str(story), "Compared with a run without faults:", difference.words(), *advice]), story
+        )
+
+    def _story(self, found: Found, headline: str) -> Story:
+        outcome = found.outcome
+        suspects = [outcome.sent[one.number] for one in self._suspects(found) if one.number in outcome.sent]
+        if len(outcome.struck) > 1 and len(suspects) == 1:
+            return tell(headline, suspects, [one for one in outcome.events if one.topic in {"", suspects[0].topic}])
+        return tell_run(headline, ", ".join(self._source.topics) or "the load command", outcome.events)
+
+
+def _numbers(items: Sequence[Item]) -> tuple[int, ...]:
+    return tuple(one.number for one in items)
+
+
+def _halves(faults: Sequence[Fault]) -> list[Sequence[Fault]]:
+    return [faults[: len(faults) // 2], faults[len(faults) // 2 :]]
+
+
+def _field(name: str) -> str:
+    return f"column {name}" if name.isdigit() else f"the field {name}"
+
+
+def _example(lines: Sequence[Line], place: str) -> str:
+    return next(f"{line.text!r:.200} in {line.place}" for line in lines if place in {"", line.place})

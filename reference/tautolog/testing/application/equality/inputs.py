@@ -1,0 +1,167 @@
+"""The input that each run gets again: numbered records, those of files, or the requests of a command."""
+
+from __future__ import annotations
+
+import heapq
+import os
+import time
+from collections import Counter
+from collections.abc import Callable, Iterable, Iterator, Mapping, Sequence
+from io import BytesIO
+from itertools import count, islice
+from pathlib import Path
+from typing import Final, NamedTuple
+
+from tautolog.client import backup_file
+from tautolog.client.errors import InvalidInput
+from tautolog.client.records import NewRecord, from_json
+from tautolog.testing.application.check import MISTAKES
+from tautolog.testing.application.equality.difference import words_of
+from tautolog.testing.application.load import Load, partition_of
+from tautolog.testing.application.places import run_line
+from tautolog.testing.last_read import Record, as_record
+from tautolog_files import MAX_LONG_LINE, expand, json_objects, lines, parse_json
+
+FIRST_REQUEST: Final = 1001
+"""A result that has such a number is unlikely to have it by chance."""
+MOST_RECORDS: Final = 20_000
+"""Each run processes all records of a file again."""
+
+
+class Item(NamedTuple):
+    """A record, or without one the request with this number."""
+
+    number: int
+    record: Record | None = None
+
+
+class Source:
+    """Returns the same items each time. `topics` has the topics of the records."""
+
+    def __init__(self, items: Iterable[Item], topics: Sequence[str], size: int | None = None) -> None:
+        self.topics = list(topics)
+        self.size = size
+        """How many items there are, unless they have no end."""
+        self._items = iter(items)
+        self._known: list[Item] = []
+
+    def first(self, number: int) -> list[Item]:
+        """Return so many items, or all."""
+        self._known += islice(self._items, max(0, number - len(self._known)))
+        return self._known[:number]
+
+
+def marks(items: Sequence[Item]) -> dict[int, set[str]]:
+    """Return the words of each item that no other has. A result with such a word probably comes from that item."""
+    words = {
+        number: {str(number)} if record is None else words_of((record.value or b"").decode(errors="replace"))
+        for number, record in items
+    }
+    counts = Counter(word for some in words.values() for word in some)
+    return {number: {word for word in some if counts[word] == 1} for number, some in words.items()}
+
+
+def _numbered(records: Iterable[Record]) -> Iterator[Item]:
+    return (Item(*pair) for pair in enumerate(records, 1))
+
+
+def generated(loads: Mapping[str, Load]) -> Source:
+    """Return record 1 of each topic, then record 2, and so on."""
+    return Source(_numbered(load.record(number) for number in count(1) for load in loads.values()), list(loads))
+
+
+def requests() -> Source:
+    """Return the numbers for a command."""
+    return Source(map(Item, count(FIRST_REQUEST)), [])
+
+
+def sender(command: str | Callable[[int], object], timeout_s: float, folder: Path) -> Callable[[int], str]:
+    """Return the function that sends a request, and returns why the service has not accepted it, or else nothing."""
+    __tracebackhide__ = True
+    if isinstance(command, str) and "{n}" not in command:
+        raise ValueError("the load command needs {n}, which stands for the number of a request")
+
+    def send(number: int) -> str:
+        try:
+            if isinstance(command, str):
+                said: object = run_line(command.replace("{n}", str(number)), "the load command", timeout_s, folder)
+            else:
+                said = command(number)
+        except MISTAKES:
+            raise
+        except Exception as error:  # noqa: BLE001  # each library has its own errors for a service that is down
+            return str(error) or type(error).__name__
+        return "" if said else "the load command has printed or returned nothing"
+
+    return send
+
+
+class File:
+    """A backup, or JSON Lines as for `produce --json`. `topic` is that of the records that name none.
+
+    A file with `{n}` is repeated, with 1, 2, … in that place.
+    """
+
+    def __init__(self, path: str | os.PathLike[str], topic: str | None) -> None:
+        self.partitions: dict[str, int] = {}
+        """Those of the topic of a backup."""
+        self._name, self._topic = str(path), topic
+        self._lines: list[tuple[int, str]] = []
+        self._records: list[tuple[str, NewRecord]] = []
+        try:
+            found = json_objects(lines(expand(path), limit=MAX_LONG_LINE), self._name)
+            self._lines = list(islice(found, MOST_RECORDS + 3))  # a backup has two lines of its own
+            is_backup = bool(self._lines) and f'"{backup_file.FORMAT}"' in self._lines[0][1][:100]
+            if not 0 < len(self._lines) - 2 * is_backup <= MOST_RECORDS:
+                raise ValueError(
+                    f"{self._name}: expected 1 to {MOST_RECORDS} records, because each run needs all of them"
+                )
+            self.repeats = not is_backup and any("{n}" in line for _, line in self._lines)
+            self._records = self._of_backup() if is_backup else self._parsed(1)
+        except InvalidInput as error:
+            raise ValueError(str(error)) from None
+        self.topics = list(dict.fromkeys(topic for topic, _ in self._records))
+
+    def _of_backup(self) -> list[tuple[str, NewRecord]]:
+        file = BytesIO("\n".join(line for _, line in self._lines).encode())
+        header = backup_file.verify(file, self._name).header
+        self.partitions[header.topic] = header.partitions
+        return [(header.topic, record) for record in backup_file.read(file, self._name)]
+
+    def _parsed(self, number: int) -> list[tuple[str, NewRecord]]:
+        found = []
+        for place, template in self._lines:
+            line, where = template.replace("{n}", str(number)), f"{self._name}, line {place}"
+            record = from_json(line, where)
+            topic = parse_json(line, self._name, place).get("topic", self._topic)
+            if not isinstance(topic, str):
+                raise ValueError(f'{where} has no "topic": add it, or give one topic for the test')  # noqa: TRY004  # it is input
+            found.append((topic, record))
+        return found
+
+    def records(self, number: int) -> list[tuple[str, NewRecord]]:
+        """Return the records of a round, each with its topic. A file without `{n}` has only round 1."""
+        return self._records if number == 1 else self._parsed(number) if self.repeats else []
+
+
+def of_files(files: Sequence[File], partitions: Mapping[str, int]) -> Source:
+    """Return the records of files. Their times decide between the files, so that a join gets them as it once did."""
+    repeats, now_ms = any(file.repeats for file in files), time.time_ns() // 10**6
+
+    def records() -> Iterator[Record]:
+        positions = count()
+        for number in count(1) if repeats else [1]:
+            rounds = [file.records(number) for file in files]
+            for topic, new in heapq.merge(*rounds, key=lambda pair: pair[1].timestamp or 0):
+                position, most = next(positions), partitions[topic]
+                partition = position % most if new.key is None else partition_of(new.key, most)
+                if new.partition is not None and new.partition >= most:
+                    raise ValueError(
+                        f"the load has a record for partition {new.partition}, but {topic} has only {most}"
+                    )
+                timestamp = now_ms + position if new.timestamp is None else new.timestamp
+                partition = partition if new.partition is None else new.partition
+                yield as_record(topic, partition, -1, -1, timestamp, 0, new.key, new.value, list(new.headers))
+
+    topics = dict.fromkeys(topic for file in files for topic in file.topics)
+    return Source(_numbered(records()), list(topics), None if repeats else sum(len(file.records(1)) for file in files))

@@ -1,0 +1,111 @@
+"""The arguments of `assert_survives`, which check they ask for, and what such a test leaves out."""
+
+from __future__ import annotations
+
+import os
+from collections.abc import Callable, Collection, Iterable, Mapping
+from typing import Any, Final
+
+import attrs
+
+from tautolog.local.programs.faults import choose
+from tautolog.local.programs.names import KINDS
+from tautolog.testing.application.check import ALLOWED, chosen, require_seconds
+from tautolog.testing.application.comparison import Id
+from tautolog.testing.application.places import Places, Results
+
+VALUE: Final = "{n}"
+
+
+def _listed(given: Any) -> list[Any]:
+    return [] if given is None else [given] if isinstance(given, str | os.PathLike) or callable(given) else list(given)
+
+
+@attrs.frozen(kw_only=True)
+class Wishes:
+    """Raises `ValueError` for arguments that do not go together, because none may be dropped in silence."""
+
+    topics: list[str] = attrs.field(converter=_listed)
+    places: Places
+    results_topics: list[str] = attrs.field(converter=_listed)
+    dead_letters: list[str | Results] = attrs.field(converter=_listed)
+    """A text is the name of a topic."""
+    value: Any
+    key: Any
+    headers: Mapping[str, Any]
+    how: Id
+    allow: list[str] = attrs.field(converter=_listed)
+    faults: str | Iterable[str] | None
+    moments: str | Iterable[str] | None
+    timeout_s: float
+    deadline_s: float
+    compare: bool
+    reset: str | Callable[[], object] | None
+    load: list[str | os.PathLike[str]] = attrs.field(converter=_listed)
+    load_command: str | Callable[[int], object] | None
+    records: int | None
+    last_value: list[str] = attrs.field(converter=_listed)
+    ignore: list[str] = attrs.field(converter=_listed)
+
+    def __attrs_post_init__(self) -> None:
+        __tracebackhide__ = True
+        chosen(self.allow, ALLOWED, "allow")
+        require_seconds("timeout", self.timeout_s)
+        require_seconds("deadline", self.deadline_s)
+        names = [*self.places, *self.written_topics]
+        has_own_load = bool(self.load or self.load_command)
+        for is_wrong, words in (
+            (not self.places and not self.results_topics, "say where the program has its results"),
+            (len(set(names)) < len(names), f"each place of results needs a name of its own: {', '.join(names)}"),
+            (len(set(self.topics)) < len(self.topics), f"a topic is named twice: {', '.join(self.topics)}"),
+            (not self.topics and not has_own_load, "name the topic that the program reads, or give a load"),
+            (
+                self.load_command and (self.topics or self.load),
+                "a load command is the only input: leave out the topic and the load, and name its output as results",
+            ),
+            (
+                has_own_load and (self.value != VALUE or self.key is not None or self.headers),
+                "value, key and headers are for generated records: leave them out with a load of your own",
+            ),
+            (
+                self.compares and self.how is not None,
+                "the comparison with a run without faults needs no id: leave it out",
+            ),
+            (self.records is not None and self.records < 1, f"records={self.records}: expected a number from 1 on"),
+            (not self.compares and self.records, "records is for the comparison: the check by ids sends what it needs"),
+        ):
+            if is_wrong:
+                raise ValueError(words)
+
+    @property
+    def written_topics(self) -> list[str]:
+        """The topics of results and of dead letters."""
+        return [*self.results_topics, *(one for one in self.dead_letters if isinstance(one, str))]
+
+    @property
+    def compares(self) -> bool:
+        """Whether it is the check without ids. Only that one has several topics, a load of the user, and fields."""
+        return bool(
+            self.compare or len(self.topics) > 1 or self.load or self.load_command or self.last_value or self.ignore
+        )
+
+    def not_tried(
+        self, struck: Collection[tuple[str, str]], instances: int, dependencies: Collection[str]
+    ) -> list[str]:
+        """Say what a test that has passed leaves out, and how to try it."""
+        kinds = choose(self.faults, self.moments)[0]
+        never = [one for one in kinds if all(one != kind for kind, _ in struck) and (dependencies or one != "reset")]
+        left_out = [one for one in KINDS if one not in kinds]
+        found = {
+            "a second instance that takes over while the first still works: --instances 2": instances == 1,
+            "faults at a database or another server: --dependency db=HOST:PORT": not dependencies,
+            f"{', '.join(left_out)}: leave out --faults and --moments": left_out,
+            "the other moments: leave out --moments": self.moments is not None,
+            f"{', '.join(never)}: the program has no request at which they can strike": never,
+            f"{' and '.join(self.allow)}: leave out --allow": self.allow,
+            "the content of the results, beyond their ids: --compare": not self.compares,
+            "the order of the results: --last-value, or the check by ids": self.compares and not self.last_value,
+            f"the fields {', '.join(self.ignore)}: leave out --ignore": self.ignore,
+            "unusual or invalid records: --load FILE": not self.load and not self.load_command,
+        }
+        return [text for text, applies in found.items() if applies]

@@ -1,0 +1,90 @@
+"""Services whose results have no id for each record: `python shaped_program.py MODE`. A mode that ends in `!` has a bug.
+
+* `lines`: two lines in `lines` for each odd order, each with a time. The bug commits first.
+* `balance`: the sum of the orders of each key in SQLite, each order once. The bug has no deduplication.
+* `batch`: appends to `archive` whenever it has 20 orders.
+* `web`: takes orders over HTTP at $PORT, stores a row, and sends a record. The bug has no outbox.
+"""
+
+import json
+import os
+import socket
+import sqlite3
+import sys
+import time
+
+from confluent_kafka import Consumer, Producer
+
+mode, has_bug = sys.argv[1].rstrip("!"), sys.argv[1].endswith("!")
+kafka = {"bootstrap.servers": os.environ["KAFKA_BOOTSTRAP_SERVERS"], "reconnect.backoff.max.ms": 200}
+producer = Producer(kafka | {"linger.ms": 0}) if mode in {"lines", "web"} else None
+database = sqlite3.connect("shop.db")
+database.executescript("""
+    PRAGMA synchronous=OFF;
+    CREATE TABLE IF NOT EXISTS orders (id UNIQUE, is_sent);
+    CREATE TABLE IF NOT EXISTS balances (account UNIQUE, total);
+""")
+
+
+def send(topic, *values):
+    errors = []
+    for value in values:
+        producer.produce(topic, json.dumps(value), on_delivery=lambda error, _: errors.append(error))
+    producer.flush()
+    if any(errors):
+        sys.exit(str(errors))
+
+
+def serve():
+    server = socket.create_server(("127.0.0.1", int(os.environ["PORT"])))
+    server.settimeout(0.05)
+    while True:
+        for (number,) in database.execute("SELECT id FROM orders WHERE NOT is_sent").fetchall():
+            send("events", {"order": number})
+            with database:
+                database.execute("UPDATE orders SET is_sent = 1 WHERE id = ?", [number])
+        try:
+            client, _ = server.accept()
+        except TimeoutError:
+            continue
+        with client:
+            number = int(client.recv(1000).split()[1].strip(b"/"))
+            with database:
+                database.execute("INSERT INTO orders VALUES (?, ?)", [number, has_bug])
+            if has_bug:
+                send("events", {"order": number})
+            client.sendall(b"HTTP/1.0 200 OK\r\n\r\nok")
+
+
+if mode == "web":
+    serve()
+own = {"group.id": "shop", "auto.offset.reset": "earliest", "enable.auto.commit": False, "fetch.wait.max.ms": 50}
+consumer, batch = Consumer(kafka | own), []
+consumer.subscribe(["orders"])
+while True:
+    order = consumer.poll(0.05)
+    if order is None or order.error():
+        continue
+    number = int(order.value())
+    if mode == "lines":
+        if has_bug:
+            consumer.commit(order, asynchronous=False)
+        send("lines", *({"order": number, "line": line, "at": time.time()} for line in (1, 2) if number % 2))
+    elif mode == "balance":
+        with database:
+            if database.execute("INSERT OR IGNORE INTO orders VALUES (?, 0)", [number]).rowcount or has_bug:
+                database.execute("INSERT OR IGNORE INTO balances VALUES (?, 0)", [order.key().decode()])
+                database.execute(
+                    "UPDATE balances SET total = total + ? WHERE account = ?", [number, order.key().decode()]
+                )
+    else:
+        batch.append(b"%d\n" % number)
+        if len(batch) < 20:
+            continue
+        with open("archive", "ab") as archive:  # noqa: PTH123  # it starts often, and pathlib needs time
+            archive.write(b"".join(batch))
+        batch = []
+        consumer.commit(asynchronous=False)
+        continue
+    if not (has_bug and mode == "lines"):
+        consumer.commit(order, asynchronous=False)

@@ -1,0 +1,95 @@
+"""The arguments of `assert_survives`, its files of results, its deadline, and the records that fill a batch."""
+
+from __future__ import annotations
+
+import gzip
+import inspect
+
+import pytest
+
+from tautolog.client.backlog import Standing
+from tautolog.testing.application import real
+from tautolog.testing.application.check import Check, Unfinished
+from tautolog.testing.application.load import Filler, Load
+from tautolog.testing.application.places import reader
+from tautolog.testing.application.wishes import Wishes
+
+
+def wishes(**given):
+    empty = dict.fromkeys(inspect.signature(Wishes).parameters)
+    usual = {"topics": "orders", "places": {"done": list}, "value": "{n}", "timeout_s": 30, "deadline_s": 900}
+    return Wishes(**empty | usual | given)
+
+
+@pytest.mark.parametrize(
+    ("given", "message"),
+    [
+        ({"places": {}}, "where the program has its results"),
+        ({"results_topics": "done"}, "a name of its own"),
+        ({"topics": None}, "name the topic"),
+        ({"load_command": "curl {n}"}, "the only input"),
+        ({"load": "orders.jsonl", "key": "k"}, "are for generated records"),
+        ({"ignore": "at", "how": "id"}, "needs no id"),
+        ({"records": 5}, "is for the comparison"),
+        ({"deadline_s": 0}, "deadline=0"),
+    ],
+)
+def test_no_argument_is_dropped(given, message):
+    with pytest.raises(ValueError, match=message):
+        wishes(**given)
+
+
+def test_what_was_not_tried_comes_with_the_way_to_try_it():
+    narrow = "\n".join(wishes(faults="kill", allow="duplicates").not_tried([("kill", "after_commit")], 1, []))
+    wide = "\n".join(wishes(compare=True).not_tried([("kill", "after_commit")], 2, ["db"]))
+    for words in ("--instances 2", "--dependency", "reset: leave out --faults", "duplicates: leave out", "--compare"):
+        assert (words in narrow, words in wide) == (True, False)
+
+
+@pytest.mark.parametrize("encoding", ["utf-8", "utf-8-sig", "utf-16", "utf-16-be", "utf-32"])
+@pytest.mark.parametrize("pack", [bytes, gzip.compress])
+def test_file_of_results_may_have_any_encoding_and_a_mark_for_each_start(tmp_path, encoding, pack):
+    read = reader(tmp_path / "done")
+    assert read() == []
+    (tmp_path / "done").write_bytes(pack("10\r\n\r\n20\r".encode(encoding) + "30ä\n".encode(encoding)))
+    assert read() == [b"10", b"20", "30ä".encode()]
+
+
+def test_run_that_moves_for_ever_ends_at_its_deadline(monkeypatch):
+    now, shown = [0], []
+    monkeypatch.setattr(real, "time", type("Clock", (), {"monotonic": lambda: now[0]}))
+    deadline = real.Deadline(10, shown.append)
+    now[0] = 8
+    deadline.begin("seed 1")
+    now[0] = 18
+    deadline.note("some")
+    assert shown == ["seed 1: 10 s, some"]
+    now[0] = 19
+    with pytest.raises(Unfinished, match="seed 1 has not ended within the deadline of 10 s"):
+        deadline.note("more")
+
+
+def fed(results):
+    """How many records a program gets until the first six are done. `results` says how many it has done at a time."""
+    log = []
+
+    def produce(_command, _topic, _partition, rows):
+        log.extend(rows)
+        return len(log) - len(rows)
+
+    load, check = Load(produce, "orders", 1, "{n}", None, {}), Check("orders", None, "duplicates", 30, 2)
+    sent, filler = load.send(6, check), Filler(load, 30)
+    for second in range(100):
+        check.stands(
+            second, [Standing("orders", 0, len(log), is_read=True, is_fetched=True, is_done=False, committed=-1)]
+        )
+        if check.look(second, range(1, results(second, len(log)) + 1), sent + filler.records):
+            return len(log)
+        filler.feed(second, check)
+    return None
+
+
+def test_load_grows_for_a_full_batch_but_not_for_a_slow_program():
+    assert 1000 < fed(lambda _, sent: sent // 1000 * 1000) < 2000
+    assert 6 < fed(lambda _, sent: sent // 4 * 4) <= 12  # the rest of the last batch needs no result
+    assert fed(lambda second, _: second // 8) == 6

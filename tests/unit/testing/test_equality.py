@@ -1,0 +1,277 @@
+"""The check without ids: its lines, its differences, its input, and its verdicts on imitated programs."""
+
+from __future__ import annotations
+
+import gzip
+import json
+from collections import Counter
+from itertools import count
+
+import pytest
+
+from tautolog.client import backup_file
+from tautolog.local.programs.faults import Fault
+from tautolog.testing.application.check import Different, Unfinished
+from tautolog.testing.application.equality import inputs
+from tautolog.testing.application.equality.difference import between, variation
+from tautolog.testing.application.equality.experiment import Experiment, Runner
+from tautolog.testing.application.equality.lines import Field, View, lines_of
+from tautolog.testing.application.equality.schedule import MOST_IN_A_RUN, runs_of
+from tautolog.testing.application.equality.trial import Habits, Outcome
+from tautolog.testing.application.load import Load
+from tautolog.testing.last_read import as_record
+
+MOMENTS = ["after_fetch", "before_commit", "after_commit"]
+STATE = {"seen": MOMENTS, "moments": {}, "requests": {}, "instances": 1, "commits_offsets": True}
+
+
+def record(key, value, topic="out"):
+    return as_record(topic, 0, 0, 0, 5, 0, key and key.encode(), value and value.encode(), [])
+
+
+def view(ignore=(), last_value=(), *, as_set=False):
+    return View.parse(["out"], ignore, last_value, as_set=as_set)
+
+
+def seen(results, *arguments, **options):
+    return view(*arguments, **options).of(lines_of("out", results))
+
+
+@pytest.mark.parametrize(
+    ("ones", "others", "ignore"),
+    [
+        (['{"a": 1, "b": 2}'], [{"b": 2, "a": 1}], []),
+        ([(7, "x"), (8, "y")], "8 | y\n\n7 | x\n", []),
+        ({"alice": 3}, [("alice", 3)], []),
+        (['{"id": 1, "meta": {"at": 1}}'], ['{"id": 1, "meta": {"at": 2}}'], ["meta.at"]),
+        (['{"id": 1, "meta": {"at": 1}}'], ['{"id": 1, "meta": {"at": 2}}'], ["out:meta"]),
+        (['{"items": [{"at": 1}, {"at": 2}]}'], ['{"items": [{"at": 3}, {"at": 4}]}'], ["items.at"]),
+        (["7,12:00:01"], ["7,12:00:02"], ["2"]),
+        ([record("a", "x")], [record("b", "x")], ["@key"]),
+    ],
+)
+def test_equal_results(ones, others, ignore):
+    assert seen(ones, ignore) == seen(others, ignore)
+    assert (seen(ones) == seen(others)) == (not ignore)
+
+
+def test_ignored_field_does_not_hide_one_whose_name_begins_alike():
+    assert seen([{"at": 1, "attempt": 1}], ["at"]) != seen([{"at": 1, "attempt": 2}], ["at"])
+
+
+def test_last_value_counts_and_a_tombstone_deletes():
+    history = [record("a", "1"), record("b", "1"), record("a", "2"), record("b", None)]
+    assert seen(history, (), ["out"]) == seen([record("a", "2")])
+    assert seen("a 1\na 2\n", (), ["out:1"]) == seen("a 2")
+    assert seen("a\na\n", as_set=True) == seen("a") != seen("a\na\n")
+    with pytest.raises(ValueError, match="no place 'other'"):
+        view((), ["other"])
+
+
+def test_results_may_lie_between_the_references():
+    few, many = seen("a\nb"), seen("a\nb\nc\nd")
+    assert not between(seen("a\nb\nd"), [few, many])
+    assert between(seen("b\nc\nc\ne"), [few, many], is_complete=False) == (seen("a"), seen("c"), seen("e"))
+    assert not between(seen("b\ne"), [few, many], is_complete=False).is_certain
+    assert between(seen("a\nb\ne"), [few, many]).extra == seen("e")
+
+
+@pytest.mark.parametrize(
+    ("ones", "others", "expected"),
+    [
+        ([{"id": 1, "at": 5, "uuid": "x"}], [{"id": 1, "at": 6, "uuid": "y"}], (["at", "uuid"], [], [])),
+        ("1 1\n2 2\n3 3", "3 1\n1 2\n2 3", (["2"], [], [])),  # a serial column has the same values
+        ([record("a", "1"), record("a", "2")], [record("a", "2")], ([], ["out"], [])),
+        ("a\nb", "a", ([], [], ["out"])),
+    ],
+)
+def test_what_varies_is_named(ones, others, expected):
+    fields, *rest = variation(view(), lines_of("out", ones), lines_of("out", others))
+    assert (fields, *rest) == ([Field("out", name) for name in expected[0]], *expected[1:])
+
+
+def test_first_seed_strikes_each_request_and_each_run_has_few_faults():
+    state = STATE | {"requests": {"db": 9}}
+    arguments = ["kill", "reset"], [*MOMENTS, "before_response"], state
+    runs = runs_of(0, *arguments, is_first=True)
+    assert max(map(len, runs)) <= MOST_IN_A_RUN
+    wanted = {Fault(kind, "before_response", "db", number) for kind in ("kill", "reset") for number in range(1, 10)}
+    assert wanted < {fault for run in runs for fault in run}
+    assert sum(map(len, runs_of(1, *arguments, is_first=False))) < sum(map(len, runs))
+
+
+# verdicts
+
+
+class Imitated:
+    """`results` gets the numbers that were processed. `effect` says how often a number is processed if a fault strikes it."""
+
+    def __init__(self, results, effect=lambda _: 1, *, uncertain=None, requests=False):
+        self.tasks = []
+        self._results, self._effect, self._uncertain = results, effect, uncertain
+        load = Load(None, "orders", 1, "{n}", None, {})
+        self.source = inputs.requests() if requests else inputs.generated({"orders": load})
+
+    def run(self, task):
+        self.tasks.append(task)
+        outcome, numbers = Outcome(struck=list(task.faults)), [item.number for item in task.items]
+        outcome.sent = {item.number: item.record for item in task.items if item.record}
+        outcome.fed = dict(zip(numbers, task.faults, strict=False))
+        done = [one for one in numbers for _ in range(self._effect(outcome.fed[one]) if one in outcome.fed else 1)]
+        if self._uncertain:
+            setattr(outcome, self._uncertain, set(outcome.fed))
+        outcome.lines = lines_of("out", self._results(done[::-1] if task.delays is not None else done, outcome))
+        return outcome
+
+    def check(self, *arguments, kind="kill", **options):
+        runner = Runner(Habits(STATE), self.run, self.run, lambda: 0)
+        experiment = Experiment(runner, self.source, view(*arguments, **options), None, 30, allows_loss=False)
+        experiment.begin(["out"])
+        experiment.run(0, [kind], MOMENTS)
+        return experiment
+
+
+def fan_out(numbers, _outcome):
+    return [(number, line) for number in numbers for line in "ab" if number % 2]
+
+
+def total(numbers, _outcome):
+    return [sum(2**number for number in numbers)]
+
+
+def at(moment, times):
+    return lambda fault: times if fault.moment == moment else 1
+
+
+@pytest.mark.parametrize("results", [fan_out, total])
+def test_correct_program_holds_with_three_runs(results):
+    program = Imitated(results)
+    assert program.check().struck.total() == 5
+    assert len(program.tasks) == 3
+
+
+@pytest.mark.parametrize(("moment", "times"), [("after_commit", 0), ("before_commit", 2)])
+def test_difference_is_shrunk_to_one_fault_and_few_records(moment, times):
+    program = Imitated(total, at(moment, times))
+    with pytest.raises(Different, match=rf"differ after kill@{moment}~[\d.]+, with 2 records"):
+        program.check()
+    assert next(task for task in program.tasks if task.faults).patience_s == 30
+
+
+def test_duplicates_can_be_allowed_but_hide_no_loss():
+    Imitated(lambda numbers, _: numbers, lambda _: 2).check(as_set=True)
+    with pytest.raises(Different, match="missing in out: 1"):
+        Imitated(lambda numbers, _: numbers, lambda _: 0).check(as_set=True)
+
+
+def test_verdict_is_unknown_until_what_varies_is_left_out():
+    clock = count()
+    program = Imitated(lambda numbers, _: [{"order": number, "at": next(clock)} for number in numbers])
+    with pytest.raises(Unfinished, match="the field at of out varies: leave it out with --ignore out:at"):
+        program.check()
+    assert not any(task.faults for task in program.tasks)
+    program.check(["out:at"])
+    with pytest.raises(ValueError, match="no result has the field time"):
+        program.check(["at", "time"])
+
+
+def test_program_whose_results_vary_only_rarely_is_not_blamed():
+    runs = count()
+    with pytest.raises(Unfinished, match="vary without any fault"):
+        Imitated(lambda numbers, _: [(number, next(runs) > 2 * len(numbers)) for number in numbers]).check()
+
+
+def test_gap_in_a_serial_column_is_no_violation():
+    def rows(numbers, outcome):
+        return [(position + bool(outcome.struck), f"order-{one}") for position, one in enumerate(sorted(numbers))]
+
+    with pytest.raises(Unfinished, match="column 1 of out, which numbers the lines"):
+        Imitated(rows).check()
+
+
+@pytest.mark.parametrize("results", [fan_out, total])
+@pytest.mark.parametrize("effect", [lambda _: 0, at("before_commit", 0), lambda _: 1])
+def test_record_with_a_dead_letter_may_or_may_not_count(results, effect):
+    Imitated(results, effect, uncertain="given_up").check()
+
+
+def test_dead_letter_does_not_excuse_counting_twice():
+    with pytest.raises(Different):
+        Imitated(total, at("before_commit", 2), uncertain="given_up").check()
+
+
+def test_place_with_results_only_after_an_error_may_have_dead_letters():
+    program = Imitated(fan_out)
+    run = program.run
+
+    def with_letters(task):
+        outcome = run(task)
+        outcome.lines += lines_of("failed", [1] * bool(task.faults))
+        return outcome
+
+    program.run = with_letters
+    with pytest.raises(Unfinished, match="failed has results only after an error"):
+        program.check(kind="fail_commit")
+
+
+def test_refused_request_needs_all_its_results_or_none():
+    def service(*, has_outbox):
+        def results(numbers, outcome):
+            events = [("event", one) for one in numbers if has_outbox or one not in outcome.refused]
+            return [("row", one) for one in numbers] + events
+
+        return Imitated(results, at("after_fetch", 0), uncertain="refused", requests=True)
+
+    service(has_outbox=True).check()
+    with pytest.raises(Different, match=r"(?s)missing in out: event.*all of them, or none"):
+        service(has_outbox=False).check()
+
+
+# the user's load
+
+
+def loaded(tmp_path, *contents, topic=None, number=100):
+    files = []
+    for position, content in enumerate(contents):
+        (tmp_path / str(position)).write_bytes(content if isinstance(content, bytes) else content.encode("utf-16"))
+        files.append(inputs.File(tmp_path / str(position), topic))
+    source = inputs.of_files(files, Counter(orders=2, payments=2))
+    return [(one.record.topic, one.record.value) for one in source.first(number)]
+
+
+def test_file_with_a_number_is_repeated_for_several_topics(tmp_path):
+    lines = '{"value": {"id": {n}}}\r\n{"topic": "payments", "key": "k", "value": "p{n}"}\r\n'
+    expected = [("orders", b'{"id":1}'), ("payments", b"p1"), ("orders", b'{"id":2}')]
+    assert loaded(tmp_path, lines, topic="orders", number=3) == expected
+
+
+def test_backups_are_merged_by_time(tmp_path):
+    def backup(topic, *times):
+        with (tmp_path / "backup").open("wb") as file:
+            records = [record(None, f"{{n}}{time}", topic)._replace(timestamp=time) for time in times]
+            backup_file.write(file, backup_file.Header(topic, 2, 1, {}), records)
+        return (tmp_path / "backup").read_bytes()
+
+    found = loaded(tmp_path, backup("orders", 1, 3), backup("payments", 2))
+    assert found == [("orders", b"{n}1"), ("payments", b"{n}2"), ("orders", b"{n}3")]
+    with pytest.raises(ValueError, match="incomplete"):
+        loaded(tmp_path, gzip.decompress(backup("orders", 1, 3)).rpartition(b'{"records"')[0])
+
+
+@pytest.mark.parametrize(
+    ("line", "message"),
+    [
+        ({"value": "v"}, 'line 1 has no "topic"'),
+        ({"id": 1}, "the field 'id' is unknown"),
+        ({"topic": "orders", "value": "v", "partition": 2}, "orders has only 2"),
+    ],
+)
+def test_wrong_load_is_refused(tmp_path, line, message):
+    with pytest.raises(ValueError, match=message):
+        loaded(tmp_path, json.dumps(line))
+
+
+@pytest.mark.parametrize(("line", "why"), [("echo {n}", ""), ("true {n}", "nothing"), ("echo {n}; exit 7", "code 7")])
+def test_request_is_accepted_if_the_command_prints_and_succeeds(tmp_path, line, why):
+    said = inputs.sender(line, 30, tmp_path)(1001)
+    assert (why in said, bool(said)) == (True, bool(why))
