@@ -119,6 +119,17 @@ def test_group_whose_assignor_sends_its_own_data_stays_a_classic_group(protocol,
     assert ConsumerMember(world, "a", "t").beat().error_code == (0 if converted else ErrorCode.GROUP_ID_NOT_FOUND)
 
 
+def test_group_stays_a_classic_group_if_a_member_could_not_join_again(monkeypatch):
+    """kafka-go sends version 1 of the subscription without the owned partitions, which a consumer group needs in each JoinGroup."""
+    monkeypatch.setattr("support.classic_members.pack_partitions", lambda _: b"")
+    world = world_of()
+    classic = ClassicMember(world, "t", protocol="range")
+    classic.join()
+    classic.sync([(classic, ALL)])
+    assert ConsumerMember(world, "a", "t").beat().error_code == ErrorCode.GROUP_ID_NOT_FOUND
+    assert classic.join().error_code == 0
+
+
 @pytest.mark.parametrize("assignment", ["cleared", "smaller"])
 def test_conversion_gives_away_no_partition_that_a_cooperative_member_still_has(assignment):
     """A relative of KAFKA-17733: in a rebalance, the last assignment of a member does not say what it owns."""

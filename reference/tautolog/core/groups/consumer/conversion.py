@@ -8,7 +8,6 @@ again. `group.consumer.migration.policy` can forbid this.
 from __future__ import annotations
 
 from collections.abc import Iterable
-from contextlib import suppress
 from typing import Final
 
 from tautolog.core.configs.broker import BrokerConfig
@@ -81,7 +80,7 @@ def upgraded(
             raise RecordsError("the subscription of a member cannot be read")
         given = [
             (image.topics[name].topic_id, index)
-            for name, index in (*read_assignment(member.assignment), *unrevoked.get(member.member_id, ()))
+            for name, index in (*read_assignment(member.assignment), *unrevoked[member.member_id])
             if name in image.topics and 0 <= index < len(image.topics[name].partitions)
         ]
         if any(partition in new.in_use for partition in given):
@@ -99,13 +98,15 @@ def _unrevoked(group: ClassicGroup) -> dict[str, list[TopicPartition]]:
     """Return the partitions that each member owned when it last joined, and that are in no assignment.
 
     A cooperative member (KIP-429) reads them until it revokes them, and only its next JoinGroup confirms this.
+
+    Raises `RecordsError` if a subscription lacks this list, as that of kafka-go does. A consumer group would refuse the next JoinGroup of
+    such a member, so the group must stay a classic one.
     """
     taken = {partition for member in group.members.values() for partition in read_assignment(member.assignment)}
     unrevoked = {}
     for member_id, member in group.members.items():
-        with suppress(RecordsError):  # the client uses another format
-            unrevoked[member_id] = [one for one in owned_by(member.protocols[0][1]) if one not in taken]
-            taken.update(unrevoked[member_id])
+        unrevoked[member_id] = [one for one in owned_by(member.protocols[0][1]) if one not in taken]
+        taken.update(unrevoked[member_id])
     return unrevoked
 
 
