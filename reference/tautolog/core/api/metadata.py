@@ -162,14 +162,13 @@ def _by_name(broker: Services, asked: list[str], operations: int) -> list[Metada
 def _described(broker: Services, topic: Topic, operations: int) -> MetadataResponseTopic:
     """Describe a topic.
 
-    A leader whose process has just ended is not available. If the answer names it, librdkafka asks again only after a second.
+    As in Kafka, it names a leader that has ended until there is a new one: kafka-go retries a refused connection, but not a missing leader.
     """
-    gone = {-1} | broker.replicas.replication.gone
     partitions = [
         MetadataResponsePartition(
-            ErrorCode.LEADER_NOT_AVAILABLE if state.leader in gone else ErrorCode.NONE,
+            ErrorCode.LEADER_NOT_AVAILABLE if state.leader == NO_LEADER else ErrorCode.NONE,
             index,
-            -1 if state.leader in gone else state.leader,
+            state.leader,
             state.leader_epoch,
             state.replicas,
             state.isr,

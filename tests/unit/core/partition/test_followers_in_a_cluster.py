@@ -245,6 +245,7 @@ def test_metadata_answer_waits_for_the_next_leader():
 
 
 def test_metadata_answer_does_not_wait_long_if_there_is_no_next_leader():
+    """It names the old leader, as Kafka does, because a write of kafka-go fails at once without a leader."""
     world = ClusterWorld(1).start()
     world.create("orders")
     leader = world.leader("orders", 0)
@@ -253,7 +254,7 @@ def test_metadata_answer_does_not_wait_long_if_there_is_no_next_leader():
     world.processes[leader].kill()  # now there is no majority of the controllers
     world.run(6)
     answer = world.ask(other, ORDERS, 9, milliseconds=1100)
-    assert answer.topics[0].partitions[0].leader_id == -1
+    assert answer.topics[0].partitions[0].leader_id == leader
 
 
 def test_metadata_request_that_is_read_before_the_end_of_the_leaders_connection():
@@ -280,8 +281,9 @@ def test_metadata_request_that_is_read_before_the_end_of_the_leaders_connection(
     )
     other.broker.answered(world.instant(), fetches[-1], Failure(FailureKind.RESET))
     other.take_effects()
-    assert world.run(1100, lambda: answers)
-    assert answers[0].topics[0].partitions[0].leader_id != leader
+    world.run(900)
+    assert [answer for answer in answers if answer.topics[0].partitions[0].leader_id == leader] == []
+    assert world.run(200, lambda: answers)
 
 
 def test_follower_logs_a_full_disk_once_until_it_has_space_again(monkeypatch):
