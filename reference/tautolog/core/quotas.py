@@ -34,6 +34,11 @@ _Group: TypeAlias = tuple[str, str | None, str | None, float]
 So a change of the quota starts a new count.
 """
 
+CONNECTION_WAIT_MS: Final = 5000
+"""The longest wait of a new connection. Clients give up after ten seconds.
+
+Without a wait, a client that needs several connections in a row may never get through: each new attempt spends the rate on its first one.
+"""
 _LONGEST_MS: Final = 2**31 - 1
 """The longest time that an answer can name."""
 _MANY: Final = 1000
@@ -83,15 +88,19 @@ class Quotas:
         sample_ms = 1000 * self._config.get_int("quota.window.size.seconds")
         return min(self._use(group, spent_ms * 100 / group[-1], self._burst_ms() + sample_ms), sample_ms)
 
-    def count_connection(self, source: str, rate: float) -> bool:
-        """Count a new connection of an address, a listener or the broker (KIP-612). Return False if there are too many in a second."""
+    def count_connection(self, source: str, rate: float) -> int | None:
+        """Count a new connection of an address, a listener or the broker (KIP-612).
+
+        Return how many milliseconds it has to wait for its turn, or None if it is refused because too many wait already.
+        """
         if not rate:
-            return False
+            return None
         group = CONNECTIONS, source, None, rate
-        if self._use(group, 0, _LONGEST_MS):
-            return False
+        wait_ms = self._use(group, 0, _LONGEST_MS)
+        if wait_ms > CONNECTION_WAIT_MS:
+            return None
         self._use(group, 1000 / rate, _LONGEST_MS)
-        return True
+        return wait_ms
 
     def connection_rate(self, address: str) -> float | None:
         """Return how many connections this address may open in a second, or None if it has no quota."""

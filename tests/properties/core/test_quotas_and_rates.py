@@ -135,11 +135,13 @@ def test_connection_is_refused_exactly_at_a_limit(draws):
         counts = Counter(name for one in admitted for name in (one.host, one.listener))
         fits = counts[peer.host] < (special if peer.host == "/10.0.0.1" else of_address) and len(admitted) < of_all
         fits = fits and (peer.listener != "OUTER" or counts["OUTER"] < of_listener)
-        refusal, debt_ms = limits.admit(runtime.now, peer), buckets[peer.host].debt_ms
-        assert abs(debt_ms) <= 0.001 or (refusal is None) == (fits and debt_ms < 0), (
+        waits_ms, debt_ms = [], buckets[peer.host].debt_ms
+        refusal, beyond_ms = limits.admit(runtime.now, peer, waits_ms.append), debt_ms - quotas.CONNECTION_WAIT_MS
+        assert abs(beyond_ms) <= 0.001 or (refusal is None) == (fits and beyond_ms < 0), (
             f"{peer.host} is {refusal or 'admitted'}, beside {dict(counts)} with {settings}"
         )
         if refusal is None:
+            assert sum(waits_ms) == pytest.approx(max(debt_ms, 0), abs=1.001), f"the wait of {peer.host}"
             admitted.append(peer)
             buckets[peer.host].take(1)
         else:

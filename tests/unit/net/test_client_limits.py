@@ -17,9 +17,10 @@ class World(WholeBroker):
         super().__init__(**settings)
         self.limits = ClientLimits(self.broker)
         self.numbers = itertools.count(1)
+        self.waits_ms = []
 
     def connect(self, host="10.0.0.1", listener="A"):
-        return self.limits.admit(self.now(), Peer(next(self.numbers), f"/{host}", listener))
+        return self.limits.admit(self.now(), Peer(next(self.numbers), f"/{host}", listener), self.waits_ms.append)
 
     def admitted(self, *where):
         return [self.connect(*where) for _ in range(30)].count(None)
@@ -62,7 +63,8 @@ def test_config_of_a_listener_that_needs_a_restart_is_refused():
 def test_refused_connections_do_not_count_for_a_rate():
     world = World(max_connection_creation_rate=2)
     world.controller.write([ClientQuotaRecord([QuotaPart("ip", None)], "connection_creation_rate", 1.0)])
-    assert (world.admitted(), world.connect()) == (11, "connection_creation_rate")
-    assert (world.admitted("10.0.0.2"), world.connect("10.0.0.3")) == (10, "max.connection.creation.rate")
+    assert (world.admitted(), world.connect()) == (16, "connection_creation_rate")
+    assert [round(wait_ms, -3) for wait_ms in world.waits_ms] == [1000, 2000, 3000, 4000, 5000]
+    assert (world.admitted("10.0.0.2"), world.connect("10.0.0.3")) == (15, "max.connection.creation.rate")
     world.monotonic_ms += 3000
     assert world.admitted() == 3

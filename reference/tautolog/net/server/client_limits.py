@@ -40,8 +40,8 @@ class ClientLimits:
         """Reserve descriptors for a listener. Others may borrow them: `close_idle` ends a connection when one is needed back."""
         self._close_idle[_prefix(name)] = close_idle
 
-    def admit(self, now: Instant, peer: Peer) -> str | None:
-        """Count a new connection. If it exceeds a limit, return the name of this limit instead."""
+    def admit(self, now: Instant, peer: Peer, mute: Callable[[int], None]) -> str | None:
+        """Count a new connection, and `mute` it for some milliseconds if it is above a rate. Return the name of a limit that refuses it."""
         self._broker.now = now
         config, quotas = self._broker.config, self._broker.quotas
         address, prefix = normal_address(peer.host), _prefix(peer.listener)
@@ -68,8 +68,11 @@ class ClientLimits:
             ),
             ("max.connection.creation.rate", "", config.get_int("max.connection.creation.rate")),
         ):
-            if rate < UNLIMITED and not quotas.count_connection(source, rate):
+            wait_ms = quotas.count_connection(source, rate) if rate < UNLIMITED else 0
+            if wait_ms is None:
                 return name
+            if wait_ms:
+                mute(wait_ms)
         if len(self._admitted) >= self._descriptors:
             self.release(self._close_idle[max(self._close_idle, key=self._counts.__getitem__)]())
         self._admitted[peer.connection] = address, prefix

@@ -228,7 +228,8 @@ class Listener:
     def connected(self, connection: Served) -> None:
         """Add a connection, or close it if there are too many."""
         self._connections[connection.peer.connection] = connection
-        if self.client_limits is not None and (limit := self.client_limits.admit(self.now(), connection.peer)):
+        limits = self.client_limits
+        if limits is not None and (limit := limits.admit(self.now(), connection.peer, connection.mute)):
             self.say(audit.AUDIT, audit.line("connection-refused", connection.peer, limit=limit))
             connection.close()
         if self._limits.of_nodes is not None:
