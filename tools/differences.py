@@ -2,24 +2,11 @@
 
 from __future__ import annotations
 
-from enum import StrEnum
 from typing import NamedTuple
 
-from tests.conformance.differences import DIFFERENCES, IN_BETWEEN
+from tests.conformance.differences import DIFFERENCES, IN_BETWEEN, Why
 
-
-class Why(StrEnum):
-    """Why a difference may stay. Clients depend on details that no specification names, so any other one must go."""
-
-    LOSS = "Kafka loses data"
-    HANG = "Kafka hangs or stops"
-    SECURITY = "security"
-    GUARANTEE = "a proved guarantee"
-    LIMIT = "a limit"
-    RELEASE = "earlier releases"
-    INVALID = "only invalid requests"
-    ALSO = "Kafka can respond so, too"
-    MISSING = "not built"
+from tools.markdown import table
 
 
 class Other(NamedTuple):
@@ -47,10 +34,10 @@ OTHERS: dict[str, list[Other]] = {
             Why.INVALID,
         ),
         Other(
-            "`max.decompressed.message.bytes`",
-            "limits new records",
-            "also stops compaction and searches by time",
-            Why.RELEASE,
+            "A stored record is larger than `max.decompressed.message.bytes`",
+            "the config limits only new records",
+            "compaction and searches by time fail",
+            Why.HANG,
         ),
         Other(
             "Tombstones and transaction markers, while a replica is not in sync",
@@ -67,12 +54,6 @@ OTHERS: dict[str, list[Other]] = {
             "refuses the second batch until the first one comes again, for at most a minute; another broker can still append it",
             "can append the second batch; then the first one is lost (KAFKA-15591)",
             Why.LOSS,
-        ),
-        Other(
-            "An unknown producer sends a sequence number above 0 to a partition that has never had a record",
-            "is accepted, so that a producer continues in a topic that was created again",
-            "is accepted by 4.4; later versions return OUT_OF_ORDER_SEQUENCE_NUMBER (KAFKA-15591)",
-            Why.RELEASE,
         ),
         Other(
             "The cleaner removes all records of the last batch of a segment",
@@ -203,7 +184,12 @@ OTHERS: dict[str, list[Other]] = {
             "checks each request",
             Why.SECURITY,
         ),
-        Other("A connection above `max.connections` or a creation rate", "is closed", "has to wait", Why.LIMIT),
+        Other(
+            "A connection above `max.connections`, or one that would wait more than 5 seconds for a creation rate",
+            "is closed",
+            "waits without a limit",
+            Why.HANG,
+        ),
         Other("A host name in `max.connections.per.ip.overrides` or a quota", "is refused", "is resolved", Why.MISSING),
         Other("`controller_mutation_rate` for a client id", "INVALID_REQUEST", "applies", Why.MISSING),
         Other(
@@ -218,8 +204,8 @@ OTHERS: dict[str, list[Other]] = {
         Other(
             "The first FindCoordinator",
             "creates the offsets topic, then responds",
-            "COORDINATOR_NOT_AVAILABLE once",
-            Why.RELEASE,
+            "COORDINATOR_NOT_AVAILABLE until the topic exists",
+            Why.ALSO,
         ),
         Other(
             "A member sends a second JoinGroup or SyncGroup, or leaves",
@@ -228,12 +214,17 @@ OTHERS: dict[str, list[Other]] = {
             Why.HANG,
         ),
         Other("A JoinGroup names one protocol twice", "counts it once", "refuses all other members", Why.HANG),
-        Other("A static member restarts in a full group", "gets its place back", "GROUP_MAX_SIZE_REACHED", Why.RELEASE),
+        Other(
+            "A static member restarts in a full group",
+            "gets its place back",
+            "GROUP_MAX_SIZE_REACHED, so nobody reads its partitions until its old session ends",
+            Why.HANG,
+        ),
         Other(
             "A static member restarts with another subscription",
-            "the group knows it at once",
-            "the group knows it after the next rebalance",
-            Why.RELEASE,
+            "the offsets of its new topics stay",
+            "they can expire or be deleted until the next rebalance",
+            Why.LOSS,
         ),
         Other(
             "A member id from MEMBER_ID_REQUIRED together with an instance id",
@@ -371,7 +362,7 @@ OTHERS: dict[str, list[Other]] = {
         Other(
             "CreatePartitions while the first partition of the topic moves",
             "the new partitions get the replication factor that the move aims at",
-            "also counts the replicas that the move removes",
+            "also counts the replicas that the move removes, and refuses the request if it has fewer brokers",
             Why.RELEASE,
         ),
         Other(
@@ -392,21 +383,15 @@ OTHERS: dict[str, list[Other]] = {
             Why.RELEASE,
         ),
         Other(
-            "Metadata lists a broker that was killed",
-            "for 3 more seconds: librdkafka then finds the new leader sooner",
-            "never",
-            Why.RELEASE,
+            "The process of a leader is killed",
+            "Metadata waits up to one second for the next leader, and lists the killed broker for 3 more seconds, because librdkafka then finds the new leader sooner",
+            "names the killed leader until its session ends, 9 seconds by default",
+            Why.HANG,
         ),
         Other(
-            "Metadata for a topic whose leader has just crashed",
-            "this response and the next ones of the connection wait for the next leader, for at most one second",
-            "names the crashed leader",
-            Why.RELEASE,
-        ),
-        Other(
-            "UpdateFeatures lowers `metadata.version`, or sets `transaction.version` or `eligible.leader.replicas.version` to 0",
+            "UpdateFeatures sets `transaction.version` or `eligible.leader.replicas.version` to 0, or lowers `metadata.version` from 31 to 30",
             "INVALID_UPDATE_VERSION",
-            "lowers it, if the request permits this and no metadata is lost",
+            "lowers it, if the request permits this",
             Why.MISSING,
         ),
         Other(
@@ -418,8 +403,8 @@ OTHERS: dict[str, list[Other]] = {
         Other(
             "UnregisterBroker for a running broker",
             "the broker registers again at once",
-            "the broker registers again after its next start",
-            Why.RELEASE,
+            "the broker serves no partition until its next start",
+            Why.HANG,
         ),
         Other("Broker loggers", "one, named `root`", "one for each class", Why.MISSING),
     ],
@@ -429,10 +414,11 @@ OTHERS: dict[str, list[Other]] = {
 HEAD = """# Differences from Apache Kafka
 
 This page lists the cases in which Tautolog responds differently from Apache Kafka 4.4.0. [Compatibility](compatibility.md) lists the
-features that are missing.
+features that are missing, and the scenarios in which six real clients meet these differences.
 
 A difference that a working client can meet stays only if Kafka loses data, hangs or stops there, or if it protects security, a proved guarantee,
-a limit, or the programs and data that rely on an earlier release of Tautolog. The rows with "not built" have no such reason.
+a limit, or the programs and data that rely on an earlier release of Tautolog. "Kafka can respond so, too" means that a client must handle our
+response on Kafka as well. The last section has the details of Kafka that are [not built](#not-built).
 
 The page is generated by `python -m tools` from `tools/differences.py` and `tests/conformance/differences.py`.
 """
@@ -440,30 +426,34 @@ The page is generated by `python -m tools` from `tools/differences.py` and `test
 RECORDED = """
 ## In recorded conversations
 
-The tests repeat conversations that were recorded with Apache Kafka, and allow only the differences in this section:
-
+The tests repeat conversations that were recorded with Apache Kafka. They allow only the differences of this section, of the next one, and
+those that are not built.
 """
 
 TEMPORARY_STATES = """
-Other conversations hold Kafka in a temporary state: a coordinator loads or cannot commit, markers are missing, a partition moves, or a topic is
-deleted. There Tautolog often returns another error that clients retry. `IN_BETWEEN` in `tests/conformance/differences.py` has each case. An
-application can notice these:
+## In temporary states
 
-- With transaction version 1, a producer may abort right after a commit whose markers are missing. Kafka, and here a new coordinator, return
-  INVALID_TXN_STATE, which is fatal for librdkafka.
-- A coordinator asks its followers whether it still leads before it fences a client. In Kafka, a former coordinator can stop the clients of its successor.
-- While the log of a coordinator cannot commit, requests that would see an uncommitted change wait; Kafka returns the last committed state.
-  But DescribeTransactions and ListTransactions show a decision before it is committed.
-- DeleteRecords waits only for the in-sync replicas. Kafka waits for each replica on a live broker.
+Other conversations hold Kafka in a temporary state: a coordinator loads or cannot commit, markers are missing, a partition moves, or a topic is
+deleted.
+"""
+
+NOT_BUILT = """
+## Not built
+
+Tautolog lacks these details of Kafka. They have none of the reasons above.
 """
 
 
 def render() -> str:
     """Return the page."""
-    parts = [HEAD]
+    parts, columns = [HEAD], ("case", "Tautolog", "Apache Kafka")
     for heading, others in OTHERS.items():
-        parts += [f"\n## {heading}\n\n| case | Tautolog | Apache Kafka | why |\n|---|---|---|---|\n"]
-        parts += [f"| {other.case} | {other.tautolog} | {other.kafka} | {other.why} |\n" for other in others]
-    reasons = dict.fromkeys(one.reason for one in DIFFERENCES if one not in IN_BETWEEN)
-    parts += [RECORDED, *(f"- {reason}\n" for reason in reasons), TEMPORARY_STATES]
-    return "".join(parts)
+        parts += [f"## {heading}", table((*columns, "why"), [one for one in others if one.why is not Why.MISSING])]
+    steady = [one for one in DIFFERENCES if one not in IN_BETWEEN]
+    for text, recorded in ((RECORDED, steady), (TEMPORARY_STATES, IN_BETWEEN)):
+        rows = dict.fromkeys((one.reason, one.why) for one in recorded if one.why is not Why.MISSING)
+        parts += [text, table(("difference", "why"), list(rows))]
+    missing = [one[:3] for others in OTHERS.values() for one in others if one.why is Why.MISSING]
+    reasons = dict.fromkeys(f"- {one.reason}" for one in DIFFERENCES if one.why is Why.MISSING)
+    parts += [NOT_BUILT, table(columns, missing), "\n".join(reasons)]
+    return "\n\n".join(part.strip() for part in parts) + "\n"

@@ -16,6 +16,7 @@ from functools import cache
 from typing import Any, Final
 
 from tautolog.core.controller.creation import Refusal
+from tautolog.core.groups.classic.answers import in_version
 from tautolog.core.metadata.acls import (
     CLUSTER_NAME,
     Operation,
@@ -28,6 +29,7 @@ from tautolog.core.security import audit
 from tautolog.core.services import Services
 from tautolog.protocol.errors import ErrorCode, ProtocolError
 from tautolog.protocol.messages._base import ZERO_UUID, Message
+from tautolog.protocol.messages.join_group import JoinGroupResponse
 
 MOST_LINES: Final = 20
 """The maximum number of audit lines for one request."""
@@ -120,7 +122,7 @@ class Check:
             shape = self.shape if repeat or not hasattr(answer, "error_code") else ()
             self.count_refused(self.body, shape)
             refuse(answer, self.body, shape, refusal)
-            raise Denied(answer)
+            raise Denied(in_version(answer, self.request.version) if isinstance(answer, JoinGroupResponse) else answer)
 
     def remove(self, refusal_of: Callable[[Any], Refusal | None], shape: Shape = ()) -> None:
         """Take the parts with an error out of the request, and add their results to the answer."""

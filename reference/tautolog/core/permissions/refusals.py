@@ -101,6 +101,14 @@ _UNKNOWN: Final = (
     "producer_epoch",
 )
 """These fields are -1 in a result with an error."""
+_AS_IN_KAFKA: Final[dict[str, dict[str, int | None]]] = {
+    "describe_client_quotas": {"entries": None},
+    "describe_transactions": {"producer_epoch": 0},
+    "join_group": {"protocol_name": None},
+    "read_share_group_state": {"start_offset": 0},
+    "read_share_group_state_summary": {"start_offset": 0},
+}
+"""The APIs in which Kafka gives an unused field another value."""
 
 
 @cache
@@ -132,13 +140,14 @@ def empty_answer(body: Message) -> Message:
 
 def refuse(answer: Any, asked: Any, shape: Shape, refusal: Refusal) -> None:
     """Write the error into an empty answer or result, and add a result for each part of `asked`."""
+    unused = _AS_IN_KAFKA.get(answer.__module__.rpartition(".")[2], {})
     for field in answer.__slots__:
         if field in {"error_code", "partition_error_code"}:
             setattr(answer, field, refusal.error)
         elif field == "error_message":
             answer.error_message = refusal.message
-        elif field in _UNKNOWN:
-            setattr(answer, field, -1)
+        elif field in unused or field in _UNKNOWN:
+            setattr(answer, field, unused.get(field, -1))
     for part in parts_of(asked, shape):
         add_result(answer, part, shape, refusal)
 
