@@ -9,6 +9,7 @@ from __future__ import annotations
 from tautolog_spec.bugs import (
     delay,
     delivery,
+    disks,
     groups,
     healing,
     quorum,
@@ -34,6 +35,7 @@ BUGS: tuple[Bug, ...] = (
     *transactions.BUGS,
     *delivery.BUGS,
     *delay.BUGS,
+    *disks.BUGS,
 )
 """All bugs, grouped by model family, the oldest first."""
 
