@@ -15,11 +15,11 @@ def validated(lines):
     return Validator(load(recording.model), recording.bounds).run(recording)
 
 
-def failures(profile, seeds):
+def failures(profile, seeds, *, traced=False):
     """Run these seeds. Return the failed runs, and the wrong steps in their traces."""
     found = []
     for seed in seeds:
-        result = run_seed(seed, profile, traced=profile.traceable)
+        result = run_seed(seed, profile, traced=traced or profile.traceable)
         if result.outcome is not Outcome.HOLDS:
             found.append(f"seed {seed}: {result.verdict.reason}")
         for model, trace in result.traces.items():

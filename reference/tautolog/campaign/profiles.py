@@ -53,7 +53,7 @@ class Profile:
     maintenance: bool = False
     """Whether partitions move between the brokers, and the brokers maintain their logs several times a second."""
     traceable: bool = True
-    """Whether the traces of the models can describe the runs."""
+    """Whether the traces of whole protocols can describe the runs. The traces of other profiles follow single stored records."""
     victims: str = ""
     """Faults strike only clients whose names begin with this text."""
     swarm: bool = False

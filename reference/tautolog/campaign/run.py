@@ -48,10 +48,11 @@ from tautolog.invariants import Check, Heard, Running, loading, steps
 from tautolog.invariants.basic import BasicChecks
 from tautolog.invariants.choice import Checks, Seldom
 from tautolog.invariants.log.tiering import RemoteObjects
-from tautolog.invariants.refinement.lines import why_shortened
+from tautolog.invariants.refinement.lines import files_of, why_shortened
 from tautolog.invariants.refinement.remote_storage import RemoteStorageTrace
 from tautolog.invariants.refinement.share import ShareTrace
-from tautolog.invariants.refinement.traces import Traces
+from tautolog.invariants.refinement.stored_records import StoredRecords
+from tautolog.invariants.refinement.traces import Traces, documents_of
 from tautolog.invariants.requests.connections import Connections
 from tautolog.net.server.node import Fsync
 from tautolog.sim.choices import Choices, Seeded
@@ -182,9 +183,14 @@ class Run:
         self._share = ShareTrace(lambda: self.world.now_ns, make_broker, sharing.GROUP)
         self._remote = RemoteStorageTrace(self._share.make_broker, self.world.store)
         make_broker = self._remote.make_broker
-        self._traces = Traces(lambda: self.world.now_ns, make_broker, next(iter(TOPICS))) if traced or models else None
-        if self._traces is not None:
+        self._traces: Traces | None = None
+        self._stored: StoredRecords | None = None
+        if models or (traced and profile.traceable):
+            self._traces = Traces(lambda: self.world.now_ns, make_broker, next(iter(TOPICS)))
             make_broker = self._traces.make_broker
+        elif traced:
+            self._stored = StoredRecords(make_broker)
+            make_broker = self._stored.make_broker
         self.participants: Participants
         make_broker = partial(self._watched, make_broker)
         if mix is None:
@@ -447,9 +453,13 @@ class Run:
         )
 
     def _trace_files(self) -> dict[str, bytes]:
-        if self._traces is None:
+        if self._traces is not None:
+            files = self._traces.files()
+        elif self._stored is not None:
+            files = files_of(documents_of(self._stored))
+        else:
             return {}
-        return self._traces.files(**{"share": self._share.document(), "remote-storage": self._remote.document()})
+        return files | files_of({"share": self._share.document(), "remote-storage": self._remote.document()})
 
 
 class RunFailed(Exception):  # noqa: N818  # it is a bug, not an error of the caller

@@ -357,6 +357,7 @@ reading_of = Field(Connection, lambda it: it._reading)
 # the simulator's own parts
 
 DISK_POWER_CUT = Probe(SimDisk, SimDisk.power_cut)
+DISK_WRITES = [Probe(SimDisk, call) for call in (SimDisk.append, SimDisk.replace)]
 DISK_REMOVALS = [Probe(SimDisk, call) for call in (SimDisk.remove, SimDisk.truncate, SimDisk.rename, SimDisk.overwrite)]
 """The calls by which a broker takes stored bytes."""
 DISK_LOSSES = [Probe(SimDisk, call) for call in (SimDisk.exchange, SimDisk.wipe, SimDisk.rot, SimDisk.spoil)]

@@ -38,8 +38,3 @@ def test_workers_of_a_dask_cluster_give_the_same_runs(cluster):
 def test_wrong_executor(arguments):
     with pytest.raises(Usage, match="expected dask://HOST:PORT, without --jobs"):
         run("--executor", *arguments)
-
-
-def test_profile_without_traces_refuses_the_option(tmp_path):
-    with pytest.raises(Usage, match="the profile maintenance has steps that traces cannot describe"):
-        run("--profile", "maintenance", "--trace", str(tmp_path))

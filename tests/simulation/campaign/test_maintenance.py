@@ -34,8 +34,8 @@ def test_seeds_that_once_failed_hold():
 
 
 @pytest.mark.slow
-def test_seeds_hold():
-    assert failures(PROFILES["maintenance"], seeds(1, 20)) == []
+def test_seeds_hold_and_conform_to_the_models():
+    assert failures(PROFILES["maintenance"], seeds(1, 20), traced=True) == []
 
 
 @pytest.mark.slow

@@ -435,7 +435,6 @@ def test_seeds_choose_their_fsync_unless_the_user_does(arguments, fsync, monkeyp
         ("--minutes 0", "is not in the range"),
         ("--minutes soon", "write a number of minutes"),
         ("--minutes 1 --seeds 5", "--seeds 5 is only one seed"),
-        ("--profile swarm --trace traces", "the profile swarm has steps that traces cannot describe"),
     ],
 )
 def test_wrong_campaign_is_refused(line, words):

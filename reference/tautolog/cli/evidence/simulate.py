@@ -122,8 +122,6 @@ def simulate(
     if minutes is not None and len(wanted) == 1:
         raise Usage(f"--minutes: --seeds {seeds} is only one seed; give a range A..B, or leave out --seeds")
     if trace is not None:
-        if not PROFILES[profile].traceable:
-            raise Usage(f"--trace: the profile {profile} has steps that traces cannot describe; choose another one")
         make_folder(trace, "--trace")
     if out is not None:
         make_folder(out)
@@ -168,7 +166,7 @@ def _check_protections(without: tuple[str, ...]) -> None:
 
 
 def _default_profile(without: tuple[str, ...], *, timed: bool, traced: bool) -> str:
-    """A search for bugs uses `swarm`. That has no traces, so a traced search uses the clients of the known bug's plan."""
+    """A search for bugs uses `swarm`. Its traces follow only stored records, so a traced search uses the clients of the known bug's plan."""
     from tautolog.campaign.plans import known_bug
 
     if (without or timed) and not traced:

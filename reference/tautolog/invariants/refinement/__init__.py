@@ -22,4 +22,6 @@ What each trace follows, and what it does not show:
 * `share`: eight records of one share-partition. `--profile share-groups` checks all records, also without `--trace`.
 * `remote-storage`: twelve single offsets of tiered partitions, in seeds of `swarm`, also without `--trace`. It shows neither the ISR nor
   a gap between two segments, which other checks find.
+* `replication-healing`, `replication-disks`: 24 single committed records of any partitions that are not compacted, until their retention
+  ends. Only the profiles that are not `traceable` write them. They show neither the ISR nor which log a comparison should choose.
 """

@@ -1,4 +1,4 @@
-"""The lines of a trace file that are not events."""
+"""The lines of a trace file that are not events, and the bytes of such files."""
 
 from __future__ import annotations
 
@@ -20,6 +20,15 @@ def in_parts(parts: Iterable[Iterable[Line]]) -> Iterator[Line]:
         if number > 1:
             yield {"part": number}
         yield from part
+
+
+def files_of(documents: Mapping[str, list[Line]]) -> dict[str, bytes]:
+    """The content of a file for each model whose trace has lines."""
+    return {
+        model: "".join(f"{json.dumps(line, separators=(',', ':'))}\n" for line in lines).encode()
+        for model, lines in documents.items()
+        if lines
+    }
 
 
 def why_shortened(files: Mapping[str, bytes]) -> str:

@@ -2,7 +2,6 @@
 
 from __future__ import annotations
 
-import json
 from collections.abc import Callable
 from typing import Any
 
@@ -10,16 +9,25 @@ from tautolog.core.broker import Broker
 from tautolog.core.metadata.names import OFFSETS_TOPIC
 from tautolog.core.metadata.records import MetadataRecord
 from tautolog.invariants.refinement.consumer_groups import ConsumerGroupsTrace
+from tautolog.invariants.refinement.disks import RecordOnDisks
 from tautolog.invariants.refinement.groups import GroupsTrace
+from tautolog.invariants.refinement.healing import RecordInLogs
 from tautolog.invariants.refinement.idempotence import IdempotenceTrace, Number
+from tautolog.invariants.refinement.lines import Line, files_of
 from tautolog.invariants.refinement.quorum import QuorumTrace
 from tautolog.invariants.refinement.replication import ReplicationTrace
+from tautolog.invariants.refinement.stored_records import StoredRecords
 from tautolog.invariants.refinement.transactions import TransactionsTrace, Written
 from tautolog.protocol.topic_partition import TopicPartition
 from tautolog.sim import probes
 from tautolog.sim.clients.consumer import Consumer
 from tautolog.sim.clients.producer import Producer
 from tautolog.sim.steps import after_each_step
+
+
+def documents_of(stored: StoredRecords) -> dict[str, list[Line]]:
+    """The traces that follow single stored records, by the name of each model. Call this after the run."""
+    return {part.model: stored.document(part) for part in (RecordInLogs, RecordOnDisks)}
 
 
 class Traces:
@@ -76,8 +84,8 @@ class Traces:
         """Call this after each step of a consumer in a group."""
         self._groups.observe_member(client, self._now_ns)
 
-    def files(self, **others: list[dict[str, Any]]) -> dict[str, bytes]:
-        """The name of each model, and its trace in the file format. Call this after the run. `others` are more traces."""
+    def files(self) -> dict[str, bytes]:
+        """The name of each model, and its trace in the file format. Call this after the run."""
         documents = {
             "quorum": self._quorum.document(),
             "replication-elr": self._replication.document(),
@@ -85,13 +93,8 @@ class Traces:
             "groups": self._groups.document(self._group_kept),
             "groups-848": self._consumer_groups.document(self._group_kept),
             "transactions": self._transactions.document(self._kept),
-            **others,
         }
-        return {
-            model: "".join(f"{json.dumps(line, separators=(',', ':'))}\n" for line in lines).encode()
-            for model, lines in documents.items()
-            if lines
-        }
+        return files_of(documents)
 
     def _latest(self, topic_partition: TopicPartition) -> tuple[Any, Any]:
         """The partition on its latest leader, and the disk of this broker."""

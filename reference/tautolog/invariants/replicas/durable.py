@@ -43,7 +43,7 @@ from tautolog.sim.object_store import Objects
 
 NAMED_MS: Final = 2000
 """The time until health must name the last copy of records that are set aside."""
-_PARTITION: Final = re.compile(r"[^/]+@[\w-]{22}")
+PARTITION: Final = re.compile(r"[^/]+@[\w-]{22}")
 """The name of a folder continues after this if its records are set aside, or deleted."""
 
 _Place: TypeAlias = tuple[int, int]
@@ -146,19 +146,19 @@ class DurableRecords(Rule):
     def _touches(self, disk: SimDisk, path: str, target: object = None, *_: object) -> None:
         for name in (path, target) if isinstance(target, str) else (path,):
             folder, _slash, file_name = name.partition("/")
-            match = _PARTITION.match(folder)
+            match = PARTITION.match(folder)
             if match and match[0] in self._partitions and (not file_name or _has_batches(folder, file_name)):
                 node = disk.system.find(f"{ROOT}/{name}")
-                files = [file for _, file in _durable_files(disk, match[0]) if node in {file, file.folder}]
+                files = [file for _, file in durable_files(disk, match[0]) if node in {file, file.folder}]
                 self._disks[disk] += [(folder, bytes(file.durable)) for file in files]
 
     def _fault(self, disk: SimDisk, fault: Callable[..., None], *arguments: Any, **options: Any) -> None:
         before = {
-            folder: [bytes(file.durable) for _, file in _durable_files(disk, folder)] for folder in self._partitions
+            folder: [bytes(file.durable) for _, file in durable_files(disk, folder)] for folder in self._partitions
         }
         fault(*arguments, **options)
         for folder, contents in before.items():
-            after = [file.durable for _, file in _durable_files(disk, folder)]
+            after = [file.durable for _, file in durable_files(disk, folder)]
             for content in contents:
                 if content not in after:  # damage may also cost the batches behind it
                     self._partitions[folder].struck.update(_place(batch) for batch in _batches(content))
@@ -169,7 +169,7 @@ class DurableRecords(Rule):
             self._disks[node.disk] = []
             by_partition: defaultdict[str, list[bytes]] = defaultdict(list)
             for folder, content in touched:
-                if folder not in self._discarded and (match := _PARTITION.match(folder)):
+                if folder not in self._discarded and (match := PARTITION.match(folder)):
                     by_partition[match[0]].append(content)
             for folder, contents in by_partition.items():
                 self._check(node, folder, contents)
@@ -188,10 +188,10 @@ class DurableRecords(Rule):
         owed = [entry for content in contents for entry in _committed_in(content, known) if known.is_owed(entry)]
         if not owed:
             return
-        copies = [(disk, name, file) for disk in self._disks for name, file in _durable_files(disk, folder)]
-        in_logs = [self._stored(known), *(_kept(file) for _, name, file in copies if name == folder)]
+        copies = [(disk, name, file) for disk in self._disks for name, file in durable_files(disk, folder)]
+        in_logs = [self._stored(known), *(synced_bytes(file) for _, name, file in copies if name == folder)]
         if lacking := _lacking(known, owed, in_logs):
-            aside = [(disk, name, _kept(file)) for disk, name, file in copies if name != folder]
+            aside = [(disk, name, synced_bytes(file)) for disk, name, file in copies if name != folder]
             for offset, _ in _lacking(known, owed, [*in_logs, *(content for _, _, content in aside)]):
                 text = (
                     f"the committed record at offset {offset} was durable, but this step removes its last durable copy"
@@ -220,7 +220,8 @@ def _has_batches(folder: str, name: str) -> bool:
     return DELETED not in folder.rpartition("@")[2][22:] and name.endswith((LOG, SWAP))
 
 
-def _files(disk: SimDisk, partition: str, *, durable: bool) -> Iterator[tuple[str, File]]:
+def batch_files(disk: SimDisk, partition: str, *, durable: bool) -> Iterator[tuple[str, File]]:
+    """The files with batches of a partition, each with its folder: as a reader finds them, or by their `durable` names."""
     root = disk.system.find(str(ROOT), durable=durable)
     for name, folder in (root.durable if durable else root.entries).items() if isinstance(root, Folder) else ():
         if name.startswith(partition) and isinstance(folder, Folder):
@@ -229,13 +230,13 @@ def _files(disk: SimDisk, partition: str, *, durable: bool) -> Iterator[tuple[st
                     yield name, file
 
 
-def _durable_files(disk: SimDisk, partition: str) -> list[tuple[str, File]]:
+def durable_files(disk: SimDisk, partition: str) -> list[tuple[str, File]]:
     """The files with batches of a partition that a power cut leaves, whether it undoes their last moves or not. Each has its folder."""
-    durable = {file for _, file in _files(disk, partition, durable=True)}
-    return [(folder, file) for folder, file in _files(disk, partition, durable=False) if file in durable]
+    durable = {file for _, file in batch_files(disk, partition, durable=True)}
+    return [(folder, file) for folder, file in batch_files(disk, partition, durable=False) if file in durable]
 
 
-def _kept(file: File) -> bytes:
+def synced_bytes(file: File) -> bytes:
     """The synced bytes of a file, without those that a change may take which is not synced."""
     kept = bytearray(file.durable)
     for _, position, data in file.pending:
