@@ -118,6 +118,6 @@ def _text(case: _Case) -> str:
 def _advice(case: _Case, topic: str) -> str:
     return (
         "Restore the object, for example from an earlier version in the bucket. "
-        f"If that is not possible, move the consumers to offset {case.segment.end_offset}, or give up all records before it: "
+        f"If that is not possible, move the consumers to offset {case.segment.end_offset}, or to give up all records before it, run: "
         + deletion((topic, case.partition[1]), case.segment.end_offset)
     )

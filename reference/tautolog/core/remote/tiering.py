@@ -148,17 +148,17 @@ class Tiering:
         }
         if absent := [key for key, found in findings.items() if found.has_none]:
             text = "finds none of the remote segments of some partitions in its store, and does not upload them"
-            advice = f"correct {URL}; if the objects are lost, give up these records of the first partition, "
-            advice += "also those that are still on the disks: "
+            advice = f"correct {URL}; to give up these records of the first partition if the objects are lost, "
+            advice += "also those that are still on the disks, run: "
             yield OwnProblem(
                 "remote-data-missing", text, advice + deletion(absent[0], findings[absent[0]].readable_from), absent
             )
         if damaged := [key for key, found in findings.items() if found.incomplete and not found.has_none]:
             end = findings[damaged[0]].readable_from
             advice = (
-                f"restore the objects, whose folders its log names; or give up all records of {named(damaged[:1])} "
+                f"restore the objects, whose folders its log names; or to give up all records of {named(damaged[:1])} "
             )
-            advice += f"before offset {end}, also the readable ones: {deletion(damaged[0], end)}"
+            advice += f"before offset {end}, also the readable ones, run: {deletion(damaged[0], end)}"
             yield OwnProblem("remote-data-missing", "misses objects of remote segments", advice, damaged)
         if foreign := [key for key, one in self._leading.items() if one.upkeep.foreign_segments]:
             text = "finds segments of another cluster with the same ids in its store, and retention will delete them"
@@ -171,7 +171,7 @@ class Tiering:
             topic = self._metadata.image.by_id.get(topic_id)
             if topic is not None and 0 <= topic.partitions[index].remote.start_offset < gap.stop:
                 text = f"has lost the offsets {gap.start} to {gap.stop - 1} in a recovery, and consumers skip them"
-                advice = "to end this message, restart the broker, or give up the records before the gap, too: "
+                advice = "to end this message, restart the broker, or to give up the records before the gap, too, run: "
                 advice += deletion((topic.name, index), gap.stop)
                 yield OwnProblem("remote-data-missing", text, advice, [(topic.name, index)])
 
