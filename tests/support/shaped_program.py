@@ -1,8 +1,8 @@
 """Services whose results have no id for each record: `python shaped_program.py MODE`. A mode that ends in `!` has a bug.
 
-* `lines`: two lines in `lines` for each odd order, each with a time. The bug commits first.
-* `balance`: the sum of the orders of each key in SQLite, each order once. The bug has no deduplication.
-* `batch`: appends to `archive` whenever it has 20 orders.
+* `lines`: two lines in `lines` for each odd order, each with a time.
+* `circle`: the same, but it sends order 2 to `orders` again and again.
+* `balance`: the sum of the orders of each key in SQLite, each order once.
 * `web`: takes orders over HTTP at $PORT, stores a row, and sends a record. The bug has no outbox.
 """
 
@@ -17,7 +17,7 @@ from confluent_kafka import Consumer, Producer
 
 mode, has_bug = sys.argv[1].rstrip("!"), sys.argv[1].endswith("!")
 kafka = {"bootstrap.servers": os.environ["KAFKA_BOOTSTRAP_SERVERS"], "reconnect.backoff.max.ms": 200}
-producer = Producer(kafka | {"linger.ms": 0}) if mode in {"lines", "web"} else None
+producer = Producer(kafka | {"linger.ms": 0}) if mode in {"lines", "circle", "web"} else None
 database = sqlite3.connect("shop.db")
 database.executescript("""
     PRAGMA synchronous=OFF;
@@ -59,32 +59,23 @@ def serve():
 if mode == "web":
     serve()
 own = {"group.id": "shop", "auto.offset.reset": "earliest", "enable.auto.commit": False, "fetch.wait.max.ms": 50}
-consumer, batch = Consumer(kafka | own), []
+consumer = Consumer(kafka | own)
 consumer.subscribe(["orders"])
 while True:
     order = consumer.poll(0.05)
     if order is None or order.error():
         continue
     number = int(order.value())
-    if mode == "lines":
-        if has_bug:
-            consumer.commit(order, asynchronous=False)
+    if mode == "circle" and number == 2:
+        time.sleep(0.1)
+        send("orders", number)
+    elif mode in {"lines", "circle"}:
         send("lines", *({"order": number, "line": line, "at": time.time()} for line in (1, 2) if number % 2))
-    elif mode == "balance":
+    else:
         with database:
-            if database.execute("INSERT OR IGNORE INTO orders VALUES (?, 0)", [number]).rowcount or has_bug:
+            if database.execute("INSERT OR IGNORE INTO orders VALUES (?, 0)", [number]).rowcount:
                 database.execute("INSERT OR IGNORE INTO balances VALUES (?, 0)", [order.key().decode()])
                 database.execute(
                     "UPDATE balances SET total = total + ? WHERE account = ?", [number, order.key().decode()]
                 )
-    else:
-        batch.append(b"%d\n" % number)
-        if len(batch) < 20:
-            continue
-        with open("archive", "ab") as archive:  # noqa: PTH123  # it starts often, and pathlib needs time
-            archive.write(b"".join(batch))
-        batch = []
-        consumer.commit(asynchronous=False)
-        continue
-    if not (has_bug and mode == "lines"):
-        consumer.commit(order, asynchronous=False)
+    consumer.commit(order, asynchronous=False)

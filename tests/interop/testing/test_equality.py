@@ -11,7 +11,7 @@ from urllib.request import urlopen
 
 import pytest
 
-from tautolog.testing.application.check import Different, Unfinished
+from tautolog.testing.application.check import Circling, Different, Unfinished
 
 pytestmark = pytest.mark.slow
 
@@ -35,6 +35,14 @@ def test_balances_hold_with_a_reset_and_prove_nothing_without_one(kafka, tmp_pat
     assert program.assert_survives("orders", balances, reset="rm shop.db", **arguments) == {
         ("kill", "before_commit"): 1
     }
+
+
+def test_record_that_circles_in_each_run_is_a_finding(kafka, tmp_path):
+    kafka.topic("orders", exact=True)
+    with pytest.raises(Circling, match=r"(?s)record '2' circles.*The topic orders has it \d+ times"):
+        kafka.run([*SHAPED, "circle"], cwd=tmp_path).assert_survives(
+            "orders", results_topics="lines", ignore="at", records=5, timeout=10
+        )
 
 
 @pytest.mark.parametrize("mode", ["web", "web!"])

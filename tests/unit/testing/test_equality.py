@@ -5,6 +5,7 @@ from __future__ import annotations
 import gzip
 import json
 from collections import Counter
+from contextlib import nullcontext
 from itertools import count
 
 import pytest
@@ -123,8 +124,8 @@ class Imitated:
         outcome.lines = lines_of("out", self._results(done[::-1] if task.delays is not None else done, outcome))
         return outcome
 
-    def check(self, *arguments, kind="kill", **options):
-        runner = Runner(Habits(STATE), self.run, self.run, lambda: 0)
+    def check(self, *arguments, kind="kill", batch=0, **options):
+        runner = Runner(Habits(STATE, batch=batch), self.run, self.run, lambda: 0)
         experiment = Experiment(runner, self.source, view(*arguments, **options), None, 30, allows_loss=False)
         experiment.begin(["out"])
         experiment.run(0, [kind], MOMENTS)
@@ -212,6 +213,16 @@ def test_place_with_results_only_after_an_error_may_have_dead_letters():
     program.run = with_letters
     with pytest.raises(Unfinished, match="failed has results only after an error"):
         program.check(kind="fail_commit")
+
+
+@pytest.mark.parametrize("loses", [False, True])
+def test_records_in_a_batch_that_is_not_full_may_lack_their_results_but_no_others(loses):
+    def flushed(numbers, outcome):
+        return sorted(numbers)[: len(numbers) - (7 if outcome.struck else 3)]
+
+    program = Imitated(flushed, at("after_commit", 0 if loses else 1))
+    with pytest.raises(Different, match="missing in out") if loses else nullcontext():
+        program.check(batch=10)
 
 
 def test_refused_request_needs_all_its_results_or_none():

@@ -18,6 +18,7 @@ from tautolog.client.backlog import Standing
 from tautolog.history.consumption import Event
 from tautolog.local.programs.faults import Fault, variable_of
 from tautolog.testing.application.check import MISTAKES, ROUNDS, Circling, Unfinished, work_left
+from tautolog.testing.application.comparison import as_text
 from tautolog.testing.application.dead_letters import given_up
 from tautolog.testing.application.equality.difference import words_in
 from tautolog.testing.application.equality.inputs import Item, Source, marks
@@ -232,7 +233,7 @@ class Trial:
                     QUIET_S if is_prompt else LATE_S if self._changed_at > began else patience_s
                 ):
                     break
-            elif self._is_fetched and min(quiet_s, self._quiet_s) >= patience_s:
+            elif self._is_fetched and min(quiet_s, self._quiet_s) >= patience_s and not self._circling():
                 habits.commits, habits.has_timer = False, False
                 break
             else:
@@ -513,6 +514,17 @@ class Trial:
         self._outcome.events.sort(key=lambda event: event.seconds)
         return self._outcome.events
 
+    def _circling(self) -> tuple[Record, str, int] | None:
+        """Return a record of which the program has sent itself many copies, with their topic and their number."""
+        sent = self._outcome.sent.values()
+        values = Counter(record.value for record in sent)
+        for topic in dict.fromkeys(one.topic for one in self._backlog if not one.is_done):
+            copies = Counter(record.value for record in self._stage.read(topic))
+            for record in sent:
+                if record.value and copies[record.value] >= ROUNDS * values[record.value]:
+                    return record, topic, copies[record.value]
+        return None
+
     def _require_progress(self) -> None:
         __tracebackhide__ = True
         stage = self._stage
@@ -520,19 +532,15 @@ class Trial:
             return
         if self._read() and self._quiet_s < stage.timeout_s:  # a slow program commits nothing, but its results move
             return
-        values = Counter(record.value for record in self._outcome.sent.values())
-        for topic in dict.fromkeys(one.topic for one in self._backlog if not one.is_done):
-            copies = Counter(record.value for record in stage.read(topic))
-            for record in self._outcome.sent.values():
-                if record.value and copies[record.value] >= ROUNDS * values[record.value]:
-                    events = [one for one in self._collect_events() if one.topic in {"", record.topic}]
-                    story = tell(f"record {record.value.decode(errors='replace')!r:.80} circles", [record], events)
-                    has_others = len(self._outcome.lines) >= len(values) / 2  # otherwise all may wait for a server
-                    raise (Circling if has_others else Unfinished)(
-                        f"{story}\nThe topic {topic} has it {copies[record.value]} times, and no result has come for "
-                        f"{stage.timeout_s:g} s. Limit the attempts, and then write a dead letter.",
-                        story,
-                    )
+        if circling := self._circling():
+            record, topic, copies = circling
+            events = [one for one in self._collect_events() if one.topic in {"", record.topic}]
+            story = tell(f"record {as_text(record.value)!r:.80} circles without a result", [record], events)
+            raise (Circling if self._outcome.lines else Unfinished)(  # without any result, all may wait for a server
+                f"{story}\nThe topic {topic} has it {copies} times, and no result has come for {stage.timeout_s:g} s. "
+                "Limit the attempts, and then write a dead letter.",
+                story,
+            )
         last = f" The last fault was {self._outcome.struck[-1]}." if self._outcome.struck else ""
         why = "An open transaction hides some results." if self._is_hidden else work_left(self._backlog)
         raise Unfinished(f"in {self._task.name}, the program has done nothing for {stage.timeout_s:g} s. {why}{last}")
