@@ -13,7 +13,7 @@ export PYTHONDONTWRITEBYTECODE :=
 
 MINUTES ?= 60
 
-.PHONY: run test test-slow test-all test-installs check nightly nightly-bugs nightly-lowest nightly-kafka bench docs format update clean
+.PHONY: run test test-slow test-all test-installs drivers check nightly nightly-bugs nightly-lowest nightly-kafka bench docs format update clean
 
 run: $(READY)
 	@$(BIN)/tautolog demo
@@ -44,6 +44,25 @@ test-installs:
 	@$(USERS_INSTALL) '.[worker,testing]'
 	@$(USERS)/bin/tautolog simulate --profile swarm --seeds 6..11 --jobs 1 --out build/users-seeds
 	@$(USERS)/bin/python -m pytest -m "not slow" tests/simulation/core/test_state_machine.py tests/properties/core/test_cluster_state_machine.py
+
+# The programs with which tests drive real clients. The tests call this target. go.sum, pom.xml and package-lock.json fix the versions.
+DRIVERS := tests/support/drivers
+KAFKAJS := examples/node_kafkajs
+drivers: build/drivers/with_go build/drivers/WithJava.class $(KAFKAJS)/node_modules
+
+# Go builds faster without optimization, and with fewer garbage collections. -modcacherw lets `rm` delete a temporary home folder.
+build/drivers/with_go: $(wildcard $(DRIVERS)/*.go) $(DRIVERS)/go.mod $(DRIVERS)/go.sum
+	@CGO_ENABLED=0 GOGC=400 go -C $(DRIVERS) build -buildvcs=false -modcacherw -gcflags='all=-N -l -dwarf=false' -ldflags=-w -o "$(CURDIR)/$@"
+
+build/drivers/jars: $(DRIVERS)/pom.xml
+	@rm -rf $@
+	@mvn --quiet --batch-mode --file $< dependency:copy-dependencies -DoutputDirectory="$(CURDIR)/$@"
+
+build/drivers/WithJava.class: $(DRIVERS)/WithJava.java build/drivers/jars
+	@javac -proc:none -cp 'build/drivers/jars/*' -d $(@D) $<
+
+$(KAFKAJS)/node_modules:
+	@npm ci --prefix $(KAFKAJS) --silent --no-audit --no-fund --ignore-scripts
 
 check: $(READY)
 	@$(BIN)/ruff check .

@@ -23,6 +23,10 @@ jobs:
         with:
           distribution: temurin
           java-version: "17"
+      - uses: actions/setup-go@v5
+        with:
+          go-version-file: tests/support/drivers/go.mod
+          cache-dependency-path: tests/support/drivers/go.sum
       - uses: mamba-org/setup-micromamba@v2
       - run: sudo apt-get update -qq && sudo apt-get install -y -qq redis-server kcat postgresql pgbouncer nats-server rabbitmq-server prometheus
       - name: Allow user namespaces, because the tests with small disks and several hosts need them

@@ -27,6 +27,10 @@ jobs:
         with:
           distribution: temurin
           java-version: "17"
+      - uses: actions/setup-go@v5
+        with:
+          go-version-file: tests/support/drivers/go.mod
+          cache-dependency-path: tests/support/drivers/go.sum
       - run: sudo apt-get update -qq && sudo apt-get install -y -qq redis-server kcat postgresql pgbouncer
       - run: npm ci --prefix examples/node_kafkajs --ignore-scripts
       - uses: mamba-org/setup-micromamba@v2

@@ -28,6 +28,9 @@ class Cluster(Protocol):
     def stop(self, number: int) -> None:
         """Shut a broker down with SIGTERM, and wait until it has ended."""
 
+    def kill(self, number: int) -> None:
+        """End a broker with SIGKILL."""
+
     def start(self, number: int) -> None:
         """Start it again, and wait until it answers."""
 
@@ -42,6 +45,10 @@ class Kafka:
     def stop(self, number: int) -> None:
         """Send SIGTERM and wait for the end."""
         self.nodes[number - 1].stop()
+
+    def kill(self, number: int) -> None:
+        """Send SIGKILL."""
+        self.nodes[number - 1].kill()
 
     def start(self, number: int) -> None:
         """Start it with its old data."""
@@ -59,6 +66,10 @@ class Ours:
     def stop(self, number: int) -> None:
         """Send SIGTERM and wait for the end."""
         self.brokers.end(number)
+
+    def kill(self, number: int) -> None:
+        """Send SIGKILL."""
+        self.brokers.kill(number)
 
     def start(self, number: int) -> None:
         """Start it with its own configuration."""

@@ -49,9 +49,9 @@ def need_kafka() -> None:
 
 
 @contextmanager
-def kafka_cluster(folder: Path) -> Iterator[Kafka]:
+def kafka_cluster(folder: Path, settings: dict[str, str] = SETTINGS | CLUSTER_SETTINGS) -> Iterator[Kafka]:
     """Three new brokers of Apache Kafka."""
-    nodes = cluster(folder, SETTINGS | CLUSTER_SETTINGS)
+    nodes = cluster(folder, settings)
     try:
         start_all(nodes)
         yield Kafka(nodes)

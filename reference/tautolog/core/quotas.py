@@ -35,7 +35,7 @@ So a change of the quota starts a new count.
 """
 
 CONNECTION_WAIT_MS: Final = 5000
-"""The longest wait of a new connection. Clients give up after ten seconds.
+"""The longest wait of a new connection. Most clients give up after ten seconds.
 
 Without a wait, a client that needs several connections in a row may never get through: each new attempt spends the rate on its first one.
 """
