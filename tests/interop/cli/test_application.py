@@ -125,7 +125,6 @@ def test_wrong_file_of_options_is_refused(tmp_path, text, message):
     ("options", "message"),
     [
         ([], "give --results"),
-        (["--results", "a", "--value", "1", "--value", "2"], "--value is given 2 times"),
         (["--results", "a", "--header", "h=1", "--header", "h=2"], "--header: each needs a name of its own"),
         (["--results", "a", "--seed", "1", "--seeds", "2"], "leave out --seeds"),
         (["--results", "a", "--allow", "loss,twice"], "--allow: there is no 'twice'"),
@@ -135,3 +134,9 @@ def test_wrong_options_are_refused(options, message):
     code, text = command("test", "--topic", "orders", *options, "true")
     assert code == 64
     assert message in text
+
+
+def test_last_value_of_a_repeated_option_counts_with_a_warning():
+    _, text = command("test", "--topic", "orders", "--seeds", "0", "--seeds", "2", "true")
+    assert "--seeds is given 2 times, and only the last value counts" in text
+    assert "give --results" in text, "the first value would be refused"

@@ -19,7 +19,7 @@ from click.core import ParameterSource
 from tautolog.cli import option_types, printing
 from tautolog.cli.errors import DONE, UNKNOWN, VIOLATED, Usage
 from tautolog.cli.remote import pair, pairs
-from tautolog.cli.testing.option_file import Strict, read_options
+from tautolog.cli.testing.option_file import WarnsOfRepeats, read_options
 from tautolog.cli.testing.schemas import PLACEHOLDER, with_schema_registry
 from tautolog.cli.testing.verdict import Verdict
 from tautolog.local.programs.names import ALL_MOMENTS, KINDS
@@ -44,7 +44,7 @@ def _named(_context: click.Context, option: click.Parameter, texts: tuple[str, .
     return found
 
 
-@click.command(cls=Strict, context_settings={"show_default": True, "allow_interspersed_args": False})
+@click.command(cls=WarnsOfRepeats, context_settings={"show_default": True, "allow_interspersed_args": False})
 @click.argument("command", nargs=-1, metavar="COMMAND [ARGUMENT]…")
 @click.option(
     "--config",

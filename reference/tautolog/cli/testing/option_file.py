@@ -1,4 +1,4 @@
-"""Lets all options of `tautolog test` stand in a TOML file, and refuses an option that would replace itself."""
+"""Lets all options of `tautolog test` stand in a TOML file, and warns about an option that replaces itself."""
 
 from __future__ import annotations
 
@@ -8,20 +8,21 @@ from typing import Any, Final
 
 import click
 
+from tautolog.cli import printing
 from tautolog.cli.errors import Usage
 from tautolog_files import UnreadableError, read_toml
 
 COMMAND: Final = "command"
 
 
-class Strict(click.Command):
-    """click would keep only the last value of an option that is given twice."""
+class WarnsOfRepeats(click.Command):
+    """click keeps only the last value of an option that is given twice. Scripts rely on that, so it is no error."""
 
     def parse_args(self, ctx: click.Context, args: list[str]) -> list[str]:
-        """Refuse that, and parse as usual."""
+        """Say which values are dropped, and parse as usual."""
         for option, times in Counter(self.make_parser(ctx).parse_args(list(args))[2]).items():
             if times > 1 and isinstance(option, click.Option) and not option.multiple and not option.is_flag:
-                raise Usage(f"{option.opts[0]} is given {times} times: give it once")
+                printing.problem(f"{option.opts[0]} is given {times} times, and only the last value counts")
         return super().parse_args(ctx, args)
 
 
