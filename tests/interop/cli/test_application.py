@@ -11,8 +11,10 @@ from pathlib import Path
 from xml.etree import ElementTree as ET
 
 import pytest
+from click.testing import CliRunner
 
 from support.command import command
+from tautolog.cli.main import tautolog
 from tautolog.local.python import TAUTOLOG
 
 BILLING = [sys.executable, "-P", str(Path(__file__).parents[2] / "support" / "billing_program.py")]
@@ -137,6 +139,7 @@ def test_wrong_options_are_refused(options, message):
 
 
 def test_last_value_of_a_repeated_option_counts_with_a_warning():
-    _, text = command("test", "--topic", "orders", "--seeds", "0", "--seeds", "2", "true")
-    assert "--seeds is given 2 times, and only the last value counts" in text
-    assert "give --results" in text, "the first value would be refused"
+    arguments = ["test", "--topic", "orders", "--seeds", "0", "--seeds", "2", "true"]
+    result = CliRunner().invoke(tautolog, arguments, standalone_mode=False)
+    assert "--seeds is given 2 times, and only the last value counts" in result.stderr
+    assert "give --results" in result.exception.message, "the first value would be refused"
