@@ -6,6 +6,9 @@ publication. An idle cluster renews once in an interval, to show that it runs. A
 A copy that is made between two renewals has the current claim, too. So after a start, the controller only reads for some intervals. If
 the original runs, it renews meanwhile, and the copy finds a foreign claim. This time decides only who keeps the store: whoever loses
 it has deleted no record that the other one may remove.
+
+The interval is five seconds, or `remote.log.manager.task.interval.ms` if that is less. Without conditional writes or locks, a renewal is
+not atomic. Two images of one disk that start at the same moment may then both use the store until their next renewal.
 """
 
 from __future__ import annotations

@@ -7,6 +7,9 @@
 
 Any other folder with records stays where it is, and counts as set aside. It is not renamed, so it is used again if the mistake is corrected.
 So does one whose checkpoint counts records that are gone: if the metadata is gone with them, nothing else would name the loss.
+
+To have the records means to have their offsets in the same epoch. For a replica that was in sync, only those below its high watermark
+count. Records that the leader lacks are set aside, also if the replica is moved back.
 """
 
 from __future__ import annotations

@@ -16,6 +16,9 @@ back sets the records aside, as `leftovers.py` would.
 
 Records that are set aside make the cluster unhealthy, unless they are what an outage leaves: the last writes of a leader that it has not
 committed (`notes.py`).
+
+A follower also removes the records below the start of its leader. That is safe because only retention and DeleteRecords raise the start
+of a replicated log. A start with missing files never does, also without its checkpoint.
 """
 
 from __future__ import annotations

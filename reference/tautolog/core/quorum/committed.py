@@ -7,6 +7,9 @@ leader would tell the third one to cut the only copy of newer topics, configs an
 * a member whose leader lacks such records keeps its log, and does not follow (`Member.conflict`).
 
 Neither can happen while all disks keep what they have synced, so a crash or a power cut needs no operator.
+
+The snapshot of a leader replaces a whole log only if it covers all committed records of that log. It must also name their epoch, unless
+that is older than the 1,000 epochs that a snapshot keeps.
 """
 
 from __future__ import annotations

@@ -7,6 +7,8 @@ The *backlog* of a topic is its complete segments that wait behind the next one 
 * The disk is *short* if the records that are not uploaded have taken most of its room. Then the broker deletes its copies of uploaded
   records and throttles at any backlog. It refuses the records of a topic whose uploads stand still, with an error that clients retry.
 * A follower may have less room than its leader. With a quarter of that room left, it stops copying tiered partitions, and leaves their ISR.
+
+Short means that less than an eighth of the disk is free, and less than a quarter of the size of the records that are not uploaded.
 """
 
 from __future__ import annotations

@@ -2,6 +2,9 @@
 
 A store can refuse one object, such as one under a legal hold, and then fails the whole request. So a failed request is split, until the
 refused objects are alone. Nothing here must survive a restart, because the next list finds the objects again.
+
+An object goes only if this program writes such keys, if the claim was renewed since the start, and if the cluster still holds it after
+the list that showed the object.
 """
 
 from __future__ import annotations

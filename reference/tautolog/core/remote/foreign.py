@@ -6,6 +6,8 @@ only puts an empty object beside each, which tells a restore to leave it out. If
 that object. A foreign state is deleted, because its higher number would hide the own ones.
 
 To a deposed leader with an old image, the objects of its successor look the same. So it decides only with an image that is newer than its list.
+
+So a state with a higher number goes only if this broker still leads after two more renewals of the claim.
 """
 
 from __future__ import annotations

@@ -9,6 +9,9 @@
 
 Each upload draws its own id, so a key never gets other bytes than those of its first put. The numbers have a fixed width, so a list
 returns the uploads of a partition in the order of their offsets, and then the states.
+
+The claim is in the folder `=claim` of the cluster id. Two clusters may use one prefix, because each changes only the folders of its own
+topic ids.
 """
 
 from __future__ import annotations

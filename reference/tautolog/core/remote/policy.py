@@ -1,6 +1,10 @@
 """Decides what a tiered log does next: when it rolls, what its leader uploads, and where it begins after retention.
 
 The functions change nothing. Those that look at a local segment may raise `StorageError`.
+
+A record with a timestamp in the future counts as written when its segment ended. An idle segment ends at most once in
+`remote.log.manager.task.interval.ms`. On a full disk, each active segment of `_WORTH_A_ROLL` bytes or more ends, so that it can be
+uploaded.
 """
 
 from __future__ import annotations

@@ -3,6 +3,9 @@
 Each batch is checked on its way, so damaged data never gets there. A broker has only a few parts in memory, whatever the size of its
 segments and the number of its partitions. A put that fails is repeated with the same key and the same bytes, so it does no harm if the
 first one arrives later. Its part is read again for that, so an upload that the store refuses holds no memory while it waits.
+
+A broker uploads two large segments at once, or up to 16 small ones, and each partition uploads its segments in order. Only a segment of
+48 MiB or more has `OPEN_PUTS` parts on their way at once, which hides the distance to the store.
 """
 
 from __future__ import annotations

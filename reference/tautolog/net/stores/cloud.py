@@ -7,6 +7,8 @@ loopback protects the bytes, a large put has a CRC-64 instead, which the server 
 
 No text of the library or the server is passed on. S3 repeats the access key and the session token in its errors, and the address of a
 request to Azure can contain a token. `explain` takes only the status and the name of the error from them.
+
+An operator who sets `AWS_UNSIGNED_PAYLOAD` or `AWS_CHECKSUM_ALGORITHM` chooses between the signature and the checksum instead.
 """
 
 from __future__ import annotations

@@ -1,4 +1,9 @@
-"""Opens the store that an address names, checks it at the start of a broker, and connects it to the broker's calls."""
+"""Opens the store that an address names, checks it at the start of a broker, and connects it to the broker's calls.
+
+The check lists, writes, reads and deletes one object. If the bucket, the credentials or the permissions are wrong, the broker starts only
+if it has used this address before. If the store does not respond, it starts, unless it is a new single broker or a part of a new
+`--brokers` cluster. An address or a variable that cannot work, such as an ARN or an endpoint without `https://`, is always refused.
+"""
 
 from __future__ import annotations
 
