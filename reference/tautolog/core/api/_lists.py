@@ -10,6 +10,9 @@ heartbeats for seconds, and was fenced. Two rules apply before a handler runs:
 * `merging`: an API in `_MERGED` gets each name once, or a few times. The other APIs answer each entry, or refuse repeated ones, as Kafka does.
 
 `tests/unit/core/api/test_long_lists.py` fills each list of each request, and fails if it needs more than these rules.
+
+Beyond `MOST_REPEATS` entries for one group, OffsetFetch and DescribeShareGroupOffsets answer INVALID_REQUEST. DescribeConfigs leaves
+further equal entries out.
 """
 
 from __future__ import annotations

@@ -1,4 +1,8 @@
-"""The snapshots of a log: files with the states of its producers at an offset. Recovery reads the batches after the newest one only."""
+"""The snapshots of a log: files with the states of its producers at an offset. Recovery reads the batches after the newest one only.
+
+So after a crash, a broker recognises the retries of an idempotent producer, even if retention has deleted the original batch. Only a
+power cut during this deletion can make it forget the producer.
+"""
 
 from __future__ import annotations
 

@@ -12,6 +12,9 @@ these rules. The methods here have the names of their actions, or mention them. 
 because it may have lost records that followers have (`restart_leader`).
 
 Each member applies the committed values to its state machine, in the same order.
+
+Only the newest snapshot is kept. The next one follows after changes of twice its size, or of
+`metadata.log.max.record.bytes.between.snapshots` if that is less.
 """
 
 from __future__ import annotations

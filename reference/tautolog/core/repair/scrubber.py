@@ -2,6 +2,8 @@
 
 A pass takes one partition after the other, at `log.scrub.bytes.per.second`. The next one begins `log.scrub.interval.ms` after it has
 begun. Between passes, the check costs one timer.
+
+For the rate, each batch counts as `BATCH_BYTES` more than its size, and each file as `FILE_BYTES` more.
 """
 
 from __future__ import annotations

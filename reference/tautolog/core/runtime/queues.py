@@ -14,6 +14,12 @@ of each queue has three parts:
 A connection without room waits, and the server stops reading from it, so TCP slows the client down. A fetch gets fewer records instead.
 A queue is checked before a request is served, so it can exceed each limit by one request. The listener for nodes has no limits, because
 votes and heartbeats must never wait for the data of clients, and each node has few requests open.
+
+The reserve is half of a queue, but a fifth of `receiving` and a quarter of `remote-reads`. A connection is quick if it has nothing in the
+queue; `QUICK_MS` and `QUICK_REQUEST_BYTES` decide for `receiving` and `responses`. One answer takes at most half of the free room. The
+shares of `receiving` have no ceiling, and in `remote-reads` the share is a turn, because that size is never exceeded. Connections also
+take turns for room, for long checks, for the read threads and for the object store. `limits.py` has the sizes, also those of one
+connection.
 """
 
 from __future__ import annotations

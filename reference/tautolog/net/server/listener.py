@@ -3,6 +3,8 @@
 A server may have several listeners. The listeners for clients share their limits of connections, and the listener for nodes has its own. A
 listener closes connections above a limit, idle connections, and connections that make no progress in a crowded queue
 (`tautolog.core.runtime.queues`).
+
+If the queue of requests is full and others wait, a large request that has had no answer for `LINGER_MS` also ends its connection.
 """
 
 from __future__ import annotations
