@@ -1,4 +1,4 @@
-"""Reads of files that hold up no other client.
+"""Reads of files that threads make, so that the node serves its other clients meanwhile.
 
 A node has one thread. If a consumer's old records are not in the page cache, a plain read would stop all requests and all heartbeats until
 the disk has answered. So a reader makes an *attempt* (`Storage.without_waiting`), which ends with `NotCached` at the first bytes that are
