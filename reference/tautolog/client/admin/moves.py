@@ -5,6 +5,8 @@ are in sync. So a run can end at any moment. The next run plans from the targets
 
 A throttle stays as long as any partition moves, because the copying would otherwise take the whole network. If it stays, `cluster.warn`
 is told. After `kill -9`, `health.problems` reports it.
+
+The free space is checked again before each batch of moves. At its end a run plans again, because topics may have been created.
 """
 
 from __future__ import annotations

@@ -10,6 +10,8 @@ A plan has these goals, and an earlier one wins:
 
 Sizes do not count: they change while a plan runs, and a command that is run again would then choose other moves. Only if a plan does not
 fit on the disks does the caller ask again with their `space`. Then a broker gets no replica that it has no room for, while another has.
+
+When the replication factor is lowered, the replicas that are not in sync leave first.
 """
 
 from __future__ import annotations

@@ -5,6 +5,8 @@ look at the brokers finds each throttle, wherever a command was interrupted.
 
 A later command must know which parts it may remove, and nothing is stored outside the cluster. So each rate comes with a second config
 that has no effect, and the entries of a list follow one that names no replica. All other rates and entries are an operator's.
+
+A rate is in bytes a second, for all listed replicas of one broker together.
 """
 
 from __future__ import annotations

@@ -7,6 +7,11 @@ round the controller asks the brokers for their free space, and a partition that
 
 Each move makes the racks of its partition more even, or else the replicas of the brokers, or else their preferred leaders. It never
 makes an earlier one of these worse, so the moves come to an end.
+
+The moves respect the decisions of an operator. A partition with a manual assignment never moves. After a reassignment or a cancellation
+for one partition, no other partition of its topic begins to move, and no move at all for one interval. A broker from which an operator
+has moved a replica gets none of the partitions that existed then. A move to a broker that is cordoned or fails is cancelled, and tried
+again later.
 """
 
 from __future__ import annotations

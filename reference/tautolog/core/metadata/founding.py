@@ -4,6 +4,8 @@
 the two apart. A cluster of an older release gets it from its first controller that knows it.
 
 It is a config of a resource type that no request can name, so each release can store it, and a recovery keeps it.
+
+Each node also keeps it in the file `__cluster_metadata-0/founding`. A copy of a whole cluster has the id of its original.
 """
 
 from __future__ import annotations

@@ -5,6 +5,8 @@ operator has removed it. The leader decides (`voter_changes.join`), so a request
 
 The node asks, and not the leader, because only the node knows its roles and its address. As in Kafka's automatic join, the request is
 AddRaftVoter without `ack_when_committed`.
+
+The vote of another disk moves only after that disk has been silent for `controller.quorum.fetch.timeout.ms`.
 """
 
 from __future__ import annotations

@@ -12,6 +12,8 @@ A clock that is behind deletes later: what it stamps looks old to the next leade
 clock that is ahead is never set back, because it may be the only one that has noticed a sleep, and a late stamp only delays an expiry.
 
 A clock is stored as its *offset*: its time of day minus the monotonic time of this node. So an old comparison shows a new jump at once.
+
+Share groups need no such doubt, because they use only the monotonic clock.
 """
 
 from __future__ import annotations

@@ -13,6 +13,8 @@ fetch requests through the meter. With `--slow-request-ms` all requests are meas
 
 A broker has a meter only with `--metrics` or `--slow-request-ms`. The counters are plain numbers, because those of the Prometheus
 library take a lock for each change. Their memory is limited, whichever ids the clients choose.
+
+The sampling begins above `BUSY` requests in a second. A count can then miss the last `MOST_SKIPPED` requests of a connection.
 """
 
 from __future__ import annotations

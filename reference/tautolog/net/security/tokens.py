@@ -3,6 +3,9 @@
 A login never waits for the network. A thread reads the key set again after `sasl.oauthbearer.jwks.endpoint.refresh.ms`, and soon after a
 token with an unknown key. If that fails, the old keys stay valid. Only public keys count, and the key decides the algorithm:
 its `alg`, or else each algorithm of its kind.
+
+An RSA key without an `alg` allows RS256 to RS512 and PS256 to PS512. Each standard claim must have its type of RFC 7519, and a string
+must not be blank. A refused client gets only the challenge of RFC 7628, and fails after its next message.
 """
 
 from __future__ import annotations
