@@ -180,7 +180,7 @@ class Consumer(ClusterClient):
         self._commits: deque[_Commit] = deque()
         self._committing = False
         self._ticket = 0
-        self._before_loss = 0  # the last ticket before this member has lost its partitions
+        self._before_loss = 0  # the last ticket before this member has lost its partitions, or has left
         self._auto_commit_at_ms = 0
         self._reached: dict[TopicPartition, int] = {}
         self._asking: dict[TopicPartition, None] = {}
@@ -299,8 +299,12 @@ class Consumer(ClusterClient):
 
     def on_lost(self) -> None:
         """The group has removed this member: revoke all partitions."""
+        self._give_up_all(lost=True)
+
+    def _give_up_all(self, *, lost: bool) -> None:
+        """The member is out of its group. The group may never hear of that, and then still accepts its earlier commits."""
         self._before_loss = self._ticket
-        self._give_up(list(self.positions), lost=True)
+        self._give_up(list(self.positions), lost=lost)
 
     def _give_up(self, partitions: list[TopicPartition], *, lost: bool) -> None:
         if not partitions:

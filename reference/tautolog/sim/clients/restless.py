@@ -47,7 +47,7 @@ class RestlessConsumer(Consumer):
             # subscription, as in Apache Kafka, so a restart after a change would leave partitions without an owner.
             static = membership.instance_id is not None and not isinstance(membership, ConsumerMembership)
             if self.chance.below(2) or static or isinstance(membership, StreamsMembership):
-                self._give_up(list(self.positions), lost=False)
+                self._give_up_all(lost=False)
                 membership.leave()
             else:
                 membership.subscribe([self._topics[self.chance.below(len(self._topics))]])
