@@ -16,7 +16,7 @@ from tautolog.protocol.records.crc32c import crc32c
 
 FILE: Final = "log-checkpoint"
 _VERSION: Final = 0
-_LISTS: Final = "segments", "sizes", "swapping"
+_LISTS: Final = "segments", "sizes", "rewritten", "swapping"
 
 
 class Checkpoint(NamedTuple):
@@ -46,6 +46,8 @@ class Checkpoint(NamedTuple):
     """The base offsets of the segments up to `segment` (`listing`). A checkpoint from before data version 5 has none."""
     sizes: tuple[int, ...] = ()
     """The bytes of each of these segments. They count only for those before `segment`, and not while a swap is announced."""
+    rewritten: tuple[int, ...] = ()
+    """Those with `Segment.rewritten`. The file from before a merge can have the same size, but it ends too early."""
     swapping: tuple[int, ...] = ()
     """The segments that a rewritten file is about to replace, or has just replaced."""
     copying: int = 0
@@ -71,6 +73,7 @@ class Checkpoint(NamedTuple):
             snapshot=snapshot,
             segments=self.segments[:kept],
             sizes=self.sizes[:kept],
+            rewritten=tuple(base for base in self.rewritten if base < base_offset),
             last_epoch=0,
         )
 
@@ -78,7 +81,11 @@ class Checkpoint(NamedTuple):
         """Return this checkpoint with the list of these segments."""
         kept = [one for one in segments if one.base_offset <= self.segment]
         sizes = (max(one.size, one.listed_size) if one.base_offset < self.segment else 0 for one in kept)
-        return self._replace(segments=tuple(one.base_offset for one in kept), sizes=tuple(sizes))
+        return self._replace(
+            segments=tuple(one.base_offset for one in kept),
+            sizes=tuple(sizes),
+            rewritten=tuple(one.base_offset for one in kept if one.rewritten),
+        )
 
     def voids(self, snapshot: int) -> bool:
         """If the checkpoint knows no producers, earlier snapshots are from records that the log has given up."""

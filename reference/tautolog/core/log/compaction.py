@@ -317,6 +317,7 @@ class Cleaner:
             batches = self._batches(segment, segment.base_offset)
             while found := (yield from batches.next()):
                 _, batch, chunk = found
+                target.rewritten = batch.next_offset == end_offset
                 cleaned, less = yield from self._cleaned(batch, chunk)
                 # The last batch of the file stays, so it is a change only if another one follows, or if it loses records.
                 changed = changed or dropped is not None or (less and cleaned is not None)

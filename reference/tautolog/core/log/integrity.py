@@ -383,7 +383,7 @@ class Integrity:
                 if again:
                     raise DamagedData(segment, BatchPlace(position, offset, epoch), str(error)) from None
                 again = True
-        compacted = self.may_have_gaps(offset) and not segment.is_short
+        compacted = self.may_have_gaps(offset) and not segment.needs_last_offset
         if end is None and segment.complete and offset < self.end_of(segment) and not compacted:
             raise DamagedData(segment, BatchPlace(position, offset, epoch), "the batches are missing")
 

@@ -264,12 +264,19 @@ class Recovery:
             self._manifest.end_loss(self._folder)
 
     def _compare_sizes(self) -> None:
-        """A segment that is shorter than the checkpoint says is damaged at its end."""
+        """A segment that is shorter than the checkpoint says is damaged at its end.
+
+        A longer one may be from before its compaction. It must be cleaned again, or its values would outlive their tombstones.
+        """
         point = self.checkpoint
-        sizes = dict(zip(point.segments, point.sizes, strict=False))
+        sizes, rewritten = dict(zip(point.segments, point.sizes, strict=False)), set(point.rewritten)
         for segment, following in pairwise(self.segments):
             if segment.base_offset < point.segment and segment.base_offset not in point.swapping:
                 segment.listed_size = sizes.get(segment.base_offset, 0)
+                segment.rewritten = segment.base_offset in rewritten
+                if 0 < segment.listed_size < segment.size and self._config.compacts:
+                    cleaned_to = min(self.checkpoint.cleaned_to, segment.base_offset)
+                    self.checkpoint = self.checkpoint._replace(cleaned_to=cleaned_to)
                 is_reported = max(segment.base_offset, self.start_offset) in self.suspicions
                 if segment.size < segment.listed_size and following.base_offset > self.start_offset and not is_reported:
                     self._report(

@@ -91,6 +91,7 @@ class Segment:
         "modified_ms",
         "rebuilds",
         "rebuilt",
+        "rewritten",
         "size",
         "times",
     )
@@ -106,6 +107,8 @@ class Segment:
         self.size = 0
         self.listed_size = 0
         """The size that the checkpoint had for this file when its log was opened."""
+        self.rewritten = False
+        """Whether the cleaner or a repair has written this file, up to the offset before the next segment."""
         self.index = OffsetIndex()
         self.times = TimeIndex()
         self.interval = interval
@@ -138,9 +141,9 @@ class Segment:
         self._indexed = indexed
 
     @property
-    def is_short(self) -> bool:
-        """Whether this complete file has lost bytes. Its offsets cannot show that if the log has gaps."""
-        return self.size < max(self.listed_size, 1)
+    def needs_last_offset(self) -> bool:
+        """Whether a gap after this complete file is a loss, also in a compacted log. A truncation can leave one that is not."""
+        return self.rewritten or self.size < max(self.listed_size, 1)
 
     def path(self, suffix: str) -> str:
         """Return the path of the file with this suffix."""
@@ -272,7 +275,7 @@ class Segment:
         self.index, self.times = OffsetIndex(), TimeIndex()
         self._last_indexed, self._max_timestamp, self._max_offset = 0, -1, self.base_offset
         self._loaded, self.complete = True, False
-        self.size = self.listed_size = 0
+        self.size, self.listed_size, self.rewritten = 0, 0, False
         for suffix, length in ((INDEX, keep[0] * OFFSET_ENTRY), (TIMEINDEX, keep[1] * TIME_ENTRY)):
             path = self.path(suffix)
             if self._storage.size(path) > length:
@@ -516,7 +519,7 @@ class Segment:
     def cut(self, position: int, offset: int, largest: tuple[int, int]) -> None:
         """Update the segment after its file was truncated to `position`. The next offset is `offset`."""
         self.complete, self._files_in_doubt = False, True
-        self.size, self.listed_size = position, 0
+        self.size, self.listed_size, self.rewritten = position, 0, False
         self.index.cut(position)
         tip = self.index.around(MAX_RELATIVE_OFFSET)[2]
         self.times.cut_offset(min(offset - self.base_offset, tip + 1))

@@ -60,6 +60,7 @@ class NewSegment:
         cost = self._add_markers(self._end_offset)
         if self._next_offset < self._end_offset:
             self._append(self._empty_batch(self._end_offset - 1, self.segment.largest[0]))
+        self.segment.rewritten = True
         self._flush()
         return cost + FILE
 

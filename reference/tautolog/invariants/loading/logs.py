@@ -146,12 +146,12 @@ def _checkpoints(live: Log, loaded: Log) -> tuple[object, object]:
     return (
         {
             # A recovery completes each announced change, and then lists the segments that it has found.
-            "checkpoint": written._replace(discarded_to=0, swapping=(), segments=(), sizes=()),
+            "checkpoint": written._replace(discarded_to=0, swapping=(), segments=(), sizes=(), rewritten=()),
             "stored high watermark": min(max(written.high_watermark, start), end),
             "stored cleaned_to": min(written.cleaned_to, end),
         },
         {
-            "checkpoint": probes.checkpoint_of(loaded)._replace(segments=(), sizes=()),
+            "checkpoint": probes.checkpoint_of(loaded)._replace(segments=(), sizes=(), rewritten=()),
             "stored high watermark": loaded.high_watermark,
             "stored cleaned_to": loaded.cleaned_to,
         },

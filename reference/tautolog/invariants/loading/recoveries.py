@@ -106,6 +106,7 @@ _RULES: Final = Rules(
             *("_storage", "interval", "created_ms", "modified_ms"),  # from the broker that opens it
             *("_loaded", "_indexed", "_times_checked", "_has_files", "_used"),  # what was read or written until now
             "listed_size",  # only an opening compares it
+            "rewritten",  # an opening does not know it for a swap that it completes
             "lacks_entries",  # the next check builds the indexes again
             "_files_in_doubt",  # a recovery checks the files itself
             *("rebuilds", "rebuilt"),  # the saving of an index that was built again

@@ -206,7 +206,7 @@ class Inspection:
         """Read a recovered log, and count its intact records. Below `complete_from`, compaction may have removed offsets."""
         storage, records = self._runtime.storage, 0
         segments = _segments(storage, folder)
-        short = {one.log_path for one in log.segments if one.is_short} if log else set()
+        unbroken = {one.log_path for one in log.segments if one.needs_last_offset} if log else set()
         for index, (expected, path) in enumerate(segments):
             limit = segments[index + 1][0] if index + 1 < len(segments) else end
             position, offset = 0, expected
@@ -216,7 +216,7 @@ class Inspection:
                     self._gap(path, range(position, at), range(offset, batch.base_offset), max(start, complete_from))
                     position, offset = at + batch.size, batch.next_offset
                     records += batch.record_count if offset > start else 0
-            whole_from = start if path in short else max(start, complete_from)
+            whole_from = start if path in unbroken else max(start, complete_from)
             self._gap(path, range(position, storage.size(path)), range(offset, limit), whole_from)
         return records
 

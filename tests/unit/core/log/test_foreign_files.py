@@ -153,7 +153,7 @@ def test_checkpoint_of_an_earlier_release_trusts_the_files_and_gets_a_list():
     records, path = everything(tried.log), f"{FOLDER}/{FILE}"
     tried.close()
     known = Checkpoint.decode(tried.content(path))
-    tried.disk.replace(path, known._replace(segments=(), sizes=(), last_epoch=0, number=0).encode())
+    tried.disk.replace(path, known._replace(segments=(), sizes=(), rewritten=(), last_epoch=0, number=0).encode())
     tried.disk.sync_all()  # or the start would drop it as a stale replacement
     assert everything(tried.reopen()) == records
     assert not Checkpoint.decode(tried.content(path)).segments
@@ -210,6 +210,58 @@ def test_compacted_segment_that_ends_early_is_damaged():
         with pytest.raises(DamagedData, match="missing"):
             everything(log)
         log.delete_before(log.start_offset + 1)  # its next checkpoint still has the right size
+
+
+def put_back_first_segment(tried, older):
+    tried.close()
+    for name in (f"{0:020d}{suffix}" for suffix in (".log", ".index", ".timeindex")):
+        tried.disk.remove(f"{FOLDER}/{name}")
+        tried.disk.append(f"{FOLDER}/{name}", older[name])
+
+
+@pytest.mark.parametrize("size", [5, 10])
+def test_segment_from_before_a_merge_is_damaged_although_it_is_not_smaller(size):
+    """The copy of a running node got this file before the merge, and came too late for the others."""
+
+    def overwrite(value):
+        for _ in range(3):
+            tried.append((b"key", value))
+            tried.log.roll(tried.now)
+        tried.checkpoint()
+        clean(tried)
+
+    tried = compacted()
+    overwrite(bytes(size))
+    older = files(tried)
+    overwrite(b"newer")
+    put_back_first_segment(tried, older)
+    for _ in range(2):
+        log, _ = started(tried)
+        with pytest.raises(DamagedData, match="missing"):
+            everything(log)
+        log.delete_before(log.start_offset + 1)  # it writes a checkpoint
+
+
+def test_segment_from_before_its_compaction_brings_no_deleted_key_back():
+    def keys():
+        return [bytes(one.key) for _, _, one in everything(tried.log)]
+
+    tried = TryLog(
+        cleanup_policy=("compact",), segment_bytes=1000, min_cleanable_dirty_ratio=0.0, delete_retention_ms=1
+    )
+    tried.append((b"deleted", b"value"), (b"first", bytes(800)))
+    tried.append((b"deleted", None), (b"second", bytes(800)))
+    tried.append((b"third", bytes(800)))
+    tried.checkpoint()
+    older = files(tried)
+    clean(tried)
+    put_back_first_segment(tried, older)
+    tried.reopen()
+    tried.append((b"fourth", bytes(800)))
+    tried.checkpoint()
+    while tried.compact(at(3_000_000)):
+        pass
+    assert keys() == [b"first", b"second", b"third", b"fourth"]
 
 
 def test_leader_epochs_of_an_older_copy_are_not_used():
