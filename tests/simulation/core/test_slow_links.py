@@ -9,6 +9,7 @@ import pytest
 from conformance.batches import NOW
 from support.extremes.lab import Lab, Socket
 from support.sizes import seeds
+from tautolog.core.runtime import queues
 from tautolog.core.runtime.limits import NodeLimits
 from tautolog.net.server.listener import LINGER_MS, STALLED_MS, SWEEP_MS
 from tautolog.protocol.codec import decode_response, encode_request
@@ -114,6 +115,33 @@ def test_quick_producer_stays_quick_beside_slow_ones_that_need_more_than_the_que
         assert "the queue 'receiving' was crowded" in at.warnings[0]
 
 
+def test_producers_that_are_quick_only_for_their_first_second_leave_room_for_a_quick_one(monkeypatch):
+    monkeypatch.setattr(NodeLimits, "receiving_bytes", 32 * MB)
+    with neighbours(0) as at:
+        request = produce("slow", MB)
+        for _ in range(70):
+            at.slow(request, 250_000)
+        for _ in range(6):
+            at.wait(1000)
+            at.quickly(produce("quick", MB))
+        assert len(at.queues.receiving.waiting) > 50
+
+
+def test_quick_producer_does_not_count_as_slow_because_it_had_to_wait(monkeypatch):
+    monkeypatch.setattr(NodeLimits, "receiving_bytes", 16 * MB)
+    with neighbours(0) as at:
+        request, other = produce("slow", MB), -1
+        for _ in range(30):
+            at.slow(request, 100_000)
+        at.wait(3000)
+        at.broker.loop.call_soon(at.queues.receiving.put, other, 16 * MB)
+        quick = at.slow(produce("quick", MB), 1000 * MB)
+        at.wait(2000)
+        assert not has_answer(quick)
+        at.broker.loop.call_soon(at.queues.receiving.put, other, 0)
+        at.until(lambda: has_answer(quick), QUICK_MS)
+
+
 @pytest.mark.parametrize("seed", seeds(1, 10))
 def test_quick_consumer_stays_quick_beside_slow_ones_that_one_append_wakes(seed, monkeypatch):
     monkeypatch.setattr(NodeLimits, "answer_bytes", 4 * MB)
@@ -164,6 +192,17 @@ def test_peers_without_progress_lose_their_connections_only_in_a_crowded_queue(m
         at.until(lambda: has_answer(reading))
         assert sum("does not read its answers" in text for text in at.warnings) == 2
         assert at.queues.answers.total == 0
+
+
+def test_request_that_has_waited_for_room_leaves_the_line(monkeypatch):
+    """Otherwise each later response would give its connection a turn, and the broker would close others to make room for it."""
+    monkeypatch.setattr(queues, "REQUEST_BYTES", 30_000)
+    with neighbours(0) as at:
+        body = requests.fetch("quick", 0, min_bytes=1, max_wait_ms=500)
+        parked = [at.slow(b"".join(encode_request(FETCH, 11, 1, "x" * 20_000, body)), 10 * MB) for _ in range(3)]
+        at.until(lambda: at.queues.requests.waiting, 400)
+        at.until(lambda: all(map(has_answer, parked)))
+        assert not at.queues.requests.waiting
 
 
 def test_peer_that_stalls_at_the_begin_of_a_request_gives_back_the_buffer_of_its_last_one():

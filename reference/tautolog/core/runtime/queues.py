@@ -153,8 +153,19 @@ class ReceiveQueue(ByteQueue):
     def __init__(self, most: float) -> None:
         super().__init__(most, common=4 / 5)
         self.slow: set[int] = set()
-        """The connections whose present request has needed more than `QUICK_MS`."""
+        """The connections whose present request has needed more than `QUICK_MS`, or will."""
         self.finishing: dict[int, float] = {}
+
+    def note_pace(self, connection: int, spent_ms: int, part: float) -> None:
+        """This part of a request has arrived in `spent_ms`.
+
+        Each request is quick in its first second. Many that then turn out to be slow would fill the reserve, and keep it while they
+        wait. So its second half is only for those whose pace promises the whole request in time. A short delay can make that estimate
+        wrong, so the first half does not ask for it.
+        """
+        is_scarce = self.total > (self._common + self._most) / 2
+        if self.crowded and spent_ms > QUICK_MS * (part if is_scarce else 1):
+            self.slow.add(connection)
 
     def admits(self, connection: int, size: float = math.inf) -> bool:
         """Whether the buffer of a connection may grow. A share needs no ceiling here, because it ends with its connection."""

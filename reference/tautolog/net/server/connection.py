@@ -481,8 +481,11 @@ class Connection(asyncio.BufferedProtocol):
         if not size:
             return True
         receiving = self._queues.receiving
-        if receiving.crowded and self._request_ms is not None and self.last_ms - self._request_ms > QUICK_MS:
-            receiving.slow.add(self.peer.connection)
+        if self.peer.connection in receiving.waiting:
+            self._request_ms = self.last_ms  # the time in the line says nothing about the peer
+        elif self._request_ms is not None:
+            part = (self._buffer.end - self._buffer.begin) / size
+            receiving.note_pace(self.peer.connection, self.last_ms - self._request_ms, part)
         if receiving.holds_back(self.peer.connection, self._read_again, size):
             return False
         self._buffer.grow()
@@ -524,6 +527,7 @@ class Connection(asyncio.BufferedProtocol):
         """Serve complete frames until one has to wait, and return their number."""
         listener, answers, queues = self._listener, self._answers, self._queues
         now, records = listener.now(), queues.records
+        has_line = queues.answers.waiting or queues.requests.waiting  # a connection leaves a line only if it asks
         self.last_ms = now.monotonic_ms
         served = 0
         try:
@@ -532,7 +536,7 @@ class Connection(asyncio.BufferedProtocol):
                     break
                 may_wait = answers.open or self.blocked_ms is not None or self._muted
                 may_lack_room = records.total or records.waiting or queues.answers.full or queues.requests.full
-                if (may_wait or may_lack_room) and self._has_to_wait(frame):
+                if (may_wait or may_lack_room or has_line) and self._has_to_wait(frame):
                     break
                 served += self._request(now, frame)
                 if answers.size >= self._limits.unsent_bytes:
