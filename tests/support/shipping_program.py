@@ -54,13 +54,16 @@ def forward(order):
     errors = []
     producer.produce("parcels", order.value(), order.key(), on_delivery=lambda error, _: errors.append(error))
     producer.flush()
-    if errors[0] is None or mode == "ignores":
+    if errors[0] is None:
         return
     if mode == "dead-topic":
         producer.produce("dead", order.value())
         producer.flush()
     elif mode == "dead-file":
         append("dead", order)
+    elif mode == "logs":
+        with open("log", "a") as log:  # noqa: PTH123  # as in `append`
+            log.write(f"cannot ship order {order.value().decode()}: {errors[0].str()}\n")
     elif mode == "gives-up":
         consumer.close()
         time.sleep(600)

@@ -67,10 +67,10 @@ def only_errors(monkeypatch):
 
 
 @pytest.mark.usefixtures("only_errors")
-def test_default_faults_find_an_ignored_error_of_a_produce(shipping):
+def test_default_faults_find_an_error_of_a_produce_that_is_only_logged(shipping):
     story = r"(?s)rejected for good.*Kafka answers TOPIC_AUTHORIZATION_FAILED.*which is past it"
     with pytest.raises(Lost, match=story):
-        shipping("ignores")
+        shipping("logs")
 
 
 @pytest.mark.usefixtures("only_errors")

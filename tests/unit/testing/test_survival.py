@@ -20,6 +20,8 @@ class Member:
     def __init__(self, commit_s, unused):
         self.now = 0.0
         self.done = []
+        self.steps = []
+        """The faults that were armed, and the sizes of the batches between them."""
         self.state = {
             "striking": False,
             "struck": [],
@@ -51,6 +53,7 @@ class Member:
             self._strike_at, self.state["armed"] = None, len(faults)
         for text in faults:
             self.state["struck"] = []
+            self.steps.append(Fault.parse(text).kind)
             self._strike_at = self.now + self._commit_s * (Fault.parse(text).moment in COMMITS)
         return dict(self.state)
 
@@ -60,6 +63,7 @@ class Member:
         if command != "produce":
             return 0, []
         first = len(self.done)
+        self.steps.append(len(arguments[-1]))
         self.done += range(first + 1, first + 1 + len(arguments[-1]))
         return first
 
@@ -95,6 +99,37 @@ def test_commit_that_does_not_come_is_awaited_once_and_named(survive):
     [warning] = seeds.warnings()
     assert "after_commit, before_commit did not come within 30 s" in warning
     assert seconds < 60
+
+
+def steps_of(monkeypatch, faults, moment="after_fetch", commit_s=0):
+    member = Member(commit_s, 0)
+    member.state["seen"].append("after_fetch")
+    for module in (real, survival):
+        monkeypatch.setattr(module, "time", member)
+    watcher = Watcher(member.ask, "orders", lambda: member.done, None, (), 30)
+    seeds = Survival(member.control, watcher, Load(member.ask, "orders", 1, "{n}", None, {}), 30)
+    seeds.begin(1, list)
+    seeds.run(0, faults, [moment])
+    return member.steps
+
+
+def test_errors_come_before_the_faults_that_find_less(monkeypatch):
+    steps = steps_of(monkeypatch, ["kill", "pause", "restart_broker"])
+    assert [one for one in steps if isinstance(one, str)] == ["kill"] * 3 + ["restart_broker", "pause"]
+
+
+def test_stop_meets_a_longer_batch_than_any_before(monkeypatch):
+    """Otherwise the batch may be done before the signal comes, and nothing is left to commit too early."""
+    steps = steps_of(monkeypatch, ["kill", "stop"])
+    stop = steps.index("stop")
+    assert steps[stop + 1] > 2 * max(one for one in steps[:stop] if one != "kill")
+
+
+def test_fast_program_gets_single_records_while_its_timer_runs(monkeypatch):
+    """A load that only follows the results leaves its buffer empty after each flush, and a commit may always come just then."""
+    monkeypatch.setattr(survival, "BUSY_RATE", 1)
+    monkeypatch.setattr(survival, "MOST_AT_ONCE", 1)
+    assert steps_of(monkeypatch, ["kill"], "after_commit", commit_s=5).count(1) >= 5
 
 
 def test_program_that_ends_before_its_first_fetch_is_not_asked_for_its_address(monkeypatch):

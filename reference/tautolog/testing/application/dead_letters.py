@@ -1,16 +1,26 @@
 """Finds the records that an application has given up, from its dead letters.
 
 A dead letter has the value of its record: as it is, or inside of a JSON document, as an object, a text or base64.
+
+A test may not name the place of the dead letters. Then each place that the program writes after an error could have them, but most
+such places are logs. So a place that can be read excuses only the records that it has.
 """
 
 from __future__ import annotations
 
 import json
+import re
 from base64 import b64decode
 from collections.abc import Iterable, Iterator, Sequence
 from contextlib import suppress
+from pathlib import Path
+from typing import Final
 
 from tautolog.testing.last_read import Record
+
+MOST_BYTES: Final = 1 << 22
+"""A longer file is not searched."""
+_SEPARATORS: Final = re.compile(rb"[\t|,;]")
 
 
 def _plain(value: bytes) -> bytes:
@@ -54,3 +64,38 @@ def given_up(letters: Iterable[Record], values: Sequence[bytes | None]) -> tuple
         if not matches:
             strangers.append(letter)
     return found, strangers
+
+
+def lines_in(place: str) -> list[bytes] | None:
+    """Return the lines of a file, or None if the place is a server or cannot be read."""
+    with suppress(OSError), Path(place).open("rb") as file:
+        content = file.read(MOST_BYTES + 1)
+        return content.splitlines() if len(content) <= MOST_BYTES else None
+    return None
+
+
+class Unnamed:
+    """A place that may have dead letters, with its `entries` if they can be read: lines, or the values and headers of records.
+
+    An entry stands for a record if it has its value, or if a whole field is its id, or its offset beside the name of its topic. A number
+    in a sentence is not enough, because nobody can send the record again from that. Anything may be hidden in bytes that are no text.
+    """
+
+    def __init__(self, entries: Iterable[bytes] | None) -> None:
+        self._text = b"\n".join(known := list(entries or ()))
+        self._is_opaque = entries is None or b"\0" in self._text or not _is_text(self._text)
+        self._fields: set[bytes] = set()
+        for entry in () if self._is_opaque else known:
+            self._fields.update(_parts(entry), (one.strip(b' "') for one in _SEPARATORS.split(entry)))
+
+    def may_have(self, record: Record, ids: Iterable[str]) -> bool:
+        """Whether a record with one of these ids may have a dead letter here."""
+        value = record.value or b""
+        names = {_plain(value), *(one.encode(errors="replace") for one in ids)}
+        if record.topic.encode() in self._fields:
+            names.add(b"%d" % record.offset)
+        return self._is_opaque or bool(names & self._fields) or (not value.isalnum() and value in self._text)
+
+
+def _is_text(content: bytes) -> bool:
+    return content.decode(errors="ignore").encode() == content

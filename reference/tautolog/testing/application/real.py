@@ -121,9 +121,14 @@ class Watcher:
             self.filler.feed(time.monotonic(), self.check)
         return is_done
 
+    @property
+    def wait_s(self) -> float:
+        """The time between two looks."""
+        return min(max(POLL_S, IDLE * self._look_s), SETTLE_S)
+
     def wait(self) -> None:
         """Wait for the time of the next look."""
-        time.sleep(min(max(POLL_S, IDLE * self._look_s), SETTLE_S))
+        time.sleep(self.wait_s)
 
 
 def add_lines(error: NotProcessed, folder: Path | None, *lines: str) -> None:

@@ -3,8 +3,8 @@
 The load follows the results. It keeps a few records waiting, so a fast program is busy when a fault strikes, and a slow one gets no
 backlog. A seed kills the program at each moment that it has, so a bug in one of these windows does not depend on the seed.
 
-A seed has up to three parts: the faults of the processes, the errors of the dependencies, and the errors of Kafka. Each part ends with
-a verdict, because an error can excuse a missing result, and a kill cannot.
+A seed has up to four parts, and those that find most come first: the kills, the errors of the dependencies, the errors of Kafka, and
+the other faults of the processes. Each part ends with a verdict, because an error can excuse a missing result, and a kill cannot.
 """
 
 from __future__ import annotations
@@ -19,6 +19,7 @@ from tautolog.local.programs.faults import MOST_REQUESTS, Fault, fits, moments_o
 from tautolog.local.programs.names import ERRORS, FAULTS, KINDS, MOMENTS
 from tautolog.testing.application.check import Lost, Unfinished
 from tautolog.testing.application.comparison import id_of, ids_of
+from tautolog.testing.application.dead_letters import Unnamed, lines_in
 from tautolog.testing.application.load import Load
 from tautolog.testing.application.real import POLL_S, SETTLE_S, Watcher
 from tautolog.testing.last_read import Record
@@ -27,6 +28,10 @@ MOST_AT_ONCE: Final = 24
 """The most records between two looks, unless the topic has more partitions."""
 BUSY_RATE: Final = 600
 """While a fault waits for a commit, the load keeps a program busy that processes up to so many records in a second."""
+TRICKLE_S: Final = 0.02
+"""A faster program gets single records at this interval, so a buffer that it empties on a timer of its own is never empty for long."""
+BURST_LOOKS: Final = 10
+"""A fault that needs a batch comes with so many times the records that the program does between two looks."""
 TIMER_S: Final = 0.5
 TIMER_REPEATS: Final = 2
 """A program that commits so seldom gets more faults `after_commit`, because a timer can fire in the last instant of a handler."""
@@ -66,6 +71,14 @@ def plan_errors(seed: int, errors: Sequence[str], moments: Sequence[str]) -> lis
     return faults
 
 
+def needs_a_batch(fault: Fault) -> bool:
+    """Whether a fault must meet many records that are fetched and not yet done.
+
+    A program that ends in good order may commit them. And of handlers that run side by side, a quick one may commit past the others.
+    """
+    return fault[:2] in {("stop", "after_fetch"), ("kill", "after_commit")}
+
+
 def require_working(state: dict[str, Any]) -> None:
     """Raise `Unfinished` if the program ends again and again."""
     __tracebackhide__ = True
@@ -101,9 +114,11 @@ class Survival:
         self._looked_at = self._moved_at = 0.0
         self._backlog = 0
         """How many waiting records keep the program busy from one look to the next."""
+        self._most_done = 1
+        """The most new results in one look."""
         self._is_too_fast = False
         self._is_unordered = False
-        self._find_places: Callable[[], list[str]] = list
+        self._find_places: Callable[[], dict[str, Unnamed]] = dict
         """Returns where the program may have put a dead letter in this part of the seed."""
         self._new_topics: set[str] = set()
         self._excused: dict[str, list[str]] = {}
@@ -159,12 +174,15 @@ class Survival:
         before = self.struck.total()
         try:
             self._until_progress()
-            self._strike_processes(seed, [one for one in faults if one in FAULTS], moments)
+            others = self._strike_processes(seed, [one for one in faults if one in FAULTS], moments)
             self._strike_dependencies(seed, faults, moments)
             self._strike_with_errors(seed, faults, moments)
+            if others:
+                self._next_part(dict)
+                self._strike_each(others)
             self._finish()
         except Lost as error:
-            if self._find_places is not list:
+            if self._find_places is not dict:
                 error.args = (f"{error}\nThe test names no dead letters, so a record that is one counts as lost.",)
             raise
         finally:
@@ -180,15 +198,18 @@ class Survival:
                 f"at which {', '.join(faults)} can strike"
             )
 
-    def _strike_processes(self, seed: int, faults: Sequence[str], moments: Sequence[str]) -> None:
+    def _strike_processes(self, seed: int, faults: Sequence[str], moments: Sequence[str]) -> list[Fault]:
+        """Strike with the first kind, and return the faults of the other kinds."""
         __tracebackhide__ = True
         if "before_response" in moments:
             for kind in self._at_dependencies(faults):
                 self._go_through(seed, kind, "before_response")
         planned = plan(seed, faults, self._coming(moments))
-        self._strike_each(planned)
+        first = [one for one in planned if one.kind == faults[0]]
+        self._strike_each(first)
         if self._state["commit_interval_s"] >= TIMER_S:
-            self._strike_each([one for one in planned if one[:2] == (faults[0], "after_commit")] * TIMER_REPEATS)
+            self._strike_each([one for one in first if one.moment == "after_commit"] * TIMER_REPEATS)
+        return [one for one in planned if one not in first]
 
     def _strike_dependencies(self, seed: int, faults: Sequence[str], moments: Sequence[str]) -> None:
         """A request that is held is an error too, for a program with a short timeout."""
@@ -216,16 +237,20 @@ class Survival:
         kinds = [one for one in faults if one in FAULTS]
         return kinds[:1] + ["pause"] * ("pause" in kinds[1:] and self._state["instances"] > 1)
 
-    def _next_part(self, find_places: Callable[[], list[str]]) -> None:
+    def _next_part(self, find_places: Callable[[], dict[str, Unnamed]]) -> None:
         __tracebackhide__ = True
         self._finish()
-        self._find_places = list if self.knows_dead_letters else find_places
+        self._find_places = dict if self.knows_dead_letters else find_places
 
-    def _topics(self) -> list[str]:
-        return [f"the topic {topic}" for topic in sorted(self._new_topics)]
+    def _topics(self) -> dict[str, Unnamed]:
+        def entries(topic: str) -> list[bytes]:
+            records = self._check.read(topic)
+            return [data for one in records for data in (one.value, *(data for _, data in one.headers)) if data]
 
-    def _anywhere(self) -> list[str]:
-        return self._topics() or self._control("other_places")
+        return {f"the topic {topic}": Unnamed(entries(topic)) for topic in sorted(self._new_topics)}
+
+    def _anywhere(self) -> dict[str, Unnamed]:
+        return self._topics() | {place: Unnamed(lines_in(place)) for place in self._control("other_places")}
 
     def _finish(self) -> None:
         """Wait for the verdict on all records until now."""
@@ -240,7 +265,7 @@ class Survival:
                 self._excused.pop(name, None)  # it was only late
         self._check.ignored |= self._check.comparison.records.keys()
         self._sent, self._compared = [], 0
-        self._find_places, self._is_unordered = list, False
+        self._find_places, self._is_unordered = dict, False
         self._new_topics.clear()
 
     def _coming(self, moments: Sequence[str]) -> list[str]:
@@ -325,8 +350,12 @@ class Survival:
     def _strike(self, fault: Fault) -> None:
         """Keep the program busy until the fault has struck, or until it is clear that its moment does not come."""
         __tracebackhide__ = True
+        if needs_a_batch(fault):
+            self._until_idle()
         deadline, processed = time.monotonic() + self._moment_s, self._check.comparison.processed * bool(self._sent)
         self._arm(fault)
+        if needs_a_batch(fault):
+            self._send(max(self._load.round, BURST_LOOKS * min(self._most_done, MOST_AT_ONCE)))
         while self._refresh()["armed"]:
             if self._state["striking"]:
                 deadline = time.monotonic() + self._moment_s
@@ -390,14 +419,26 @@ class Survival:
         before, since = self._check.comparison.processed, self._looked_at
         self._look()
         done, waiting = self._check.comparison.processed - before, self._waiting()
-        wanted = min(3 * done, MOST_AT_ONCE)
+        wanted, self._most_done = min(3 * done, MOST_AT_ONCE), max(self._most_done, done)
         if keep_busy and not self._is_too_fast:
             self._is_too_fast = not waiting and done > max(MOST_AT_ONCE, BUSY_RATE * (self._looked_at - since))
             wanted = self._backlog = max(4 * done, self._backlog)
         wanted = max(self._load.round, wanted)
-        if waiting < wanted and len(self._sent) == self._compared:
+        may_send = len(self._sent) == self._compared
+        if waiting < wanted and may_send:
             self._send(wanted - waiting)
-        self._watcher.wait()
+        if keep_busy and self._is_too_fast and may_send:
+            self._trickle()
+        else:
+            self._watcher.wait()
+
+    def _trickle(self) -> None:
+        """Send records until the next look, whatever the results are."""
+        __tracebackhide__ = True
+        until = time.monotonic() + self._watcher.wait_s
+        while time.monotonic() < until:
+            time.sleep(TRICKLE_S)
+            self._send(1)
 
     def _look(self) -> bool:
         __tracebackhide__ = True
@@ -410,13 +451,15 @@ class Survival:
         return is_done
 
     def _excuse_dead_letters(self) -> None:
-        """A program may write a dead letter after an error. If it has written to a place that nobody reads, nothing proves a loss."""
+        """A program may write a dead letter after an error. If a place that the test has not named may have it, nothing proves a loss."""
         found = self._check.comparison
         last = {name: found.records[name][-1] for name in found.missing if name not in self._check.ignored}
         passed = [name for name, one in last.items() if self._check.is_committed(one) and found.later_of_partition(one)]
-        if passed and (places := self._find_places()):
-            self._excused |= dict.fromkeys(passed, places)
-            self._check.ignored.update(passed)
+        places = self._find_places() if passed else {}
+        for name in passed:
+            if found_in := [place for place, content in places.items() if content.may_have(last[name], [name])]:
+                self._excused[name] = found_in
+                self._check.ignored.add(name)
 
     def _hand_over(self) -> list[Record]:
         self._compared = len(self._sent)

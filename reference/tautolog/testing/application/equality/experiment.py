@@ -25,10 +25,10 @@ from tautolog.testing.application.equality.difference import (
     half_done,
     serial_fields,
     variation,
-    words_in,
+    words_of,
 )
 from tautolog.testing.application.equality.inputs import Item, Source, marks
-from tautolog.testing.application.equality.lines import Line, View
+from tautolog.testing.application.equality.lines import KEY, Line, View
 from tautolog.testing.application.equality.schedule import runs_of
 from tautolog.testing.application.equality.trial import CHUNK, RESERVE, TIMER_S, Habits, Outcome, Task
 from tautolog.testing.application.story import Story, tell, tell_run
@@ -307,8 +307,9 @@ class Experiment:
         return found
 
     def _suspects(self, found: Found) -> list[Item]:
-        """The items that the differing lines seem to come from."""
-        words = {word for line in found.difference.missing + found.difference.extra for word in words_in(line)}
+        """The items that the differing lines seem to come from. Many items share a key, so a number in it says nothing."""
+        lines = found.difference.missing + found.difference.extra
+        words = {word for line in lines for name, value in line.fields if name != KEY for word in words_of(value)}
         of_items = marks(found.task.items)
         return [one for one in found.task.items if of_items[one.number] & words]
 

@@ -19,7 +19,7 @@ from tautolog.history.consumption import Event
 from tautolog.local.programs.faults import Fault, variable_of
 from tautolog.testing.application.check import MISTAKES, ROUNDS, Circling, Unfinished, work_left
 from tautolog.testing.application.comparison import as_text
-from tautolog.testing.application.dead_letters import given_up
+from tautolog.testing.application.dead_letters import Unnamed, given_up, lines_in
 from tautolog.testing.application.equality.difference import words_in
 from tautolog.testing.application.equality.inputs import Item, Source, marks
 from tautolog.testing.application.equality.lines import Line, Lines, View, lines_of
@@ -27,7 +27,7 @@ from tautolog.testing.application.load import MOST_FILLERS, produce
 from tautolog.testing.application.places import Places
 from tautolog.testing.application.real import IDLE, POLL_S, Deadline
 from tautolog.testing.application.story import tell
-from tautolog.testing.application.survival import COMMITS, require_working
+from tautolog.testing.application.survival import COMMITS, needs_a_batch, require_working
 from tautolog.testing.last_read import Record, noting_hidden
 
 QUIET_S: Final = 0.7
@@ -40,6 +40,8 @@ TIMER_S: Final = 6.0
 """Most clients commit every 5 s."""
 DELAY_S: Final = 0.01
 CHUNK: Final = 3
+LONG_CHUNK: Final = 15
+"""So many records come at once for a fault that needs a batch."""
 SINGLES: Final = 3
 """So many records of the first run come alone, to count the requests of a record."""
 RESERVE: Final = 8
@@ -164,7 +166,7 @@ class Trial:
         self._settle()
         if task.faults:
             self._stage.control("disarm")
-            outcome.elsewhere = self._stage.control("other_places") if self._stage.looks_elsewhere else []
+            outcome.elsewhere = self._other_places() if self._stage.looks_elsewhere else []
             self._collect_events()
         return outcome
 
@@ -290,6 +292,8 @@ class Trial:
                     else "Does it use the address in KAFKA_BOOTSTRAP_SERVERS, without TLS?"
                 )
                 topic, number = min(unread)
+                if any(one.topic == topic for one in self._backlog):
+                    advice = "It knows this topic, so it may only be slow: a slow start needs a longer timeout."
                 raise Unfinished(
                     f"the program has fetched nothing from partition {number} of {topic} in {stage.timeout_s:g} s. {advice}"
                 )
@@ -316,18 +320,26 @@ class Trial:
             return False
         self._arm(fault)
         chunk = habits.batch or (1 if fault.dependency or request else self._task.chunk)
+        if needs_a_batch(fault) and not request:
+            chunk = max(chunk, LONG_CHUNK)
         pause_s = TIMER_S if fault.moment in COMMITS and habits.has_timer else STEP_S + 2 * chunk * habits.work_s
-        sent_at = -pause_s
+        # A buffer that the program empties on a timer must not be empty at the commit, so a part of a long chunk comes slowly.
+        slow = chunk // 4 if self._task.chunk > CHUNK and not habits.batch else 0
+        sent_at, unsent = -pause_s, 0
         while self._look()["armed"] or self._state["striking"]:
             waited_s = time.monotonic() - sent_at
             if self._state["striking"]:
                 self._moved_at = time.monotonic()
             elif not self._is_fetched:
                 self._require_progress()
+            elif unsent:
+                due = unsent - int(slow * max(0, 1 - waited_s / TIMER_S))
+                self._send(due)
+                unsent -= due
             elif len(self._waiting) > reserve and waited_s >= (min(STEP_S, pause_s) if self._is_done else pause_s):
                 outcome.fed |= {item.number: fault for item in self._waiting[:chunk]}
-                self._send(min(chunk, len(self._waiting) - reserve))
-                sent_at = time.monotonic()
+                self._send(min(chunk - slow, len(self._waiting) - reserve))
+                sent_at, unsent = time.monotonic(), slow
             elif waited_s >= pause_s + habits.quiet_s:
                 self._stage.control("disarm")
         if self._state["struck"]:
@@ -507,6 +519,16 @@ class Trial:
         numbers = list(outcome.sent)
         positions, outcome.strangers = given_up(letters, [record.value for record in outcome.sent.values()])
         outcome.given_up = {numbers[one] for one in positions}
+
+    def _other_places(self) -> list[str]:
+        """Return the files and the servers that may have a dead letter of this run."""
+        words, sent = marks(self._task.items), self._outcome.sent
+        places = {place: Unnamed(lines_in(place)) for place in self._stage.control("other_places")}
+        return [
+            place
+            for place, content in places.items()
+            if not sent or any(content.may_have(record, words.get(number, ())) for number, record in sent.items())
+        ]
 
     def _collect_events(self) -> list[Event]:
         self._position, found = self._stage.ask("programs.events", self._position)
