@@ -1,0 +1,1 @@
+"""Services with a bug and their correct versions, as a benchmark of `tautolog test`."""
