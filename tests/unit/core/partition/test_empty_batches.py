@@ -50,5 +50,5 @@ def test_long_row_of_empty_batches_takes_several_steps(monkeypatch):
 
 def test_last_empty_batch_moves_the_consumer_to_its_end():
     partition = compacted().partition
-    records, _ = reads._next_records(partition, None, 4, 1 << 20, 12, at_least_one=True, committed=True)
+    records, _ = reads._next_records(partition, None, 4, 1 << 20, 12, at_least_one=True, committed=True, connection=1)
     assert [(batch.next_offset, batch.record_count) for batch in batches(records)] == [(12, 0)]
