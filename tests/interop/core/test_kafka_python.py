@@ -45,6 +45,7 @@ def fill(broker, topic, count, partition=0, **options):
 
 def read(broker, topic, count, **options):
     consumer = KafkaConsumer(topic, bootstrap_servers=broker.bootstrap, auto_offset_reset="earliest", **options)
+    consumer.partitions_for_topic(topic)  # else it may assign nothing, and on a busy machine miss its second round
     found = []
     deadline = time.monotonic() + TIMEOUT_S
     while len(found) < count and time.monotonic() < deadline:
@@ -108,6 +109,7 @@ def test_commit_and_resume(broker, admin):
         enable_auto_commit=False,
         auto_offset_reset="earliest",
     )
+    first.partitions_for_topic(topic)  # as in `read`
     seen = []
     while len(seen) < 10:
         seen += [r.offset for batch in first.poll(timeout_ms=200, max_records=4).values() for r in batch]
