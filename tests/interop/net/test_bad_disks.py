@@ -50,7 +50,8 @@ def outlives(cluster, kind, begin, end):
         assert write() == [1, 1, 1]
         wait_for(lambda: re.search("broker 2 (does not work|sends no heartbeats)", cluster.log_text()))
         assert write() == [2, 2, 2]
-        assert {kind, "under-replicated"} <= kinds_of_problems(cluster)
+        # The log line comes before each broker knows the new in-sync replicas.
+        wait_for(lambda: {kind, "under-replicated"} <= kinds_of_problems(cluster))
         end()
         assert not command("cluster", "health", "--wait", "60", "--bootstrap", cluster.bootstrap)[0]
         assert write() == [3, 3, 3]

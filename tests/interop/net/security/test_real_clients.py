@@ -1,7 +1,9 @@
 """librdkafka, kafka-python and aiokafka with each protocol and each mechanism."""
 
 import asyncio
+import gc
 import time
+import warnings
 from pathlib import Path
 
 import aiokafka
@@ -12,6 +14,15 @@ import pytest
 from support.served import TIMEOUT_S, wait_for
 from support.sizes import size
 from tautolog.client import configs as client_config
+
+
+@pytest.fixture(autouse=True)
+def collects_what_clients_leave_open():
+    """A client library may not close a connection that has failed. Its warning would fail whichever test runs at the next collection."""
+    yield
+    with warnings.catch_warnings():
+        warnings.simplefilter("ignore", ResourceWarning)
+        gc.collect()
 
 
 class NotConnected(Exception):  # noqa: N818  # it says what happened
