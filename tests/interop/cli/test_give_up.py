@@ -75,11 +75,14 @@ def test_only_replica_waits_for_its_folder_or_for_the_operator(tmp_path):
 
 def test_intact_replica_leads_if_the_last_one_has_lost_its_folder(tmp_path):
     with Served(tmp_path, {"min.insync.replicas": 1}, brokers=3) as served:
-        create(served)
-        for number in (3, 2, 1):
-            served.end(number)
-        shutil.rmtree(*(served.data / "1").glob("orders-0@*"))
-        served.restart(2, 3).restart(1)
+        # The third broker keeps the quorum. Without one, the last replica may never learn that it commits alone, and then it can lose nothing.
+        create(served, "--replication-factor", "2")
+        intact, last = served.data.glob("*/orders-0@*")
+        served.end(int(intact.parent.name))
+        assert values(served) == ["apples"]
+        served.end(int(last.parent.name))
+        shutil.rmtree(last)
+        served.restart(int(intact.parent.name)).restart(int(last.parent.name))
         assert at(served, "cluster", "health", "--wait", "60")[0] == 0
         assert values(served) == ["apples"]
         follow(served, problem(served, "records-maybe-lost")["advice"])
