@@ -101,12 +101,12 @@ def broker(partitions: int) -> Broker:
     return made
 
 
-def produce(count: int, size: int, partitions: int = 1, run: int = 1) -> tuple[Callable[[], object], int]:
-    """Return a function that sends one request or one run of requests, and the number of bytes in its records."""
+def produce(count: int, size: int, partitions: int = 1, bundle: int = 1) -> tuple[Callable[[], object], int]:
+    """Return a function that sends one request or one bundle of requests, and the number of bytes in its records."""
     subject = broker(partitions)
     batch = build([Record(0, NOW.wall_ms, None, b"v" * size) for _ in range(count)])
-    template, data = bytes(batch), [bytearray(batch) for _ in range(partitions * run)]
-    counts = [partitions] * run if run > 1 else ()
+    template, data = bytes(batch), [bytearray(batch) for _ in range(partitions * bundle)]
+    counts = [partitions] * bundle if bundle > 1 else ()
     sequence = 0
 
     def send():
@@ -180,8 +180,8 @@ CASES = {
     "produce-1mb": ("produce 1000 x 1 KB", partial(produce, 1000, 1000)),
     "produce-small": ("produce 2600 x 100 B", partial(produce, 2600, 100)),
     "produce-wide": ("produce 1 KB to each of 16 partitions", partial(produce, 1, 1000, 16)),
-    "produce-run": ("produce 1 x 100 B, a run of 50 requests", partial(produce, 1, 100, run=50)),
-    "produce-run-16kb": ("produce 16 x 1 KB, a run of 16 requests", partial(produce, 16, 1000, run=16)),
+    "produce-bundle": ("produce 1 x 100 B, a bundle of 50 requests", partial(produce, 1, 100, bundle=50)),
+    "produce-bundle-16kb": ("produce 16 x 1 KB, a bundle of 16 requests", partial(produce, 16, 1000, bundle=16)),
     "fetch-16kb": ("fetch 16 KB", partial(fetch, 17_000, session=False)),
     "fetch-1mb": ("fetch 1 MB", partial(fetch, 1 << 20, session=False)),
     "fetch-session": ("fetch 16 KB in a session", partial(fetch, 17_000, session=True)),

@@ -70,7 +70,7 @@ def test_each_probe_is_used():
 def test_steps_are_the_methods_by_which_a_server_gives_the_time():
     names = {step.name for step in probes.STEPS}
     assert {"start", "receive", "wake", "store_answered"} <= names
-    assert not {"next_wake", "run_length"} & names
+    assert not {"next_wake", "bundle_length"} & names
 
 
 def test_entry_that_does_not_fit_its_class_is_refused():

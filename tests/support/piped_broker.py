@@ -37,7 +37,7 @@ class _Transport(asyncio.Transport):
 
 
 class PipedBroker(Stepper):
-    """`runs` has the number of requests in each step of the connection, and `transport.writes` the answers."""
+    """`bundles` has the number of requests in each step of the connection, and `transport.writes` the answers."""
 
     meter = None
     contained = 0
@@ -50,11 +50,11 @@ class PipedBroker(Stepper):
             disk,
             lambda: Instant(self.now_ms, WALL_MS),
         )
-        self.now, self.run_length, self.say = self.instant, self.node.run_length, lambda *_: None
+        self.now, self.bundle_length, self.say = self.instant, self.node.bundle_length, lambda *_: None
         self.sharers, self.served = self.node.sharers, []
         """`served` has the connection and the correlation id of the first request of each step, or of all that share it."""
         self.limits, self.queues = self.node.limits, Queues(self.node)
-        self.runs, self._turns, self._muted_until_ms = [], [], None
+        self.bundles, self._turns, self._muted_until_ms = [], [], None
         self.step(self.node.start)
         self.settle()
 
@@ -62,7 +62,7 @@ class PipedBroker(Stepper):
             return Listener("PLAINTEXT", self, Limits(), itertools.count(1).__next__)
 
         self._listener = listener = asyncio.run(listen())
-        listener.loop = listener.shared_runs.loop = SimpleNamespace(call_soon=self._turns.append)
+        listener.loop = listener.shared_bundles.loop = SimpleNamespace(call_soon=self._turns.append)
         self.connection, self.transport = self.connect()
 
     def connect(self, host="127.0.0.1"):
@@ -122,7 +122,7 @@ class PipedBroker(Stepper):
         self.queues.records.wake()
 
     def receive(self, _now, peer, request):
-        self.runs.append(len(request.run) or 1)
+        self.bundles.append(len(request.bundle) or 1)
         self.served += [
             (one.connection, one.correlation_id) for one in getattr(request.token, "requests", [request.token])
         ]

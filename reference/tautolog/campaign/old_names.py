@@ -8,7 +8,7 @@ from tautolog_checkers import Verdict
 
 TESTS_OF_DRILLS: Final = {
     "store": "../simulation/campaign/test_store_claim.py",
-    "frames": "protocol/test_runs_of_odd_frames.py",
+    "frames": "protocol/test_bundles_of_odd_frames.py",
     "queues": "core/test_byte_queues.py",
     "quotas": "core/test_quotas_and_rates.py",
     "rates": "core/test_quotas_and_rates.py",
@@ -17,7 +17,7 @@ TESTS_OF_DRILLS: Final = {
     "cache": "core/remote/test_cache.py",
     "backlogs": "core/remote/test_backlogs.py",
     "outages": "core/remote/test_outages.py",
-    "pipelines": "core/test_produce_runs.py",
+    "pipelines": "core/test_produce_bundles.py",
     "throttles": "core/partition/test_throttled_moves.py",
     "hand-over": "core/test_hand_over.py",
     "spreading": "core/controller/test_displaced_partitions.py",
@@ -38,7 +38,7 @@ TESTS_OF_DRILLS: Final = {
     "delays beside a broker": "worker/test_delayed_messages.py",
     "routes beside a broker": "worker/test_routed_records.py",
     "outbox beside a broker": "worker/test_outbox_records.py",
-    "shared runs": "net/test_runs_of_many_producers.py",
+    "shared runs": "net/test_bundles_of_many_producers.py",
     "bucket": "../unit/core/remote/test_restores.py",
     "damaged log": "core/log/test_damaged_logs.py",
     "replicas": "core/repair/test_repairs_from_a_replica.py",
@@ -101,7 +101,7 @@ TESTS_OF_DRILLS: Final = {
     "records in flight": "core/share/test_in_flight_records.py",
     "kept reads": "net/test_kept_reads.py",
     "durability": "net/test_order_of_effects.py",
-    "runs": "core/api/test_runs_with_mistakes.py",
+    "runs": "core/api/test_bundles_with_mistakes.py",
     "fetches": "core/partition/test_shortcuts_of_fetches.py",
     "merges": "core/repair/test_repairs_from_a_replica.py",
 }

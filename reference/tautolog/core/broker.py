@@ -15,7 +15,7 @@ from typing import Any, Final
 
 from tautolog.core import api
 from tautolog.core.api import _lists
-from tautolog.core.api._runs import may_share, run_length
+from tautolog.core.api._bundles import bundle_length, may_share
 from tautolog.core.disk_state import needs_no_sync
 from tautolog.core.runtime import control
 from tautolog.core.runtime.node import CONTROLLERS, ITSELF, Disconnect, Durable, Left, Peer, Ready, Reply, Request
@@ -80,13 +80,13 @@ class Broker(Services):
         except Exception as error:  # noqa: BLE001  # a failure stays where it happened
             self.end_request(sender, message, error)
 
-    def run_length(self, now: Instant, sender: Peer, message: Request) -> int:
-        """Return how many Produce requests from the beginning of a run `receive` may get as one. This is not a step."""
+    def bundle_length(self, now: Instant, sender: Peer, message: Request) -> int:
+        """Return how many Produce requests from the beginning of a bundle `receive` may get as one. This is not a step."""
         self.now = self.clock.read(now)
-        return run_length(self, sender, message)
+        return bundle_length(self, sender, message)
 
     def sharers(self, sender: Peer, message: Request) -> Hashable:
-        """Return a value that is equal for the senders with whom a Produce request may share a run, or None. This is not a step."""
+        """Return a value that is equal for the senders with whom a Produce request may share a bundle, or None. This is not a step."""
         if not may_share(self, sender, message):
             return None
         return (sender.principal, sender.host) if self._checks_permissions else ()

@@ -49,7 +49,7 @@ class _Decoder:
         self.version = version
         self.flexible = version in message.flexible
         self.source = Source(api, "def decode(b, o):", FAILURES, "o")
-        self.run: list[tuple[str, str, str]] = []  # target, format, path
+        self.fixed: list[tuple[str, str, str]] = []  # target, format, path
         self.source.line(1, "end = len(b)", "")
         self.bounded = message.kind == "request"
         if self.bounded:
@@ -91,9 +91,9 @@ class _Decoder:
             self.source.line(indent, f"{target} = m{depth + 1}", path)
 
     def primitive(self, kind: str, target: str, indent: int, path: str, *, nullable: bool) -> None:
-        """Read one primitive. Fields of fixed size are collected in `run`."""
+        """Read one primitive. Fields of fixed size are collected in `fixed`."""
         if kind in FORMATS:
-            self.run.append((target, FORMATS[kind], path))
+            self.fixed.append((target, FORMATS[kind], path))
             return
         string = kind == "string"
         self.length("h" if string else "i", "read_string_length" if string else "read_varint", indent, path)
@@ -188,21 +188,21 @@ class _Decoder:
         line(inner, f"if o - {start} != {size}: raise wrong_size({tag}, {size}, o - {start})", where)
 
     def read(self, target: str, fmt: str, indent: int, path: str) -> None:
-        """Read a fixed-size value that the next line needs, together with the run before it."""
-        self.run.append((target, fmt, path))
+        """Read a fixed-size value that the next line needs, together with the fixed fields before it."""
+        self.fixed.append((target, fmt, path))
         self.flush(indent)
 
     def flush(self, indent: int) -> None:
-        """Write one `unpack` for all fields in `run`."""
-        if not self.run:
+        """Write one `unpack` for all fields in `fixed`."""
+        if not self.fixed:
             return
-        fields = tuple((path, size_of(fmt)) for _, fmt, path in self.run)
+        fields = tuple((path, size_of(fmt)) for _, fmt, path in self.fixed)
         total = sum(size for _, size in fields)
-        if len(self.run) == 1 and self.run[0][1] == "B":
-            text = f"{self.run[0][0]} = b[o]; o += 1"
+        if len(self.fixed) == 1 and self.fixed[0][1] == "B":
+            text = f"{self.fixed[0][0]} = b[o]; o += 1"
         else:
-            unpack = self.source.struct("unpack_from", "".join(fmt for _, fmt, _ in self.run))
-            targets = ", ".join(target for target, _, _ in self.run) + ("," if len(self.run) == 1 else "")
+            unpack = self.source.struct("unpack_from", "".join(fmt for _, fmt, _ in self.fixed))
+            targets = ", ".join(target for target, _, _ in self.fixed) + ("," if len(self.fixed) == 1 else "")
             text = f"{targets} = {unpack}(b, o); o += {total}"
         self.source.line(indent, text, fields)
-        self.run.clear()
+        self.fixed.clear()

@@ -47,7 +47,7 @@ class _Encoder:
         self.source.names["Malformed"] = Malformed
         self.bounded = message.kind == "response"
         self.out = "out"
-        self.run: list[tuple[str, str, str]] = []  # expression, format, path
+        self.fixed: list[tuple[str, str, str]] = []  # expression, format, path
         self.structure(message.fields, 0, 1, "")
         self.source.line(1, "return out", "")
 
@@ -60,7 +60,7 @@ class _Encoder:
             if tags:
                 self.tag_section(tags, depth, indent, path)
             else:
-                self.run.append(("", "x", path))
+                self.fixed.append(("", "x", path))
         self.flush(indent)
 
     def field(self, field: Field, value: str, depth: int, indent: int, path: str) -> None:
@@ -76,16 +76,16 @@ class _Encoder:
             line(indent, f"m{depth + 1} = {value}", path)
             line(indent, f"if m{depth + 1} is None: {self.out}.append(255)", path)
             line(indent, "else:", path)
-            self.run.append(("1", "b", path))
+            self.fixed.append(("1", "b", path))
             self.structure(field.fields, depth + 1, indent + 1, path)
         else:
             line(indent, f"m{depth + 1} = {value}", path)
             self.structure(field.fields, depth + 1, indent, path)
 
     def primitive(self, kind: str, value: str, indent: int, path: str, *, nullable: bool) -> None:
-        """Write one primitive. Fields of fixed size are collected in `run`."""
+        """Write one primitive. Fields of fixed size are collected in `fixed`."""
         if kind in FORMATS:
-            self.run.append((value, FORMATS[kind], path))
+            self.fixed.append((value, FORMATS[kind], path))
             return
         line = self.source.line
         line(indent, f"s = {value}", path)
@@ -158,7 +158,7 @@ class _Encoder:
     def length(self, name: str, fmt: str, rare: str, indent: int, path: str) -> None:
         """Write the length of `name`. In the flexible encoding it is the length plus one."""
         if not self.flexible:
-            self.run.append((f"len({name})", fmt, path))
+            self.fixed.append((f"len({name})", fmt, path))
             self.flush(indent)
             return
         self.flush(indent)
@@ -200,15 +200,15 @@ class _Encoder:
         return f"{value} != {self.source.default(field)}"
 
     def flush(self, indent: int) -> None:
-        """Write one `pack` for all fields in `run`. A pad byte is an empty tag section."""
-        if not self.run:
+        """Write one `pack` for all fields in `fixed`. A pad byte is an empty tag section."""
+        if not self.fixed:
             return
-        fields = tuple((path, 0) for expression, _, path in self.run if expression)
-        if all(fmt == "x" for _, fmt, _ in self.run):
-            zeros = len(self.run)
+        fields = tuple((path, 0) for expression, _, path in self.fixed if expression)
+        if all(fmt == "x" for _, fmt, _ in self.fixed):
+            zeros = len(self.fixed)
             text = f"{self.out}.append(0)" if zeros == 1 else f"{self.out} += {bytes(zeros)!r}"
         else:
-            pack = self.source.struct("pack", "".join(fmt for _, fmt, _ in self.run))
-            text = f"{self.out} += {pack}({', '.join(e for e, _, _ in self.run if e)})"
+            pack = self.source.struct("pack", "".join(fmt for _, fmt, _ in self.fixed))
+            text = f"{self.out} += {pack}({', '.join(e for e, _, _ in self.fixed if e)})"
         self.source.line(indent, text, fields)
-        self.run.clear()
+        self.fixed.clear()

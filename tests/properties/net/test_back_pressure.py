@@ -1,6 +1,6 @@
 """The shipped server with tiny queues, and clients that send at once, stall, close and reset.
 
-* A request is served once, in its order, and only while its queues have room: also in a run, and in one of several connections.
+* A request is served once, in its order, and only while its queues have room: also in a bundle, and in one of several connections.
 * The queues count what waits, and are empty at rest. A client that stalls does not stop the others, and only it is disconnected.
 * The records of a producer with `acks=0` are served, although it has closed its connection or the server stops.
 """
@@ -24,7 +24,7 @@ from tautolog.core.services import CLIENTS
 from tautolog.net.server.listener import LINGER_MS, STALLED_MS, SWEEP_MS
 from tautolog.net.server.node import Fsync
 from tautolog.net.server.server import Endpoint, Server
-from tautolog.net.server.shared_runs import SharedRun
+from tautolog.net.server.shared_bundles import SharedBundle
 from tautolog.protocol.codec import decode_response, encode_request
 from tautolog.protocol.messages import fetch, produce
 from tautolog.protocol.messages.api_keys import FETCH, PRODUCE
@@ -100,7 +100,7 @@ class Client:
 
 
 class CrowdedNode(FakeNode):
-    """It stores nothing, but takes runs, keeps records and answers late. It checks what it gets, and when."""
+    """It stores nothing, but takes bundles, keeps records and answers late. It checks what it gets, and when."""
 
     def __init__(self, storage, noise, limits):
         super().__init__(noise, {}, limits, storage=storage)
@@ -112,9 +112,9 @@ class CrowdedNode(FakeNode):
         self.unstored = []
         """The records that must be stored before the node leaves."""
 
-    def run_length(self, _now, _peer, request):
+    def bundle_length(self, _now, _peer, request):
 
-        return self.chance.pick([len(request.run), self.chance.between(1, len(request.run))])
+        return self.chance.pick([len(request.bundle), self.chance.between(1, len(request.bundle))])
 
     def sharers(self, peer, request):
 
@@ -163,40 +163,40 @@ class CrowdedNode(FakeNode):
 
     def produce(self, peer, request, body):
         (topic,) = body.topic_data
-        run = [self.asked[int.from_bytes(data.records[:8])] for data in topic.partition_data]
-        assert (len(request.run) or 1) == len(run), "the length of a run"
-        for asked, data in zip(run, topic.partition_data, strict=True):
+        bundle = [self.asked[int.from_bytes(data.records[:8])] for data in topic.partition_data]
+        assert (len(request.bundle) or 1) == len(bundle), "the length of a bundle"
+        for asked, data in zip(bundle, topic.partition_data, strict=True):
             self.arrived(asked, peer)
-            asked.stored = len(run[0].payload) < LARGE_BYTES
+            asked.stored = len(bundle[0].payload) < LARGE_BYTES
             found = (request.version, body.acks, body.timeout_ms, topic.name), data.records
-            assert found == (asked.header, asked.payload), "a request in a run"
+            assert found == (asked.header, asked.payload), "a request in a bundle"
         delay_ms = self.chance.pick([0, 6])
-        if len(run[0].payload) >= LARGE_BYTES:
+        if len(bundle[0].payload) >= LARGE_BYTES:
             assert self.kept_records.admits(peer.connection), (
                 "records are served, although their queue has no room for them"
             )
             self.kept_records.keep(request, peer.connection, body)
             delay_ms = 6
-        if not isinstance(request.token, SharedRun) and self.chance.below(8 if body.acks else 2) == 0:
-            run[0].client.muted_ms = self.now.monotonic_ms + 15
+        if not isinstance(request.token, SharedBundle) and self.chance.below(8 if body.acks else 2) == 0:
+            bundle[0].client.muted_ms = self.now.monotonic_ms + 15
             self.outbox += [Mute(peer, 15), Mute(peer, 2)]
-        parts = [produce.PartitionProduceResponse(0, 0, one.number) for one in run]
+        parts = [produce.PartitionProduceResponse(0, 0, one.number) for one in bundle]
         response = produce.ProduceResponse([produce.TopicProduceResponse(topic.name, partition_responses=parts)])
 
         def answer(count):
-            for asked in run[:count]:
+            for asked in bundle[:count]:
                 asked.done = True
-            if count < len(run):
+            if count < len(bundle):
                 self.outbox.append(FirstReplies(request.token, count, response))
             else:
                 self.kept_records.release(request)
                 self.reply(request.token, response if body.acks else None)
 
         if not delay_ms:
-            answer(len(run))
+            answer(len(bundle))
             return
-        for count in [*self.chance.some(range(1, len(run)), 500_000 * bool(body.acks)), len(run)]:
-            self.after(delay_ms * count // len(run), partial(answer, count))
+        for count in [*self.chance.some(range(1, len(bundle)), 500_000 * bool(body.acks)), len(bundle)]:
+            self.after(delay_ms * count // len(bundle), partial(answer, count))
 
     def disconnected(self, now, peer):
         """As a broker, it forgets only the fetch."""

@@ -12,7 +12,7 @@ from tautolog.core.runtime.limits import SHIPPED, NodeLimits
 from tautolog.net.server import calls
 from tautolog.net.server.listener import STALLED_MS, SWEEP_MS
 from tautolog.net.server.node import Fsync
-from tautolog.protocol import runs
+from tautolog.protocol import bundles
 from tautolog.protocol.codec import decode_response, encode_request
 from tautolog.protocol.frames import split
 from tautolog.protocol.messages.api_keys import FETCH, METADATA, PRODUCE
@@ -132,7 +132,7 @@ def test_request_does_not_wait_for_all_requests_of_another_connection(compressin
     monkeypatch.setattr(NodeLimits, "record_share_bytes", 100 * len(BATCH))
     with compressing() as at:
         monkeypatch.setattr(NodeLimits, "slice_cost", 1)
-        monkeypatch.setattr(runs, "MOST_BYTES", 1)
+        monkeypatch.setattr(bundles, "MOST_BYTES", 1)
         with at.without_slices():
             at.send(produce(0) * 10)
             at.most(int, lambda: at.queues.records.total > 10 * len(BATCH))

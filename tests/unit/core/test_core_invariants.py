@@ -183,7 +183,7 @@ def test_share_record_is_acquired_and_answered_only_in_the_right_state():
         records.acquire(AcquireLimits("a", 1, 1), [LogBatch(0, 0)], 0)
         if not answers:
             records.expire(1000)
-        records.runs[0].state = RecordState.ACKNOWLEDGED
+        records.stretches[0].state = RecordState.ACKNOWLEDGED
         return records
 
     with pytest.raises(IllegalChange, match="are ACKNOWLEDGED"):

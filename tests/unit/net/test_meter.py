@@ -17,9 +17,9 @@ def lab(monkeypatch):
     def receive(_now, _peer, request):
         lab.ms += request.body
 
-    def request(key, local=0, remote=0, sync=0, client="c", run=()):
+    def request(key, local=0, remote=0, sync=0, client="c", bundle=()):
         token = OpenRequest(Mock(), key, 0, 0)
-        lab.meter.receive(None, Peer(1, "/host"), Request(key, 0, client, local, token, run), 10, meter.Sample())
+        lab.meter.receive(None, Peer(1, "/host"), Request(key, 0, client, local, token, bundle), 10, meter.Sample())
         lab.ms += remote
         token.decide()
         lab.ms += sync
@@ -41,8 +41,8 @@ def test_slow_request_is_named_with_its_parts(lab, caplog):
     assert [bound for bound, count in zip(meter.BUCKETS_MS, counts, strict=False) if count] == [10, 500]
 
 
-def test_each_request_of_a_run_counts(lab):
-    lab.request(PRODUCE, 1, 2, run=[1, 2, 1])
+def test_each_request_of_a_bundle_counts(lab):
+    lab.request(PRODUCE, 1, 2, bundle=[1, 2, 1])
     client = lab.meter.clients["c"]
     assert (client.requests, client.bytes_in, sum(lab.meter.times[PRODUCE].counts)) == (3, 10, 3)
 

@@ -79,7 +79,7 @@ def test_producer_of_a_shared_run_is_freed_without_a_garbage_collection():
     body = requests.produce("orders", build([(None, b"x")], timestamp=WALL_MS))
     for _ in range(2):
         broker.feed_together([(one, b"".join(encode_request(PRODUCE, 9, 0, "app", body))) for one in connections])
-    assert max(broker.runs) > 1
+    assert max(broker.bundles) > 1
     broker.served.clear()
     gc.collect()
     before = count(Connection)

@@ -27,17 +27,17 @@ class DelayedAnswer:
     After the timeout of the request it is sent anyway, with an error for the batches that are missing. These stay in the log and may
     still be committed, so such an error does not tell the client that its records are lost.
 
-    In a run, the first requests are answered as soon as their own batches are safe, because a later request may be for a slow partition.
+    In a bundle, the first requests are answered as soon as their own batches are safe, because a later request may be for a slow partition.
     """
 
     __slots__ = (
         "_all_replicas",
         "_answered",
         "_broker",
+        "_bundle",
         "_missing",
         "_progress",
         "_response",
-        "_run",
         "_timer",
         "_token",
     )
@@ -51,7 +51,7 @@ class DelayedAnswer:
         awaited: list[Awaited],
     ) -> None:
         self._broker = broker
-        self._token, self._run = request.token, request.run
+        self._token, self._bundle = request.token, request.bundle
         self._answered = 0
         self._progress: Timer | None = None
         self._response = response
@@ -61,7 +61,7 @@ class DelayedAnswer:
         for number, (partition, end_offset, answer) in enumerate(awaited):
             when = partition.when_committed if self._all_replicas else partition.when_flushed
             when(end_offset, partial(self._ended, number, partition, answer))
-        if self._run and len(awaited) < len(response.responses[0].partition_responses) and self._progress is None:
+        if self._bundle and len(awaited) < len(response.responses[0].partition_responses) and self._progress is None:
             self._progress = broker.after(0, self._answer_first)
 
     def _ended(self, number: int, partition: Partition, answer: PartitionProduceResponse, error: ErrorCode) -> None:
@@ -74,17 +74,17 @@ class DelayedAnswer:
             if self._progress is not None:
                 self._progress.cancel()
             self._broker.reply(self._token, self._response)
-        elif self._run and self._missing and self._progress is None:
-            # Usually this step commits the whole run, and then one answer is cheaper.
+        elif self._bundle and self._missing and self._progress is None:
+            # Usually this step commits the whole bundle, and then one answer is cheaper.
             self._progress = self._broker.after(0, self._answer_first)
 
     def _answer_first(self) -> None:
-        """Answer the requests of a run that come before its first missing batch."""
+        """Answer the requests of a bundle that come before its first missing batch."""
         self._progress = None
         missing = {(answer.index, answer.base_offset) for _, _, answer in self._missing.values()}
         parts = self._response.responses[0].partition_responses
         first = next((at for at, part in enumerate(parts) if (part.index, part.base_offset) in missing), 0)
-        count = bisect_right(list(accumulate(self._run)), first)
+        count = bisect_right(list(accumulate(self._bundle)), first)
         if count > self._answered:
             self._answered = count
             self._broker.outbox.append(FirstReplies(self._token, count, self._response))

@@ -84,7 +84,7 @@ def handle(broker: Services, peer: Peer, request: Request) -> ProduceResponse | 
     turns = broker.replicas.turns
     # A small request also waits behind a long one of its connection, because the records of a producer must keep their order.
     if small and peer.connection not in turns.waiting:
-        if request.run:  # only batches that were checked first can share a write
+        if request.bundle:  # only batches that were checked first can share a write
             produce.checks = iter(finish(checking_all(broker, body)))
     elif not produce.take_turn():
         copy_records(body)  # the server uses their buffer again
@@ -154,7 +154,7 @@ class _Produce:
             return self._append_in_order(topic, name, unknown_id, batches, None)
         checks = list(islice(self.checks, len(batches)))
         indexes = list(map(_INDEX, batches))
-        if not self.request.run or indexes == sorted(indexes):
+        if not self.request.bundle or indexes == sorted(indexes):
             return self._append_in_order(topic, name, unknown_id, batches, checks)
         # The batches of a partition keep their order, and become neighbours.
         order = sorted(range(len(batches)), key=indexes.__getitem__)
@@ -176,7 +176,7 @@ class _Produce:
         answers: list[PartitionProduceResponse] = []
         waiting = deque(zip(batches, checks or repeat(None), strict=False))
         while waiting:
-            if self.refused and not self.body.acks and self.request.run:
+            if self.refused and not self.body.acks and self.request.bundle:
                 break  # the connection ends, so the later requests are lost
             data, checked = waiting.popleft()
             index = data.index

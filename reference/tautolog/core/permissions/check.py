@@ -69,7 +69,9 @@ class Check:
         self.shape = shape_of(api, request.version)
         # a broker may forward the same message again, so it must keep all parts
         self.body: Any = request.body if peer.forwarder is None else copy(request.body)
-        self.request = Request(request.key, request.version, request.client_id, self.body, request.token, request.run)
+        self.request = Request(
+            request.key, request.version, request.client_id, self.body, request.token, request.bundle
+        )
         self.edits: list[Callable[[Any], None]] = []
         self._logged: set[tuple[Operation, ResourceType, str]] = set()
         self._refused = 0

@@ -63,7 +63,7 @@ class Findings(NamedTuple):
     has_none: bool
     """Whether the store has no object of any segment. Then it is probably another store."""
     readable_from: int = -1
-    """The end of the first run of incomplete segments, or -1."""
+    """The end of the first incomplete segments that follow each other, or -1."""
 
 
 class Sweep:

@@ -9,7 +9,7 @@ from __future__ import annotations
 from typing import Final, NamedTuple
 
 SMALL_PRODUCE_BYTES: Final = 64 << 10
-"""The broker appends a Produce request or a run of up to this size at once, unless it is compressed. The server sizes shared runs by it."""
+"""The broker appends a Produce request or a bundle of up to this size at once, unless it is compressed. The server sizes shared bundles by it."""
 BYTES_A_BATCH: Final = SMALL_PRODUCE_BYTES // 128
 """Each batch counts this much more than its size, so a small request has at most 128."""
 
@@ -78,7 +78,7 @@ class NodeLimits(NamedTuple):
     requests_in_turn: int = 64
     """After this number of requests, other connections have their turn."""
     open_requests: int = 512
-    """The requests without an answer. A run counts as one."""
+    """The requests without an answer. A bundle counts as one."""
     large_request_bytes: int = 16 << 10
     """A smaller request neither counts in the queue of requests nor waits for it, so heartbeats and commits always pass."""
     unserved_bytes: int = 64 << 10

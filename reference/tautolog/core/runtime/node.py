@@ -90,21 +90,21 @@ class Request:
     Some handlers find topics that the request does not name, for example in a fetch session. They must ask `may_use` for each of these
     topics. It is None if the client needs no permission (see `tautolog.core.permissions`).
 
-    Pipelined Produce requests for one topic come as one request with all their batches, and get one answer. Then `run` has the number
-    of batches of each (see `tautolog.core.api._runs`).
+    Pipelined Produce requests for one topic come as one request with all their batches, and get one answer. Then `bundle` has the number
+    of batches of each (see `tautolog.core.api._bundles`).
     """
 
-    __slots__ = ("body", "client_id", "key", "may_use", "run", "size", "token", "version")
+    __slots__ = ("body", "bundle", "client_id", "key", "may_use", "size", "token", "version")
 
     def __init__(
-        self, key: int, version: int, client_id: str | None, body: Message, token: Token, run: Sequence[int] = ()
+        self, key: int, version: int, client_id: str | None, body: Message, token: Token, bundle: Sequence[int] = ()
     ) -> None:
         self.key = key
         self.version = version
         self.client_id = client_id
         self.body = body
         self.token = token
-        self.run = run
+        self.bundle = bundle
         self.may_use: MayUse | None = None
         self.size = sys.maxsize
         """The bytes of its frame, if the caller knows them. A small request needs no check of its lists."""
@@ -126,7 +126,7 @@ class Reply:
 
 @attrs.frozen
 class FirstReplies:
-    """The first `count` requests of the run with this `token` have their answers in `message`. Its `Reply` follows later."""
+    """The first `count` requests of the bundle with this `token` have their answers in `message`. Its `Reply` follows later."""
 
     token: Token
     count: int

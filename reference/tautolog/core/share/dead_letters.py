@@ -98,9 +98,9 @@ class DeadLetters:
         overrides = self._metadata.image.topics[topic].configs
         return definitions.topic()[name].read(effective.topic_values(self._config, overrides)[name])
 
-    def write(self, group_id: str, source: Partition, runs: Sequence[Undeliverable], then: Then) -> None:
+    def write(self, group_id: str, source: Partition, stretches: Sequence[Undeliverable], then: Then) -> None:
         """Write the dead letters of the first of these records, as many as fit into one batch."""
-        name, first, last = self.topic_of(group_id), runs[0].first_offset, runs[-1].last_offset
+        name, first, last = self.topic_of(group_id), stretches[0].first_offset, stretches[-1].last_offset
         about = f"share group {group_id}: dead letters for {source.topic}-{source.index} from offset {first}"
 
         def ended(offset: int, error: ErrorCode, problem: str | None = None) -> None:
@@ -112,7 +112,7 @@ class DeadLetters:
 
         def again() -> None:
             if source.leads and source.leader_epoch == epoch:
-                self.write(group_id, source, runs, then)
+                self.write(group_id, source, stretches, then)
             else:
                 then(None)
 
@@ -125,7 +125,7 @@ class DeadLetters:
             self._topics.create([name], lambda errors: ended(last if errors[name] else -1, errors[name]), _NEW_TOPIC)
         else:
             try:
-                letters, last = self._letters(group_id, source, runs)
+                letters, last = self._letters(group_id, source, stretches)
             except NotLoaded as missing:
                 missing.entry.then.append(again)
                 return
@@ -151,27 +151,29 @@ class DeadLetters:
         enabled = self.topic_setting(name, "errors.deadletterqueue.group.enable")
         return None if enabled else "set errors.deadletterqueue.group.enable=true on this topic"
 
-    def _letters(self, group_id: str, source: Partition, runs: Sequence[Undeliverable]) -> tuple[list[Record], int]:
+    def _letters(
+        self, group_id: str, source: Partition, stretches: Sequence[Undeliverable]
+    ) -> tuple[list[Record], int]:
         """Return the dead letters of one batch, and the last offset that they cover."""
         copies = self._group_setting(group_id, "errors.deadletterqueue.copy.record.enable")
         largest = self.topic_setting(self.topic_of(group_id), "max.message.bytes")
         assert isinstance(largest, int)
         letters: list[Record] = []
         size = 0
-        for found in _records(source, runs, self._remote):
+        for found in _records(source, stretches, self._remote):
             if isinstance(found, _Pause):
                 # Also after batches without a letter, such as markers: the cache may not hold all batches at once.
-                if found.offset > runs[0].first_offset:
+                if found.offset > stretches[0].first_offset:
                     return letters, found.offset - 1
                 continue  # `_records` raises what is missing
-            run, record = found
+            stretch, record = found
             about = {
                 "topic": source.topic,
                 "partition": source.index,
                 "offset": record.offset,
                 "group": group_id,
-                "delivery.count": run.deliveries,
-                "message": _REASONS[run.rejected],
+                "delivery.count": stretch.deliveries,
+                "message": _REASONS[stretch.rejected],
             }
             copy = record._replace(
                 timestamp=self._runtime.now.wall_ms,
@@ -182,7 +184,7 @@ class DeadLetters:
             if letters and size > min(largest, MOST_BYTES):
                 return letters, record.offset - 1
             letters.append(copy if copies and alone <= largest else copy._replace(key=None, value=None))
-        return letters, runs[-1].last_offset
+        return letters, stretches[-1].last_offset
 
     def _produce(self, name: str, index: int, letters: list[Record], then: Callable[[ErrorCode], None]) -> None:
         def answered(outcome: Outcome) -> None:
@@ -198,16 +200,16 @@ class DeadLetters:
 
 
 def _records(
-    source: Partition, runs: Sequence[Undeliverable], remote: RemoteReads
+    source: Partition, stretches: Sequence[Undeliverable], remote: RemoteReads
 ) -> Iterator[tuple[Undeliverable, Record] | _Pause]:
     """The records that the log has at these offsets. Each batch is read once. Markers of transactions are left out.
 
     They end with a pause if the next batch must come from the object store or the disk.
     """
-    last_offsets = [run.last_offset for run in runs]
+    last_offsets = [stretch.last_offset for stretch in stretches]
     read_to = source.log_start_offset
-    while (at := bisect_left(last_offsets, read_to)) < len(runs):
-        offset = max(read_to, runs[at].first_offset)
+    while (at := bisect_left(last_offsets, read_to)) < len(stretches):
+        offset = max(read_to, stretches[at].first_offset)
         try:
             found = _batch_at(source, offset, remote)
         except (NotLoaded, NotCached):
@@ -220,9 +222,9 @@ def _records(
         for record in () if batch.is_control else _decoded(chunk, batch):
             if record.offset > last_offsets[-1]:
                 return
-            run = runs[bisect_left(last_offsets, record.offset)]
-            if run.first_offset <= record.offset:
-                yield run, record
+            stretch = stretches[bisect_left(last_offsets, record.offset)]
+            if stretch.first_offset <= record.offset:
+                yield stretch, record
 
 
 def _batch_at(source: Partition, offset: int, remote: RemoteReads) -> tuple[Batch, Buffer] | None:

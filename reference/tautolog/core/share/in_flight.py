@@ -115,7 +115,7 @@ class Lock(NamedTuple):
     deadline_ms: int
 
 
-class Run:
+class Stretch:
     """Neighbouring records with the same state.
 
     `unit` is the first offset and the size of the batch in which they were first acquired. `lock` is set while a member has the records.
@@ -140,15 +140,15 @@ class Run:
         """The number of records."""
         return self.last - self.first + 1
 
-    def cut(self, offset: int) -> Run:
+    def cut(self, offset: int) -> Stretch:
         """Keep the records below `offset`, and return the others."""
-        rest = Run(offset, self.last, self.state, self.deliveries, self.unit)
+        rest = Stretch(offset, self.last, self.state, self.deliveries, self.unit)
         rest.lock, rest.before, rest.write, rest.rejected = self.lock, self.before, self.write, self.rejected
         self.last = offset - 1
         return rest
 
-    def continues(self, before: Run) -> bool:
-        """Whether nothing but the offsets differs from the run before it."""
+    def continues(self, before: Stretch) -> bool:
+        """Whether nothing but the offsets differs from the stretch before it."""
         return bool(_SAME(self) == _SAME(before))
 
     def expect(self, state: RecordState, invariant: str) -> None:
@@ -174,109 +174,109 @@ Index: TypeAlias = list[tuple[Any, int]]
 _OUTCOMES: Final = {AcknowledgeType.GAP: RecordState.ARCHIVED, AcknowledgeType.ACCEPT: RecordState.ACKNOWLEDGED}
 
 
-class RunTable:
-    """The runs in the order of their offsets, with indexes. So the work of a request does not grow with the records in flight.
+class StretchTable:
+    """The stretches in the order of their offsets, with indexes. So the work of a request does not grow with the records in flight.
 
-    An index is a sorted list of pairs: a label, and the first offset of a run. Change a run only between `withdraw` and `enter`.
+    An index is a sorted list of pairs: a label, and the first offset of a stretch. Change a stretch only between `withdraw` and `enter`.
     """
 
     def __init__(self, without: frozenset[Protection]) -> None:
         self._without = without
-        self.runs: list[Run] = []
+        self.stretches: list[Stretch] = []
         self.finished = 0
         """The number of finished records."""
         self.free: Index = []
-        """The runs that a member can acquire. All labels are 0."""
+        """The stretches that a member can acquire. All labels are 0."""
         self.archiving: Index = []
-        """The runs that wait for dead letters. All labels are 0."""
+        """The stretches that wait for dead letters. All labels are 0."""
         self.by_deadline: Index = []
         self.by_member: Index = []
         self.by_write: Index = []
         self.changed: list[int] = []
-        """The first offsets of the runs that may be equal to a neighbour."""
+        """The first offsets of the stretches that may be equal to a neighbour."""
 
-    def is_free(self, run: Run) -> bool:
+    def is_free(self, stretch: Stretch) -> bool:
         """Whether a member can acquire these records: no acknowledgement of them is being stored.
 
         If such a write fails, the records go back to the member that had them.
         """
-        if run.write and Protection.KAFKA_18084_ACQUIRE_WHEN_SETTLED in self._without:
-            return run.state is RecordState.AVAILABLE
-        return run.state is RecordState.AVAILABLE and not run.write
+        if stretch.write and Protection.KAFKA_18084_ACQUIRE_WHEN_SETTLED in self._without:
+            return stretch.state is RecordState.AVAILABLE
+        return stretch.state is RecordState.AVAILABLE and not stretch.write
 
-    def _entries(self, run: Run) -> Iterator[tuple[Index, int | str]]:
-        if run.lock is not None:
-            yield self.by_deadline, run.lock.deadline_ms
-            yield self.by_member, run.lock.member_id
-        if self.is_free(run):
+    def _entries(self, stretch: Stretch) -> Iterator[tuple[Index, int | str]]:
+        if stretch.lock is not None:
+            yield self.by_deadline, stretch.lock.deadline_ms
+            yield self.by_member, stretch.lock.member_id
+        if self.is_free(stretch):
             yield self.free, 0
-        if run.write:
-            yield self.by_write, run.write
-        elif run.state is RecordState.ARCHIVING:
+        if stretch.write:
+            yield self.by_write, stretch.write
+        elif stretch.state is RecordState.ARCHIVING:
             yield self.archiving, 0
 
-    def enter(self, run: Run) -> None:
-        """Add a new or changed run to the indexes."""
-        for index, label in self._entries(run):
-            insort(index, (label, run.first))
-        if run.state in FINISHED:
-            self.finished += run.size
-        self.changed.append(run.first)
+    def enter(self, stretch: Stretch) -> None:
+        """Add a new or changed stretch to the indexes."""
+        for index, label in self._entries(stretch):
+            insort(index, (label, stretch.first))
+        if stretch.state in FINISHED:
+            self.finished += stretch.size
+        self.changed.append(stretch.first)
 
-    def withdraw(self, run: Run) -> None:
-        """Remove a run from the indexes."""
-        for index, label in self._entries(run):
-            del index[bisect_left(index, (label, run.first))]
-        if run.state in FINISHED:
-            self.finished -= run.size
+    def withdraw(self, stretch: Stretch) -> None:
+        """Remove a stretch from the indexes."""
+        for index, label in self._entries(stretch):
+            del index[bisect_left(index, (label, stretch.first))]
+        if stretch.state in FINISHED:
+            self.finished -= stretch.size
 
-    def changing(self, runs: Iterable[Run]) -> Iterator[Run]:
-        """Yield each run for a change of its state. The caller must not leave the loop early."""
-        for run in runs:
-            self.withdraw(run)
-            yield run
-            self.enter(run)
+    def changing(self, stretches: Iterable[Stretch]) -> Iterator[Stretch]:
+        """Yield each stretch for a change of its state. The caller must not leave the loop early."""
+        for stretch in stretches:
+            self.withdraw(stretch)
+            yield stretch
+            self.enter(stretch)
 
-    def at(self, first: int) -> Run:
-        """Return the run that begins at this offset."""
-        return self.runs[bisect_left(self.runs, first, key=_FIRST)]
+    def at(self, first: int) -> Stretch:
+        """Return the stretch that begins at this offset."""
+        return self.stretches[bisect_left(self.stretches, first, key=_FIRST)]
 
-    def find(self, index: Index, lowest: int | str, highest: int | str) -> list[Run]:
-        """Return the runs with labels from `lowest` to `highest`, in the order of their offsets."""
+    def find(self, index: Index, lowest: int | str, highest: int | str) -> list[Stretch]:
+        """Return the stretches with labels from `lowest` to `highest`, in the order of their offsets."""
         entries = index[bisect_left(index, (lowest,)) : bisect_left(index, (highest, sys.maxsize))]
         return [self.at(first) for first in sorted(first for _, first in entries)]
 
-    def between(self, first: int, last: int) -> list[Run]:
-        """Return the runs from `first` to `last`. Cut the runs at both ends."""
+    def between(self, first: int, last: int) -> list[Stretch]:
+        """Return the stretches from `first` to `last`. Cut the stretches at both ends."""
         begin = self.cut(first)
-        return self.runs[begin : self.cut(last + 1)]
+        return self.stretches[begin : self.cut(last + 1)]
 
     def cut(self, offset: int) -> int:
-        """Return the position of the first run from `offset` on. Cut the run that contains it."""
-        position = bisect_left(self.runs, offset, key=_FIRST)
-        if position and (run := self.runs[position - 1]).last >= offset:
-            self.withdraw(run)
-            self.runs.insert(position, run.cut(offset))
-            self.enter(run)
-            self.enter(self.runs[position])
+        """Return the position of the first stretch from `offset` on. Cut the stretch that contains it."""
+        position = bisect_left(self.stretches, offset, key=_FIRST)
+        if position and (stretch := self.stretches[position - 1]).last >= offset:
+            self.withdraw(stretch)
+            self.stretches.insert(position, stretch.cut(offset))
+            self.enter(stretch)
+            self.enter(self.stretches[position])
         return position
 
     def drop(self, count: int) -> None:
-        """Remove the first runs."""
-        for run in self.runs[:count]:
-            self.withdraw(run)
-        del self.runs[:count]
+        """Remove the first stretches."""
+        for stretch in self.stretches[:count]:
+            self.withdraw(stretch)
+        del self.stretches[:count]
 
     def join(self) -> None:
-        """Join the changed runs with equal neighbours."""
-        runs = self.runs
+        """Join the changed stretches with equal neighbours."""
+        stretches = self.stretches
         for first in sorted(set(self.changed)):
-            found = bisect_left(runs, first, key=_FIRST)
+            found = bisect_left(stretches, first, key=_FIRST)
             for position in (found + 1, found):
-                if 0 < position < len(runs) and runs[position].continues(runs[position - 1]):
-                    self.withdraw(runs[position])
-                    for run in self.changing([runs[position - 1]]):
-                        run.last = runs.pop(position).last
+                if 0 < position < len(stretches) and stretches[position].continues(stretches[position - 1]):
+                    self.withdraw(stretches[position])
+                    for stretch in self.changing([stretches[position - 1]]):
+                        stretch.last = stretches.pop(position).last
         self.changed.clear()
 
 
@@ -287,8 +287,8 @@ class InFlight:
         self.limits = limits
         self._without = without
         self.start_offset = self.end_offset = stored.start_offset
-        self._table = RunTable(without)
-        self.runs = self._table.runs
+        self._table = StretchTable(without)
+        self.stretches = self._table.stretches
         """All records in flight, in the order of their offsets, without gaps."""
         self._writes = 0
         for first, last, state, deliveries in stored.batches:
@@ -298,7 +298,7 @@ class InFlight:
                 self._append(before, RecordState.AVAILABLE, 0)
             self.end_offset = last + 1
             self._append(first, RecordState(state), deliveries)
-        self._table.changed.clear()  # each run has its own unit, so none can be joined
+        self._table.changed.clear()  # each stretch has its own unit, so none can be joined
         self._advance()
 
     # -- reading
@@ -312,10 +312,10 @@ class InFlight:
     def enough_at(self, records: int) -> int | None:
         """The last offset that a request for so many records can get, or None if it also needs records that are not in flight."""
         for _, first in self._table.free:
-            run = self._table.at(first)
-            records -= run.size
+            stretch = self._table.at(first)
+            records -= stretch.size
             if records <= 0:
-                return max(run.last, sum(run.unit) - 1)  # `acquire` completes the unit
+                return max(stretch.last, sum(stretch.unit) - 1)  # `acquire` completes the unit
         return None
 
     def next_deadline(self) -> int | None:
@@ -333,26 +333,26 @@ class InFlight:
         for batch in log:
             if batch.aborted:
                 self._skip(batch.first_offset, batch.last_offset)
-        taken: list[Run] = []
+        taken: list[Stretch] = []
         table, size = self._table, 0
         last = log[-1].last_offset
         while table.free or self._extend(log, request, size):
             if not table.free:  # the new records are aborted
                 continue
-            run = table.at(table.free[0][1])
-            if run.first > last or (size >= request.records and (request.strict or run.unit != taken[-1].unit)):
+            stretch = table.at(table.free[0][1])
+            if stretch.first > last or (size >= request.records and (request.strict or stretch.unit != taken[-1].unit)):
                 break
-            run.expect(RecordState.AVAILABLE, "a member acquires only records that are available")
-            careful = self._careful(run)
-            most = min(careful or run.size, last - run.first + 1)
+            stretch.expect(RecordState.AVAILABLE, "a member acquires only records that are available")
+            careful = self._careful(stretch)
+            most = min(careful or stretch.size, last - stretch.first + 1)
             if request.strict:
                 most = min(most, request.records - size)
-            table.cut(run.first + most)
-            table.withdraw(run)
-            run.state, run.deliveries = RecordState.ACQUIRED, run.deliveries + 1
-            run.lock = Lock(request.member_id, now_ms + self.limits.lock_ms)
-            table.enter(run)
-            taken.append(run)
+            table.cut(stretch.first + most)
+            table.withdraw(stretch)
+            stretch.state, stretch.deliveries = RecordState.ACQUIRED, stretch.deliveries + 1
+            stretch.lock = Lock(request.member_id, now_ms + self.limits.lock_ms)
+            table.enter(stretch)
+            taken.append(stretch)
             size += most
             if careful:
                 break
@@ -360,18 +360,18 @@ class InFlight:
         self._advance()
         return acquired
 
-    def _careful(self, run: Run) -> int:
+    def _careful(self, stretch: Stretch) -> int:
         """Return how many records to deliver, or 0 for all.
 
         If records were delivered often, one of them may crash its consumers. Smaller and smaller parts are delivered to find it.
         """
         deliveries = self.limits.deliveries
         few = (deliveries + 1) // 2
-        if deliveries <= 2 or run.deliveries < few:  # with two deliveries there is no time to search
+        if deliveries <= 2 or stretch.deliveries < few:  # with two deliveries there is no time to search
             return 0
-        if run.deliveries >= deliveries - 1:
+        if stretch.deliveries >= deliveries - 1:
             return 1
-        return max(1, min(run.size, run.unit[1] >> (run.deliveries - few + 1)))
+        return max(1, min(stretch.size, stretch.unit[1] >> (stretch.deliveries - few + 1)))
 
     def _extend(self, log: Sequence[LogBatch], request: AcquireLimits, size: int) -> bool:
         """Put the next batches of the log in flight. Return False if there are none, or if enough records are in flight."""
@@ -392,15 +392,15 @@ class InFlight:
         return True
 
     def _append(self, first: int, state: RecordState, deliveries: int) -> None:
-        """Add a run from `first` to the end offset."""
-        self.runs.append(Run(first, self.end_offset - 1, state, deliveries, (first, self.end_offset - first)))
-        self._table.enter(self.runs[-1])
+        """Add a stretch from `first` to the end offset."""
+        self.stretches.append(Stretch(first, self.end_offset - 1, state, deliveries, (first, self.end_offset - first)))
+        self._table.enter(self.stretches[-1])
 
     def _skip(self, first: int, last: int) -> None:
         """Archive records that are not delivered."""
-        for run in self._table.changing(self._table.between(first, last)):
-            if self._table.is_free(run):
-                run.state = RecordState.ARCHIVED
+        for stretch in self._table.changing(self._table.between(first, last)):
+            if self._table.is_free(stretch):
+                stretch.state = RecordState.ARCHIVED
 
     # -- acknowledging
 
@@ -410,55 +410,55 @@ class InFlight:
         If one of them is not possible, nothing changes. Records below the start offset are ignored.
         """
         self._writes += 1
-        renewed: list[Run] = []
+        renewed: list[Stretch] = []
         for first, last, answers in batches:
             error = ErrorCode.NONE
             if last >= self.end_offset:  # as in Kafka, it depends on the other records
-                error = ErrorCode.INVALID_REQUEST if self.runs else ErrorCode.INVALID_RECORD_STATE
+                error = ErrorCode.INVALID_REQUEST if self.stretches else ErrorCode.INVALID_RECORD_STATE
             for begin, end, answer in _equal_answers(first, last, answers):
-                runs = [] if error else self._table.between(begin, end)
-                if not all(self._has(member_id, run) for run in runs):
+                stretches = [] if error else self._table.between(begin, end)
+                if not all(self._has(member_id, stretch) for stretch in stretches):
                     error = ErrorCode.INVALID_RECORD_STATE
                 elif answer is AcknowledgeType.RENEW:
-                    renewed += runs
+                    renewed += stretches
                 else:
-                    for run in self._table.changing(runs):
-                        self._take(run, answer)
+                    for stretch in self._table.changing(stretches):
+                        self._take(stretch, answer)
             if error:
                 self.settle(self._writes, -sys.maxsize, stored=False)  # no lock expires here: nobody would store that
                 return error
-        for run in self._table.changing(renewed):
-            if run.lock is not None:  # the next batch can have another answer for the same record
-                run.lock = Lock(member_id, now_ms + self.limits.lock_ms)
+        for stretch in self._table.changing(renewed):
+            if stretch.lock is not None:  # the next batch can have another answer for the same record
+                stretch.lock = Lock(member_id, now_ms + self.limits.lock_ms)
         return self._changes(self._table.find(self._table.by_write, self._writes, self._writes))
 
-    def _has(self, member_id: str, run: Run) -> bool:
+    def _has(self, member_id: str, stretch: Stretch) -> bool:
         """Whether this member holds the lock. After its own has expired, another member may be processing the records."""
         if Protection.SHARE_ACKNOWLEDGED_BY_HOLDER in self._without:
-            return run.lock is not None
-        return run.lock is not None and run.lock.member_id == member_id
+            return stretch.lock is not None
+        return stretch.lock is not None and stretch.lock.member_id == member_id
 
-    def _take(self, run: Run, answer: AcknowledgeType) -> None:
+    def _take(self, stretch: Stretch, answer: AcknowledgeType) -> None:
         """Change the state at once, and remember the lock."""
-        run.expect(RecordState.ACQUIRED, "a member answers only for records that are acquired")
-        run.before, run.write = run.lock, self._writes
-        run.free(self.limits)
-        run.rejected = answer is AcknowledgeType.REJECT
-        run.state = self.limits.undeliverable if run.rejected else _OUTCOMES.get(answer, run.state)
+        stretch.expect(RecordState.ACQUIRED, "a member answers only for records that are acquired")
+        stretch.before, stretch.write = stretch.lock, self._writes
+        stretch.free(self.limits)
+        stretch.rejected = answer is AcknowledgeType.REJECT
+        stretch.state = self.limits.undeliverable if stretch.rejected else _OUTCOMES.get(answer, stretch.state)
 
     def settle(self, number: int, now_ms: int, *, stored: bool) -> None:
         """An acknowledgement is stored, or cannot be stored (`store_write` and `fail_write` in the model)."""
         limits = self.limits
         if Protection.KAFKA_19476_LIMIT_AFTER_TIMEOUT in self._without:
             limits = limits._replace(deliveries=sys.maxsize)
-        for run in self._table.changing(self._table.find(self._table.by_write, number, number)):
-            before, run.before, run.write = run.before, None, 0
+        for stretch in self._table.changing(self._table.find(self._table.by_write, number, number)):
+            before, stretch.before, stretch.write = stretch.before, None, 0
             if stored or before is None:
                 continue
             if before.deadline_ms > now_ms:
-                run.state, run.lock = RecordState.ACQUIRED, before
+                stretch.state, stretch.lock = RecordState.ACQUIRED, before
             else:  # the lock has expired during the write, and this may have been the last delivery
-                run.free(limits)
+                stretch.free(limits)
         self._advance()
 
     def expire(self, now_ms: int) -> StateChanges:
@@ -469,40 +469,45 @@ class InFlight:
         """Free all records of a member. Their deliveries count, or a record that crashes each consumer would come for ever."""
         held = self._table.find(self._table.by_member, member_id, member_id)
         if Protection.KAFKA_19972_SESSION_COUNTS in self._without:
-            for run in self._table.changing(held):
-                run.deliveries -= 1
+            for stretch in self._table.changing(held):
+                stretch.deliveries -= 1
         return self._free(held)
 
-    def _free(self, freed: list[Run]) -> StateChanges:
+    def _free(self, freed: list[Stretch]) -> StateChanges:
         self._writes += 1
-        for run in self._table.changing(freed):
-            run.free(self.limits)
+        for stretch in self._table.changing(freed):
+            stretch.free(self.limits)
         changes = self._changes(freed)
         self._advance()
         return changes
 
-    def _changes(self, runs: list[Run]) -> StateChanges:
+    def _changes(self, stretches: list[Stretch]) -> StateChanges:
         finished = min(self._table.finished, MOST_FINISHED)
-        return StateChanges(self._writes, self.start_offset, finished, [run.stored() for run in runs])
+        return StateChanges(self._writes, self.start_offset, finished, [stretch.stored() for stretch in stretches])
 
     # -- dead letters
 
     def undeliverable(self) -> list[Undeliverable]:
         """The records that wait for dead letters. The reason is not stored, so a new leader derives it from the delivery count."""
         return [
-            Undeliverable(run.first, run.last, run.deliveries, run.rejected or run.deliveries < self.limits.deliveries)
-            for run in self._table.find(self._table.archiving, 0, 0)
+            Undeliverable(
+                stretch.first,
+                stretch.last,
+                stretch.deliveries,
+                stretch.rejected or stretch.deliveries < self.limits.deliveries,
+            )
+            for stretch in self._table.find(self._table.archiving, 0, 0)
         ]
 
     def archive(self, records: Iterable[Undeliverable], written_to: int) -> StateChanges:
         """Archive those of these records whose offset is at most `written_to`. Return the states of all of them."""
         self._writes += 1
         self._table.cut(written_to + 1)
-        runs = [run for one in records for run in self._table.between(one.first_offset, one.last_offset)]
-        for run in self._table.changing(runs):
-            if run.last <= written_to:
-                run.state = RecordState.ARCHIVED
-        changes = self._changes(runs)
+        stretches = [stretch for one in records for stretch in self._table.between(one.first_offset, one.last_offset)]
+        for stretch in self._table.changing(stretches):
+            if stretch.last <= written_to:
+                stretch.state = RecordState.ARCHIVED
+        changes = self._changes(stretches)
         self._advance()
         return changes
 
@@ -517,11 +522,11 @@ class InFlight:
             self._advance()
 
     def _advance(self) -> None:
-        """Join equal runs, and move the start offset past finished records (`advance_start_offset` in the model)."""
+        """Join equal stretches, and move the start offset past finished records (`advance_start_offset` in the model)."""
         # A record whose acknowledgement is still being written comes back if the write fails.
-        passed = list(takewhile(lambda run: run.state in FINISHED and not run.write, self.runs))
+        passed = list(takewhile(lambda stretch: stretch.state in FINISHED and not stretch.write, self.stretches))
         if Protection.KAFKA_19436_START_AFTER_WRITE in self._without:
-            passed = list(takewhile(lambda run: run.state in FINISHED, self.runs))
+            passed = list(takewhile(lambda stretch: stretch.state in FINISHED, self.stretches))
         if passed:
             self.start_offset = passed[-1].last + 1
             self._table.drop(len(passed))
@@ -540,19 +545,19 @@ def _equal_answers(first: int, last: int, answers: Sequence[int]) -> Iterator[tu
             begin = end
 
 
-def _joined(runs: list[Run]) -> list[Batch]:
+def _joined(stretches: list[Stretch]) -> list[Batch]:
     """The acquired records, in as few batches as possible."""
     found: list[Batch] = []
     unit = None
-    for run in runs:
+    for stretch in stretches:
         if (
             found
-            and run.unit == unit
-            and run.first == found[-1].last_offset + 1
-            and run.deliveries == found[-1].deliveries
+            and stretch.unit == unit
+            and stretch.first == found[-1].last_offset + 1
+            and stretch.deliveries == found[-1].deliveries
         ):
-            found[-1] = found[-1]._replace(last_offset=run.last)
+            found[-1] = found[-1]._replace(last_offset=stretch.last)
         else:
-            found.append(run.stored())
-        unit = run.unit
+            found.append(stretch.stored())
+        unit = stretch.unit
     return found

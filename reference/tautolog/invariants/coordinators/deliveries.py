@@ -1,6 +1,6 @@
 """The records of a share-partition change only as KIP-932 says, and share sessions and share states fence their former users.
 
-The leader keeps runs of records with indexes. These checks repeat each of its changes for one record at a time, and compare.
+The leader keeps stretches of records with indexes. These checks repeat each of its changes for one record at a time, and compare.
 """
 
 from __future__ import annotations
@@ -67,9 +67,9 @@ class _Model:
 
     def _records(self) -> dict[int, _Record]:
         found: dict[int, _Record] = {}
-        for run in self._live.runs:
-            record = _Record(run.state, run.deliveries, run.lock, run.before)
-            found |= dict.fromkeys(range(run.first, run.last + 1), record)
+        for stretch in self._live.stretches:
+            record = _Record(stretch.state, stretch.deliveries, stretch.lock, stretch.before)
+            found |= dict.fromkeys(range(stretch.first, stretch.last + 1), record)
         return found
 
     def _fail(self, text: str) -> NoReturn:
@@ -161,13 +161,17 @@ class _Model:
         if stored and self.answer:
             self._fail(f"a write counts as stored after {self.answer.name}")
         wanted = self._records()
-        for run in self._live.runs:
-            if run.write == number and run.before is not None:
-                record = _Record(run.state, run.deliveries)
+        for stretch in self._live.stretches:
+            if stretch.write == number and stretch.before is not None:
+                record = _Record(stretch.state, stretch.deliveries)
                 if not stored:
-                    self.failed, holds = True, run.before.deadline_ms > now_ms
-                    record = _Record(RecordState.ACQUIRED, run.deliveries, run.before) if holds else self._freed(record)
-                wanted |= dict.fromkeys(range(run.first, run.last + 1), record)
+                    self.failed, holds = True, stretch.before.deadline_ms > now_ms
+                    record = (
+                        _Record(RecordState.ACQUIRED, stretch.deliveries, stretch.before)
+                        if holds
+                        else self._freed(record)
+                    )
+                wanted |= dict.fromkeys(range(stretch.first, stretch.last + 1), record)
         settle(number, now_ms, stored=stored)
         self._compare(wanted, "a write" if stored else "a failed write")
 
@@ -224,7 +228,9 @@ def _watch_dead_letters(node: Node) -> None:
 
         produce(name, index, records, produced)
 
-    def write(write: Callable[..., None], group_id: str, source: Any, runs: Any, then: Callable[..., None]) -> None:
+    def write(
+        write: Callable[..., None], group_id: str, source: Any, stretches: Any, then: Callable[..., None]
+    ) -> None:
         def written(offset: int | None) -> None:
             if offset is not None and failure in _PASSING:
                 node.fail(
@@ -232,7 +238,7 @@ def _watch_dead_letters(node: Node) -> None:
                 )
             then(offset)
 
-        write(group_id, source, runs, written)
+        write(group_id, source, stretches, written)
 
     probes.DEAD_LETTERS_PRODUCE.around(letters, produce)
     probes.DEAD_LETTERS_WRITE.around(letters, write)
@@ -328,9 +334,9 @@ class Deliveries(Rule):
         for group_id, group in probes.share_partitions_of(fetches.leader).items():
             for shared in group.values():
                 model = self._models.get(shared)
-                for run in shared.in_flight.runs if shared.in_flight and model and not model.failed else ():
-                    if model and run.lock is not None and (group_id, run.lock.member_id) not in sessions:
-                        text = f"{model.name}: {run.lock.member_id} keeps offset {run.first} without a session"
+                for stretch in shared.in_flight.stretches if shared.in_flight and model and not model.failed else ():
+                    if model and stretch.lock is not None and (group_id, stretch.lock.member_id) not in sessions:
+                        text = f"{model.name}: {stretch.lock.member_id} keeps offset {stretch.first} without a session"
                         node.fail(text, Guarantee.PROGRESS)
 
     def received(self, node: Node, asked: Asked) -> None:

@@ -7,7 +7,7 @@ from typing import Any
 
 from tautolog.core.broker import Broker
 from tautolog.core.share.batches import FINISHED, NO_OFFSET, RecordState, Stored, name_of
-from tautolog.core.share.in_flight import InFlight, Run
+from tautolog.core.share.in_flight import InFlight, Stretch
 from tautolog.core.share.leader import ShareLeader, SharePartition
 from tautolog.core.share.records import Key
 from tautolog.invariants import Check, Running
@@ -34,9 +34,9 @@ class SharePartitionsLoad(Check):
         def noting(shared: SharePartition, queue: Any, error: ErrorCode) -> None:
             if error is ErrorCode.COORDINATOR_NOT_AVAILABLE and shared.in_flight is not None:
                 numbers = [changes.number for changes, _ in queue]
-                runs = (run for run in shared.in_flight.runs if run.write in numbers)
+                stretches = (stretch for stretch in shared.in_flight.stretches if stretch.write in numbers)
                 self._uncertain.setdefault(shared.key, set()).update(
-                    at for run in runs for at in range(run.first, run.last + 1)
+                    at for stretch in stretches for at in range(stretch.first, stretch.last + 1)
                 )
             elif error:
                 self._replaced.add(shared)
@@ -62,7 +62,7 @@ class SharePartitionsLoad(Check):
             for group in probes.share_partitions_of(broker.share_fetches.leader).values():
                 for shared in group.values():
                     rests = shared.current and not shared.writes and not shared.owed
-                    if shared.in_flight and shared.in_flight.runs and rests and shared not in self._replaced:
+                    if shared.in_flight and shared.in_flight.stretches and rests and shared not in self._replaced:
                         self._check(broker, shared, shared.in_flight, running)
 
     def _check(self, broker: Broker, shared: SharePartition, live: InFlight, running: Running) -> None:
@@ -73,13 +73,13 @@ class SharePartitionsLoad(Check):
         if stored.start_offset == NO_OFFSET:
             raise CheckFailed(broker.node_id, f"{what}: its start offset is not stored", Guarantee.RESTORED)
         loaded, uncertain = InFlight(stored, live.limits), self._uncertain.get(shared.key, set())
-        for run in live.runs:
-            if not uncertain.isdisjoint(range(run.first, run.last + 1)):
+        for stretch in live.stretches:
+            if not uncertain.isdisjoint(range(stretch.first, stretch.last + 1)):
                 continue
-            if run.state is RecordState.ARCHIVED and not run.rejected:
+            if stretch.state is RecordState.ARCHIVED and not stretch.rejected:
                 continue  # gaps and aborted records are archived only in memory, because the next leader finds them again
-            wanted = _as_stored(run)
-            for offset, found in _states(loaded, run.first, run.last):
+            wanted = _as_stored(stretch)
+            for offset, found in _states(loaded, stretch.first, stretch.last):
                 if found != wanted:
                     text = f"{what}: offset {offset} is {wanted}, but {found} after a load from the share coordinator"
                     raise CheckFailed(broker.node_id, text, Guarantee.RESTORED)
@@ -101,11 +101,11 @@ def _stored(shared: SharePartition, running: Running) -> Stored | None:
     return None
 
 
-def _as_stored(run: Run) -> str:
+def _as_stored(stretch: Stretch) -> str:
     """A delivery is stored when it ends."""
-    if run.state is RecordState.ACQUIRED:
-        return _text(RecordState.AVAILABLE, run.deliveries - 1)
-    return _text(run.state, run.deliveries)
+    if stretch.state is RecordState.ACQUIRED:
+        return _text(RecordState.AVAILABLE, stretch.deliveries - 1)
+    return _text(stretch.state, stretch.deliveries)
 
 
 def _text(state: RecordState, deliveries: int) -> str:
@@ -116,8 +116,8 @@ def _states(loaded: InFlight, first: int, last: int) -> Iterator[tuple[int, str]
     """Yield the states of the records from `first` to `last`, each with its first offset."""
     if first < loaded.start_offset:
         yield first, _text(RecordState.ARCHIVED, 0)
-    for run in loaded.runs:
-        if run.first <= last and first <= run.last:
-            yield max(first, run.first), _text(run.state, run.deliveries)
+    for stretch in loaded.stretches:
+        if stretch.first <= last and first <= stretch.last:
+            yield max(first, stretch.first), _text(stretch.state, stretch.deliveries)
     if last >= loaded.end_offset:
         yield max(first, loaded.end_offset), _text(RecordState.AVAILABLE, 0)

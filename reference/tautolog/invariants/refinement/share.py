@@ -123,7 +123,7 @@ class Term:
         return changes
 
     def _settle(self, settle: Callable[..., None], number: int, now_ms: int, *, stored: bool) -> None:
-        late = [run.stored() for run in self._records.runs if run.before and run.before.deadline_ms <= now_ms]
+        late = [one.stored() for one in self._records.stretches if one.before and one.before.deadline_ms <= now_ms]
         expired = dict(_each(late))
         settle(number, now_ms, stored=stored)
         if stored:

@@ -110,17 +110,17 @@ class Meter:
         self.clients: dict[str | None, Client] = {}
 
     def receive(self, now: Instant, peer: Peer, request: Request, size: int, sample: Sample) -> None:
-        """Pass on a request of `size` bytes. Its token is an `OpenRequest`. Each request of a run counts with the time of the run."""
+        """Pass on a request of `size` bytes. Its token is an `OpenRequest`. Each request of a bundle counts with the time of the bundle."""
         began = perf_counter()
         self._receive(now, peer, request)
         local = perf_counter() - began
         weight = sample.take(request.key, began) if request.key <= FETCH and self._slow_s == math.inf else 1
         self._count(peer, request, size, weight, began, local)
 
-    def receive_shared(self, now: Instant, peer: Peer, run: Request, parts: Iterable[tuple[Peer, Request]]) -> None:
-        """Pass on a run of several connections. Each of its `parts` counts for its own client."""
+    def receive_shared(self, now: Instant, peer: Peer, bundle: Request, parts: Iterable[tuple[Peer, Request]]) -> None:
+        """Pass on a bundle of several connections. Each of its `parts` counts for its own client."""
         began = perf_counter()
-        self._receive(now, peer, run)
+        self._receive(now, peer, bundle)
         local = perf_counter() - began
         for sender, request in parts:
             self._count(sender, request, request.size, 1, began, local)
@@ -131,7 +131,7 @@ class Meter:
         else:
             times = self._of_clients[request.key]
             client = self.clients.get(request.client_id) or self._client(request.client_id or "")
-        requests = weight * (len(request.run) or 1)
+        requests = weight * (len(request.bundle) or 1)
         client.requests += requests
         client.bytes_in += weight * size
         chunks = request.token.answer_bytes

@@ -12,12 +12,12 @@ from typing import Any, Final, Protocol
 
 from tautolog.core.runtime.limits import SHIPPED, NodeLimits
 from tautolog.net.monitor.meter import Timing
+from tautolog.protocol.bundles import Bundle, encode_answer, encode_answers
 from tautolog.protocol.codec import encode_response
 from tautolog.protocol.errors import ErrorCode, ProtocolError
 from tautolog.protocol.messages._base import Buffer
 from tautolog.protocol.messages.api_keys import API_VERSIONS, FETCH, PRODUCE, SHARE_FETCH
 from tautolog.protocol.messages.produce import ProduceResponse
-from tautolog.protocol.runs import Run, encode_answer, encode_answers
 
 FETCHES: Final = frozenset({FETCH, SHARE_FETCH})
 """The requests whose answers have records."""
@@ -34,7 +34,7 @@ class Asker(Protocol):
         """An answer with so many bytes of records waits for a sync. A request that was held back may be served now."""
 
     def split(self, first: OpenRequest, rest: OpenRequest) -> None:
-        """The first requests of a run have their answers before the rest."""
+        """The first requests of a bundle have their answers before the rest."""
 
     def answered(self) -> None:
         """An answer is ready."""
@@ -129,14 +129,17 @@ class Throttled(OpenRequest):
         return super().encode(message)
 
 
-class OpenRun(OpenRequest):
-    """Pipelined Produce requests that the node handles as one (`tautolog.protocol.runs`)."""
+class OpenBundle(OpenRequest):
+    """Pipelined Produce requests that the node handles as one (`tautolog.protocol.bundles`)."""
 
     __slots__ = ("_answered", "_correlation_ids", "_counts")
 
-    def __init__(self, connection: Asker, version: int, run: Run) -> None:
-        super().__init__(connection, PRODUCE, version, run.correlation_ids[0])
-        self._correlation_ids, self._counts = run.correlation_ids, run.counts  # `run` has views of the receive buffer
+    def __init__(self, connection: Asker, version: int, bundle: Bundle) -> None:
+        super().__init__(connection, PRODUCE, version, bundle.correlation_ids[0])
+        self._correlation_ids, self._counts = (
+            bundle.correlation_ids,
+            bundle.counts,
+        )  # `bundle` has views of the receive buffer
         self._answered = 0
 
     def answer_first(self, count: int, message: ProduceResponse) -> None:

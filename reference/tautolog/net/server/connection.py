@@ -15,8 +15,8 @@ While a request waits, little more is read, so TCP slows the peer down.
 A client that has closed only its sending side gets its answers. Nobody can tell it from a client that has gone, so the connection waits
 for at most `STALLED_MS`.
 
-Produce requests that have arrived together go to the node as one run (`tautolog.protocol.runs`). A single one may join those of other
-connections (`tautolog.net.server.shared_runs`).
+Produce requests that have arrived together go to the node as one bundle (`tautolog.protocol.bundles`). A single one may join those of other
+connections (`tautolog.net.server.shared_bundles`).
 
 The node gets views of the receive buffer. They are writable, and valid until the call returns.
 """
@@ -34,12 +34,12 @@ from tautolog.core.runtime.node import CONTROLLERS, Peer, Request
 from tautolog.core.runtime.ports import Instant
 from tautolog.core.runtime.queues import BATCH_BYTES, QUICK_MS, ByteQueue, count_records
 from tautolog.net.monitor.meter import Sample
-from tautolog.net.server.answers import FETCHES, Answers, OpenRequest, OpenRun, Throttled, UnknownVersion
+from tautolog.net.server.answers import FETCHES, Answers, OpenBundle, OpenRequest, Throttled, UnknownVersion
 from tautolog.net.server.kernel import unsent_in_kernel
 from tautolog.net.server.listener import LINGER_MS, STALLED_MS, Listener
 from tautolog.net.server.receiving import ReceiveBuffer
-from tautolog.net.server.shared_runs import Sender
-from tautolog.protocol import runs
+from tautolog.net.server.shared_bundles import Sender
+from tautolog.protocol import bundles
 from tautolog.protocol.codec import decode_request
 from tautolog.protocol.errors import ErrorCode, ProtocolError
 from tautolog.protocol.frames import SIZE_BYTES, split
@@ -69,6 +69,7 @@ class Connection(asyncio.BufferedProtocol):
         "_acks",
         "_answers",
         "_buffer",
+        "_bundle_limit",
         "_ended",
         "_frame_limit",
         "_large",
@@ -81,10 +82,9 @@ class Connection(asyncio.BufferedProtocol):
         "_read_enough",
         "_reading",
         "_request_ms",
-        "_run_limit",
         "_sample",
         "_sender",
-        "_shared_runs",
+        "_shared_bundles",
         "_state",
         "_transport",
         "_turn_due",
@@ -107,9 +107,9 @@ class Connection(asyncio.BufferedProtocol):
         self._ended = False  # the peer sends nothing more
         self._frame_limit = listener.frame_limit
         self._reading = True
-        self._run_limit = runs.MOST_BATCHES
+        self._bundle_limit = bundles.MOST_BATCHES
         self._sample = Sample()
-        self._shared_runs = listener.shared_runs
+        self._shared_bundles = listener.shared_bundles
         self._sender: Sender | None = None
         self._muted: asyncio.TimerHandle | None = None
         self._turn_due = False
@@ -160,7 +160,7 @@ class Connection(asyncio.BufferedProtocol):
         """Serve the requests in the buffer after `nbytes` have arrived."""
         if self._state is State.OPEN:
             self._buffer.end += nbytes
-            if not (self._shared_runs.collecting and self._share()):
+            if not (self._shared_bundles.collecting and self._share()):
                 self._take_turn()
         elif self._state is State.STOPPING and self._acks == 0 and nbytes > HEADER_SIZE:  # the end of TLS is shorter
             self._listener.cut_off.add(self.peer.connection)
@@ -391,7 +391,7 @@ class Connection(asyncio.BufferedProtocol):
         self.continue_soon()
 
     def split(self, first: OpenRequest, rest: OpenRequest) -> None:
-        """The first requests of a run have their answers before the rest."""
+        """The first requests of a bundle have their answers before the rest."""
         if self._state is not State.CLOSED:
             self._answers.open.insert(self._answers.open.index(rest), first)
             self.answered()
@@ -498,13 +498,13 @@ class Connection(asyncio.BufferedProtocol):
             self.continue_soon()
 
     def _share(self) -> bool:
-        """Give the received bytes to a shared run, if they are one request that need not wait."""
+        """Give the received bytes to a shared bundle, if they are one request that need not wait."""
         buffer, answers = self._buffer, self._answers
         if self._sender is None or answers.open or self._turn_due or self._ended:
             return False
         if self._muted is not None or self.blocked_ms is not None:
             return False
-        if not self._shared_runs.take(self._sender, buffer.data[buffer.begin : buffer.end], answers.open):
+        if not self._shared_bundles.take(self._sender, buffer.data[buffer.begin : buffer.end], answers.open):
             return False
         buffer.begin = buffer.end
         buffer.settle()
@@ -513,10 +513,10 @@ class Connection(asyncio.BufferedProtocol):
     def _serve_shared(self) -> None:
         """Neither the next request nor the end of the connection may overtake a request that `_share` has given away."""
         if self._sender is not None and self._sender.waits:
-            self._shared_runs.serve()
+            self._shared_bundles.serve()
 
     def serve_alone(self, frame: memoryview) -> None:
-        """The request that `_share` has given away cannot be a part of its run."""
+        """The request that `_share` has given away cannot be a part of its bundle."""
         self._sender = None
         if self._state is not State.CLOSED:
             self._answers.open.pop()
@@ -565,7 +565,7 @@ class Connection(asyncio.BufferedProtocol):
         return len(frame) >= self._limits.large_request_bytes and queues.requests.holds_back(*place)
 
     def _request(self, now: Instant, frame: memoryview) -> int:
-        """Decode one frame and give it to the node, with the next ones if they are a run. Return the number of requests."""
+        """Decode one frame and give it to the node, with the next ones if they are a bundle. Return the number of requests."""
         limits = self._listener.client_limits
         began = limits.clock() if limits and limits.has_quotas() else None
         key, version, correlation_id, client_id, body = decode_request(frame)
@@ -587,8 +587,8 @@ class Connection(asyncio.BufferedProtocol):
             if acks != self._acks:
                 self._acks = acks
                 self._listener.acks_seen.add(acks)
-            if self._shared_runs.meets_others(self, now):
-                self._sender = self._shared_runs.sender(self, message)
+            if self._shared_bundles.meets_others(self, now):
+                self._sender = self._shared_bundles.sender(self, message)
             if buffer.served < buffer.end and kind is OpenRequest:
                 size += self._gather(now, message)
         self._answers.open.append(message.token)
@@ -600,36 +600,36 @@ class Connection(asyncio.BufferedProtocol):
             driver.receive(now, self.peer, message)
         else:
             driver.meter.receive(now, self.peer, message, size, self._sample)
-        if size >= self._limits.large_request_bytes and request.answer_bytes is None and not message.run:
+        if size >= self._limits.large_request_bytes and request.answer_bytes is None and not message.bundle:
             request.size = _wide_answer_bytes(cast("ProduceRequest", body)) if key == PRODUCE else size
             if request.size:
                 self._count_open()
         if began is not None and limits:
             limits.count_time(self.peer, client_id, began)
-        return len(message.run) or 1
+        return len(message.bundle) or 1
 
     def _gather(self, now: Instant, message: Request) -> int:
         """Add the next requests in the buffer to a Produce request, as far as the node takes them at once. Return their size."""
-        run_length, buffer, most = self._listener.driver.run_length, self._buffer, self._run_limit
-        if run_length is None:
+        bundle_length, buffer, most = self._listener.driver.bundle_length, self._buffer, self._bundle_limit
+        if bundle_length is None:
             return 0
-        self._run_limit = min(2 * most, runs.MOST_BATCHES)
+        self._bundle_limit = min(2 * most, bundles.MOST_BATCHES)
         body, data = cast("ProduceRequest", message.body), buffer.data[buffer.begin : buffer.end]
         first = message.version, message.token.correlation_id, message.client_id
-        run = runs.gather(*first, body, data, frame_limit=self._frame_limit, most=most)
-        if run is None:
+        bundle = bundles.gather(*first, body, data, frame_limit=self._frame_limit, most=most)
+        if bundle is None:
             return 0
-        message.run = run.counts
-        length = run_length(now, self.peer, message)
-        if length < len(run.counts):
-            run.keep(length)
-            self._run_limit = length + 1  # the others are decoded again, so this must not happen to many each time
+        message.bundle = bundle.counts
+        length = bundle_length(now, self.peer, message)
+        if length < len(bundle.counts):
+            bundle.keep(length)
+            self._bundle_limit = length + 1  # the others are decoded again, so this must not happen to many each time
         if length == 1:
-            message.run = ()
+            message.bundle = ()
             return 0
-        message.token = OpenRun(self, message.version, run)
-        buffer.served = buffer.begin + run.ends[-1]
-        return run.ends[-1] - run.ends[0] - (length - 1) * SIZE_BYTES
+        message.token = OpenBundle(self, message.version, bundle)
+        buffer.served = buffer.begin + bundle.ends[-1]
+        return bundle.ends[-1] - bundle.ends[0] - (length - 1) * SIZE_BYTES
 
     # answers
 
@@ -695,7 +695,7 @@ class Connection(asyncio.BufferedProtocol):
 def _wide_answer_bytes(body: ProduceRequest) -> int:
     """What a Produce request counts until its answer. Its records are in the log or in their own queue, and a usual answer is small."""
     batches = sum([len(topic.partition_data) for topic in body.topic_data])
-    return batches * BATCH_BYTES if batches > runs.MOST_BATCHES else 0
+    return batches * BATCH_BYTES if batches > bundles.MOST_BATCHES else 0
 
 
 def joined(chunks: Iterable[Buffer], most_bytes: int = SHIPPED.joined_bytes) -> Iterator[Buffer]:

@@ -21,7 +21,7 @@ from tautolog.core.runtime.queues import Queues
 from tautolog.core.security import audit
 from tautolog.net.server.client_limits import ClientLimits
 from tautolog.net.server.node import Driver
-from tautolog.net.server.shared_runs import SharedRuns
+from tautolog.net.server.shared_bundles import SharedBundles
 from tautolog.protocol.messages.api_keys import API_VERSIONS
 
 SWEEP_MS: Final = 2000
@@ -129,7 +129,7 @@ class Listener:
         self.frame_limit = limits.socket_request_max_bytes
         self.client_limits = limits.of_clients
         self.queues = Queues(None, driver.limits, limited=False) if name == CONTROLLERS else driver.queues
-        self.shared_runs = SharedRuns(driver, self.frame_limit)
+        self.shared_bundles = SharedBundles(driver, self.frame_limit)
         self.acks_seen: set[int] = set()
         """The values of `acks` that producers have used."""
         self.cut_off: set[int] = set()

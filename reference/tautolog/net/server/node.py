@@ -150,8 +150,8 @@ class Driver:
         self.left: Callable[[], None] = lambda: None
         self.meter: Meter | None = None
         """If there is a meter, the connections pass their requests to it, and it calls `receive`."""
-        self.run_length: Callable[[Instant, Peer, Request], int] | None = getattr(node, "run_length", None)
-        """`Broker.run_length`. A node without it gets each Produce request alone."""
+        self.bundle_length: Callable[[Instant, Peer, Request], int] | None = getattr(node, "bundle_length", None)
+        """`Broker.bundle_length`. A node without it gets each Produce request alone."""
         self.sharers: Callable[[Peer, Request], Hashable] = getattr(node, "sharers", lambda _peer, _request: None)
         """`Broker.sharers`."""
         self.unreplicated: Callable[[], Callable[[], int]] = getattr(node, "unreplicated", lambda: lambda: 0)

@@ -129,7 +129,7 @@ class ClientProcess(Process):
         self.login_of: Callable[[ClientProcess], Login | None] = lambda _process: None
         """Gives the login of a new connection."""
         self.joins_produce_requests = False
-        """Whether the Produce requests of one step leave in one segment, so that the broker gets them as a run."""
+        """Whether the Produce requests of one step leave in one segment, so that the broker gets them as a bundle."""
         self._connections: dict[Destination, _Connection] = {}
         self._wake: asyncio.TimerHandle | None = None
         self._wake_ms = 0

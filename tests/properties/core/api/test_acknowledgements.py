@@ -1,4 +1,4 @@
-"""A broker gets small, long and wide Produce requests and runs, while the test plays its follower.
+"""A broker gets small, long and wide Produce requests and bundles, while the test plays its follower.
 
 * A batch is confirmed with its own offset when it is as safe as `acks` demands, in the epoch of its append: not earlier, and not later.
 * Each request gets one answer, each error has its reason, and the batches of a connection keep their order.
@@ -17,7 +17,7 @@ from support.sizes import size
 from tautolog.core.partition.partition import Partition
 from tautolog.core.runtime.limits import NodeLimits
 from tautolog.core.runtime.node import FirstReplies, Request
-from tautolog.protocol import runs
+from tautolog.protocol import bundles
 from tautolog.protocol.errors import ErrorCode
 from tautolog.protocol.messages.api_keys import PRODUCE
 from tautolog.protocol.messages.fetch import FetchPartition
@@ -50,7 +50,7 @@ class Batch:
 
 @attrs.define(eq=False)
 class Sent:
-    """The token of a request or a run. `ends` has the number of batches up to the end of each request."""
+    """The token of a request or a bundle. `ends` has the number of batches up to the end of each request."""
 
     batches: list[Batch]
     ends: list[int]
@@ -165,7 +165,7 @@ class Leader(KnownCluster):
         may_share = broker.sharers(peer, request) is not None
         unanswered = Request(PRODUCE, 9, "app", ProduceRequest(None, 0, 0, body.topic_data), None)
         assert broker.sharers(peer, unanswered) is None, (
-            "with acks=0, a refusal in a shared run would close the wrong connection"
+            "with acks=0, a refusal in a shared bundle would close the wrong connection"
         )
         kept = broker.kept_records.total
         self.open.append(sent)
@@ -173,7 +173,7 @@ class Leader(KnownCluster):
         if broker.kept_records.total == kept:
             sent.is_prompt = True
         elif may_share:
-            pytest.fail("other connections may share a run that has to wait, so they can overtake it")
+            pytest.fail("other connections may share a bundle that has to wait, so they can overtake it")
         for buffer in buffers:  # a server reads the next request into it
             buffer[:] = bytes(len(buffer))
 
@@ -271,7 +271,7 @@ def test_batch_is_confirmed_when_it_is_safe(draws):
             "a request has no answer, although its batches and all earlier ones are safe"
         )
     if not leader.flushes and draws.below(2):
-        longest = [leader.batch(partitions[0], leader.peers[0], 1) for _ in range(runs.MOST_BATCHES)]
+        longest = [leader.batch(partitions[0], leader.peers[0], 1) for _ in range(bundles.MOST_BATCHES)]
         process.step(leader.receive, leader.peers[0], longest, [1] * len(longest))
     leader.wait(lambda: ["a Produce request has no answer" for one in leader.open if one.answered < len(one.ends)])
     assert process.node.kept_records.total == 0, "the records in the queue of an idle broker"

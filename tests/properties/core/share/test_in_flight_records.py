@@ -58,7 +58,7 @@ class Records:
         """Do one random thing."""
         rng = self.rng
         member = rng.choice("ab")
-        held = [run for run in self.in_flight.runs if run.lock]
+        held = [stretch for stretch in self.in_flight.stretches if stretch.lock]
         match rng.randrange(16):
             case 0 | 1 | 2 | 3:
                 self.acquire(member, rng.randint(1, 4), rng.randint(1, 4), strict=rng.random() < 0.5)
@@ -66,8 +66,10 @@ class Records:
                 answers = [rng.choice(list(AcknowledgeType)) for _ in range(rng.randint(1, 3))]
                 self.acknowledge(member, rng.randrange(SIZE), answers)
             case 5 | 6 | 7 | 8 if held:
-                run = rng.choice(held)
-                self.acknowledge(run.lock.member_id, run.first, [rng.choice(list(AcknowledgeType))] * run.size)
+                stretch = rng.choice(held)
+                self.acknowledge(
+                    stretch.lock.member_id, stretch.first, [rng.choice(list(AcknowledgeType))] * stretch.size
+                )
             case 9 | 10 | 11 if self.writes:
                 self.settle(stored=rng.random() < 0.7, believed=rng.random() < 0.7)
             case 12 | 13:
@@ -170,11 +172,11 @@ class Records:
     def compare(self):
         """The states are those of the model, and the start offset has passed only finished records."""
         in_flight = self.in_flight
-        found = [(o, run) for run in in_flight.runs for o in range(run.first, run.last + 1)]
+        found = [(o, stretch) for stretch in in_flight.stretches for o in range(stretch.first, stretch.last + 1)]
         assert [o for o, _ in found] == list(range(in_flight.start_offset, in_flight.end_offset)), "no gaps"
-        for o, run in found:
+        for o, stretch in found:
             one = self.model[o]
-            assert (run.state, run.deliveries, run.lock) == (one.state, one.deliveries, one.lock), o
+            assert (stretch.state, stretch.deliveries, stretch.lock) == (one.state, one.deliveries, one.lock), o
         deadlines_ms = [one.lock[1] for one in self.model if one.lock]
         assert in_flight.next_deadline() == min(deadlines_ms, default=None), "the timer fires when the first lock ends"
         assert in_flight.start_offset >= self.start_offset, "the start offset never falls"
@@ -193,8 +195,8 @@ class Records:
                 self.settle(stored=True, believed=True)
             self.expire(LIMITS.lock_ms)
             self.acquire("a", 4, 4, strict=False)
-            for run in [run for run in self.in_flight.runs if run.lock]:
-                self.acknowledge("a", run.first, [AcknowledgeType.ACCEPT] * run.size)
+            for stretch in [stretch for stretch in self.in_flight.stretches if stretch.lock]:
+                self.acknowledge("a", stretch.first, [AcknowledgeType.ACCEPT] * stretch.size)
         return self.in_flight.start_offset
 
 

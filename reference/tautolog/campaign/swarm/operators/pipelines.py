@@ -144,12 +144,12 @@ class Pipelines(Zombies):
             yield from self.post(broker, body, written)
         slow = yield from self.is_slow(broker, body, written)
         if len(sequences) > 1:
-            yield from self._write_run(topic, broker, index)
+            yield from self._write_bundle(topic, broker, index)
         if stream.happens(600_000 if slow else 100_000):
             yield from self.move(topic, index)
 
-    def _write_run(self, topic: Topic, broker: int, index: int) -> Script[None]:
-        """Pipeline requests, which the broker handles as a run. In its middle are another partition, a repetition and a gap."""
+    def _write_bundle(self, topic: Topic, broker: int, index: int) -> Script[None]:
+        """Pipeline requests, which the broker handles as a bundle. In its middle are another partition, a repetition and a gap."""
         identity, first = self._identity, self._sequences[index]
         sequences = [(index, first + step) for step in (0, 1, 2, 1, 4, 3, 4)]
         sequences.insert(1, (1 - index, self._sequences[1 - index]))

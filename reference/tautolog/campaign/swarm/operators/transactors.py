@@ -163,7 +163,7 @@ class Transactors(Zombies):
 
         slow = yield from self.is_slow(leader, body, written, *versions)
         if sequence % 2:
-            yield from self._produce_run(leader, producer, versions)
+            yield from self._produce_bundle(leader, producer, versions)
         if producer.sequence > sequence:
             yield from self._mark_again(leader, producer)
         if slow and self.stream.below(3):  # the answer of the coordinator may come after the marker
@@ -174,8 +174,8 @@ class Transactors(Zombies):
             yield from self._end(broker, producer)
             yield from self._overtake_marker(topic, producer_id)
 
-    def _produce_run(self, leader: int, producer: _Producer, versions: tuple[int, int]) -> Script[None]:
-        """Pipeline requests, with a gap in their middle. They are a run for the broker if their transaction is open."""
+    def _produce_bundle(self, leader: int, producer: _Producer, versions: tuple[int, int]) -> Script[None]:
+        """Pipeline requests, with a gap in their middle. They are a bundle for the broker if their transaction is open."""
         identity, sequences = producer.identity, [producer.sequence + step for step in (0, 1, 3, 2)]
         batches = [[PartitionProduceData(0, self.batch(identity, one, transactional=True))] for one in sequences]
         topics = [[TopicProduceData(self.name, partition_data=data)] for data in batches]

@@ -1,4 +1,4 @@
-"""A run has exactly the requests that the general decoder reads, also among frames that differ in one field, are damaged, or reach a limit."""
+"""A bundle has exactly the requests that the general decoder reads, also among frames that differ in one field, are damaged, or reach a limit."""
 
 from itertools import accumulate
 from typing import NamedTuple
@@ -7,7 +7,7 @@ import pytest
 
 from support.draws import drawn
 from support.sizes import size
-from tautolog.protocol import runs
+from tautolog.protocol import bundles
 from tautolog.protocol.codec import decode_request, encode_request
 from tautolog.protocol.errors import ProtocolError
 from tautolog.protocol.frames import SIZE_BYTES
@@ -21,7 +21,7 @@ MARK = b"\xfe\xfd\xfc\xfb"
 
 
 class Header(NamedTuple):
-    """What the requests of a run share."""
+    """What the requests of a bundle share."""
 
     version: int
     client_id: str | None
@@ -73,7 +73,7 @@ def _frame(draws, header, sizes, *, odd):
 
 
 def decoded(frame):
-    """The shared fields, the correlation id and the batches of a request that may be in a run."""
+    """The shared fields, the correlation id and the batches of a request that may be in a bundle."""
     try:
         _, version, number, client_id, body = decode_request(memoryview(frame)[SIZE_BYTES:])
     except ProtocolError:
@@ -93,42 +93,42 @@ def _batches(body):
 
 @pytest.mark.slow
 @drawn(size(100, 3000))
-def test_run_ends_before_the_first_frame_that_differs(draws):
+def test_bundle_ends_before_the_first_frame_that_differs(draws):
     header = Header(*map(draws.pick, VALUES))
     count, sizes = draws.pick([(4, SIZES)] * 8 + [(12, SIZES)] * 8 + [(135, (70,)), (5, (300_000,))])
     odd_ppm = draws.pick([0, 1_000_000 // count, 3_000_000 // count])
     frames = [_frame(draws, header, sizes, odd=at > 0 and draws.happens(odd_ppm)) for at in range(count)]
     ends = list(accumulate(map(len, frames)))
     arrived = draws.pick([ends[-1], ends[-1], max(draws.pick(ends) - draws.below(4), ends[0])])
-    most = draws.pick([*[runs.MOST_BATCHES] * 6, 1, 2, 5])
+    most = draws.pick([*[bundles.MOST_BATCHES] * 6, 1, 2, 5])
     frame_limit = draws.pick([1 << 30, 1 << 30, len(draws.pick(frames)) - SIZE_BYTES - draws.below(2)])
     draws.detail(f"{arrived} of {ends[-1]} bytes have arrived; at most {most} frames of {frame_limit} bytes")
 
     wanted = []
     for frame, end in zip(frames[:most], ends, strict=False):
         one = decoded(frame)
-        fits = end <= min(arrived, runs.MOST_BYTES) and len(frame) - SIZE_BYTES <= frame_limit
+        fits = end <= min(arrived, bundles.MOST_BYTES) and len(frame) - SIZE_BYTES <= frame_limit
         if one is None or (wanted and (one[0] != wanted[0][0] or not fits)):
             break
-        if sum(len(batches) for *_, batches in (*wanted, one)) > runs.MOST_BATCHES:
+        if sum(len(batches) for *_, batches in (*wanted, one)) > bundles.MOST_BATCHES:
             break
         wanted.append(one)
 
     data = memoryview(bytearray(b"".join(frames)[:arrived]))
 
     _, version, number, client_id, body = decode_request(data[SIZE_BYTES : ends[0]])
-    run = runs.gather(version, number, client_id, body, data, frame_limit=frame_limit, most=most)
-    assert (1 if run is None else len(run.counts)) == len(wanted), "the length of a run"
-    if run is not None:
+    bundle = bundles.gather(version, number, client_id, body, data, frame_limit=frame_limit, most=most)
+    assert (1 if bundle is None else len(bundle.counts)) == len(wanted), "the length of a bundle"
+    if bundle is not None:
         if draws.below(2):
             del wanted[draws.between(1, len(wanted)) :]
-            run.keep(len(wanted))
+            bundle.keep(len(wanted))
         described = [
             (its_number, len(batches), end) for (_, its_number, batches), end in zip(wanted, ends, strict=False)
         ]
-        found = list(zip(run.correlation_ids, run.counts, run.ends, strict=True))
-        assert found == described, "the list of the requests of a run"
-    assert _batches(body) == [one for *_, batches in wanted for one in batches], "the content of a run"
+        found = list(zip(bundle.correlation_ids, bundle.counts, bundle.ends, strict=True))
+        assert found == described, "the list of the requests of a bundle"
+    assert _batches(body) == [one for *_, batches in wanted for one in batches], "the content of a bundle"
 
 
 @drawn(size(30, 5000))
@@ -137,7 +137,7 @@ def test_request_joins_other_connections_only_if_the_decoder_agrees(draws):
     header = Header(*map(draws.pick, VALUES))
     usual = _frame(draws, header, [1], odd=False)
     body = decode_request(memoryview(usual)[SIZE_BYTES:])[4]
-    shape, first = runs.shape_of(header.version, header.client_id, body), decoded(usual)
+    shape, first = bundles.shape_of(header.version, header.client_id, body), decoded(usual)
     assert shape is not None
     assert first is not None
     for number in range(8):
@@ -145,4 +145,4 @@ def test_request_joins_other_connections_only_if_the_decoder_agrees(draws):
         arrived = draws.pick([frame] * 6 + [frame[:-1], frame[:9], frame + usual])
         if (found := shape.only_batch(memoryview(arrived))) is not None or not number:
             read = found and (first[0], found[0], [(found[1].index, found[1].records)])
-            assert read == (decoded(frame) if arrived is frame else None), "a request for a shared run"
+            assert read == (decoded(frame) if arrived is frame else None), "a request for a shared bundle"

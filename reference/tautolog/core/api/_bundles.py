@@ -1,16 +1,16 @@
-"""Decides which Produce requests are one *run*, which the broker handles in one step.
+"""Decides which Produce requests are one *bundle*, which the broker handles in one step.
 
-A run looks like one request with all their batches (`tautolog.protocol.runs`). A few rules are about a request and not about a batch. A
-run ends where such a rule could give another result for it than for its single requests: at the request that exceeds a quota, before one
+A bundle looks like one request with all their batches (`tautolog.protocol.bundles`). A few rules are about a request and not about a batch. A
+bundle ends where such a rule could give another result for it than for its single requests: at the request that exceeds a quota, before one
 whose transaction the coordinator must confirm, and with `acks=0` at another partition or a request with several batches.
 
-The requests of a run have the same version, client id, transactional id, `acks`, timeout and topic, and together at most 128 batches and
-1 MiB. A single request is a run of one, so there is no second path, and any division into runs gives the same answers and files
-(`tests/properties/core/test_produce_runs.py`). Permissions, the quota and the write happen once for a run; each batch has its own checks
-and its offset. A run that the ACLs refuse is one line in the audit log.
+The requests of a bundle have the same version, client id, transactional id, `acks`, timeout and topic, and together at most 128 batches and
+1 MiB. A single request is a bundle of one, so there is no second path, and any division into bundles gives the same answers and files
+(`tests/properties/core/test_produce_bundles.py`). Permissions, the quota and the write happen once for a bundle; each batch has its own checks
+and its offset. A bundle that the ACLs refuse is one line in the audit log.
 
-In a *shared* run, each request comes from another connection, and has one batch for the same partition. The broker sees only the first
-sender. So requests share a run only if no rule can tell their senders apart (`may_share`).
+In a *shared* bundle, each request comes from another connection, and has one batch for the same partition. The broker sees only the first
+sender. So requests share a bundle only if no rule can tell their senders apart (`may_share`).
 """
 
 from __future__ import annotations
@@ -27,8 +27,8 @@ from tautolog.core.services import Services
 from tautolog.protocol.messages.produce import PartitionProduceData, ProduceRequest
 
 
-def run_length(broker: Services, peer: Peer, request: Request) -> int:
-    """Return how many requests from the beginning of `request.run` are one step: at least one. This changes nothing."""
+def bundle_length(broker: Services, peer: Peer, request: Request) -> int:
+    """Return how many requests from the beginning of `request.bundle` are one step: at least one. This changes nothing."""
     body = request.body
     assert isinstance(body, ProduceRequest)
     if peer.listener == CONTROLLERS:
@@ -40,12 +40,12 @@ def run_length(broker: Services, peer: Peer, request: Request) -> int:
     elif survey(body)[1]:  # such a batch refuses its whole request
         usable = [is_transactional(data.records) for data in batches].index(True)
     if not body.acks:
-        # A request is appended as a whole, even after a refused batch, but a run stops there. So each may have only one.
-        single = next((number for number, count in enumerate(request.run) if count != 1), usable)
+        # A request is appended as a whole, even after a refused batch, but a bundle stops there. So each may have only one.
+        single = next((number for number, count in enumerate(request.bundle) if count != 1), usable)
         usable = min(usable, single, _of_one_partition(batches))
     if usable == len(batches) and not broker.image.quotas:
-        return len(request.run)
-    ends = list(accumulate(request.run))
+        return len(request.bundle)
+    ends = list(accumulate(request.bundle))
     length = bisect_right(ends, usable)
     room = broker.quotas.room(PRODUCED, peer, request.client_id)
     if room is not None:  # the request that exceeds the quota is the last one, because the next must wait
@@ -68,7 +68,7 @@ def may_share(broker: Services, peer: Peer, request: Request) -> bool:
     )
     if partition is None or partition.topic in INTERNAL or partition.log.config.remote_storage_enable:
         return False
-    # If the run had to wait for its turn, later requests of its connections could overtake it.
+    # If the bundle had to wait for its turn, later requests of its connections could overtake it.
     small, transactional = survey(body)
     return small and not transactional and peer.connection not in broker.replicas.turns.waiting
 

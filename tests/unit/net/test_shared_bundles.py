@@ -1,4 +1,4 @@
-"""The requests of several connections in one turn of the event loop. `tests/properties/core/test_produce_runs.py` has the random cases."""
+"""The requests of several connections in one turn of the event loop. `tests/properties/core/test_produce_bundles.py` has the random cases."""
 
 import pytest
 
@@ -34,7 +34,7 @@ class Shop:
         self.log = self.broker.node.replicas.get("orders", 0).log
         self.connections, self.transports = zip(*(self.broker.connect() for _ in range(10)), strict=True)
         self.send(lambda number: frame(b"first", f"client-{number}"))
-        self.broker.runs.clear()
+        self.broker.bundles.clear()
         self.broker.now_ms += 1
 
     def arrivals(self, make):
@@ -56,7 +56,7 @@ def test_producers_with_their_own_ids_share_one_write():
     append = shop.broker.disk.append
     shop.broker.disk.append = lambda path, data: sizes.append(len(data)) or append(path, data)
     shop.send(idempotent)
-    assert shop.broker.runs == [1, 1, 8], "the first two show that the broker is busy"
+    assert shop.broker.bundles == [1, 1, 8], "the first two show that the broker is busy"
     assert len(sizes) == 3
     assert [last_answer(one).base_offset for one in shop.transports] == list(range(10, 20))
 
@@ -71,16 +71,16 @@ def test_a_single_producer_is_answered_before_its_turn_ends():
         assert last_answer(shop.transports[9]).base_offset == offset
 
 
-def test_next_request_of_a_connection_does_not_overtake_the_one_that_waits_for_its_run():
+def test_next_request_of_a_connection_does_not_overtake_the_one_that_waits_for_its_bundle():
     shop = Shop()
     shop.broker.feed_together([*shop.arrivals(idempotent), (shop.connections[5], frame(b"next", "client-5"))])
     assert shop.values().index(b"5") < shop.values().index(b"next")
 
 
-def test_connection_with_a_long_request_does_not_hold_back_the_run_of_others():
+def test_connection_with_a_long_request_does_not_hold_back_the_bundle_of_others():
     shop = Shop()
-    first_of_the_run = Peer(4, "")  # the broker has one connection of its own, and serves two requests alone
-    assert not shop.broker.node.replicas.turns.now_or_later(first_of_the_run, lambda: iter([10**9] * 50), None)
+    first_of_the_bundle = Peer(4, "")  # the broker has one connection of its own, and serves two requests alone
+    assert not shop.broker.node.replicas.turns.now_or_later(first_of_the_bundle, lambda: iter([10**9] * 50), None)
     shop.broker.feed_together([*shop.arrivals(idempotent), (shop.connections[5], frame(b"next", "client-5"))])
     assert shop.values().index(b"5") < shop.values().index(b"next")
 
@@ -108,12 +108,12 @@ def test_batch_does_not_overtake_a_refused_one_of_its_producer_by_joining_anothe
     assert shop.values() == [b"%d" % number for number in range(10) if number != 5]
 
 
-def test_bug_in_a_run_ends_each_of_its_connections():
+def test_bug_in_a_bundle_ends_each_of_its_connections():
     shop = Shop()
     receive = shop.broker.receive
 
     def failing(now, peer, request):
-        if request.run:
+        if request.bundle:
             shop.broker.contained += 1
         else:
             receive(now, peer, request)
@@ -128,7 +128,7 @@ def test_meter_counts_each_request_for_its_own_client(slow_ms):
     shop = Shop()
     shop.broker.meter = meter = Meter(shop.broker.receive, slow_ms)
     shop.send(idempotent)
-    assert max(shop.broker.runs) == 8
+    assert max(shop.broker.bundles) == 8
     expected = 1, len(idempotent(0)) - 4, len(shop.transports[0].writes[-1])
     assert {name: (one.requests, one.bytes_in, one.bytes_out) for name, one in meter.clients.items()} == {
         f"client-{number}": expected for number in range(10)

@@ -1,12 +1,12 @@
-"""Decodes pipelined Produce requests as one *run*, and encodes their answers.
+"""Decodes pipelined Produce requests as one *bundle*, and encodes their answers.
 
 A producer sends request after request with the same client id, `acks`, timeout and topic. Only the correlation id and the batches differ.
 So only the first request needs the whole decoder, and the batches of the others are added to its message. The answer to this message has
 a part for each batch, and is cut into the answers to the requests again.
 
-A frame that is different, incomplete or invalid ends the run. It is decoded later in the usual way, which also reports its error.
+A frame that is different, incomplete or invalid ends the bundle. It is decoded later in the usual way, which also reports its error.
 
-The requests of different connections can be a run, too. `Shape.only_batch` reads each of them (`tautolog.net.server.shared_runs`).
+The requests of different connections can be a bundle, too. `Shape.only_batch` reads each of them (`tautolog.net.server.shared_bundles`).
 """
 
 from __future__ import annotations
@@ -32,14 +32,14 @@ from tautolog.protocol.messages.produce import (
 )
 
 MOST_BATCHES: Final = 128
-"""The batches of one run. A request may name its partitions again as often, so the core refuses none of them for that."""
+"""The batches of one bundle. A request may name its partitions again as often, so the core refuses none of them for that."""
 MOST_BYTES: Final = 1 << 20
-"""No request joins a run that would have more bytes."""
+"""No request joins a bundle that would have more bytes."""
 
 _START_OFFSET_SINCE: Final = 5
 _REMEMBERED: Final = 2048
 _LONGEST_NAMES: Final = 1000
-"""Requests with longer ids are no run, because the caches would keep them."""
+"""Requests with longer ids are no bundle, because the caches would keep them."""
 _KEY_AND_VERSION: Final = slice(4, 8)
 _CLIENT_ID_AT: Final = 12
 _AFTER_CORRELATION_ID: Final = 8
@@ -50,7 +50,7 @@ _NUMBERS: Final = "ihqqq"
 
 
 class Shape(NamedTuple):
-    """The bytes that the requests of a run share: before the correlation id, and from there to the end of the topic's name.
+    """The bytes that the requests of a bundle share: before the correlation id, and from there to the end of the topic's name.
 
     `unpack` reads the size of a frame, these bytes with the correlation id, and the beginning of one batch. That takes `size` bytes.
     """
@@ -70,7 +70,7 @@ class Shape(NamedTuple):
         size, its_key_and_version, correlation_id, its_shared, count, index, length = unpack(frame, 0)
         if SIZE_BYTES + size != end or its_shared != shared or its_key_and_version != key_and_version:
             return None
-        if flexible:  # as in `Run.extend`
+        if flexible:  # as in `Bundle.extend`
             if length > 0x7F:
                 length += (frame[at] << 7) - 0x80
                 at += 1
@@ -82,8 +82,8 @@ class Shape(NamedTuple):
         return correlation_id, PartitionProduceData(index, frame[at:end])
 
 
-class Run:
-    """The requests of a run. Each has its correlation id, its number of batches, and the position after its frame."""
+class Bundle:
+    """The requests of a bundle. Each has its correlation id, its number of batches, and the position after its frame."""
 
     __slots__ = ("_batches", "correlation_ids", "counts", "ends")
 
@@ -94,7 +94,7 @@ class Run:
         self.ends = [end]
 
     def extend(self, shape: Shape, data: memoryview, frame_limit: int, most: int) -> None:
-        """Add the next frames of `data` that have this shape, until the run has `most` requests."""
+        """Add the next frames of `data` that have this shape, until the bundle has `most` requests."""
         key_and_version, shared, flexible, unpack, head = shape
         batches, correlation_ids, counts, ends = self._batches, self.correlation_ids, self.counts, self.ends
         position, end, room = ends[0], len(data), MOST_BATCHES - len(batches)
@@ -149,18 +149,18 @@ def gather(
     *,
     frame_limit: int,
     most: int,
-) -> Run | None:
+) -> Bundle | None:
     """Add the batches of the next requests to `body`, which is the first frame in `data`. None means that no request has joined it."""
     shape = shape_of(version, client_id, body)
     if shape is None:
         return None
-    run = Run(body, correlation_id, SIZE_BYTES + int.from_bytes(data[:SIZE_BYTES]))
-    run.extend(shape, data[:MOST_BYTES], frame_limit, most)
-    return run if len(run.counts) > 1 else None
+    bundle = Bundle(body, correlation_id, SIZE_BYTES + int.from_bytes(data[:SIZE_BYTES]))
+    bundle.extend(shape, data[:MOST_BYTES], frame_limit, most)
+    return bundle if len(bundle.counts) > 1 else None
 
 
 def shape_of(version: int, client_id: str | None, body: ProduceRequest) -> Shape | None:
-    """Return what the next requests of a producer will have in common with this one, if it can begin a run."""
+    """Return what the next requests of a producer will have in common with this one, if it can begin a bundle."""
     if len(body.topic_data) != 1 or not body.topic_data[0].partition_data:
         return None
     topic = body.topic_data[0]
@@ -212,7 +212,7 @@ def encode_answer(version: int, correlation_id: int, answer: ProduceResponse) ->
 def encode_answers(
     version: int, correlation_ids: list[int], counts: list[int], answer: ProduceResponse, wanted: range | None = None
 ) -> list[bytes]:
-    """Return the frames that answer the `wanted` requests of a run, or all. Only the last request can have exceeded a quota."""
+    """Return the frames that answer the `wanted` requests of a bundle, or all. Only the last request can have exceeded a quota."""
     (topic,) = answer.responses
     confirm = _confirmation(version, topic.name, topic.topic_id)
     parts = iter(topic.partition_responses)

@@ -7,7 +7,7 @@ import pytest
 from support.calls import calls
 from support.piped_broker import PipedBroker
 from support.stepper import WALL_MS
-from tautolog.protocol import runs
+from tautolog.protocol import bundles
 from tautolog.protocol.codec import decode_response, encode_request
 from tautolog.protocol.errors import ErrorCode
 from tautolog.protocol.frames import split
@@ -29,7 +29,7 @@ class Load:
         self._sequences = [itertools.count(0, records), itertools.count(0, records)]
         self.broker.feed(self.frames([[0], [1]]))  # this also compiles the codecs
         self.broker.feed(self.frames([[0]]))
-        self.broker.runs.clear()
+        self.broker.bundles.clear()
         self.writes = []
         self.broker.disk.append = self._append  # the calls of the simulated disk do not count
         self._sizes = {one.log.segments[0].log_path: one.log.size_bytes for one in self.partitions}
@@ -77,16 +77,16 @@ def test_calls_for_each_request(requests, load, most):
 
 
 @pytest.mark.parametrize("requests", [[[0], [1]] * 10, [[1, 0]] * 10], ids=["in turns", "both in each request"])
-def test_run_has_one_write_for_each_partition_and_one_for_its_answers(requests):
+def test_bundle_has_one_write_for_each_partition_and_one_for_its_answers(requests):
     load = Load(producer_id=7)
     load.broker.transport.writes.clear()
     load.broker.feed(load.frames(requests))
-    assert load.broker.runs == [len(requests)]
+    assert load.broker.bundles == [len(requests)]
     assert (len(load.writes), len(load.broker.transport.writes)) == (2, 1)
     assert [partition.high_watermark for partition in load.partitions] == [12, 11]
 
 
-def test_zstd_in_an_old_version_is_refused_in_the_middle_of_a_run():
+def test_zstd_in_an_old_version_is_refused_in_the_middle_of_a_bundle():
     broker = Load().broker
     plain = build([(None, b"value")], timestamp=WALL_MS)
     chunks = []
@@ -96,19 +96,19 @@ def test_zstd_in_an_old_version_is_refused_in_the_middle_of_a_run():
     broker.feed(b"".join(chunks))
     answers = [decode_response(PRODUCE, 6, frame)[1] for frame in split(memoryview(broker.transport.writes[-1]))[0]]
     errors = [answer.responses[0].partition_responses[0].error_code for answer in answers]
-    assert (broker.runs, errors) == ([3], [0, ErrorCode.UNSUPPORTED_COMPRESSION_TYPE, 0])
+    assert (broker.bundles, errors) == ([3], [0, ErrorCode.UNSUPPORTED_COMPRESSION_TYPE, 0])
 
 
-def test_run_is_bounded_by_its_batches():
+def test_bundle_is_bounded_by_its_batches():
     load = Load()
     load.broker.feed(load.frames([[0, 1]] * 150))
-    assert load.broker.runs == [64, 64, 22]
+    assert load.broker.bundles == [64, 64, 22]
     assert [partition.high_watermark for partition in load.partitions] == [152, 151]
 
 
-def test_run_is_bounded_by_its_bytes(monkeypatch):
+def test_bundle_is_bounded_by_its_bytes(monkeypatch):
     load = Load()
     data = load.frames([[0]] * 10)
-    monkeypatch.setattr(runs, "MOST_BYTES", len(data) // 2 - 1)
+    monkeypatch.setattr(bundles, "MOST_BYTES", len(data) // 2 - 1)
     load.broker.feed(data)
-    assert load.broker.runs == [4, 4, 2]
+    assert load.broker.bundles == [4, 4, 2]

@@ -1,7 +1,7 @@
-"""Short runs of Produce requests, in which several producers and their mistakes meet.
+"""Short bundles of Produce requests, in which several producers and their mistakes meet.
 
-One topic gets the requests one by one, and an equal one gets them in the runs that the broker allows. The answers, the end of the
-connection and the bytes of the logs must be the same. `../test_produce_runs.py` has fewer mistakes, but real connections.
+One topic gets the requests one by one, and an equal one gets them in the bundles that the broker allows. The answers, the end of the
+connection and the bytes of the logs must be the same. `../test_produce_bundles.py` has fewer mistakes, but real connections.
 """
 
 from collections import Counter
@@ -22,7 +22,7 @@ from tautolog.protocol.records.record import build
 from tautolog.sim.scheduler import EPOCH_WALL_MS
 from tautolog.sim.stepped.cluster import CLIENT, ReplyTo
 
-ALONE, IN_RUNS = TOPICS = "alone", "in-runs"
+ALONE, IN_BUNDLES = TOPICS = "alone", "in-bundles"
 KINDS = ("idempotent", "no acks", "transactional", "after a refusal", "no acks", "shared")
 ODDITIES = ("gap", "again", "damaged", "damaged", "other kind", "new epoch", "no time", "zstd", "padded")
 
@@ -58,7 +58,7 @@ class Twins(KnownCluster):
             sent.append([(at, self.batch(at, draws.pick(producers), draws.pick(oddities))) for at in places])
             alone += self._send(ALONE, sent[-1:])
         closed, self.closed = self.closed, False
-        for number, (found, right) in enumerate(zip(self._send(IN_RUNS, sent), alone, strict=True)):
+        for number, (found, right) in enumerate(zip(self._send(IN_BUNDLES, sent), alone, strict=True)):
             assert found == right, f"the answer for batch {number}"
         assert self.closed == closed, "whether the connection ends"
         for start, *pair in zip(starts, *logs, strict=True):
@@ -93,16 +93,16 @@ class Twins(KnownCluster):
         parts = [PartitionProduceData(index, memoryview(bytearray(data))) for one in sent for index, data in one]
         name, acks = "shop" if self.kind == "transactional" else None, 0 if self.kind == "no acks" else -1
         body = ProduceRequest(name, acks, 1000, [TopicProduceData(topic, partition_data=parts)])
-        run = list(map(len, sent)) if len(sent) > 1 else ()
-        return Request(PRODUCE, self._version, "app", body, ReplyTo(answers.append), run)
+        bundle = list(map(len, sent)) if len(sent) > 1 else ()
+        return Request(PRODUCE, self._version, "app", body, ReplyTo(answers.append), bundle)
 
     def _send(self, topic, sent):
         """Send requests as a server does, until the broker ends the connection. Return the answer for each batch."""
         process, parts = self.processes[1], []
         while sent and not self.closed:
             request, length = self._request(topic, sent, answers := []), len(sent)
-            if request.run and (self.kind != "shared" or process.node.sharers(CLIENT, request) is None):
-                length = process.node.run_length(self.instant(), CLIENT, request)
+            if request.bundle and (self.kind != "shared" or process.node.sharers(CLIENT, request) is None):
+                length = process.node.bundle_length(self.instant(), CLIENT, request)
                 request = self._request(topic, sent[:length], answers)
             process.step(process.node.receive, CLIENT, request)
             assert answers or self.run(1000, answers.__len__), "a Produce request has no answer"
@@ -121,7 +121,7 @@ class Twins(KnownCluster):
 
 @pytest.mark.slow
 @drawn(size(8, 500))
-def test_run_gives_the_answers_and_the_bytes_of_single_requests(draws):
+def test_bundle_gives_the_answers_and_the_bytes_of_single_requests(draws):
     twins = Twins(draws)
 
     twins.start()
@@ -131,7 +131,7 @@ def test_run_gives_the_answers_and_the_bytes_of_single_requests(draws):
     twins.ask(1, AddPartitionsToTxnRequest([], own.name, own.producer_id, own.epoch, added), 3)
     for number, kind in enumerate(KINDS * 2, 1):
         twins.kind, twins._version = kind, draws.pick([6, 9])
-        draws.step(f"a run in version {twins._version}: {kind}")
+        draws.step(f"a bundle in version {twins._version}: {kind}")
         producers = [own.producer_id] * 5 if kind == "transactional" else [-1, 10 * number, 10 * number]
         twins.compare([*producers, 10 * number + 1])
     assert twins.processes[1].node.kept_records.total == 0, "the records in the queue of an idle broker"

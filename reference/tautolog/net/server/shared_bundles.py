@@ -1,13 +1,13 @@
 """Lets the small Produce requests that many connections send in one turn of the event loop share their work.
 
-The requests for one partition go to the node as one run (`tautolog.protocol.runs`). So they have one write, one move of the high
+The requests for one partition go to the node as one bundle (`tautolog.protocol.bundles`). So they have one write, one move of the high
 watermark, and one look at the waiting fetches. Each connection gets the answer for its own batch.
 
 There is no timer. Requests are collected only after two connections have sent one in the same millisecond, and only until the event loop
 has read its other sockets. So an idle broker serves each request at once.
 
-The node decides what may be shared (`tautolog.core.api._runs`). It is asked when a connection sends a request in the usual way, and again
-for each run, because a quota or a config may have changed. Then each request of the run is served alone.
+The node decides what may be shared (`tautolog.core.api._bundles`). It is asked when a connection sends a request in the usual way, and again
+for each bundle, because a quota or a config may have changed. Then each request of the bundle is served alone.
 """
 
 from __future__ import annotations
@@ -22,14 +22,14 @@ from tautolog.core.runtime.node import Peer, Request
 from tautolog.core.runtime.ports import Instant
 from tautolog.net.server.answers import Asker, OpenRequest
 from tautolog.net.server.node import Driver
-from tautolog.protocol import runs
+from tautolog.protocol import bundles
 from tautolog.protocol.frames import SIZE_BYTES
 from tautolog.protocol.messages.api_keys import PRODUCE
 from tautolog.protocol.messages.produce import PartitionProduceData, ProduceRequest, ProduceResponse, TopicProduceData
 
 
 class Sharing(Asker, Protocol):
-    """A connection whose requests may share a run."""
+    """A connection whose requests may share a bundle."""
 
     peer: Peer
 
@@ -38,11 +38,11 @@ class Sharing(Asker, Protocol):
 
 
 class Sender:
-    """What the next requests of a connection will probably look like. Requests with the same `kind` may share a run."""
+    """What the next requests of a connection will probably look like. Requests with the same `kind` may share a bundle."""
 
     __slots__ = ("client_id", "connection", "kind", "shape", "waits")
 
-    def __init__(self, connection: Sharing, client_id: str | None, shape: runs.Shape, kind: _Kind) -> None:
+    def __init__(self, connection: Sharing, client_id: str | None, shape: bundles.Shape, kind: _Kind) -> None:
         self.connection = connection
         self.client_id = client_id
         self.shape = shape
@@ -55,8 +55,8 @@ _Kind = tuple[int, int, int, str, bytes, Hashable]
 """The version, `acks`, the timeout, the name and the id of the topic, and the result of `Broker.sharers`."""
 
 
-class SharedRun:
-    """The token of a run in the core. It passes each answer to its own request."""
+class SharedBundle:
+    """The token of a bundle in the core. It passes each answer to its own request."""
 
     __slots__ = ("_answered", "_version", "requests")
 
@@ -78,13 +78,15 @@ class SharedRun:
         """Send the answers to the first `count` requests, as far as they were not sent before."""
         requests, first = self.requests, self._answered
         correlation_ids = [request.correlation_id for request in requests]
-        frames = runs.encode_answers(self._version, correlation_ids, [1] * len(requests), message, range(first, count))
+        frames = bundles.encode_answers(
+            self._version, correlation_ids, [1] * len(requests), message, range(first, count)
+        )
         self._answered = count
         for request, frame in zip(requests[first:], frames, strict=False):
             request.send([frame])
 
     def abandon(self) -> None:
-        """A bug has interrupted the run. End the connections that have no answer."""
+        """A bug has interrupted the bundle. End the connections that have no answer."""
         for request in self.requests:
             if request.answer_bytes is None:
                 request.abandon()
@@ -110,7 +112,7 @@ class _Collected:
             yield sender.connection.peer, request
 
 
-class SharedRuns:
+class SharedBundles:
     """The requests that the connections of one listener have sent in this turn."""
 
     def __init__(self, driver: Driver, frame_limit: int) -> None:
@@ -120,7 +122,7 @@ class SharedRuns:
         self._most_bytes = min(driver.limits.large_request_bytes, frame_limit)
         self._last_ms = self._last_connection = -1
         self._open: dict[tuple[_Kind, int], _Collected] = {}
-        self._runs: deque[_Collected] = deque()
+        self._bundles: deque[_Collected] = deque()
 
     def meets_others(self, connection: Sharing, now: Instant) -> bool:
         """A connection serves a Produce request in the usual way. Return whether others send at the same time."""
@@ -134,7 +136,7 @@ class SharedRuns:
     def sender(self, connection: Sharing, request: Request) -> Sender | None:
         """Return what `take` needs for the next requests like this one, or None if they cannot be shared."""
         body = cast("ProduceRequest", request.body)
-        shape = runs.shape_of(request.version, request.client_id, body)
+        shape = bundles.shape_of(request.version, request.client_id, body)
         if shape is None or (sharers := self._driver.sharers(connection.peer, request)) is None:
             return None
         topic = body.topic_data[0]
@@ -151,18 +153,18 @@ class SharedRuns:
             return False
         correlation_id, batch = found
         key, size = (sender.kind, batch.index), len(frame) + BYTES_A_BATCH
-        run = self._open.get(key)
-        if run is None or run.size + size > SMALL_PRODUCE_BYTES:
-            run = self._open[key] = _Collected()
-            self._runs.append(run)
+        bundle = self._open.get(key)
+        if bundle is None or bundle.size + size > SMALL_PRODUCE_BYTES:
+            bundle = self._open[key] = _Collected()
+            self._bundles.append(bundle)
         request = OpenRequest(sender.connection, PRODUCE, sender.kind[0], correlation_id)
         open_requests.append(request)
         sender.waits = True
-        run.size += size
-        run.senders.append(sender)
-        run.frames.append(frame)
-        run.requests.append(request)
-        run.batches.append(batch)
+        bundle.size += size
+        bundle.senders.append(sender)
+        bundle.frames.append(frame)
+        bundle.requests.append(request)
+        bundle.batches.append(batch)
         return True
 
     def _end_turn(self) -> None:
@@ -172,30 +174,30 @@ class SharedRuns:
     def serve(self) -> None:
         """Give all collected requests to the node."""
         self._open.clear()
-        while self._runs:
-            run = self._runs.popleft()
-            for sender in run.senders:
+        while self._bundles:
+            bundle = self._bundles.popleft()
+            for sender in bundle.senders:
                 sender.waits = False
-            token, bugs = SharedRun(run.senders[0].kind[0], run.requests), self._driver.contained
+            token, bugs = SharedBundle(bundle.senders[0].kind[0], bundle.requests), self._driver.contained
             try:
-                self._serve(run, token)
-            except Exception as error:  # noqa: BLE001  # the other runs must still be served
-                self._driver.contain("a run of several connections", error)
+                self._serve(bundle, token)
+            except Exception as error:  # noqa: BLE001  # the other bundles must still be served
+                self._driver.contain("a bundle of several connections", error)
             if self._driver.contained != bugs:  # the node has ended only the connection of the first request
                 token.abandon()
         self._driver.settle()
 
-    def _serve(self, run: _Collected, token: SharedRun) -> None:
-        driver, first = self._driver, run.senders[0]
+    def _serve(self, bundle: _Collected, token: SharedBundle) -> None:
+        driver, first = self._driver, bundle.senders[0]
         version, acks, timeout_ms, name, topic_id, _ = first.kind
-        body = ProduceRequest(None, acks, timeout_ms, [TopicProduceData(name, topic_id, run.batches)])
-        request = Request(PRODUCE, version, first.client_id, body, token, [1] * len(run.batches))
-        request.size = len(run.frames[0])
+        body = ProduceRequest(None, acks, timeout_ms, [TopicProduceData(name, topic_id, bundle.batches)])
+        request = Request(PRODUCE, version, first.client_id, body, token, [1] * len(bundle.batches))
+        request.size = len(bundle.frames[0])
         now, peer = driver.now(), first.connection.peer
         if driver.sharers(peer, request) is None:
-            for sender, frame in zip(run.senders, run.frames, strict=True):
+            for sender, frame in zip(bundle.senders, bundle.frames, strict=True):
                 sender.connection.serve_alone(frame[SIZE_BYTES:])
         elif driver.meter is None:
             driver.receive(now, peer, request)
         else:
-            driver.meter.receive_shared(now, peer, request, run.parts(body))
+            driver.meter.receive_shared(now, peer, request, bundle.parts(body))

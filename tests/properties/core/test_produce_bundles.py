@@ -1,4 +1,4 @@
-"""Any cut of the same Produce requests into runs gives the same answers and the same bytes on the disk.
+"""Any cut of the same Produce requests into bundles gives the same answers and the same bytes on the disk.
 
 The requests go through real connections. In the reference, each arrives alone.
 """
@@ -74,7 +74,7 @@ def prepared(kind, configs):
             partition.log.config = partition.log.config._replace(segment_bytes=1500)
     elif (
         kind == "full disk"
-    ):  # for each file, because the partitions of a run do not write in the order of the requests
+    ):  # for each file, because the partitions of a bundle do not write in the order of the requests
         append = broker.disk.append
 
         def limited(path, data):
@@ -164,7 +164,7 @@ def result(broker):
 
 
 def compare(kind, seed):
-    """Return the lengths of the runs."""
+    """Return the lengths of the bundles."""
     rng = random.Random(f"{kind} {seed}")
     configs = CONFIGS[(seed + KINDS.index(kind)) % len(CONFIGS)]
     alone, ids, identity = prepared(kind, configs)
@@ -172,7 +172,7 @@ def compare(kind, seed):
     frames = [producer.frame(number) for number in range(60)]
     for frame in frames:
         alone.feed(frame)
-    assert set(alone.runs) <= {1}
+    assert set(alone.bundles) <= {1}
 
     together = prepared(kind, configs)[0]
     stream = b"".join(frames)
@@ -180,8 +180,8 @@ def compare(kind, seed):
     for begin, end in zip([0, *cuts], [*cuts, len(stream)], strict=True):
         together.feed(stream[begin:end])
     for found, expected in zip(result(together), result(alone), strict=True):
-        assert found == expected, together.runs
-    return together.runs
+        assert found == expected, together.bundles
+    return together.bundles
 
 
 @pytest.mark.parametrize("seed", seeds(1, 20))
@@ -192,7 +192,7 @@ def test_any_cut_gives_the_same_answers_and_files(kind, seed):
 
 
 def compare_connections(kind, seed):
-    """Return the lengths of the runs. The reference serves the requests one by one, in the order in which the broker has got them."""
+    """Return the lengths of the bundles. The reference serves the requests one by one, in the order in which the broker has got them."""
     rng = random.Random(f"connections {kind} {seed}")
     configs = CONFIGS[(seed + KINDS.index(kind)) % len(CONFIGS)]
     together, ids, _ = prepared(kind, configs)
@@ -212,16 +212,16 @@ def compare_connections(kind, seed):
         invalid = [(one, number) for one, _ in arrivals if (one, number) not in together.served]
         for key in together.served + invalid:
             alone.feed_together([frames[key]])
-    assert set(alone.runs) == {1}
+    assert set(alone.bundles) == {1}
     for (connection, transport), (twin, its_transport) in ends:
         assert (b"".join(transport.writes), connection.closed) == (b"".join(its_transport.writes), twin.closed)
     assert result(together) == result(alone)
-    return together.runs
+    return together.bundles
 
 
 @pytest.mark.parametrize("seed", seeds(1, 20))
 @pytest.mark.parametrize("kind", ["plain", "idempotent", "acls", "full disk", "small segments"])
-def test_connections_that_share_a_run_get_the_same_answers_and_files(kind, seed):
+def test_connections_that_share_a_bundle_get_the_same_answers_and_files(kind, seed):
     assert max(length for case in range(3 * seed, 3 * seed + 3) for length in compare_connections(kind, case)) > 2
 
 

@@ -1,8 +1,9 @@
-"""A run has exactly the requests that the whole decoder finds, and its answers have the bytes of the whole encoder."""
+"""A bundle has exactly the requests that the whole decoder finds, and its answers have the bytes of the whole encoder."""
 
 from hypothesis import example, given
 from hypothesis import strategies as st
 
+from tautolog.protocol.bundles import encode_answer, encode_answers, gather
 from tautolog.protocol.codec import decode_request, encode_request, encode_response
 from tautolog.protocol.errors import ErrorCode
 from tautolog.protocol.messages.api_keys import PRODUCE
@@ -16,7 +17,6 @@ from tautolog.protocol.messages.produce import (
     TopicProduceData,
     TopicProduceResponse,
 )
-from tautolog.protocol.runs import encode_answer, encode_answers, gather
 
 TOPIC = "orders", bytes(range(16))
 LIMIT = 1 << 22
@@ -37,10 +37,10 @@ def gathered(data, frame_limit=LIMIT):
 
 
 @given(versions, st.lists(st.lists(sizes, min_size=1, max_size=2), min_size=2, max_size=5))
-def test_requests_with_one_header_are_one_run(version, requests):
+def test_requests_with_one_header_are_one_bundle(version, requests):
     frames = [frame(version, number, lengths) for number, lengths in enumerate(requests)]
-    run, body = gathered(b"".join(frames) + frames[0][:-1])
-    assert (run.correlation_ids, run.counts) == (list(range(len(frames))), list(map(len, requests)))
+    bundle, body = gathered(b"".join(frames) + frames[0][:-1])
+    assert (bundle.correlation_ids, bundle.counts) == (list(range(len(frames))), list(map(len, requests)))
     expected = [data for one in frames for data in decode_request(one[4:])[4].topic_data[0].partition_data]
     assert body.topic_data[0].partition_data == expected
     assert gathered(b"".join(frames), frame_limit=len(frames[1]) - 5)[0] is None
@@ -54,10 +54,10 @@ def test_requests_with_one_header_are_one_run(version, requests):
 def test_changed_frame_joins_only_if_the_decoder_agrees(version, size, position, value):
     first, second = frame(version, 0, [1]), bytearray(frame(version, 1, [size]))
     second[position % len(second)] = value
-    run, body = gathered(first + second + bytes(300))
-    if run is not None:
-        found = decode_request((first + second + bytes(300))[len(first) + 4 : run.ends[1]])
-        assert found[:4] == (PRODUCE, version, run.correlation_ids[1], "client")
+    bundle, body = gathered(first + second + bytes(300))
+    if bundle is not None:
+        found = decode_request((first + second + bytes(300))[len(first) + 4 : bundle.ends[1]])
+        assert found[:4] == (PRODUCE, version, bundle.correlation_ids[1], "client")
         del body.topic_data[0].partition_data[0]
         assert found[4] == body
 

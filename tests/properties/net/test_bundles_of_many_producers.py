@@ -1,4 +1,4 @@
-"""Many producers send while their broker stands still, so their requests arrive in one turn and can share a run.
+"""Many producers send while their broker stands still, so their requests arrive in one turn and can share a bundle.
 
 Each producer knows the answer that it would get alone. Some make mistakes, send again, send two requests, lack a permission, or get a quota
 in the middle. None of that may change the answer or the records of another one.
@@ -189,7 +189,7 @@ def compare(cluster, producers, *, limited):
         for record in batch_records(data, batch)
     }
     answered = {place: value for place, value in stored.items() if not value.endswith(b"before")}
-    assert answered == confirmed, "the records of a shared run"
+    assert answered == confirmed, "the records of a shared bundle"
     last = {}
     for (index, _), value in stored.items():
         name, number = value.split()[:2]
