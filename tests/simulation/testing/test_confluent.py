@@ -103,7 +103,7 @@ def test_transactions_copy_each_record_once_under_faults(world):
 
 
 REFUSED = {
-    "the setting bootstrap_servers of confluent_kafka.Producer": "Producer(bootstrap_servers='kafka-1')",
+    "the setting test.mock.num.brokers=1 of confluent_kafka.Producer": "Producer({'test.mock.num.brokers': 1})",
     "the setting security.protocol=SSL of confluent_kafka.Consumer": "Consumer({'security.protocol': 'SSL'})",
     "confluent_kafka.AdminClient.describe_cluster": "AdminClient({}).describe_cluster()",
 }

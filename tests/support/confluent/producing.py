@@ -2,10 +2,12 @@
 
 from __future__ import annotations
 
+import json
+import pickle
 import time
 
 import confluent_kafka
-from confluent_kafka import KafkaError
+from confluent_kafka import KafkaError, Message, TopicPartition
 from confluent_kafka.admin import ConfigResource, NewPartitions, NewTopic
 from confluent_kafka.serialization import IntegerDeserializer, IntegerSerializer, StringDeserializer, StringSerializer
 
@@ -127,6 +129,10 @@ def wrong_settings(o):
         {"compression.type": "rar"},
         {"group.id": "only a consumer has it", "acks": "all", "linger.ms": 0.5},
         {"error_cb": 5},
+        {"on_delivery": None},
+        {"bootstrap_servers": "kafka-1"},
+        {"retries": None},
+        {"metadata.recovery.strategy": "none"},
     ):
         o.call(f"producer {settings}", create, o.producer, settings)
     for settings in (
@@ -134,10 +140,80 @@ def wrong_settings(o):
         {"max.poll.interval.ms": 1000},
         {"partition.assignment.strategy": "range,cooperative-sticky"},
         {"partition.assignment.strategy": "fair"},
+        {"sasl.jaas.config": "x"},
+        {"ssl.truststore.location": "x"},
+        {"sasl.user": "x"},
+        {"log_level": "INFO"},
+        {"fetch.max.bytes": 1000},
         {"acks": 1, "enable.auto.commit": "false", "auto.offset.reset": "smallest"},
     ):
         o.call(f"consumer {settings}", create, o.consumer, settings)
     o.call("no group", create, confluent_kafka.Consumer, o.common)
+
+
+@scenario
+def wrong_calls(o):
+    o.call("callback is None", o.consumer().subscribe, [o.name], on_assign=None)
+    o.call("timeout with its name", o.producer().init_transactions, timeout=1)
+    o.lines[-1] = o.lines[-1].partition("(")[0]  # Python makes the text
+    admin = o.admin()
+    admin.list_topics(o.name, PATIENCE_S)
+    o.until(lambda: o.name in admin.list_topics(timeout=PATIENCE_S).topics)
+    o.call("create after list_topics", admin.create_topics([NewTopic(o.name, 6)])[o.name].result)
+    producer = o.producer()
+    producer.produce(o.name, callback=None, on_delivery=o.callback("ignored"))
+    producer.flush(PATIENCE_S)
+
+
+@scenario
+def messages_are_those_of_the_library(o):
+    results, producer = [], transactional(o)
+    consumer = o.consumer({"enable.auto.commit": False, "on_commit": lambda *result: results.append(result)})
+    consumer.subscribe([o.topic(records=1)])
+    message = consumer.poll(PATIENCE_S)
+    o.see("pickled", pickle.loads(pickle.dumps(message)) == message, type(message) is Message)  # its own
+    consumer.commit(message, asynchronous=False)
+    o.see("leader epoch", consumer.committed([o.at()], PATIENCE_S)[0].leader_epoch)
+    o.see("built", consumer.commit(Message(topic=o.name, partition=0, offset=4), asynchronous=False))
+    message.set_topic("retries")
+    o.see("another topic", message)
+    consumer.commit(offsets=[o.at(1), o.at(1, partition=7)])
+    o.until(lambda: results, consumer)
+    error, result = results[0]
+    o.see("one fails", error, sorted(result), o.at(partition=7) in result, repr(max(result)))
+    producer.begin_transaction()
+    offsets = [TopicPartition(o.name, 0, 1, "checkpoint")]
+    producer.send_offsets_to_transaction(offsets, consumer.consumer_group_metadata(), PATIENCE_S)
+    producer.commit_transaction(PATIENCE_S)
+    o.see("text", consumer.committed([o.at()], PATIENCE_S)[0].metadata)
+    consumer.close()
+
+
+@scenario
+def statistics(o):
+    reports = []
+    settings = {"statistics.interval.ms": 100, "stats_cb": lambda text: reports.append(json.loads(text))}
+
+    def partition():
+        return reports[-1]["topics"][o.name]["partitions"]["0"] if reports and reports[-1]["topics"] else {}
+
+    consumer = o.consumer(settings | {"enable.auto.commit": False})
+    consumer.subscribe([o.topic(records=3)])
+    consumer.commit(consumer.consume(3, PATIENCE_S)[0], asynchronous=False)
+    o.until(lambda: partition().get("committed_offset") == 1, consumer)
+    consumer.close()
+    whole = reports[-1]
+    [broker] = [one for one in whole["brokers"].values() if one["nodeid"] >= 0]
+    for fields in (whole, broker, broker["rtt"], whole["topics"][o.name], partition(), whole["cgrp"]):
+        o.see("fields", sorted(fields))
+    o.see("states", whole["type"], broker["state"], whole["cgrp"]["join_state"], whole["cgrp"]["assignment_size"])
+    for name in ("app_offset", "stored_offset", "lo_offset", "ls_offset", "consumer_lag", "consumer_lag_stored"):
+        o.see(name, partition()[name])
+    producer = transactional(o, settings | {"linger.ms": 50_000})
+    producer.begin_transaction()
+    producer.produce(o.name, b"12345")
+    o.until(lambda: reports[-1]["msg_cnt"], producer)
+    o.see("producer", reports[-1]["msg_size"], reports[-1]["eos"]["txn_state"], sorted(reports[-1]["eos"]))
 
 
 @scenario

@@ -1,11 +1,12 @@
-"""Runs the scenarios with librdkafka on real brokers. As a program, it records what they see."""
+"""Runs the scenarios with librdkafka on real brokers. As a program, it records what the named ones see, or all."""
 
 from __future__ import annotations
 
+import sys
 from concurrent.futures import ThreadPoolExecutor
 
 from support.confluent import consuming, producing  # noqa: F401  # they register their scenarios
-from support.confluent.observer import BROKER_CONFIG, RECORDED, SCENARIOS, WITH_FAULTS, Observer
+from support.confluent.observer import BROKER_CONFIG, RECORDED, SCENARIOS, WITH_FAULTS, Observer, recorded
 from tautolog.testing import Kafka
 
 
@@ -28,5 +29,6 @@ def run_all(names: list[str]) -> dict[str, list[str]]:
 
 
 if __name__ == "__main__":
-    parts = ["\n".join([f"# {name}", *lines]) for name, lines in run_all(sorted(SCENARIOS)).items()]
+    seen = recorded() | run_all(sys.argv[1:] or sorted(SCENARIOS))
+    parts = ["\n".join([f"# {name}", *seen[name]]) for name in sorted(SCENARIOS)]
     RECORDED.write_text("\n\n".join(parts) + "\n", encoding="utf-8")

@@ -54,6 +54,8 @@ class SimThread:
         """Its values in each `threading.local`."""
         self.signal_handlers: deque[Callable[[], object]] = deque()
         """The handlers of the signals that have arrived. They run when it waits."""
+        self.defers_signals = False
+        """Whether it is in compiled code, where they cannot run."""
         self.uninterrupted = False
         """Whether it passes switch points and effects without a stop."""
         self.short_waits = 0
@@ -70,7 +72,7 @@ class SimThread:
 
     def handle_signals(self) -> None:
         """Run the handlers of the signals that have arrived."""
-        while self.signal_handlers:
+        while self.signal_handlers and not self.defers_signals:
             self.signal_handlers.popleft()()
 
     @property
@@ -303,7 +305,7 @@ def wait_until(condition: Callable[[], object], changes: Sequence[Waiters], seco
         waiters.threads.append(thread)
     try:
         while not is_over:
-            if not thread.signal_handlers:
+            if not thread.signal_handlers or thread.defers_signals:
                 thread.is_waiting = True
                 _suspend()
             thread.handle_signals()

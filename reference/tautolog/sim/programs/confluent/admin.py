@@ -29,6 +29,7 @@ from tautolog.protocol.messages.create_topics import (
 )
 from tautolog.protocol.messages.delete_topics import DeleteTopicsRequest
 from tautolog.protocol.messages.describe_configs import DescribeConfigsRequest, DescribeConfigsResource
+from tautolog.sim.programs.confluent.calls import Call
 from tautolog.sim.programs.confluent.client import Client, error_of, seconds_of
 from tautolog.sim.programs.confluent.settings import failure
 from tautolog.sim.programs.threads import current_thread
@@ -55,13 +56,11 @@ class Admin(Client):
             finish(failure(KafkaError._DESTROY, "Handle is terminating"))
         super()._stop()
 
-    def poll(self, timeout: float = -1) -> int:
-        """Call `error_cb`."""
-        self._await_event(seconds_of(timeout))
-        count = len(self.node.events)
-        for _ in range(count):
-            self._serve_error(self.node.events.popleft())
-        return count
+    def poll(self, timeout: float) -> int:
+        """Call `error_cb` and `stats_cb`."""
+        with Call(self.background, seconds_of(timeout)) as call:
+            self._await_event(call)
+            return self._serve_queue(call)[0]
 
     def create_topics(
         self,

@@ -5,21 +5,27 @@ So it goes on while the application's threads are busy, stops with a pause of th
 
 from __future__ import annotations
 
+import json
 import socket
 from collections import deque
 from collections.abc import Callable
+from itertools import takewhile
 from typing import Any, Final, TypeVar
 
+import attrs
 from confluent_kafka import KafkaError
 
 from tautolog.core.runtime.ports import Instant
 from tautolog.protocol.messages._base import Message
 from tautolog.protocol.messages.metadata import MetadataResponse
+from tautolog.protocol.topic_partition import TopicPartition
 from tautolog.sim.clients.cluster import ClusterClient
 from tautolog.sim.clients.link import Build, Destination, Failure, Finish, Hangup, Lost, Outcome
 from tautolog.sim.clients.process import ClientProcess
 from tautolog.sim.process import NodeFailed, State
+from tautolog.sim.programs.confluent import statistics
 from tautolog.sim.programs.confluent.settings import Settings
+from tautolog.sim.programs.confluent.statistics import Fields
 from tautolog.sim.programs.threads import Waiters, background_loop, wait_until
 
 T = TypeVar("T")
@@ -28,8 +34,22 @@ SAME_ERROR_MS: Final = 30_000
 """librdkafka does not report the failure of a broker again for this time."""
 
 
+class Urgent:
+    """An event that does not wait behind records, errors and delivery reports."""
+
+
+@attrs.frozen
+class Statistics(Urgent):
+    """The event for `stats_cb`."""
+
+    text: str
+
+
 class Node(ClusterClient):
     """What all clients have: librdkafka's timeouts, its reports of lost connections, and the queue that `poll` serves."""
+
+    kind = "producer"
+    """For librdkafka, an admin client is a producer."""
 
     def __init__(self, settings: Settings, chance: Any, **options: Any) -> None:
         servers = [one.strip().rpartition("://")[2].partition(":") for one in settings["bootstrap.servers"].split(",")]
@@ -44,7 +64,11 @@ class Node(ClusterClient):
         """The brokers whose last connection failed, with the time of the last report."""
 
     def _begin(self) -> None:
+        self._began_ms = self.now.monotonic_ms
         self._refresh_regularly()
+        if self.settings["statistics.interval.ms"]:
+            self._refresh()  # as librdkafka, it connects before it is needed; only the statistics show this
+            self._count_later()
 
     def _refresh_regularly(self) -> None:
         if self._wanted:
@@ -126,6 +150,62 @@ class Node(ClusterClient):
         """Queue an error for `error_cb`."""
         if self.settings["error_cb"] or error.fatal():
             self.events.append(error)
+
+    def put_first(self, event: Urgent) -> None:
+        """Queue an event behind the other urgent ones."""
+        self.events.insert(sum(1 for _ in takewhile(lambda one: isinstance(one, Urgent), self.events)), event)
+
+    # statistics
+
+    def _count_later(self) -> None:
+        def count() -> None:  # without a callback, the event still ends a producer's `poll`
+            self.put_first(Statistics(json.dumps(self._statistics()) if self.settings["stats_cb"] else ""))
+            self._count_later()
+
+        self.after(self.settings["statistics.interval.ms"], count)
+
+    def _statistics(self) -> Fields:
+        topics: Fields = {}
+        for topic, index in self._known_partitions():
+            fields = topics.setdefault(topic, statistics.TOPIC | {"topic": topic, "partitions": {}})
+            fields["partitions"][index] = self._partition_statistics((topic, index))
+        known = list(self.brokers.items()) or [(-1, address) for address in self._bootstrap]
+        brokers = [self._broker_statistics(*item) for item in known]
+        return statistics.CLIENT | {
+            "name": f"{self.client_id}#{self.kind}-1",
+            "client_id": self.client_id,
+            "type": self.kind,
+            "ts": 1000 * self.now.monotonic_ms,
+            "time": self.now.wall_ms // 1000,
+            "age": 1000 * (self.now.monotonic_ms - self._began_ms),
+            "replyq": len(self.events),
+            "metadata_cache_cnt": len(self.topics),
+            "brokers": {broker["name"]: broker for broker in brokers},
+            "topics": topics,
+        }
+
+    def _known_partitions(self) -> list[TopicPartition]:
+        """Librdkafka lists the partition -1, too. It has the records whose partition is not chosen yet."""
+        leaders = {topic: self.topics[topic].leaders if topic in self.topics else {} for topic in self._wanted}
+        return [(topic, index) for topic in leaders for index in (*sorted(leaders[topic]), -1)]
+
+    def _partition_statistics(self, partition: TopicPartition) -> Fields:
+        view, index = self.topics.get(partition[0]), partition[1]
+        leader, epoch = view.leaders.get(index, (-1, -1)) if view else (-1, -1)
+        return statistics.PARTITION | {"partition": index, "broker": leader, "leader": leader, "leader_epoch": epoch}
+
+    def _broker_statistics(self, number: int, address: Destination) -> Fields:
+        endpoint, name = address[:2], f"{address.host}:{address.port}"
+        is_up = any(one[:2] == endpoint and line.versions is not None for one, line in self._lines.items())
+        led = [partition for partition, leader in self._leaders.items() if leader == address]
+        return statistics.BROKER | {
+            "name": f"{name}/{'bootstrap' if number < 0 else number}",
+            "nodeid": number,
+            "nodename": name,
+            "source": "configured" if number < 0 else "learned",
+            "state": "UP" if is_up else "DOWN" if endpoint in self._down else "INIT",
+            "toppars": {f"{topic}-{index}": {"topic": topic, "partition": index} for topic, index in led},
+        }
 
 
 class Background(ClientProcess):

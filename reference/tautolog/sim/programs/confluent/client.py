@@ -4,6 +4,7 @@ from __future__ import annotations
 
 import math
 from collections.abc import Callable
+from contextlib import AbstractContextManager, nullcontext
 from typing import Any, ClassVar, Final
 
 from confluent_kafka import KafkaError, KafkaException
@@ -14,8 +15,9 @@ from tautolog.protocol.messages.api_keys import METADATA
 from tautolog.protocol.messages.metadata import MetadataRequest, MetadataRequestTopic
 from tautolog.sim.choices import Stream
 from tautolog.sim.clients.link import Destination
-from tautolog.sim.programs.confluent.background import Background, Node
-from tautolog.sim.programs.confluent.settings import Settings, failure, read
+from tautolog.sim.programs.confluent.background import Background, Node, Statistics
+from tautolog.sim.programs.confluent.calls import Call
+from tautolog.sim.programs.confluent.settings import failure, read
 from tautolog.sim.programs.threads import background_loop
 
 SHORTEST_POLL_S: Final = 0.00005
@@ -37,20 +39,19 @@ class Client:
     closed_text: ClassVar[str]
     _background: Background | None = None
 
-    def __init__(self, outer: Callable[[], Any], config: Any = None, **more: Any) -> None:
+    def __init__(self, outer: Callable[[], Any], compiled: type, config: Any = None, /, **more: Any) -> None:
         if not isinstance(config, dict) and (config is not None or not more):
             raise TypeError("expected configuration dict")
         self.outer = outer
-        self.settings = self._read({**(config or {}), **more})
+        self.settings = read(compiled, {**(config or {}), **more})
         machine = background_loop().machine
         self.node = self._create(machine.site.choices.stream(f"confluent-kafka/{machine.host}"))
         self._background = Background(self.node)
-        self._now = self._background.loop.time
         self._poll_s = SHORTEST_POLL_S
 
-    def _read(self, config: dict[str, Any]) -> Settings:
-        """Check the settings, and add the defaults."""
-        return read(config)[0]
+    def entered(self) -> AbstractContextManager[None]:
+        """Surrounds each call of the application."""
+        return nullcontext()
 
     def _create(self, chance: Stream) -> Any:
         """Create the node."""
@@ -74,17 +75,31 @@ class Client:
     def __enter__(self) -> Any:
         return self.outer()
 
-    def _await_event(self, seconds: float) -> bool:
+    def _await_event(self, call: Call) -> bool:
         """Wait for an event in the queue, and return whether there is one."""
         events = self.node.events
-        found = self.background.wait(lambda: events, max(seconds, self._poll_s))
+        found = call.wait(lambda: events, self._poll_s)
         self._poll_s = SHORTEST_POLL_S if found else min(2 * self._poll_s, LONGEST_POLL_S)
         return found
 
-    def _serve_error(self, error: KafkaError) -> None:
-        if error.fatal():
-            raise KafkaException(error)
-        self.settings["error_cb"](error)
+    def _serve(self, call: Call, event: Any) -> bool:
+        """Run the callback of an event. Return False if librdkafka must stop serving events, because the callback has raised."""
+        if isinstance(event, Statistics):
+            return call.run(self.settings["stats_cb"], event.text)
+        if event.fatal():
+            call.fail(KafkaException(event))
+            return False
+        return call.run(self.settings["error_cb"], event)
+
+    def _serve_queue(self, call: Call) -> tuple[int, bool]:
+        """Serve the events that are in the queue now. Return their number, and whether librdkafka goes on."""
+        events, served = self.node.events, 0
+        for _ in range(len(events)):
+            if events:  # a callback or another thread may have polled
+                served += 1
+                if not self._serve(call, events.popleft()):
+                    return served, False
+        return served, True
 
     def _ask(
         self,

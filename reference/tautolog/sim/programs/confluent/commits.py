@@ -6,11 +6,10 @@ A commit waits for a coordinator at most for `session.timeout.ms`, and is sent a
 from __future__ import annotations
 
 from collections.abc import Callable
-from itertools import takewhile
-from typing import Any, Final, NamedTuple
+from typing import Any, Final
 
 import attrs
-from confluent_kafka import OFFSET_INVALID, KafkaError
+from confluent_kafka import KafkaError
 
 from tautolog.protocol.errors import ErrorCode
 from tautolog.protocol.messages.api_keys import OFFSET_COMMIT, OFFSET_FETCH
@@ -23,8 +22,9 @@ from tautolog.protocol.messages.offset_commit import (
 from tautolog.protocol.messages.offset_fetch import OffsetFetchRequest, OffsetFetchRequestTopic
 from tautolog.protocol.topic_partition import TopicPartition, by_topic_name
 from tautolog.sim.clients.link import Destination, Outcome
-from tautolog.sim.programs.confluent.background import Node
+from tautolog.sim.programs.confluent.background import Node, Urgent
 from tautolog.sim.programs.confluent.group import Group
+from tautolog.sim.programs.confluent.message import NO_OFFSET, Offset
 
 ATTEMPTS: Final = 3
 MOVED: Final = (
@@ -42,21 +42,14 @@ RETRIABLE: Final = (
 )
 
 
-class Offset(NamedTuple):
-    """An offset, with the application's text for it."""
-
-    offset: int
-    metadata: str | None = None
-
-
 @attrs.define(eq=False)
-class Commit:
+class Commit(Urgent):
     """One commit. Partitions with a negative offset are not sent. With `is_reported`, it becomes an event for `on_commit`."""
 
     offsets: dict[TopicPartition, Offset]
     is_reported: bool
     error: int | None = None
-    """None until the commit has ended. As in librdkafka, it is 0 if at least one partition has no error."""
+    """None until the commit has ended. As in librdkafka, it is the last error of a partition, even if the others were stored."""
     errors: dict[TopicPartition, int] = attrs.field(factory=dict)
     attempts: int = 0
     deadline_ms: int = 0
@@ -65,7 +58,7 @@ class Commit:
 class Commits:
     """The commits of one consumer. `confirmed` gets each offset that the group has stored."""
 
-    def __init__(self, node: Node, group: Group, confirmed: Callable[[TopicPartition, int], None]) -> None:
+    def __init__(self, node: Node, group: Group, confirmed: Callable[[TopicPartition, Offset], None]) -> None:
         self.open = 0
         """How many commits have not ended."""
         self._node, self._group, self._confirmed = node, group, confirmed
@@ -122,21 +115,23 @@ class Commits:
 
     def _take_answer(self, commit: Commit, outcome: Any) -> int:
         if not isinstance(outcome, OffsetCommitResponse):
+            commit.errors = {}
             return KafkaError._TIMED_OUT if outcome.reason == "timed out" else KafkaError._TRANSPORT
         commit.errors = {
             (topic.name, one.partition_index): one.error_code for topic in outcome.topics for one in topic.partitions
         }
-        for partition, error in commit.errors.items():
-            if not error:
-                self._confirmed(partition, commit.offsets[partition].offset)
-        return min(commit.errors.values(), key=bool)
+        return next((error for error in reversed(commit.errors.values()) if error), 0)
 
     def _end(self, commit: Commit, error: int) -> None:
         self.open -= 1
         commit.error = error
+        for partition, offset in commit.offsets.items():
+            if offset.offset >= 0 and error:
+                commit.errors[partition] = commit.errors.get(partition) or error
+            elif offset.offset >= 0:
+                self._confirmed(partition, offset)
         if commit.is_reported and self._node.settings["on_commit"]:
-            events = self._node.events  # `on_commit` does not wait behind the fetched records
-            events.insert(sum(1 for _ in takewhile(lambda one: isinstance(one, Commit), events)), commit)
+            self._node.put_first(commit)
 
     def fetch(
         self,
@@ -153,11 +148,11 @@ class Commits:
             if answer.error_code or any(one.error_code == ErrorCode.UNSTABLE_OFFSET_COMMIT for one in found.values()):
                 return False
             known = {
-                name: Offset(one.committed_offset, one.metadata)
+                name: Offset(one.committed_offset, one.metadata, one.committed_leader_epoch)
                 for name, one in found.items()
                 if one.committed_offset >= 0
             }
-            take({partition: known.get(partition, Offset(OFFSET_INVALID)) for partition in partitions})
+            take({partition: known.get(partition, NO_OFFSET) for partition in partitions})
             return True
 
         topics = [OffsetFetchRequestTopic(*item) for item in by_topic_name(partitions).items()]
@@ -167,4 +162,6 @@ class Commits:
 
 
 def _entry(index: int, offset: Offset) -> OffsetCommitRequestPartition:
-    return OffsetCommitRequestPartition(index, offset.offset, committed_metadata=offset.metadata or "")
+    return OffsetCommitRequestPartition(
+        index, offset.offset, offset.leader_epoch, committed_metadata=offset.metadata or ""
+    )

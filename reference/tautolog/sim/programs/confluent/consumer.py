@@ -4,24 +4,31 @@ from __future__ import annotations
 
 import json
 import math
-from collections.abc import Callable
+import operator
+from collections.abc import Callable, Iterator
+from contextlib import AbstractContextManager, contextmanager
 from typing import Any, Final
 
-from confluent_kafka import OFFSET_BEGINNING, OFFSET_END, OFFSET_INVALID, KafkaError, TopicPartition
+from confluent_kafka import OFFSET_BEGINNING, OFFSET_END, OFFSET_INVALID, KafkaError, Message, TopicPartition
 
 from tautolog.protocol.messages.api_keys import LIST_OFFSETS
 from tautolog.sim.choices import Stream
+from tautolog.sim.programs.confluent import library
+from tautolog.sim.programs.confluent.background import Statistics
+from tautolog.sim.programs.confluent.calls import Call, Gate, before_effect
 from tautolog.sim.programs.confluent.client import Client, error_of, seconds_of
-from tautolog.sim.programs.confluent.commits import Commit, Offset
+from tautolog.sim.programs.confluent.commits import Commit
 from tautolog.sim.programs.confluent.group import Rebalance
-from tautolog.sim.programs.confluent.message import Message, offsets_of, topic_partition
-from tautolog.sim.programs.confluent.reading import Fetched, Reading
-from tautolog.sim.programs.confluent.settings import Settings, failure, of_consumer
+from tautolog.sim.programs.confluent.message import NO_OFFSET, Offset, epoch_of, offsets_of, topic_partition
+from tautolog.sim.programs.confluent.reading import Barrier, Fetched, Reading
+from tautolog.sim.programs.confluent.settings import failure
 from tautolog.sim.programs.threads import effect
 
 Callback = Callable[[Any, list[TopicPartition]], object]
 
 MOST_MESSAGES: Final = 1_000_000
+_NO_CALLBACK: Final[Any] = object()
+"""The library refuses None as a callback."""
 
 
 class Consumer(Client):
@@ -30,15 +37,17 @@ class Consumer(Client):
     closed_text = "Consumer closed"
     node: Reading
 
-    def _read(self, config: dict[str, Any]) -> Settings:
-        return of_consumer(config)
-
     def _create(self, chance: Stream) -> Reading:
-        self._callbacks: dict[str, Callback | None] = {}
+        self._callbacks: dict[str, Callback] = {}
         self._has_assigned = False
         """Whether the running rebalance callback has changed the assignment."""
         self._is_rebalancing = self._is_closing = False
+        self._gate = Gate(chance)
         return Reading(self.settings, chance)
+
+    def entered(self) -> AbstractContextManager[None]:
+        """Wait until no other thread is in a call."""
+        return self._gate.entered() if library.SERIALIZES_CONSUMERS else super().entered()
 
     def __exit__(self, *_: object) -> None:
         self.close()
@@ -47,51 +56,66 @@ class Consumer(Client):
 
     def poll(self, timeout: float = -1) -> Message | None:
         """Return the next record or error, or None after the timeout."""
-        return next(iter(self.consume(1, timeout)), None)
+        node = self.node
+        with self._polling(timeout, in_chunks=library.POLLS_IN_CHUNKS) as call:
+            while self._await_event(call):
+                event = node.events.popleft()
+                if isinstance(event, Fetched):
+                    node.hand_over(event)
+                    event = event.message
+                if isinstance(event, Message):
+                    return event
+                if not self._serve(call, event) and not call.next_chunk():
+                    break
+        return None
 
     def consume(self, num_messages: int = 1, timeout: float = -1) -> list[Message]:
-        """Return so many records or errors, or fewer after the timeout."""
-        if not 0 <= num_messages <= MOST_MESSAGES:
+        """Return so many records or errors, or fewer after the timeout. Neither a callback nor an error ends the batch."""
+        if not 0 <= operator.index(num_messages) <= MOST_MESSAGES:
             raise ValueError("num_messages must be between 0 and 1000000 (1M)")
-        node, background, deadline = self.node, self.background, self._now() + seconds_of(timeout)
-        messages: list[Message] = []
-        taken: list[Fetched] = []
-        background.run(lambda: node.group.count_poll(1))
-        try:
-            while len(messages) < num_messages and self._await_event(deadline - self._now()):
-                if messages and isinstance(node.events[0], Rebalance):  # the application must process them first
-                    break
+        node, batch, count = self.node, list[Any](), 0
+        with self._polling(timeout, in_chunks=library.CONSUMES_IN_CHUNKS) as call:
+            while count < num_messages and self._await_event(call):
                 event = node.events.popleft()
-                if isinstance(event, Message):
-                    messages.append(event)
-                elif not isinstance(event, Fetched):
-                    self._serve(event)
-                elif event.message is None and not messages:
-                    node.hand_over(event)
+                if isinstance(event, Barrier):
+                    batch = [one for one in batch if not isinstance(one, Fetched) or one.partition != event.partition]
+                    count = len(_messages(batch))
+                elif isinstance(event, (Fetched, Message)):
+                    batch.append(event)
+                    count += len(_messages([event]))
                 else:
-                    taken.append(event)
-                    messages += [] if event.message is None else [event.message]
+                    self._serve(call, event)
+                if count:
+                    call.make_last_chunk()
+            for event in batch:  # only now, so that no commit passes a record that waits here
+                if isinstance(event, Fetched):
+                    node.hand_over(event, only_forward=True)
+        return _messages(batch)
+
+    @contextmanager
+    def _polling(self, timeout: float, *, in_chunks: bool) -> Iterator[Call]:
+        seconds, background, group = seconds_of(timeout), self.background, self.node.group
+        background.run(lambda: group.count_poll(1))
+        try:
+            with Call(background, seconds, in_chunks=in_chunks) as call:
+                yield call
         finally:
             if self._background is not None:
-                background.run(lambda: node.group.count_poll(-1))
-        for event in taken:  # only now, so that no commit passes a record that waits here
-            node.hand_over(event)
-        return messages
+                background.run(lambda: group.count_poll(-1))
 
-    def _serve(self, event: object) -> None:
+    def _serve(self, call: Call, event: Any) -> bool:
         if isinstance(event, Rebalance):
-            self._rebalance(event)
-        elif isinstance(event, Commit):
-            self.settings["on_commit"](error_of(event.error or 0), _result(event))
-        elif isinstance(event, KafkaError):
-            self._serve_error(event)
+            return self._rebalance(call, event)
+        if isinstance(event, Commit):
+            return call.run(self.settings["on_commit"], error_of(event.error or 0), _result(event))
+        return super()._serve(call, event) if isinstance(event, (KafkaError, Statistics)) else True
 
-    def _rebalance(self, event: Rebalance) -> None:
-        """Run the callback. If it does not change the assignment itself, do that after it."""
+    def _rebalance(self, call: Call, event: Rebalance) -> bool:
+        """Run the callback. If it does not change the assignment itself, do that after it, even if it has raised."""
         callback = self._callbacks.get(event.callback)
         if callback is None and event.callback == "on_lost":
             callback = self._callbacks.get("on_revoke")
-        node, offsets = self.node, dict.fromkeys(event.partitions, OFFSET_INVALID)
+        node, offsets = self.node, dict.fromkeys(event.partitions, NO_OFFSET)
 
         def finish() -> None:
             if not self._has_assigned:
@@ -102,12 +126,10 @@ class Consumer(Client):
             node.group.served()
 
         self._has_assigned, self._is_rebalancing = False, True
-        try:
-            if callback is not None:
-                callback(self.outer(), [TopicPartition(*partition) for partition in event.partitions])
-        finally:
-            self._is_rebalancing = False
-            self.background.run(finish)
+        has_returned = call.run(callback, self.outer(), [TopicPartition(*partition) for partition in event.partitions])
+        self._is_rebalancing = False
+        call.background.run(finish)
+        return has_returned or not self._has_assigned  # in the library's own `assign`, librdkafka forgets to stop
 
     def close(self) -> None:
         """Revoke the partitions, wait for all commits, leave the group, and end the client."""
@@ -116,41 +138,47 @@ class Consumer(Client):
         self._is_closing = True
         node, group = self.node, self.node.group
         try:
-            self.background.run(lambda: group.count_poll(1))
-            self.unsubscribe()
-            self._serve_until(lambda: not group.awaited and not group.is_leaving)
-            self.background.run(lambda: node.remove(list(node.assigned)))
-            self._serve_until(lambda: not node.commits.open)
+            with self._polling(-1, in_chunks=False) as call:
+                self.unsubscribe()
+                self._serve_until(call, lambda: not group.awaited and not group.is_leaving)
+                self.background.run(lambda: node.remove(list(node.assigned)))
+                self._serve_until(call, lambda: not node.commits.open)
         finally:
             self._stop()
 
-    def _serve_until(self, is_done: Callable[[], bool]) -> None:
+    def _serve_until(self, call: Call, is_done: Callable[[], bool]) -> None:
         """Run callbacks, and drop records."""
         node = self.node
         while not node.fatal and (node.events or not is_done()):
             if node.events:
-                self._serve(node.events.popleft())
+                self._serve(call, node.events.popleft())
             else:
-                self.background.wait(lambda: node.events or node.fatal or is_done(), math.inf)
+                call.wait(lambda: node.events or node.fatal or is_done())
 
     # partitions
 
     def subscribe(
         self,
         topics: Any,
-        on_assign: Callback | None = None,
-        on_revoke: Callback | None = None,
-        on_lost: Callback | None = None,
+        on_assign: Callback = _NO_CALLBACK,
+        on_revoke: Callback = _NO_CALLBACK,
+        on_lost: Callback = _NO_CALLBACK,
     ) -> None:
         """Read these topics as a member of the group."""
-        if not isinstance(topics, list) or not all(isinstance(topic, str) for topic in topics):
+        if not isinstance(topics, list):
             raise TypeError("expected list of topic unicode strings")
+        given = {"on_assign": on_assign, "on_revoke": on_revoke, "on_lost": on_lost}
+        callbacks = {name: callback for name, callback in given.items() if callback is not _NO_CALLBACK}
+        for name, callback in callbacks.items():
+            if not callable(callback):
+                raise TypeError(f"{name} expects a callable")
+        topics = [str(topic) for topic in topics]
         if not topics or not all(topics) or len(set(topics)) < len(topics):
             raise failure(
                 KafkaError._INVALID_ARG, "Failed to set subscription: Local: Invalid argument or configuration"
             )
-        self.background.run(lambda: self.node.group.subscribe(list(topics)))
-        self._callbacks = {"on_assign": on_assign, "on_revoke": on_revoke, "on_lost": on_lost}
+        self.background.run(lambda: self.node.group.subscribe(topics))
+        self._callbacks = callbacks
 
     def unsubscribe(self) -> None:
         """Leave the group. The next poll revokes the partitions."""
@@ -193,7 +221,7 @@ class Consumer(Client):
     def seek(self, partition: TopicPartition) -> None:
         """Continue at the offset of `partition`."""
         [(place, offset)] = offsets_of([partition]).items()
-        self.background.run(lambda: self.node.seek(place, offset))
+        self.background.run(lambda: self.node.seek(place, offset.offset))
 
     def pause(self, partitions: list[TopicPartition]) -> None:
         """Return no records of these partitions until `resume`."""
@@ -219,8 +247,8 @@ class Consumer(Client):
         """The offsets after the last records that the application got."""
         known = self.background.run(lambda: self.node.partitions)
         return [
-            topic_partition(one, known[one].position if one in known else OFFSET_INVALID)
-            for one in offsets_of(partitions)
+            topic_partition(one, (known[one].position if one in known else NO_OFFSET)._replace(metadata=given.metadata))
+            for one, given in offsets_of(partitions).items()
         ]
 
     def store_offsets(self, message: Message | None = None, offsets: list[TopicPartition] | None = None) -> None:
@@ -251,7 +279,7 @@ class Consumer(Client):
         if old_name:
             raise TypeError(f"{next(iter(old_name))!r} is an invalid keyword argument for this function")
         node, given = self.node, _given(message, offsets)
-        effect("before a commit of offsets")
+        before_effect("a commit of offsets")
         commit = Commit(node.uncommitted() if given is None else given, is_reported=asynchronous)
         error = KafkaError._ASSIGNMENT_LOST if given is None and node.group.is_lost and node.assigned else 0
         self.background.run(lambda: node.commits.begin(commit, error))
@@ -273,7 +301,7 @@ class Consumer(Client):
         if not self.background.wait(lambda: answers, seconds):
             answers.append(None)
             raise failure(KafkaError._TIMED_OUT, "Failed to get committed offsets: Local: Timed out")
-        return [topic_partition(partition, *offset) for partition, offset in answers[0].items()]
+        return [topic_partition(partition, offset) for partition, offset in answers[0].items()]
 
     def get_watermark_offsets(
         self,
@@ -291,7 +319,7 @@ class Consumer(Client):
     def offsets_for_times(self, partitions: list[TopicPartition], timeout: float = -1) -> list[TopicPartition]:
         """The first offsets at or after the times that stand in the place of the offsets."""
         times = offsets_of(partitions).items()
-        return [topic_partition(place, self._offset_at(place, time_ms, timeout)) for place, time_ms in times]
+        return [topic_partition(place, Offset(self._offset_at(place, at.offset, timeout))) for place, at in times]
 
     def _offset_at(self, partition: tuple[str, int], time_ms: int, timeout: float) -> int:
         node, (topic, index) = self.node, partition
@@ -321,16 +349,22 @@ def _given(message: Any, offsets: list[TopicPartition] | None) -> dict[tuple[str
     if message is not None and offsets is not None:
         raise ValueError("message and offsets are mutually exclusive")
     if offsets is not None:
-        offsets_of(offsets)
-        return {(one.topic, one.partition): Offset(one.offset, one.metadata) for one in offsets}
+        return offsets_of(offsets)
     if message is None:
         return None
     if not isinstance(message, Message):
         raise TypeError("expected confluent_kafka.cimpl.Message")
     if error := message.error():
         raise failure(KafkaError._INVALID_ARG, f"Cannot use the offset of a message with an error: {error.str()}")
-    return {(message.topic(), message.partition()): Offset(message.offset() + 1)}  # type: ignore[dict-item, operator]  # a record has all
+    partition, offset = message.partition(), message.offset()
+    after = Offset(1 + (OFFSET_INVALID if offset is None else offset), None, epoch_of(message.leader_epoch()))
+    return {(str(message.topic()), -1 if partition is None else partition): after}
+
+
+def _messages(events: list[Any]) -> list[Message]:
+    messages = (one.message if isinstance(one, Fetched) else one for one in events)
+    return [message for message in messages if message is not None]
 
 
 def _result(commit: Commit) -> list[TopicPartition]:
-    return [topic_partition(one, *offset, commit.errors.get(one, 0)) for one, offset in commit.offsets.items()]
+    return [topic_partition(one, offset, commit.errors.get(one, 0)) for one, offset in commit.offsets.items()]

@@ -48,7 +48,7 @@ class Group:
             node,
             self,
             group_id=settings["group.id"],
-            assignors=settings["partition.assignment.strategy"],
+            assignors=[name.strip() for name in settings["partition.assignment.strategy"].split(",")],
             session_timeout_ms=settings["session.timeout.ms"],
             heartbeat_interval_ms=settings["heartbeat.interval.ms"],
             max_poll_interval_ms=settings["max.poll.interval.ms"],
@@ -59,6 +59,7 @@ class Group:
         self.subscription: list[str] = []
         self.awaited = 0
         """How many rebalance events the application has not served."""
+        self.announced = 0
         self.is_lost = False
         """Whether the assigned partitions are lost, and the application has not given them up yet."""
         self.is_leaving = False
@@ -66,6 +67,7 @@ class Group:
         self._node, self._assigned, self._interrupt = node, assigned, interrupt
         self._owned: list[TopicPartition] | None = None
         """The partitions that the member has after these events. None: it has no assignment, not even an empty one."""
+        self._last_callback = ""
         self._must_report_loss = False
         self._missing: list[str] = []
         self._polling = 0
@@ -104,6 +106,15 @@ class Group:
     def is_steady(self) -> bool:
         """Whether no rebalance goes on."""
         return not self.awaited and (not self.subscription or self.member.phase is Phase.STABLE)
+
+    @property
+    def join_state(self) -> str:
+        """The state, with librdkafka's name."""
+        if self.awaited:
+            return "wait-assign-call" if self._last_callback == "on_assign" else "wait-unassign-call"
+        return {Phase.STABLE: "steady", Phase.JOINING: "wait-join", Phase.SYNCING: "wait-sync"}.get(
+            self.member.phase, "init"
+        )
 
     def coordinator(self) -> Destination | None:
         """The group's coordinator. If it is not known, the member looks for it."""
@@ -169,6 +180,8 @@ class Group:
         self._interrupt(self._assigned)
         self._node.events.append(Rebalance(callback, sorted(partitions)))
         self.awaited += 1
+        self.announced += 1
+        self._last_callback = callback
 
     # the `Owner` of the membership
 

@@ -9,6 +9,7 @@ from typing import Any, Final, NoReturn
 from confluent_kafka import cimpl
 
 from tautolog.sim.programs.confluent.admin import Admin
+from tautolog.sim.programs.confluent.calls import signals
 from tautolog.sim.programs.confluent.client import Client
 from tautolog.sim.programs.confluent.consumer import Consumer
 from tautolog.sim.programs.confluent.producer import Producer
@@ -31,15 +32,15 @@ def install(refuse: Callable[[str], NoReturn]) -> None:
     classes = {}
     for name, simulated in _SIMULATED.items():
         if original := getattr(cimpl, name, None):
-            compiled = vars(original.__mro__[-2])  # a history may have replaced the class before
-            methods = [method for method, value in compiled.items() if callable(value) and method != "__new__"]
+            compiled = original.__mro__[-2]  # a history may have replaced the class before
+            methods = [method for method, value in vars(compiled).items() if callable(value) and method != "__new__"]
             title = f"confluent_kafka.{name.strip('_').removesuffix('Impl')}"
-            classes[original] = {method: _forward(title, method, simulated, refuse) for method in methods}
+            classes[original] = {method: _forward(title, method, compiled, simulated, refuse) for method in methods}
     substitute(classes)
 
 
 def _forward(
-    title: str, name: str, simulated: type[Client] | None, refuse: Callable[[str], NoReturn]
+    title: str, name: str, compiled: type, simulated: type[Client] | None, refuse: Callable[[str], NoReturn]
 ) -> Callable[..., Any]:
     def method(self: Any, /, *arguments: Any, **options: Any) -> Any:
         switch_point()
@@ -47,10 +48,12 @@ def _forward(
             if simulated is None or not hasattr(simulated, name):
                 refuse(f"{title}.{name}" if simulated else title)
             if name == "__init__":
-                return setattr(self, _ATTRIBUTE, simulated(weakref.ref(self), *arguments, **options))
+                return setattr(self, _ATTRIBUTE, simulated(weakref.ref(self), compiled, *arguments, **options))
             if not hasattr(self, _ATTRIBUTE):
                 refuse(f"a {title} that was created outside of the simulated test")
-            return getattr(getattr(self, _ATTRIBUTE), name)(*arguments, **options)
+            client = getattr(self, _ATTRIBUTE)
+            with signals(allowed=False), client.entered():
+                return getattr(client, name)(*arguments, **options)
         except Unsupported as error:
             return refuse(f"{error} of {title}")
 

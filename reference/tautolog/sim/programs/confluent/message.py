@@ -1,127 +1,77 @@
-"""The messages and the partitions that a simulated client gives to the application."""
+"""Makes the library's own messages and partitions for the application, and reads those that it passes."""
 
 from __future__ import annotations
 
 from collections.abc import Iterable
-from typing import Any
+from typing import Any, Final, NamedTuple
 
-import attrs
 import confluent_kafka
-from confluent_kafka import TIMESTAMP_NOT_AVAILABLE, KafkaError, TopicPartition
+from confluent_kafka import OFFSET_INVALID, TIMESTAMP_NOT_AVAILABLE, KafkaError, TopicPartition
+
+from tautolog.sim.programs.confluent import library, old_message
+
+new_message: Final[Any] = confluent_kafka.Message if library.CREATES_MESSAGES else old_message.Message
 
 
-@attrs.define(eq=False, repr=False)
-class Message:
-    """It has the methods of `confluent_kafka.Message`. Most versions of that class cannot be created or derived from in Python."""
+class Offset(NamedTuple):
+    """An offset, with the application's text for it, and the leader epoch of the record before it."""
 
-    _topic: str | None = None
-    _partition: int = 0
-    _offset: int = -1
-    _key: Any = None
-    _value: Any = None
-    _headers: Any = None
-    _timestamp: tuple[int, int] = (TIMESTAMP_NOT_AVAILABLE, -1)
-    _error: KafkaError | None = None
-    _latency: float | None = None
-    _leader_epoch: int = -1
-
-    @property  # type: ignore[misc]  # nobody assigns it
-    def __class__(self) -> type:  # for `isinstance`
-        return confluent_kafka.Message
-
-    def __len__(self) -> int:
-        return 0 if self._value is None else len(self._value)
-
-    def topic(self) -> str | None:
-        """The topic, or None for an error that belongs to none."""
-        return self._topic
-
-    def partition(self) -> int | None:
-        """The partition, if one was chosen."""
-        return _known(self._partition)
-
-    def offset(self) -> int | None:
-        """The offset, if it is known."""
-        return _known(self._offset)
-
-    def leader_epoch(self) -> int | None:
-        """The epoch of the leader that wrote the record."""
-        return _known(self._leader_epoch)
-
-    def key(self) -> Any:
-        """The key."""
-        return self._key
-
-    def value(self) -> Any:
-        """The value, or the text of a consumer's error."""
-        return self._value
-
-    deserialized_key, deserialized_value = key, value
-
-    def headers(self) -> Any:
-        """The headers, or None. A delivery report has none."""
-        return self._headers
-
-    def timestamp(self) -> tuple[int, int]:
-        """The type of the timestamp, and its milliseconds."""
-        return self._timestamp
-
-    def error(self) -> KafkaError | None:
-        """The error, if this is not a record."""
-        return self._error
-
-    def latency(self) -> float | None:
-        """The seconds from `produce` to the delivery report."""
-        return self._latency
-
-    def delivery_count(self) -> None:
-        """Only share groups count deliveries."""
-
-    def set_key(self, key: Any) -> None:
-        """Replace the key."""
-        self._key = key
-
-    def set_value(self, value: Any) -> None:
-        """Replace the value."""
-        self._value = value
-
-    def set_headers(self, headers: Any) -> None:
-        """Replace the headers."""
-        self._headers = headers
-
-    def set_error(self, error: KafkaError | None) -> None:
-        """Replace the error."""
-        self._error = error
+    offset: int = OFFSET_INVALID
+    metadata: str | None = None
+    leader_epoch: int = -1
 
 
-def _known(number: int) -> int | None:
-    return None if number < 0 else number
+NO_OFFSET: Final = Offset()
 
 
-def error_message(code: int, reason: str, topic: str | None = None, partition: int = 0, offset: int = -1) -> Message:
+def error_message(code: int, reason: str, topic: str | None = None, partition: int = 0, offset: int = -1) -> Any:
     """An error that a consumer's `poll` returns."""
-    return Message(topic, partition, offset, value=reason.encode(), error=KafkaError(int(code), reason))
+    error, timestamp = KafkaError(int(code), reason), (TIMESTAMP_NOT_AVAILABLE, -1)
+    return new_message(topic, partition, offset, value=reason.encode(), error=error, timestamp=timestamp)
 
 
 class _FailedPartition(TopicPartition):
-    """The attribute `error` of the compiled class cannot be set."""
+    """The attribute `error` of the compiled class cannot be set. And that class refuses to compare itself with a subclass."""
 
     error: Any = None
+    __hash__ = TopicPartition.__hash__
+
+    def __eq__(self, other: object) -> bool:
+        return isinstance(other, TopicPartition) and (self.topic, self.partition) == (other.topic, other.partition)
+
+    def __ne__(self, other: object) -> bool:
+        return not self == other
+
+    def __lt__(self, other: Any) -> bool:
+        return (self.topic, self.partition) < (other.topic, other.partition)
+
+    def __gt__(self, other: Any) -> bool:
+        return (self.topic, self.partition) > (other.topic, other.partition)
+
+    def __repr__(self) -> str:
+        return f"{super().__repr__().removesuffix('None}')}{self.error}}}"
 
 
-def topic_partition(
-    partition: tuple[str, int], offset: int, metadata: str | None = None, error: int = 0
-) -> TopicPartition:
+def topic_partition(partition: tuple[str, int], offset: Offset = NO_OFFSET, error: int = 0) -> TopicPartition:
     """A partition with an offset, for the application."""
-    texts: list[Any] = [metadata] if metadata else []
-    made = (_FailedPartition if error else TopicPartition)(*partition, offset, *texts)
+    more: dict[str, Any] = {} if offset.metadata is None else {"metadata": offset.metadata}
+    if offset.leader_epoch >= 0:
+        more["leader_epoch"] = offset.leader_epoch
+    made = (_FailedPartition if error else TopicPartition)(*partition, offset.offset, **more)
     if error:
         made.error = KafkaError(int(error))
     return made
 
 
-def offsets_of(partitions: Iterable[TopicPartition]) -> dict[tuple[str, int], int]:
+def offsets_of(partitions: Iterable[TopicPartition]) -> dict[tuple[str, int], Offset]:
     """Read a list of the application."""
     if not isinstance(partitions, list) or not all(isinstance(one, TopicPartition) for one in partitions):
         raise TypeError("requires list of TopicPartition")
-    return {(one.topic, one.partition): one.offset for one in partitions}
+    return {
+        (one.topic, one.partition): Offset(one.offset, one.metadata, epoch_of(one.leader_epoch)) for one in partitions
+    }
+
+
+def epoch_of(leader_epoch: int | None) -> int:
+    """Read a leader epoch that may be unknown."""
+    return -1 if leader_epoch is None else leader_epoch

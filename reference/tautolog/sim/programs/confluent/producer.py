@@ -7,43 +7,38 @@ import math
 import operator
 from collections.abc import Callable
 from contextlib import suppress
-from typing import Any, NamedTuple
+from typing import Any, Final
 
-from confluent_kafka import TIMESTAMP_CREATE_TIME, KafkaError, KafkaException
+from confluent_kafka import TIMESTAMP_CREATE_TIME, KafkaError, KafkaException, Message
 
 from tautolog.sim.choices import Stream
-from tautolog.sim.clients.batches import Delivery, Header, Pending
+from tautolog.sim.clients.batches import Delivery, Header
+from tautolog.sim.programs.confluent import library
+from tautolog.sim.programs.confluent.calls import Call, before_effect
 from tautolog.sim.programs.confluent.client import SHORTEST_POLL_S, Client, error_of, seconds_of
-from tautolog.sim.programs.confluent.message import Message, offsets_of
+from tautolog.sim.programs.confluent.message import new_message, offsets_of
 from tautolog.sim.programs.confluent.sending import Reports, Sending
-from tautolog.sim.programs.confluent.settings import Settings, failure, of_producer
+from tautolog.sim.programs.confluent.settings import failure
 from tautolog.sim.programs.confluent.transactions import GroupMetadata, Transacting
 from tautolog.sim.programs.threads import effect
 
 Callback = Callable[[KafkaError | None, Message], object]
 
-
-class _Unreported(NamedTuple):
-    record: Pending
-    callback: Callback | None
-    since_ms: int
+_NOT_GIVEN: Final[Any] = object()
+"""The library ignores `on_delivery` if `callback` is given, even as None."""
 
 
 class Producer(Client):
     """The methods have the arguments of `cimpl.Producer`."""
 
     closed_text = "Producer has been closed"
-
-    def _read(self, config: dict[str, Any]) -> Settings:
-        return of_producer(config)
+    node: Sending
 
     def _create(self, chance: Stream) -> Sending:
-        self._unreported: dict[int, _Unreported] = {}
-        self._queued_bytes = 0
         return (Transacting if self.settings["transactional.id"] else Sending)(self.settings, chance)
 
     def __len__(self) -> int:
-        return 0 if self._background is None else len(self._unreported) + len(self.node.events)
+        return 0 if self._background is None else len(self.node.unreported) + len(self.node.events)
 
     def __bool__(self) -> bool:
         return True
@@ -57,7 +52,7 @@ class Producer(Client):
         value: str | bytes | None = None,
         key: str | bytes | None = None,
         partition: int = -1,
-        callback: Callback | None = None,
+        callback: Callback | None = _NOT_GIVEN,
         on_delivery: Callback | None = None,
         timestamp: int = 0,
         headers: Any = None,
@@ -65,19 +60,10 @@ class Producer(Client):
         """Queue a record."""
         if not isinstance(topic, str):
             raise TypeError(f"argument 1 must be str, not {type(topic).__name__}")
-        data, settings = _bytes(value), self.settings
-        content = topic, operator.index(partition), _bytes(key), data, _headers(headers), operator.index(timestamp)
-        has_no_space = self._queued_bytes + len(data or b"") > 1024 * settings["queue.buffering.max.kbytes"]
-        if has_no_space or 0 < settings["queue.buffering.max.messages"] <= len(self._unreported):
-            raise BufferError("Local: Queue full")
-
-        def queue() -> None:
-            record = self.node.produce(*content)
-            chosen = callback or on_delivery or settings["on_delivery"]
-            self._unreported[record.ticket] = _Unreported(record, chosen, self.node.now.monotonic_ms)
-            self._queued_bytes += len(data or b"")
-
-        self.background.run(queue)
+        content = topic, operator.index(partition), _bytes(key), _bytes(value), _headers(headers)
+        chosen = on_delivery if callback is _NOT_GIVEN else callback
+        chosen = self.settings["on_delivery"] if chosen is None else chosen
+        self.background.run(lambda: self.node.produce(*content, operator.index(timestamp), chosen))
         self._poll_s = SHORTEST_POLL_S
 
     def produce_batch(
@@ -85,13 +71,13 @@ class Producer(Client):
         topic: str,
         messages: list[dict[str, Any]],
         partition: int = -1,
-        callback: Callback | None = None,
+        callback: Callback | None = _NOT_GIVEN,
         on_delivery: Callback | None = None,
     ) -> int:
         """Queue records, and return how many were taken. Each of the others gets the item `_error`."""
         taken = 0
         for one in messages:
-            chosen = one.get("callback") or callback or on_delivery
+            chosen = one.get("callback") or (on_delivery if callback is _NOT_GIVEN else callback)
             try:
                 self.produce(topic, one.get("value"), one.get("key"), one.get("partition", partition), chosen)
                 taken += 1
@@ -103,57 +89,51 @@ class Producer(Client):
 
     def poll(self, timeout: float = -1) -> int:
         """Wait for events, run their callbacks, and return their number."""
-        self._await_event(seconds_of(timeout))
-        served = 0
-        for _ in range(len(self.node.events)):
-            if not self.node.events:  # a callback or another thread has polled
-                break
-            event = self.node.events.popleft()
-            served += 1
-            if isinstance(event, Reports):
-                self._serve_reports(event)
-            else:
-                self._serve_error(event)
-        return served
+        with Call(self.background, seconds_of(timeout), in_chunks=library.POLLS_IN_CHUNKS) as call:
+            self._await_event(call)
+            return self._serve_queue(call)[0]
 
-    def _serve_reports(self, reports: Reports) -> None:
-        """Run all callbacks of a batch, also after one has raised."""
-        raised = None
-        for delivery in reports.deliveries:
-            try:
-                self._serve_report(delivery, reports.at_ms)
-            except Exception as error:  # noqa: BLE001  # raised below
-                raised = raised or error
-        self.background.run(lambda: None)  # another thread may wait in `flush`
-        if raised is not None:
-            raise raised
+    def _serve(self, call: Call, event: Any) -> bool:
+        if not isinstance(event, Reports):
+            return super()._serve(call, event)
+        goes_on = True
+        while event.deliveries and goes_on:
+            goes_on = self._serve_report(call, event.deliveries.popleft(), event.at_ms)
+        if event.deliveries:
+            self.node.events.appendleft(event)
+        call.background.run(lambda: None)  # another thread may wait in `flush`
+        return goes_on
 
-    def _serve_report(self, delivery: Delivery, at_ms: int) -> None:
-        record, callback, since_ms = self._unreported[delivery.ticket]
-        error = error_of(delivery.error)
-        place = delivery.topic, delivery.partition, delivery.offset
-        timestamp, latency = (TIMESTAMP_CREATE_TIME, record.timestamp_ms), (at_ms - since_ms) / 1000
-        try:
-            if callback is not None and (error or not self.settings["delivery.report.only.error"]):
-                callback(error, Message(*place, record.key, record.value, None, timestamp, error, latency))
-        finally:
-            del self._unreported[delivery.ticket]
-            self._queued_bytes -= len(record.value or b"")
+    def _serve_report(self, call: Call, delivery: Delivery, at_ms: int) -> bool:
+        record, callback, since_ms = self.node.unreported[delivery.ticket]
+        error, goes_on = error_of(delivery.error), True
+        if callback is not None and (error or not self.settings["delivery.report.only.error"]):
+            content = delivery.topic, delivery.partition, delivery.offset, record.key, record.value
+            timestamp, latency = (TIMESTAMP_CREATE_TIME, record.timestamp_ms), (at_ms - since_ms) / 1000
+            goes_on = call.run(
+                callback, error, new_message(*content, error=error, timestamp=timestamp, latency=latency)
+            )
+        self.node.reported(delivery.ticket)
+        return goes_on
 
     def flush(self, timeout: float = -1) -> int:
         """Poll until each record has its delivery report. Return how many have none."""
-        deadline, node, background = self._now() + seconds_of(timeout), self.node, self.background
-        background.run(lambda: node.count_flush(1))
+        with Call(self.background, seconds_of(timeout), in_chunks=library.POLLS_IN_CHUNKS) as call:
+            self._flush(call)
+        return len(self)
+
+    def _flush(self, call: Call) -> None:
+        node = self.node
+        call.background.run(lambda: node.count_flush(1))
         try:
             while len(self):
-                background.wait(lambda: node.events or not self._unreported, deadline - self._now())
-                if len(self):
-                    self.poll(0)
-                if self._now() >= deadline:
+                if not call.wait(lambda: node.events or not node.unreported) and not call.seconds_left:
+                    self._await_event(call)  # a loop around `flush(0)` must let time pass
+                goes_on = self._serve_queue(call)[1]
+                if not call.seconds_left or (len(self) and not goes_on and not call.next_chunk()):
                     break
         finally:
-            background.run(lambda: node.count_flush(-1))
-        return len(self)
+            call.background.run(lambda: node.count_flush(-1))
 
     def purge(self, in_queue: bool = True, in_flight: bool = True, blocking: bool = True) -> None:  # noqa: ARG002, FBT001, FBT002  # it takes no time
         """End the records that have no result yet. Their reports have an error."""
@@ -162,43 +142,49 @@ class Producer(Client):
     def close(self) -> bool:
         """Abort the open transaction, flush, and end the client."""
         if self._background is not None:
-            if isinstance(self.node, Transacting) and self.node.state in {"InTransaction", "AbortableError"}:
-                with suppress(KafkaException):
-                    self.abort_transaction(self.settings["transaction.timeout.ms"] / 1000)
-            self.flush()
-            self._stop()
+            with Call(self.background, self.settings["transaction.timeout.ms"] / 1000) as aborting:
+                if self.node.state in {"InTransaction", "AbortableError"}:
+                    with suppress(KafkaException):
+                        self._perform(aborting, "abort_transaction")
+                with Call(self.background, math.inf) as flushing:
+                    self._flush(flushing)
+                    self._stop()
         return True
 
     # transactions
 
-    def init_transactions(self, timeout: float = -1) -> None:
+    def init_transactions(self, timeout: float = -1, /) -> None:
         """Get a producer id, and fence earlier producers."""
-        seconds = seconds_of(timeout)
-        self._perform("init_transactions", self.settings["transaction.timeout.ms"] / 500 if timeout < 0 else seconds)
+        seconds = self.settings["transaction.timeout.ms"] / 500 if seconds_of(timeout) == math.inf else timeout
+        self._perform(Call(self.background, seconds), "init_transactions")
 
     def begin_transaction(self) -> None:
         """Begin a transaction."""
         self.background.run(self._transactions("begin_transaction").begin_transaction)
 
-    def send_offsets_to_transaction(self, positions: list[Any], group_metadata: bytes, timeout: float = -1) -> None:
+    def send_offsets_to_transaction(self, positions: list[Any], group_metadata: bytes, timeout: float = -1, /) -> None:
         """Commit these offsets with the transaction."""
-        offsets = {partition: offset for partition, offset in offsets_of(positions).items() if offset >= 0}
+        call = Call(self.background, seconds_of(timeout))
+        offsets = {partition: one for partition, one in offsets_of(positions).items() if one.offset >= 0}
         member = GroupMetadata(*json.loads(group_metadata))
+        self._transactions("send_offsets_to_transaction")
         if offsets:
-            self._perform("send_offsets_to_transaction", seconds_of(timeout), offsets, member)
+            self._perform(call, "send_offsets_to_transaction", offsets, member)
 
-    def commit_transaction(self, timeout: float = -1) -> None:
+    def commit_transaction(self, timeout: float = -1, /) -> None:
         """Flush, and commit the transaction."""
-        effect("before a commit of a Kafka transaction")
-        self._perform("commit_transaction", seconds_of(timeout))
-        effect("after a commit of a Kafka transaction")
+        before_effect("a commit of a Kafka transaction")
+        with Call(self.background, seconds_of(timeout)) as call:
+            self._perform(call, "commit_transaction")
+            effect("after a commit of a Kafka transaction")
 
-    def abort_transaction(self, timeout: float = -1) -> None:
+    def abort_transaction(self, timeout: float = -1, /) -> None:
         """Abort the transaction. Records that were not sent yet get an error."""
-        self._perform("abort_transaction", seconds_of(timeout))
+        with Call(self.background, seconds_of(timeout)) as call:
+            self._perform(call, "abort_transaction")
 
     def _transactions(self, operation: str) -> Transacting:
-        node = self.node
+        node = self.background.node
         if not isinstance(node, Transacting):
             raise failure(
                 KafkaError._NOT_CONFIGURED, "The Transactional API requires transactional.id to be configured"
@@ -208,9 +194,9 @@ class Producer(Client):
             raise failure(KafkaError._CONFLICT, reason, retriable=True)
         return node
 
-    def _perform(self, operation: str, seconds: float, *arguments: Any) -> None:
+    def _perform(self, call: Call, operation: str, *arguments: Any) -> None:
         """Begin an operation, unless an earlier call has begun it, and wait for its end."""
-        node, deadline = self._transactions(operation), self._now() + seconds
+        node = self._transactions(operation)
 
         def begin() -> None:
             getattr(node, operation)(*arguments)
@@ -219,10 +205,11 @@ class Producer(Client):
         if node.operation != operation:
             self.background.run(begin)
         if node.state in {"BeginCommit", "BeginAbort"}:
-            self.flush(-1 if seconds == math.inf else seconds)
-            if not self._unreported:
-                self.background.run(node.finish_transaction)
-        if not self.background.wait(lambda: node.is_done or node.fatal or node.abortable, deadline - self._now()):
+            self._flush(call)
+            if node.unreported and not node.fatal and not node.abortable:
+                raise failure(KafkaError._TIMED_OUT, "Failed to flush all outstanding messages", retriable=True)
+            self.background.run(node.finish_transaction)
+        if not call.wait(lambda: node.is_done or node.fatal or node.abortable):
             raise failure(KafkaError._TIMED_OUT, "Timed out waiting for operation to finish", retriable=True)
         node.operation = None
         if node.fatal or node.abortable:

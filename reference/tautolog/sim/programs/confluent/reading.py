@@ -30,13 +30,15 @@ from tautolog.protocol.records.batch import batches
 from tautolog.protocol.topic_partition import TopicPartition
 from tautolog.sim.clients.fetching import Fetcher, Position, unpack
 from tautolog.sim.clients.link import Destination
+from tautolog.sim.programs.confluent import statistics
 from tautolog.sim.programs.confluent.background import Node
-from tautolog.sim.programs.confluent.commits import Commit, Commits, Offset
+from tautolog.sim.programs.confluent.commits import Commit, Commits
 from tautolog.sim.programs.confluent.group import Group
-from tautolog.sim.programs.confluent.message import Message, error_message
+from tautolog.sim.programs.confluent.message import NO_OFFSET, Offset, error_message, new_message
 from tautolog.sim.programs.confluent.settings import Settings, Unsupported, failure
+from tautolog.sim.programs.confluent.statistics import Fields
 
-RESETS: Final = {"earliest": OFFSET_BEGINNING, "latest": OFFSET_END}
+RESETS: Final = {"smallest": OFFSET_BEGINNING, "largest": OFFSET_END}
 
 
 @attrs.define(eq=False)
@@ -47,31 +49,39 @@ class Partition:
     """Where fetching begins or continues: an offset, or a constant such as `OFFSET_STORED`. None after a failed reset."""
     search: object = None
     """Stands for the request that looks for this offset."""
-    position: int = OFFSET_INVALID
-    stored: Offset = Offset(OFFSET_INVALID)  # noqa: RUF009  # a tuple
-    committed: int = OFFSET_INVALID
+    position: Offset = NO_OFFSET
+    stored: Offset = NO_OFFSET
+    committed: Offset = NO_OFFSET
     is_paused: bool = False
     watermarks: tuple[int, int] = (OFFSET_INVALID, OFFSET_INVALID)
-    reported_end: int = -1
+    last_stable: int = OFFSET_INVALID
+    reported_end: int = OFFSET_INVALID
 
 
 class Fetched(NamedTuple):
     """An event of one partition. Without a message, it only moves the position, past the marker of a transaction."""
 
     partition: TopicPartition
-    offset: int
-    next_offset: int | None
-    message: Message | None
+    position: Offset | None
+    message: Any
+
+
+class Barrier(NamedTuple):
+    """The event after an interruption of a partition. `consume` then drops those of its records that it has collected."""
+
+    partition: TopicPartition
 
 
 class Reading(Node):
     """One consumer."""
 
+    kind = "consumer"
+
     def __init__(self, settings: Settings, chance: Any) -> None:
         super().__init__(settings, chance)
         self.committed_only = settings["isolation.level"] == "read_committed"
         self.partitions: dict[TopicPartition, Partition] = {}
-        self.assigned: dict[TopicPartition, int] = {}
+        self.assigned: dict[TopicPartition, Offset] = {}
         """The assigned partitions, with the offsets that `assign` got."""
         self.group = Group(self, self.assigned, self.interrupt)
         self.commits = Commits(self, self.group, self._confirmed)
@@ -88,13 +98,13 @@ class Reading(Node):
 
     # the assignment
 
-    def add(self, offsets: Mapping[TopicPartition, int]) -> None:
+    def add(self, offsets: Mapping[TopicPartition, Offset]) -> None:
         """Begin to read these partitions."""
         if not self.assigned.keys().isdisjoint(offsets):
             raise failure(KafkaError._CONFLICT, "A partition is already part of the current assignment")
-        for partition, offset in offsets.items():
-            state = self.partition(partition)
-            state.start = self.assigned[partition] = OFFSET_STORED if offset == OFFSET_INVALID else _checked(offset)
+        for partition, given in offsets.items():
+            start = OFFSET_STORED if given.offset == OFFSET_INVALID else _checked(given.offset)
+            self.partition(partition).start, self.assigned[partition] = start, given._replace(offset=start)
             self.want(partition[0])
 
     def remove(self, partitions: Iterable[TopicPartition]) -> None:
@@ -106,26 +116,22 @@ class Reading(Node):
         for partition in stored:
             del self.assigned[partition]
             state = self.partitions[partition]
-            state.stored, state.position = Offset(OFFSET_INVALID), OFFSET_INVALID
+            state.stored = state.position = NO_OFFSET
         if self.settings["enable.auto.commit"] and not self.group.is_lost:
             self._commit_automatically(stored)
 
     def interrupt(self, partitions: Iterable[TopicPartition]) -> None:
-        """Stop fetching, and drop the fetched records. Fetching continues at the first of them."""
+        """Stop fetching, and drop the fetched records. Fetching continues after the last record that the application got."""
         stopped = dict.fromkeys(partitions)
         for partition in stopped:
             state = self.partition(partition)
-            state.search, state.reported_end = None, -1
-            if position := self._fetcher.positions.pop(partition, None):
-                state.start = position.fetch_offset
-        kept = []
-        for event in reversed(self.events):
-            if not isinstance(event, Fetched) or event.partition not in stopped:
-                kept.append(event)
-            elif event.next_offset is not None:
-                self.partitions[event.partition].start = event.offset
+            state.search, state.reported_end = None, OFFSET_INVALID
+            self._fetcher.positions.pop(partition, None)
+            if state.position.offset >= 0:
+                state.start = state.position.offset
+        kept = [one for one in self.events if not isinstance(one, (Fetched, Barrier)) or one.partition not in stopped]
         self.events.clear()
-        self.events.extend(reversed(kept))
+        self.events.extend([*kept, *map(Barrier, stopped)])
 
     def seek(self, partition: TopicPartition, offset: int) -> None:
         """Continue at this offset."""
@@ -134,15 +140,17 @@ class Reading(Node):
             raise failure(code, f"Failed to seek to offset {offset}: {KafkaError(code).str()}")
         self.interrupt([partition])
         state = self.partitions[partition]
-        state.start, state.position = _checked(offset), OFFSET_INVALID
+        state.start, state.position = _checked(offset), NO_OFFSET
 
-    def hand_over(self, fetched: Fetched) -> None:
-        """Note that `poll` has taken this event from the queue."""
-        if fetched.next_offset is not None and fetched.partition in self.assigned:
-            state = self.partitions[fetched.partition]
-            state.position = fetched.next_offset
+    def hand_over(self, fetched: Fetched, *, only_forward: bool = False) -> None:
+        """Note that the application gets this event."""
+        state, position = self.partitions[fetched.partition], fetched.position
+        if position is None or fetched.partition not in self.assigned:
+            return
+        if not only_forward or _is_after(position, state.position):
+            state.position = position
             if self.settings["enable.auto.offset.store"]:
-                state.stored = Offset(fetched.next_offset)
+                state.stored = position
 
     # commits
 
@@ -150,11 +158,11 @@ class Reading(Node):
         """The stored offset of each assigned partition, if it is higher than the committed one."""
         states = {partition: self.partitions[partition] for partition in sorted(self.assigned)}
         return {
-            partition: state.stored if state.stored.offset > state.committed else Offset(OFFSET_INVALID)
+            partition: state.stored if _is_after(state.stored, state.committed) else NO_OFFSET
             for partition, state in states.items()
         }
 
-    def _confirmed(self, partition: TopicPartition, offset: int) -> None:
+    def _confirmed(self, partition: TopicPartition, offset: Offset) -> None:
         self.partition(partition).committed = offset
 
     def _commit_later(self) -> None:
@@ -201,9 +209,9 @@ class Reading(Node):
         search = state.search = object()
 
         def take_committed(offsets: dict[TopicPartition, Offset]) -> None:
-            state.search, state.committed = None, offsets[partition].offset
-            if state.committed >= 0:
-                state.start = state.committed
+            state.search, state.committed = None, offsets[partition]
+            if state.committed.offset >= 0:
+                state.start = state.committed.offset
             else:
                 self._reset(partition, OFFSET_INVALID, "no previously committed offset available")
 
@@ -227,8 +235,7 @@ class Reading(Node):
     def _reset(self, partition: TopicPartition, offset: int, reason: str) -> None:
         start = self.partitions[partition].start = RESETS.get(self.settings["auto.offset.reset"])
         if start is None:
-            message = error_message(KafkaError._AUTO_OFFSET_RESET, reason, *partition, offset)
-            self.events.append(Fetched(partition, offset, None, message))
+            self.events.append(error_message(KafkaError._AUTO_OFFSET_RESET, reason, *partition, offset))
 
     def list_offsets(self, partition: TopicPartition, timestamp: int) -> ListOffsetsRequest:
         """The request for the offset at a time, at `OFFSET_BEGINNING` or at `OFFSET_END`."""
@@ -241,6 +248,49 @@ class Reading(Node):
             self.refresh_soon()
             return False
         return True
+
+    # statistics
+
+    def _statistics(self) -> Fields:
+        group = self.group
+        return super()._statistics() | {
+            "cgrp": statistics.GROUP
+            | {
+                "state": "query-coord" if group.member.coordinator is None else "up",
+                "join_state": group.join_state,
+                "rebalance_cnt": group.announced,
+                "assignment_size": len(self.assigned),
+            }
+        }
+
+    def _known_partitions(self) -> list[TopicPartition]:
+        return list(dict.fromkeys([*super()._known_partitions(), *self.assigned]))
+
+    def _partition_statistics(self, partition: TopicPartition) -> Fields:
+        fields, state = super()._partition_statistics(partition), self.partitions.get(partition)
+        if state is None:
+            return fields
+        position = self._fetcher.positions.get(partition)
+        end = state.last_stable if self.committed_only else state.watermarks[1]
+        stored, committed = state.stored, state.committed
+        return fields | {
+            "desired": partition in self.assigned,
+            "fetch_state": "active" if partition in self.assigned else "stopped",
+            "fetchq_cnt": sum(isinstance(one, Fetched) for one in self.events),  # all partitions share one queue
+            "next_offset": position.fetch_offset if position else max(state.start or 0, 0),
+            "app_offset": state.position.offset,
+            "stored_offset": stored.offset,
+            "stored_leader_epoch": stored.leader_epoch,
+            "commited_offset": committed.offset,
+            "committed_offset": committed.offset,
+            "committed_leader_epoch": committed.leader_epoch,
+            "eof_offset": state.reported_end,
+            "lo_offset": state.watermarks[0],
+            "hi_offset": state.watermarks[1],
+            "ls_offset": state.last_stable,
+            "consumer_lag": end - committed.offset if 0 <= committed.offset <= end else -1,
+            "consumer_lag_stored": end - stored.offset if 0 <= stored.offset <= end else -1,
+        }
 
     # metadata
 
@@ -261,6 +311,13 @@ class Reading(Node):
             self.group.member.coordinator_lost()
 
 
+def _is_after(one: Offset, other: Offset) -> bool:
+    """After an unclean election, a later record can have a lower offset."""
+    if min(one.leader_epoch, other.leader_epoch) < 0:
+        return one.offset > other.offset
+    return (one.leader_epoch, one.offset) > (other.leader_epoch, other.offset)
+
+
 def _checked(offset: int) -> int:
     if offset < 0 and offset not in {OFFSET_BEGINNING, OFFSET_END, OFFSET_STORED}:
         raise Unsupported(f"the offset {offset}")
@@ -277,7 +334,7 @@ class _Fetcher(Fetcher):
             min_bytes=settings["fetch.min.bytes"],
             max_wait_ms=settings["fetch.wait.max.ms"],
             max_bytes=settings["fetch.max.bytes"],
-            max_partition_bytes=settings["max.partition.fetch.bytes"],
+            max_partition_bytes=settings["fetch.message.max.bytes"],
             sessions=False,
             committed_only=node.committed_only,
         )
@@ -288,7 +345,7 @@ class _Fetcher(Fetcher):
         node, partition = self._node, (topic, data.partition_index)
         if not data.error_code and partition in self.positions:
             state = node.partitions[partition]
-            state.watermarks = data.log_start_offset, data.high_watermark
+            state.watermarks, state.last_stable = (data.log_start_offset, data.high_watermark), data.last_stable_offset
             end = data.last_stable_offset if node.committed_only else data.high_watermark
             if (
                 node.settings["enable.partition.eof"]
@@ -296,7 +353,7 @@ class _Fetcher(Fetcher):
             ):
                 state.reported_end = end
                 message = error_message(KafkaError._PARTITION_EOF, "Broker: No more messages", *partition, end)
-                node.events.append(Fetched(partition, end, None, message))
+                node.events.append(Fetched(partition, None, message))
         super()._take(topic, topic_id, data, wanted)
 
     def _unpack(self, topic: str, partition: int, position: Position, data: PartitionData) -> None:
@@ -307,17 +364,9 @@ class _Fetcher(Fetcher):
             for one in records:
                 if one.offset >= position.fetch_offset:
                     headers, timestamp = list(one.headers) or None, (kind, one.timestamp_ms)
-                    message = Message(
-                        topic,
-                        partition,
-                        one.offset,
-                        one.key,
-                        one.value,
-                        headers,
-                        timestamp,
-                        leader_epoch=batch.leader_epoch,
-                    )
-                    events.append(Fetched(place, one.offset, one.offset + 1, message))
+                    fields = one.key, one.value, headers, None, timestamp
+                    message = new_message(*place, one.offset, *fields, leader_epoch=batch.leader_epoch)
+                    events.append(Fetched(place, Offset(one.offset + 1, None, batch.leader_epoch), message))
             if batch.is_control and next_offset > position.fetch_offset:
-                events.append(Fetched(place, batch.base_offset, next_offset, None))
+                events.append(Fetched(place, Offset(next_offset, None, batch.leader_epoch), None))
             position.fetch_offset = max(position.fetch_offset, next_offset)

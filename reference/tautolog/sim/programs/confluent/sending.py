@@ -6,6 +6,7 @@ Each record gets one delivery report. It counts against the size of the queue un
 from __future__ import annotations
 
 import zlib
+from collections import deque
 from collections.abc import Callable, Sequence
 from itertools import groupby
 from typing import Any, Final, NamedTuple
@@ -15,8 +16,10 @@ from confluent_kafka import KafkaError
 from tautolog.protocol.errors import ErrorCode
 from tautolog.sim.clients.batches import Batch, Delivery, Header, Lane, Pending, murmur2
 from tautolog.sim.clients.producer import Producer
+from tautolog.sim.programs.confluent import statistics
 from tautolog.sim.programs.confluent.background import Node
 from tautolog.sim.programs.confluent.settings import MOST, Settings, failure
+from tautolog.sim.programs.confluent.statistics import Fields
 
 RECORD_OVERHEAD: Final = 36
 """What librdkafka adds to the size of a record before it compares it with `message.max.bytes`."""
@@ -40,29 +43,42 @@ HASHES: Final[dict[str, Callable[[bytes], int]]] = {
 class Reports(NamedTuple):
     """The event for the records of one batch. A delivery's `error` is a code of librdkafka."""
 
-    deliveries: list[Delivery]
+    deliveries: deque[Delivery]
     at_ms: int
+
+
+class Unreported(NamedTuple):
+    """A record whose delivery report the application has not got yet."""
+
+    record: Pending
+    callback: Callable[..., object] | None
+    since_ms: int
 
 
 class Sending(Node, Producer):
     """A producer without transactions."""
 
+    state = "Init"
+    """The state of its transactions, with librdkafka's name."""
+
     def __init__(self, settings: Settings, chance: Any, **options: Any) -> None:
         super().__init__(
             settings,
             chance,
-            acks=settings["acks"],
+            acks=settings["request.required.acks"],
             idempotent=settings["enable.idempotence"],
-            linger_ms=settings["linger.ms"],
+            linger_ms=settings["queue.buffering.max.ms"],
             batch_size=min(settings["batch.size"], settings["message.max.bytes"]),
-            max_in_flight=settings["max.in.flight"],
-            retries=settings["retries"],
+            max_in_flight=settings["max.in.flight.requests.per.connection"],
+            retries=settings["message.send.max.retries"],
             request_timeout_ms=settings["request.timeout.ms"],
             delivery_timeout_ms=settings["message.timeout.ms"] or MOST,
-            compression=settings["compression.type"],
+            compression=settings["compression.codec"].replace("none", "uncompressed"),
             **options,
         )
         self.highest_produce = 10
+        self.unreported: dict[int, Unreported] = {}
+        self._unreported_bytes = 0
         self._flushing = 0
         self._first_used_ms: dict[str, int] = {}
         self._sticky_to: dict[str, int] = {}
@@ -78,7 +94,8 @@ class Sending(Node, Producer):
         value: bytes | None,
         headers: Sequence[Header],
         time_ms: int,
-    ) -> Pending:
+        callback: Callable[..., object] | None,
+    ) -> None:
         """Queue a record, or raise as librdkafka does. A negative partition is chosen later, and the time 0 is now."""
         self._ticket += 1
         deadline_ms = self.now.monotonic_ms + self.delivery_timeout_ms
@@ -94,6 +111,8 @@ class Sending(Node, Producer):
             error = KafkaError._STATE
         elif size + RECORD_OVERHEAD > self.settings["message.max.bytes"]:
             error = KafkaError.MSG_SIZE_TOO_LARGE
+        elif not self._has_space(len(value or b"")):
+            raise BufferError("Local: Queue full")
         else:
             error = self._obstacle(record)
         if error:
@@ -103,12 +122,21 @@ class Sending(Node, Producer):
         self.want(topic)
         if not self._place(record):
             self._unplaced.append(record)
-        return record
+        self.unreported[record.ticket] = Unreported(record, callback, self.now.monotonic_ms)
+        self._unreported_bytes += len(value or b"")
+
+    def _has_space(self, size: int) -> bool:
+        is_full = 0 < self.settings["queue.buffering.max.messages"] <= len(self.unreported)
+        return not is_full and self._unreported_bytes + size <= 1024 * self.settings["queue.buffering.max.kbytes"]
+
+    def reported(self, ticket: int) -> None:
+        """Note that the callback of a record has ended."""
+        self._unreported_bytes -= len(self.unreported.pop(ticket).record.value or b"")
 
     def count_flush(self, change: int) -> None:
         """Note that a thread begins or ends a flush. Meanwhile, `linger.ms` has no effect."""
         self._flushing += change
-        self.linger_ms = 0 if self._flushing else self.settings["linger.ms"]
+        self.linger_ms = 0 if self._flushing else self.settings["queue.buffering.max.ms"]
 
     def purge(self, *, in_queue: bool = True, in_flight: bool = False) -> None:
         """End the records that wait, or those that wait for an answer."""
@@ -125,6 +153,23 @@ class Sending(Node, Producer):
 
     def _takes_records(self) -> bool:
         return True
+
+    def _statistics(self) -> Fields:
+        fields = super()._statistics() | {
+            "msg_cnt": len(self.unreported),
+            "msg_size": self._unreported_bytes,
+            "msg_max": self.settings["queue.buffering.max.messages"],
+            "msg_size_max": 1024 * self.settings["queue.buffering.max.kbytes"],
+        }
+        if self.settings["enable.idempotence"]:
+            fields["eos"] = statistics.IDEMPOTENCE | {
+                "idemp_state": "Assigned" if self.producer_id >= 0 else "RequestPID",
+                "txn_state": self.state,
+                "txn_may_enq": self.state == "InTransaction",
+                "producer_id": self.producer_id,
+                "producer_epoch": self.epoch,
+            }
+        return fields
 
     # partitions
 
@@ -188,7 +233,7 @@ class Sending(Node, Producer):
         while self._deliveries:  # in a transaction, a failure ends other records
             deliveries = [one._replace(error=self._error_of(one)) for one in self.take()]
             for _, batch in groupby(deliveries, key=lambda one: (one.topic, one.partition, one.error)):
-                self._report(Reports(list(batch), self.now.monotonic_ms))
+                self._report(Reports(deque(batch), self.now.monotonic_ms))
 
     def _error_of(self, delivery: Delivery) -> int:
         if delivery.outcome == "ok" or (self.acks == 0 and delivery.reason.startswith("sent")):

@@ -25,6 +25,7 @@ from tautolog.protocol.messages.txn_offset_commit import (
 from tautolog.protocol.topic_partition import TopicPartition, by_topic_name
 from tautolog.sim.clients.batches import Batch, Lane
 from tautolog.sim.clients.transactions import TransactionalProducer
+from tautolog.sim.programs.confluent.message import Offset
 from tautolog.sim.programs.confluent.sending import Reports, Sending
 from tautolog.sim.programs.confluent.settings import Settings, failure
 
@@ -55,7 +56,6 @@ class Transacting(Sending, TransactionalProducer):
     def __init__(self, settings: Settings, chance: Any) -> None:
         name, timeout_ms = settings["transactional.id"], settings["transaction.timeout.ms"]
         super().__init__(settings, chance, transactional_id=name, transaction_timeout_ms=timeout_ms, version=1)
-        self.state = "Init"
         self.abortable: KafkaError | None = None
         self.operation: str | None = None
         """The call of the application whose result it has not got yet."""
@@ -83,14 +83,12 @@ class Transacting(Sending, TransactionalProducer):
         self.require("Ready")
         self.state, self._open = "InTransaction", True
 
-    def send_offsets_to_transaction(self, offsets: Mapping[TopicPartition, int], member: GroupMetadata) -> None:
+    def send_offsets_to_transaction(self, offsets: Mapping[TopicPartition, Offset], member: GroupMetadata) -> None:
         """Add the offsets of a group to the transaction."""
         self.require("InTransaction")
         identity = self.producer_id, self.epoch
         topics = [
-            TxnOffsetCommitRequestTopic(
-                topic, partitions=[TxnOffsetCommitRequestPartition(index, offsets[topic, index]) for index in indexes]
-            )
+            TxnOffsetCommitRequestTopic(topic, partitions=[_entry(index, offsets[topic, index]) for index in indexes])
             for topic, indexes in by_topic_name(offsets).items()
         ]
         group_id, generation, member_id, instance_id = member
@@ -220,3 +218,7 @@ class Transacting(Sending, TransactionalProducer):
             self.fatal = KafkaError(KafkaError._FENCED if error in FENCED else int(error), fatal=True)
             self.report(self.fatal)
             self.purge()
+
+
+def _entry(index: int, offset: Offset) -> TxnOffsetCommitRequestPartition:
+    return TxnOffsetCommitRequestPartition(index, offset.offset, offset.leader_epoch, offset.metadata or "")
