@@ -47,7 +47,7 @@ class Record(NamedTuple):
     Attributes:
         topic: The topic.
         fields: The arguments of aiokafka's `send`.
-        batch: The offsets of the messages whose run has sent it, if that was a batch. A route names only the copied message.
+        batch: The offsets of the messages whose attempt has sent it, if that was a batch. A route names only the copied message.
         letter: Set if it is a dead letter.
 
     """
@@ -65,12 +65,12 @@ class Record(NamedTuple):
 
 
 class Outbox(Revocable):
-    """The records that one run of a handler sends. They are written only if the run succeeds."""
+    """The records that one attempt of a handler sends. They are written only if the attempt succeeds."""
 
     # `owner` is the `Outgoing` of the worker. With the `transaction` of a store, the records are the entries of its journal.
 
     threads: dict[Any, None] | None = (
-        None  # the futures of the run's threads that have not ended (`handling/run_threads.py`)
+        None  # the futures of the attempt's threads that have not ended (`handling/attempt_threads.py`)
     )
 
     def __init__(self, owner: object = None, transaction: Revocable | None = None) -> None:
@@ -84,17 +84,17 @@ class Outbox(Revocable):
         self.open = False
 
     def is_for(self, outgoing: Any) -> bool:
-        """Whether the records of a worker belong to this run. Another worker may have another cluster."""
+        """Whether the records of a worker belong to this attempt. Another worker may have another cluster."""
         return outgoing is self.owner
 
     def add(self, record: Record) -> bool:
-        """Add a record, and return whether the run has taken it."""
+        """Add a record, and return whether the attempt has taken it."""
         if self.open:
             self.trace(record)
             self.records.append(record)
             if self.transaction is not None:
                 self.transaction.note_entry()
-        return self.open  # read again, because the run may have ended in another thread
+        return self.open  # read again, because the attempt may have ended in another thread
 
     def trace(self, record: Record) -> None:
         """Give a record its span. The span ends at once, because the record is written later, or never."""
@@ -115,8 +115,8 @@ class Outbox(Revocable):
             raise StoreError(REVOKED)
 
 
-CURRENT_RUN: ContextVar[Outbox | None] = ContextVar("tautolog.worker.run", default=None)
-"""The outbox of the run, in its handler and in the tasks that the handler starts."""
+CURRENT_ATTEMPT: ContextVar[Outbox | None] = ContextVar("tautolog.worker.attempt", default=None)
+"""The outbox of the attempt, in its handler and in the tasks that the handler starts."""
 
 
 def checked_record(
@@ -169,11 +169,11 @@ class Message(Generic[Data_co]):
         headers: (name, value) pairs.
         timestamp: The record's timestamp in milliseconds since 1970.
         id: The id for recognising a repeated message: topic id, partition and offset, or the result of `id=` of `Worker.on`.
-        attempt: 1 for the first run of the handler, 2 for the first retry.
+        attempt: 1 for the first attempt of the handler, 2 for the first retry.
         token: With the guarantee "lease": the fencing token, which is greater than those of all earlier owners. Else None.
         transaction: With the guarantee "inbox": the store's open transaction. The handler writes its effect in it. With "transactional":
             the handler sends records with `transaction.send(TOPIC, VALUE, key=KEY)`. Else None. It works only
-            during this run of the handler.
+            during this attempt of the handler.
 
     """
 
@@ -184,7 +184,7 @@ class Message(Generic[Data_co]):
     first_timestamp: int | None = (
         None  # with `expires_after=`: its dead letter keeps it, so that a redrive keeps its age
     )
-    last_span: Headers = ()  # of the last failed run, for `spans.py`
+    last_span: Headers = ()  # of the last failed attempt, for `spans.py`
     in_its_trace = False  # that span continues the trace of this message, and not of a batch
     _id: str | None = None
 
@@ -210,7 +210,7 @@ class Message(Generic[Data_co]):
         self._fetched = topic, partition, offset, key, value, headers
 
     def restore(self) -> None:
-        """Undo a handler's assignments, such as `message.value = message.json()`, before the next run or the dead letter."""
+        """Undo a handler's assignments, such as `message.value = message.json()`, before the next attempt or the dead letter."""
         self.topic, self.partition, self.offset, self.key, self.value, self.headers = self._fetched
         vars(self).pop("data", None)
 
@@ -264,7 +264,7 @@ def bytes_of(message: Message) -> tuple[bytes | None, bytes | None]:
 
 
 def names(messages: Sequence[Message]) -> str:
-    """Name the messages of one run for the log.
+    """Name the messages of one attempt for the log.
 
     >>> names([Message("orders", 2, 7), Message("orders", 2, 9)])
     'orders-2 offsets 7 to 9'

@@ -33,9 +33,9 @@ from tautolog.worker.group import topics
 from tautolog.worker.group.membership import Membership
 from tautolog.worker.group.owned import Occupied
 from tautolog.worker.handling import pool
+from tautolog.worker.handling.attempt_threads import AttemptThreads
 from tautolog.worker.handling.chain import composed
 from tautolog.worker.handling.lifespan import Stopped
-from tautolog.worker.handling.run_threads import RunThreads
 from tautolog.worker.monitoring.counters import Counters
 from tautolog.worker.monitoring.health import Health
 from tautolog.worker.monitoring.metrics import serving
@@ -72,7 +72,7 @@ async def run(
         resources.push_async_callback(store.close)
         if options.metrics:
             await resources.enter_async_context(serving(options.metrics, store, lambda: [health.vitals(name_of())]))
-        threads = resources.enter_context(RunThreads())
+        threads = resources.enter_context(AttemptThreads())
         history = open_history(options, resources)
         resources.enter_context(stopped_by_signals(stopping))
         absent = f"Kafka at {options.bootstrap} is not available"

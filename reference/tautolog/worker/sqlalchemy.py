@@ -14,7 +14,7 @@ from sqlalchemy.orm import Session, SessionTransaction
 
 from tautolog.worker.errors import UsageError
 from tautolog.worker.store.base import RUNNING
-from tautolog.worker.store.postgresql_connection import AsyncConnection, Connection, End, Run
+from tautolog.worker.store.postgresql_connection import AsyncConnection, Attempt, Connection, End
 from tautolog.worker.store.sqlalchemy_ends import reason
 
 if TYPE_CHECKING:
@@ -35,7 +35,7 @@ log = logging.getLogger("tautolog.worker")
 
 
 def create_engine(**options: Any) -> Engine:
-    """An engine for plain handlers. In each run, its connection is `message.transaction`, so the worker commits it.
+    """An engine for plain handlers. In each attempt, its connection is `message.transaction`, so the worker commits it.
 
     `options` are those of SQLAlchemy's function, such as `json_serializer`, but none for a pool or a connection.
     """
@@ -77,10 +77,10 @@ def _checked(options: dict[str, Any]) -> dict[str, Any]:
 
 
 def _current(kind: type[Kind]) -> Kind:
-    run = RUNNING.get()
-    if not isinstance(run, Run):
+    attempt = RUNNING.get()
+    if not isinstance(attempt, Attempt):
         raise UsageError("this engine works only in a handler, with guarantee='inbox' and store='postgresql://...'")
-    connection = run.for_message(0, awaited=kind is AsyncConnection)
+    connection = attempt.for_message(0, awaited=kind is AsyncConnection)
     if not isinstance(connection, kind):
         raise UsageError("a plain handler needs create_engine(), and an async one create_async_engine()")
     return connection
@@ -102,7 +102,7 @@ class _Section:
     `is_own` says that its end also ends the transaction in the database. A session that has joined that of a connection does not.
     """
 
-    run: Run
+    attempt: Attempt
     start: int
     is_own: bool
     has_changes: bool = False
@@ -113,12 +113,12 @@ _SECTIONS: WeakKeyDictionary[SessionTransaction, _Section] = WeakKeyDictionary()
 
 @event.listens_for(Session, "after_transaction_create")
 def _begun(session: Session, transaction: SessionTransaction) -> None:
-    if not isinstance(run := RUNNING.get(), Run):
+    if not isinstance(attempt := RUNNING.get(), Attempt):
         return
     binds = [bind for bind in (session.bind, *getattr(session, "binds", {}).values()) if bind is not None]
     if any(bind.dialect in _DIALECTS for bind in binds):
         is_own = transaction.parent is None and all(isinstance(bind, Engine) for bind in binds)
-        _SECTIONS[transaction] = _Section(run, len(run.journal.entries), is_own)
+        _SECTIONS[transaction] = _Section(attempt, len(attempt.journal.entries), is_own)
         session.expunge_all = partial(_expunge_all, ref(session))  # type: ignore[method-assign]  # see there
 
 
@@ -144,21 +144,21 @@ def _take_innermost(session: Session) -> _Section | None:
 @event.listens_for(Session, "after_commit")
 def _committed(session: Session) -> None:
     if (section := _take_innermost(session)) and section.is_own:
-        section.run.kept.update(range(section.start, len(section.run.journal.entries)))
+        section.attempt.kept.update(range(section.start, len(section.attempt.journal.entries)))
 
 
 @event.listens_for(Session, "after_rollback")
 def _rolled_back(session: Session) -> None:
     """A failed flush comes here at once, so the `rollback()` in the application's `except` block finds nothing to undo."""
     if section := _take_innermost(session):
-        section.run.undo_since(section.start, End(explicit=True))
+        section.attempt.undo_since(section.start, End(explicit=True))
 
 
 @event.listens_for(Session, "after_transaction_end")
 def _closed(_session: Session, transaction: SessionTransaction) -> None:
     if (section := _SECTIONS.pop(transaction, None)) and section.is_own:
-        run, end = section.run, reason()
-        run.undo_since(section.start, end)
-        entries = enumerate(run.journal.entries[section.start :], section.start)
-        if section.has_changes and not end.error and any(one and index not in run.kept for index, one in entries):
+        attempt, end = section.attempt, reason()
+        attempt.undo_since(section.start, end)
+        entries = enumerate(attempt.journal.entries[section.start :], section.start)
+        if section.has_changes and not end.error and any(one and index not in attempt.kept for index, one in entries):
             log.warning(DISCARDED)

@@ -24,7 +24,7 @@ class Subscription:
     """One topic and the handler of its messages. The fields are the arguments of `Worker.on`.
 
     `is_async` is True if the handler is an async function. A plain function runs in a thread, so that it may block.
-    `outer` and `inner` are the steps around each run, which `chain.py` adds. `local_types` is for `hints.py`.
+    `outer` and `inner` are the steps around each attempt, which `chain.py` adds. `local_types` is for `hints.py`.
     `targets` are the topics of its routes, which the worker creates.
     """
 

@@ -84,9 +84,9 @@ class TestClient(_Results):
         store: The store, by default "memory:". The guarantee "inbox" needs one that has the tables of the handlers.
 
     Attributes:
-        sent: The records that the worker has sent, as messages: by `worker.send`, or by `transaction.send` in a run that succeeded.
-        dead_letters: The dead letters. Each is a message with a `reason`, and with its number of runs in `attempt`.
-        errors: The exception of each failed run.
+        sent: The records that the worker has sent, as messages: by `worker.send`, or by `transaction.send` in an attempt that succeeded.
+        dead_letters: The dead letters. Each is a message with a `reason`, and with its number of attempts in `attempt`.
+        errors: The exception of each failed attempt.
         waiting: The delayed messages that are not due yet.
 
     """

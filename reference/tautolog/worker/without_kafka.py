@@ -18,12 +18,12 @@ from tautolog.worker.group.assigned import Assigned, Job
 from tautolog.worker.group.leases import Leases
 from tautolog.worker.guarantees import guarantee_named
 from tautolog.worker.handling import times
-from tautolog.worker.handling.calls import RunFailed
+from tautolog.worker.handling.attempt_threads import AttemptThreads
+from tautolog.worker.handling.calls import AttemptFailed
 from tautolog.worker.handling.chain import composed
 from tautolog.worker.handling.dead_letters import PREFIX, DeadLetters, reason
 from tautolog.worker.handling.ids import Ids
 from tautolog.worker.handling.processing import Processor
-from tautolog.worker.handling.run_threads import RunThreads
 from tautolog.worker.handling.runners import Runners
 from tautolog.worker.handling.steps import NotNow, Proceed
 from tautolog.worker.message import NULL, Message, Record
@@ -40,14 +40,14 @@ if TYPE_CHECKING:
     from tautolog.worker.sending.delivering import Sender
 
 Kind = TypeVar("Kind", bound=Message)
-MOST_RUNS = 1000
-"""A test fails, and does not hang, after this many runs of one message, or with a chain of messages of this length."""
+MOST_ATTEMPTS = 1000
+"""A test fails, and does not hang, after this many attempts of one message, or with a chain of messages of this length."""
 LEASE_SECONDS = 86_400.0
 """Nothing renews the leases, because the event loop stands still between the calls of a plain test."""
 
 
 class Letter(Message):
-    """A dead letter. `reason` says why it is one, and `attempt` is the number of its runs."""
+    """A dead letter. `reason` says why it is one, and `attempt` is the number of its attempts."""
 
     reason: str
 
@@ -60,7 +60,7 @@ class _Partition(Assigned):
 
     again: Callable[[Job], None]
 
-    def run_later(self, job: Job, run: Callable[[Job], None]) -> None:  # noqa: ARG002  # `again` counts the runs first
+    def run_later(self, job: Job, run: Callable[[Job], None]) -> None:  # noqa: ARG002  # `again` counts the attempts first
         for offset in (message.offset for message in job.messages if message.offset in self.pending):
             self.pending[offset] = attrs.evolve(self.pending[offset], due=0.0)
         self.again(job)
@@ -108,7 +108,7 @@ class WithoutKafka:
         self._delayed: list[tuple[int, Record, int]] = []  # with the time at which each is due
         self._partitions: dict[str, _Partition] = {}
         self._ends = Counter[str]()
-        self._runs = Counter[Job]()
+        self._attempts = Counter[Job]()
         self._last_problem = ""
         self._jobs = 0
         self._serving: asyncio.Task[None] | None = None
@@ -174,7 +174,7 @@ class WithoutKafka:
 
     async def _settle(self) -> None:
         """Process the messages that have arrived, and then those that they cause."""
-        for _ in range(MOST_RUNS):
+        for _ in range(MOST_ATTEMPTS):
             await self._relay()
             if not self._arrived:
                 return
@@ -195,7 +195,7 @@ class WithoutKafka:
                 for job in partition.accept_messages(messages):
                     self._put(job)
             await self._until_idle()
-            self._runs.clear()
+            self._attempts.clear()
         topic = self._arrived[0][0].topic if self._arrived else ""
         self._arrived.clear()
         if topic:
@@ -288,7 +288,7 @@ class WithoutKafka:
             group=options.group,
             outgoing=options.outgoing,
             guarantee=options.guarantee,
-            threads=resources.enter_context(RunThreads()),
+            threads=resources.enter_context(AttemptThreads()),
             run=self._put,
             lost=_lost,
             counters=Counters(),
@@ -302,9 +302,9 @@ class WithoutKafka:
         self._runners.put(job)
 
     def _again(self, job: Job) -> None:
-        self._runs[job] += 1
-        if self._runs[job] >= MOST_RUNS + len(job.messages):
-            raise WorkerError(f"{job} is not finished after {MOST_RUNS} runs: {self._last_problem}")
+        self._attempts[job] += 1
+        if self._attempts[job] >= MOST_ATTEMPTS + len(job.messages):
+            raise WorkerError(f"{job} is not finished after {MOST_ATTEMPTS} attempts: {self._last_problem}")
         self._put(job)
 
     async def _process(self, job: Job) -> None:
@@ -318,7 +318,7 @@ class WithoutKafka:
     async def _watch(self, _messages: list[Message], proceed: Proceed) -> None:
         try:
             await proceed()
-        except RunFailed as failed:
+        except AttemptFailed as failed:
             self.errors.append(failed.error)
             self._last_problem = reason(failed.error)
             raise

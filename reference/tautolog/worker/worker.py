@@ -135,15 +135,15 @@ class Worker:
 
         Args:
             topic: The topic.
-            retries: The maximum number of retries. 5 means at most six runs.
+            retries: The maximum number of retries. 5 means at most six attempts.
             dead_letter: The dead-letter topic. It is created if it is missing.
             batch: The maximum size of a batch. The handler then gets lists of messages of one partition.
             id: Returns the id of a message, by which the worker recognises messages that a producer has sent twice. None or an empty
                 result means that the message has no id.
             decode: Makes `Message.data` of a value: a plain or async function, or a `SchemaRegistry`. After an exception the message
                 is a dead letter at once. After `Retry` it waits, and loses no retry.
-            timeout: The time after which a run fails. A plain handler cannot be stopped, so its key waits for it.
-                `/health` fails if a run lasts 10 seconds longer, or 5 minutes without `timeout`. `math.inf` allows any time.
+            timeout: The time after which an attempt fails. A plain handler cannot be stopped, so its key waits for it.
+                `/health` fails if an attempt lasts 10 seconds longer, or 5 minutes without `timeout`. `math.inf` allows any time.
             priority: Free handlers take the topic with the highest number first. Lower ones still get a tenth of the starts.
             processes: Runs a plain handler in this number of processes, for CPU-bound work. `timeout` kills the process.
             first_delay: The delay before the first retry.
@@ -188,10 +188,10 @@ class Worker:
         return register
 
     def middleware(self, function: AnyMiddleware) -> AnyMiddleware:
-        """Run the decorated `async def NAME(messages, call_next)` around each run of each handler. The first one is the outermost.
+        """Run the decorated `async def NAME(messages, call_next)` around each attempt of each handler. The first one is the outermost.
 
         `messages` is a list, also without `batch`. `await call_next()` runs the handler, and raises its exception. A middleware is
-        a part of the run: if it returns, the messages are finished, and if it raises an exception, the run has failed.
+        a part of the attempt: if it returns, the messages are finished, and if it raises an exception, the attempt has failed.
         """
         check_middleware(function)
         self.middlewares.append(function)
@@ -215,7 +215,7 @@ class Worker:
     ) -> Coroutine[Any, Any, None]:
         """Send a record: `await worker.send(…)` in an async function, and `worker.send(…)` in a plain one.
 
-        In a handler, the record is written when the handler has returned, and only then is the message finished. A run that fails
+        In a handler, the record is written when the handler has returned, and only then is the message finished. An attempt that fails
         sends nothing. Anywhere else, even without `run`, the call waits for Kafka's acknowledgement, or raises `SendError`.
 
         Args:
@@ -231,7 +231,7 @@ class Worker:
 
         """
         record = record_of(topic, value, key, headers, delay, self.outgoing.clock_ms(), partition, timestamp)
-        if transaction is None or own_transactions.is_of_run(transaction, self.outgoing):
+        if transaction is None or own_transactions.is_of_attempt(transaction, self.outgoing):
             return self.outgoing.send(record)
         return own_transactions.add(transaction, self.outgoing, self.store, record) or Sent()
 

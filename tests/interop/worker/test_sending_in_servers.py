@@ -136,8 +136,8 @@ os.wait()
 send("b")
 """,
     "child of a handler": """
-from tautolog.worker.message import CURRENT_RUN, Outbox
-CURRENT_RUN.set(Outbox(worker.outgoing))
+from tautolog.worker.message import CURRENT_ATTEMPT, Outbox
+CURRENT_ATTEMPT.set(Outbox(worker.outgoing))
 if not os.fork():
     send("a"), send("b")
     os._exit(0)

@@ -204,7 +204,7 @@ def test_error_names_the_file_that_cannot_be_opened(tmp_path, run):
 
 
 def test_an_id_takes_at_most_12_bytes(store, run, monkeypatch):
-    monkeypatch.setattr(module, "LARGEST_RUN", 1 << 14)
+    monkeypatch.setattr(module, "LARGEST_CHUNK", 1 << 14)
     pages = "SELECT page_count * page_size FROM pragma_page_count, pragma_page_size"
     before = store._connection.execute(pages).fetchone()[0]
     for start in range(0, 100_000, 1000):

@@ -25,7 +25,7 @@ from support.sizes import seeds, size
 from tautolog.testing import simulated
 from tautolog.worker import Worker
 from tautolog.worker.group import membership
-from tautolog.worker.handling.run_threads import DefaultThreads
+from tautolog.worker.handling.attempt_threads import DefaultThreads
 
 pytestmark = pytest.mark.slow
 

@@ -16,14 +16,14 @@ import pytest
 
 ROOT = Path(__file__).parents[3]
 NAMES = {
-    # Each run has a connection object of its own around one of libpq: tests/interop/worker/test_postgresql_store.py
+    # Each attempt has a connection object of its own around one of libpq: tests/interop/worker/test_postgresql_store.py
     "psycopg": {
         "psycopg._connection_base": ["def __init__(self, pgconn", "@prepare_threshold.setter", "def adapters"],
         "psycopg.connection": ["def wait"],
         "psycopg.connection_async": ["def wait"],
         "psycopg.errors": ["def error_from_result"],
     },
-    # The ORM uses the connection of a run: tests/interop/worker/test_django.py
+    # The ORM uses the connection of an attempt: tests/interop/worker/test_django.py
     "django": {
         "django.db.backends.base.base:BaseDatabaseWrapper": [
             *("self.connection =", "self.autocommit =", "self.settings_dict =", "def on_commit", "def timezone_name"),
@@ -60,7 +60,7 @@ def test_library_has_the_names_and_an_upper_bound(library):
     assert all("<" in one for one in required)
 
 
-def test_connection_of_a_run_uses_no_attribute_of_psycopg_with_an_underscore():
+def test_connection_of_an_attempt_uses_no_attribute_of_psycopg_with_an_underscore():
     nodes = list(
         ast.walk(ast.parse((ROOT / "reference/tautolog/worker/store/postgresql_connection.py").read_text("utf-8")))
     )

@@ -107,7 +107,7 @@ def test_client_fails_instead_of_hanging():
             client.send("other", 1)
         with pytest.raises(WorkerError, match="in a circle through topic circle"):
             client.send("circle", 1)
-        with pytest.raises(WorkerError, match="never-0 offset 0 is not finished after 1000 runs: KeyError"):
+        with pytest.raises(WorkerError, match="never-0 offset 0 is not finished after 1000 attempts: KeyError"):
             client.send("never", {})
 
 

@@ -229,7 +229,7 @@ def test_decoder_that_asks_for_a_retry_uses_up_none():
 
     assert run(Message, b"1", b"2", decode=decode, retries=0) == ([7], ["no such key"])
     answers = [Retry("the vault is down")] * 2000
-    with pytest.raises(WorkerError, match="not finished after 1000 runs: the vault is down"):
+    with pytest.raises(WorkerError, match="not finished after 1000 attempts: the vault is down"):
         run(Message, b"1", decode=decode)
 
 

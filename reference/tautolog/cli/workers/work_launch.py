@@ -138,7 +138,7 @@ def _configure(worker: Worker, from_file: dict[str, str], bootstrap: str | None 
 async def run(worker: Worker, supervisor: int | None, command: list[str]) -> int:
     """Run the worker here, or `command` in several processes, until a signal. Return the exit code."""
     from tautolog.worker import UsageError, WorkerError
-    from tautolog.worker.handling.run_threads import DefaultThreads
+    from tautolog.worker.handling.attempt_threads import DefaultThreads
     from tautolog.worker.supervisor import follow_supervisor, limits, supervise
 
     try:

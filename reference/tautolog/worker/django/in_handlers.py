@@ -44,8 +44,8 @@ def atomic(message: Message[Any], using: str = DEFAULT_DB_ALIAS) -> Iterator[Non
     def on_commit(func: Callable[[], object], robust: bool = False) -> None:  # noqa: ARG001, FBT001, FBT002  # Django's signature
         if not callable(func):
             raise TypeError("on_commit()'s callback must be a callable.")
-        if connection.run.failed_at is None:  # or else a rollback follows, which spares only records
-            connection.run.journal.entries.append(func)
+        if connection.attempt.failed_at is None:  # or else a rollback follows, which spares only records
+            connection.attempt.journal.entries.append(func)
 
     database.settings_dict = {**database.settings_dict, "OPTIONS": {**options, "pool": None}}
     database.connection, database.autocommit, database.on_commit = connection, False, on_commit
@@ -68,7 +68,7 @@ def atomic(message: Message[Any], using: str = DEFAULT_DB_ALIAS) -> Iterator[Non
 
 def _isolate(connection: Connection, default: str | None, level: int | None) -> None:
     wanted = default if level is None else IsolationLevel(level).name.replace("_", " ")
-    if wanted and not connection.run.isolate(wanted.lower()):
+    if wanted and not connection.attempt.isolate(wanted.lower()):
         raise UsageError(
             f"Django's OPTIONS ask for the isolation level {wanted.lower()}, but the handler has already used its transaction: "
             "begin with atomic(message), or give the store's URL this level"
@@ -92,7 +92,7 @@ def _settings_in(options: str) -> dict[str, str | None]:
 
 
 def _set(connection: Connection, settings: Mapping[str, str | None]) -> dict[str, str | None]:
-    """Change settings until the transaction ends, because the next run may not use Django. Return their earlier values."""
+    """Change settings until the transaction ends, because the next attempt may not use Django. Return their earlier values."""
     if not settings:
         return {}
     statement = (

@@ -10,11 +10,11 @@ from itertools import groupby
 
 from aiokafka import TopicPartition
 
-from tautolog.worker.group.assigned_parts import ActiveJobs, Commit, CrashMarks, UncommittedRecords, UnsavedRuns
+from tautolog.worker.group.assigned_parts import ActiveJobs, Commit, CrashMarks, UncommittedRecords, UnsavedAttempts
 from tautolog.worker.group.offsets import Offsets
 from tautolog.worker.handling.handler_task import HandlerTask
 from tautolog.worker.handling.keys import KeyOrder
-from tautolog.worker.handling.retries import FIRST_RUN, Pending, resumed
+from tautolog.worker.handling.retries import FIRST_ATTEMPT, Pending, resumed
 from tautolog.worker.message import Message, names
 from tautolog.worker.store import DeadLetter, Form, Known, Note, Partition
 from tautolog.worker.store.resume import MARK
@@ -96,7 +96,7 @@ class Assigned:
         self.expiring = False
         self.sort_out: Callable[[Assigned, list[Message]], list[Message]] | None = None
         self.commit = Commit(start, metadata, stored=start)
-        self.unsaved = UnsavedRuns()
+        self.unsaved = UnsavedAttempts()
         self.marks = CrashMarks(crashed=known.open)
         self.jobs = ActiveJobs[Job]()
         self.records = UncommittedRecords()
@@ -125,7 +125,7 @@ class Assigned:
         """Call `run` when the first message of the job is due that does not wait for another one with its key."""
         first: dict[object, float] = {}
         for message in job.messages:
-            due = self.pending.get(message.offset, FIRST_RUN).due
+            due = self.pending.get(message.offset, FIRST_ATTEMPT).due
             first.setdefault(message.offset if message.key is None else message.key, due)
         self.jobs.run_at(min(first.values()), job, run)
 
@@ -150,7 +150,7 @@ class Assigned:
         return not self.revoked and waiting < in_flight and self.offsets.span < MAX_SPAN
 
     def finish_messages(self, offsets: Collection[int]) -> None:
-        """Record that these messages are finished, perhaps after several runs."""
+        """Record that these messages are finished, perhaps after several attempts."""
         self.offsets.finish(offsets)
         for offset in offsets:
             self.pending.pop(offset, None)
@@ -178,7 +178,7 @@ class Assigned:
         self.pending[message.offset] = Pending(letter=DeadLetter(self.subscription.dead_letter, 0, reason))
 
     def finish(self, job: Job) -> Job | None:
-        """Record that the job needs no more runs. Return the next job with its key, if one waits."""
+        """Record that the job needs no more attempts. Return the next job with its key, if one waits."""
         return self._keys.finish(job.key)
 
     def _jobs(self, messages: list[Message]) -> list[Job]:

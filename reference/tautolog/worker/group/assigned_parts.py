@@ -36,11 +36,11 @@ class Commit:
 
 
 @attrs.define
-class UnsavedRuns:
-    """What the store must learn about unfinished messages. Runs add to it, and each save takes all of it (`saving.py`).
+class UnsavedAttempts:
+    """What the store must learn about unfinished messages. Attempts add to it, and each save takes all of it (`saving.py`).
 
     Attributes:
-        attempts: The number of failed runs, by offset.
+        attempts: The number of failed attempts, by offset.
         notes: The notes, by offset.
 
     """
@@ -64,11 +64,11 @@ class CrashMarks:
         crashed: The worker before this one did not give the partition back.
         opened: The store knows that this worker runs handlers for the partition.
         interrupted: The end of the event loop has cancelled a job. A handler can cause this, so it counts as a crash.
-        careful: Even the first run of a message needs `Crashes.watch`.
-        watched_until: The time until which runs are marked, from the first run on.
-        prolonged: A long run has moved that time.
-        marked: The marks of the runs that have not ended.
-        urgent: The notes that runs wait for.
+        careful: Even the first attempt of a message needs `Crashes.watch`.
+        watched_until: The time until which attempts are marked, from the first attempt on.
+        prolonged: A long attempt has moved that time.
+        marked: The marks of the attempts that have not ended.
+        urgent: The notes that attempts wait for.
         saving: The lock for their write.
 
     """
@@ -84,7 +84,7 @@ class CrashMarks:
     saving: asyncio.Lock = attrs.Factory(asyncio.Lock)
 
     def withdraw(self) -> dict[int, Note]:
-        """Remove the marks, and return the notes that say that these runs have not caused a crash."""
+        """Remove the marks, and return the notes that say that these attempts have not caused a crash."""
         notes = {offset: mark._replace(running=Running.NO) for offset, mark in self.marked.items()}
         self.marked.clear()
         return notes
@@ -97,7 +97,7 @@ class CrashMarks:
 
 
 class ActiveJobs(Generic[AnyJob]):
-    """The jobs that run, or wait for their next run. `handling/runners.py` owns it.
+    """The jobs that run, or wait for their next attempt. `handling/runners.py` owns it.
 
     Attributes:
         running: The number of jobs that run.
@@ -105,8 +105,8 @@ class ActiveJobs(Generic[AnyJob]):
         suspended: No job starts, because a rebalance decides whose the partition is.
         abandoned: The worker has cancelled running jobs.
         transactions: The transactions that running handlers have.
-        slow_writes: The number of runs whose records Kafka has not taken for long.
-        held_back: The jobs that wait for the end of these runs, or of the rebalance.
+        slow_writes: The number of attempts whose records Kafka has not taken for long.
+        held_back: The jobs that wait for the end of these attempts, or of the rebalance.
 
     """
 
@@ -123,7 +123,7 @@ class ActiveJobs(Generic[AnyJob]):
 
     @property
     def waiting(self) -> Iterable[AnyJob]:
-        """The jobs that wait for the time of their next run."""
+        """The jobs that wait for the time of their next attempt."""
         return self._timers
 
     def begin(self) -> None:
@@ -165,7 +165,7 @@ class ActiveJobs(Generic[AnyJob]):
             self._timers[job] = loop.call_later(max(0.0, due - loop.time()), start)
 
     def stop(self) -> None:
-        """Forget the jobs that wait for their next run."""
+        """Forget the jobs that wait for their next attempt."""
         self._stopped = True
         for timer in self._timers.values():
             timer.cancel()
@@ -201,11 +201,11 @@ class UncommittedRecords:
         self._by_offset: dict[int, list[Record]] = {}
 
     def __len__(self) -> int:
-        """Return the number of runs that have records here."""
+        """Return the number of attempts that have records here."""
         return len(self._by_offset)
 
     def add(self, offsets: Sequence[int], records: list[Record]) -> None:
-        """Keep the records that the run of these messages has sent."""
+        """Keep the records that the attempt of these messages has sent."""
         if records:
             if offsets[1:]:
                 records = [one if one.batch else one._replace(batch=offsets) for one in records]

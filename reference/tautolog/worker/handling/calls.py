@@ -1,6 +1,6 @@
-"""Calls a handler. Whatever the handler does, the caller gets one of two results: the call returns, or it raises `RunFailed`.
+"""Calls a handler. Whatever the handler does, the caller gets one of two results: the call returns, or it raises `AttemptFailed`.
 
-Each run has a `contextvars` context of its own. A task for each run would give it one, too, but a task costs more than all the rest
+Each attempt has a `contextvars` context of its own. A task for each attempt would give it one, too, but a task costs more than all the rest
 of the worker's work for a message. So `call` runs the handler's coroutine step by step in the current task.
 """
 
@@ -20,13 +20,13 @@ from tautolog.worker.errors import meant
 from tautolog.worker.handling.django_connections import call_and_tidy
 from tautolog.worker.handling.steps import through
 from tautolog.worker.handling.timeouts import Limit
-from tautolog.worker.message import CURRENT_RUN, Message, Outbox
+from tautolog.worker.message import CURRENT_ATTEMPT, Message, Outbox
 from tautolog.worker.store.base import RUNNING, Revocable
 from tautolog.worker.subscription import Subscription
 
 
-class RunFailed(Exception):  # noqa: N818  # the result of a run
-    """A run has failed with `error`.
+class AttemptFailed(Exception):  # noqa: N818  # the result of an attempt
+    """An attempt has failed with `error`.
 
     The error is wrapped, because the worker must not take a handler's `SystemExit`, `CancelledError` or `StoreError` for its own.
     """
@@ -35,8 +35,8 @@ class RunFailed(Exception):  # noqa: N818  # the result of a run
         self.error = meant(error)
 
 
-class Overdue(RunFailed):
-    """A run has failed after its timeout. Its thread may still be running."""
+class Overdue(AttemptFailed):
+    """An attempt has failed after its timeout. Its thread may still be running."""
 
 
 @types.coroutine
@@ -49,7 +49,7 @@ def call(
 ) -> Generator[Any, Any, None]:
     """Run the handler to its end, inside its inner steps. If it returns something to wait for, wait for that, too."""
     run = copy_context().run
-    run(CURRENT_RUN.set, outbox)
+    run(CURRENT_ATTEMPT.set, outbox)
     if transaction is not None:
         run(RUNNING.set, transaction)
     argument = list(messages) if subscription.batch else messages[0]
@@ -62,7 +62,7 @@ def call(
             coroutine = _in_thread(threads, subscription.handler, argument)
         step = coroutine.send
     except Exception as error:  # noqa: BLE001  # a wrapper of the handler has failed
-        raise RunFailed(error) from None
+        raise AttemptFailed(error) from None
     value = None
     while True:
         try:
@@ -72,10 +72,10 @@ def call(
                 return
             step, value = coroutine.send, None
             continue
-        except RunFailed:
+        except AttemptFailed:
             raise
-        except BaseException as error:  # noqa: BLE001  # see `RunFailed`
-            raise RunFailed(error) from None
+        except BaseException as error:  # noqa: BLE001  # see `AttemptFailed`
+            raise AttemptFailed(error) from None
         try:
             step, value = coroutine.send, (yield awaited)
         except GeneratorExit:
@@ -116,7 +116,7 @@ async def _innermost(subscription: Subscription, argument: object, threads: Exec
         result: Any = handler(argument) if subscription.is_async else _in_thread(threads, handler, argument)
         while (rest := _rest(result)) is not None:
             result = await rest
-    except RunFailed as failed:
+    except AttemptFailed as failed:
         error = failed.error
     else:
         return
@@ -128,17 +128,17 @@ async def _in_thread(threads: Executor, handler: Callable[[Any], object], argume
         try:
             return call_and_tidy(handler, argument)
         except BaseException as error:  # noqa: BLE001  # a future never ends with `StopIteration`, for example
-            raise RunFailed(error) from None
+            raise AttemptFailed(error) from None
 
     return await asyncio.get_running_loop().run_in_executor(threads, copy_context().run, guarded)
 
 
 def _rest(result: object) -> Any:
-    """Return a coroutine for the work that a handler has returned instead of doing it, or None if the run is over."""
+    """Return a coroutine for the work that a handler has returned instead of doing it, or None if the attempt is over."""
     if inspect.isawaitable(result) or isinstance(result, Future):
         return _wait(result)
     if inspect.isgenerator(result) or inspect.isasyncgen(result):
-        raise RunFailed(TypeError("the handler returned a generator, so its body was not executed"))
+        raise AttemptFailed(TypeError("the handler returned a generator, so its body was not executed"))
     return None
 
 

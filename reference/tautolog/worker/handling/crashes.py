@@ -1,12 +1,12 @@
 """Finds a message that ends the process: by `os._exit`, a segmentation fault, or the kernel's memory killer.
 
-A dead process cannot say which message killed it, and a write to the store before each run would make every worker slow. So a
+A dead process cannot say which message killed it, and a write to the store before each attempt would make every worker slow. So a
 worker becomes careful step by step:
 
-1. The store knows that a partition is *open*, from its first run until the worker gives it back.
-2. If the next owner finds it open, there was a crash. For a while, this owner *marks* each run in the store before it begins.
+1. The store knows that a partition is *open*, from its first attempt until the worker gives it back.
+2. If the next owner finds it open, there was a crash. For a while, this owner *marks* each attempt in the store before it begins.
 3. A message that is found marked is a *suspect*. It runs alone: no other handler of the process runs at the same time.
-4. If the process ends while a suspect runs alone, the crashes count as its failed runs (`retries.resumed`).
+4. If the process ends while a suspect runs alone, the crashes count as its failed attempts (`retries.resumed`).
 
 So a message is blamed for the third crash at the earliest, and never for one that another message may have caused.
 """
@@ -23,7 +23,7 @@ from tautolog.worker.store import Note, Progress, Running
 from tautolog.worker.store.retrying import RetryingStore
 
 WATCH_SECONDS = 10.0
-"""The time for which runs are marked after a crash. Progress is saved often, so the cause is among the first messages."""
+"""The time for which attempts are marked after a crash. Progress is saved often, so the cause is among the first messages."""
 ALONE_SECONDS = 10.0
 """The longest time for which a suspect holds up the others, because it may hang. It doubles with each further crash."""
 LOOK_SECONDS = 0.02
@@ -33,8 +33,8 @@ class Crashes:
     """Keeps the marks of one worker.
 
     Attributes:
-        running: The number of runs. A run without `watch` must count itself.
-        turn: A suspect holds it. Meanwhile each run needs `watch`.
+        running: The number of attempts. An attempt without `watch` must count itself.
+        turn: A suspect holds it. Meanwhile each attempt needs `watch`.
 
     """
 
@@ -45,7 +45,7 @@ class Crashes:
 
     @contextlib.asynccontextmanager
     async def watch(self, partition: Assigned, offsets: Sequence[int], pending: Pending) -> AsyncIterator[None]:
-        """Surround a run. The block begins when the store knows what the next owner needs after a crash."""
+        """Surround an attempt. The block begins when the store knows what the next owner needs after a crash."""
         now = asyncio.get_running_loop().time()
         if partition.marks.watched_until is None:
             partition.marks.watched_until = now + WATCH_SECONDS if partition.marks.crashed else now
@@ -75,14 +75,14 @@ class Crashes:
         finally:
             self.running -= 1
             if watched:
-                _watch_after_long_run(partition, now)
+                _watch_after_long_attempt(partition, now)
             if staying_alone:
                 staying_alone.cancel()
             elif alone:
                 self.turn.release()
 
     async def save(self, partition: Assigned, notes: Mapping[int, Note]) -> None:
-        """Store these notes now. Runs that wait at the same time share one write."""
+        """Store these notes now. Attempts that wait at the same time share one write."""
         partition.marks.urgent |= notes
         async with partition.marks.saving:
             if partition.marks.urgent or not partition.marks.opened:
@@ -94,7 +94,7 @@ class Crashes:
                 partition.marks.opened = True
 
     async def _wait_for_turn(self, seconds: float | None) -> bool:
-        """Wait while a suspect runs. With `seconds`, also wait for the end of all other runs, and keep the turn if they end."""
+        """Wait while a suspect runs. With `seconds`, also wait for the end of all other attempts, and keep the turn if they end."""
         await self.turn.acquire()
         alone = False
         try:
@@ -112,7 +112,7 @@ class Crashes:
     async def _stay_alone(
         self, partition: Assigned, marks: Mapping[int, Note], ended: asyncio.Event, seconds: float
     ) -> None:
-        """Wait for the end of a suspect's run. Take back the mark "alone" before any other run begins."""
+        """Wait for the end of a suspect's attempt. Take back the mark "alone" before any other attempt begins."""
         with contextlib.suppress(TimeoutError):
             async with asyncio.timeout(seconds):
                 await ended.wait()
@@ -126,7 +126,7 @@ class Crashes:
         ended: asyncio.Event,
         staying_alone: asyncio.Task[None] | None,
     ) -> None:
-        """The process has survived the run, so its messages are no suspects."""
+        """The process has survived the attempt, so its messages are no suspects."""
         ended.set()
         if staying_alone:
             await staying_alone
@@ -135,11 +135,11 @@ class Crashes:
                 partition.unsaved.notes[offset] = Note()
 
 
-def _watch_after_long_run(partition: Assigned, begun: float) -> None:
-    """Watch the runs that have waited for a long one, too.
+def _watch_after_long_attempt(partition: Assigned, begun: float) -> None:
+    """Watch the attempts that have waited for a long one, too.
 
-    One of them may end the process before the end of the long run is saved. Each owner would then repeat both, and mark only the
-    first. Once is enough, because the next owner does not repeat a run whose end is saved.
+    One of them may end the process before the end of the long attempt is saved. Each owner would then repeat both, and mark only the
+    first. Once is enough, because the next owner does not repeat an attempt whose end is saved.
     """
     marks, now = partition.marks, asyncio.get_running_loop().time()
     if now - begun >= WATCH_SECONDS / 2 and not marks.prolonged:

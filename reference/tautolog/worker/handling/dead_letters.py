@@ -1,4 +1,4 @@
-"""Writes messages that failed in their last run to the dead-letter topic. A message is finished only after the cluster has acknowledged it.
+"""Writes messages that failed in their last attempt to the dead-letter topic. A message is finished only after the cluster has acknowledged it.
 
 A dead letter has the key, value and headers of its message, and the headers that Kafka 4.4 writes for share groups (KIP-1191).
 If Kafka refuses it, for example because it is too large, a smaller form is written, which says where the original is.

@@ -1,6 +1,6 @@
-"""Gives each run of a handler what Django gives a request: its connections are checked before it, and closed or returned after it.
+"""Gives each attempt of a handler what Django gives a request: its connections are checked before it, and closed or returned after it.
 
-Without this, a pool would run dry, and after a restart of the database every later run in a thread would fail. This module imports
+Without this, a pool would run dry, and after a restart of the database every later attempt in a thread would fail. This module imports
 Django only if the application has set it up.
 """
 
@@ -16,7 +16,7 @@ if TYPE_CHECKING:
     from tautolog.worker.message import Message
 
 _OPENED: ContextVar[list[Any] | None] = ContextVar("tautolog.worker.django", default=None)
-"""The connections that the async code of a run has opened."""
+"""The connections that the async code of an attempt has opened."""
 
 
 def call_and_tidy(handler: Callable[[Any], object], argument: object) -> object:
@@ -29,7 +29,7 @@ def call_and_tidy(handler: Callable[[Any], object], argument: object) -> object:
 
 
 def async_step() -> Step | None:
-    """The step for async code, or None without Django. As under ASGI, the ORM of each run has a thread and a connection of its own."""
+    """The step for async code, or None without Django. As under ASGI, the ORM of each attempt has a thread and a connection of its own."""
     if not _is_set_up():
         return None
     from asgiref.sync import ThreadSensitiveContext, sync_to_async  # noqa: PLC0415  # it comes with Django
@@ -45,7 +45,7 @@ def async_step() -> Step | None:
             try:
                 await proceed()
             finally:
-                if opened:  # a run without the ORM starts no thread
+                if opened:  # an attempt without the ORM starts no thread
                     await sync_to_async(connections.close_all)()
 
     return as_request

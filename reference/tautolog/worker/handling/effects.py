@@ -4,7 +4,7 @@ The guarantees differ in what is committed together:
 
 | class | guarantees | a crash between two steps |
 |---|---|---|
-| `Effects` | "at-least-once", "lease" | repeats the run: first the handler, then its records, then its ids |
+| `Effects` | "at-least-once", "lease" | repeats the attempt: first the handler, then its records, then its ids |
 | `EffectsInStore` | "inbox" | cannot happen: one transaction of the store has the effects, the ids and the finished offsets |
 | `EffectsInKafka` | "transactional" | cannot happen: the records wait in their partition for the transaction that commits their offset |
 """
@@ -21,12 +21,12 @@ from contextvars import Context
 from tautolog.worker.errors import Reject, SendError
 from tautolog.worker.group.assigned import Assigned, Job
 from tautolog.worker.group.offsets import to_ranges
-from tautolog.worker.handling.calls import Overdue, RunFailed, call
+from tautolog.worker.handling.calls import AttemptFailed, Overdue, call
 from tautolog.worker.handling.dead_letters import DeadLetters, reason
 from tautolog.worker.handling.django_connections import call_and_tidy
 from tautolog.worker.handling.handler_task import HandlerTask
 from tautolog.worker.handling.ids import Claim, Identity, Ids
-from tautolog.worker.handling.retries import FIRST_RUN
+from tautolog.worker.handling.retries import FIRST_ATTEMPT
 from tautolog.worker.message import Message, Outbox, Record
 from tautolog.worker.monitoring.counters import Counters
 from tautolog.worker.sending.delivering import Refused
@@ -48,15 +48,15 @@ log = logging.getLogger("tautolog.worker")
 
 
 class Revoked(Exception):  # noqa: N818  # the state of the partition
-    """The partition was revoked while a run waited for its beginning."""
+    """The partition was revoked while an attempt waited for its beginning."""
 
 
-class NotCommitted(Exception):  # noqa: N818  # the result of a run
-    """The store had an outage during a run. It answers again, and has not committed the run."""
+class NotCommitted(Exception):  # noqa: N818  # the result of an attempt
+    """The store had an outage during an attempt. It answers again, and has not committed the attempt."""
 
 
-class PartlyCommitted(Exception):  # noqa: N818  # the result of a run
-    """The store has committed a run, except for some commands of the handler."""
+class PartlyCommitted(Exception):  # noqa: N818  # the result of an attempt
+    """The store has committed an attempt, except for some commands of the handler."""
 
     def __init__(self, claim: Claim, progress: Progress, refusal: PartlyRefused) -> None:
         self.claim = claim
@@ -65,7 +65,7 @@ class PartlyCommitted(Exception):  # noqa: N818  # the result of a run
 
 
 class Effects:
-    """Commits each effect of a run by itself. `Processor` describes the arguments."""
+    """Commits each effect of an attempt by itself. `Processor` describes the arguments."""
 
     def __init__(
         self,
@@ -100,13 +100,13 @@ class Effects:
     async def call(
         self, job: Job, messages: list[Message], outbox: Outbox | None = None, transaction: Revocable | None = None
     ) -> list[Record]:
-        """Call the handler, and return its records. A run that the worker has cancelled has no result, even if the handler returns."""
+        """Call the handler, and return its records. An attempt that the worker has cancelled has no result, even if the handler returns."""
         outbox = outbox or Outbox(self._outgoing)
         subscription, runner = job.partition.subscription, job.runner
-        runner.run, runner.seconds, runner.hangs = outbox, None, False
+        runner.attempt, runner.seconds, runner.hangs = outbox, None, False
         try:
             await call(subscription, messages, self._threads, outbox, transaction)
-        except RunFailed as failed:
+        except AttemptFailed as failed:
             outbox.open = False
             if isinstance(failed, Overdue) and outbox.threads:
                 log.warning("%s: %s; its key waits until its thread ends", job, reason(failed.error))
@@ -121,20 +121,20 @@ class Effects:
             if runner.task.cancelling():
                 await _end_if_dismissed(runner)
         finally:
-            outbox.open, runner.run = False, None
+            outbox.open, runner.attempt = False, None
         return outbox.records
 
     async def count_unended(self, job: Job, error: BaseException) -> None:
-        """Count a run as failed that may never end. Otherwise each next owner would begin with the same attempt."""
+        """Count an attempt as failed that may never end. Otherwise each next owner would begin with the same attempt."""
         partition, offsets = job.partition, job.runner.offsets
-        attempt, subscription = partition.pending.get(offsets[0], FIRST_RUN).attempt, partition.subscription
+        attempt, subscription = partition.pending.get(offsets[0], FIRST_ATTEMPT).attempt, partition.subscription
         partition.unsaved.attempts |= dict.fromkeys(offsets, attempt)
-        if subscription.policy.next_run(attempt, error, len(offsets), 0.0) is None:
+        if subscription.policy.next_attempt(attempt, error, len(offsets), 0.0) is None:
             letter = DeadLetter(subscription.dead_letter, attempt, reason(error))
             await self._store.save(Progress(dead={partition.log: {offsets[0]: letter}}), partition.held)
 
     async def deliver(self, job: Job, records: list[Record], messages: list[Message]) -> None:
-        """Write the records that the run of these messages has sent."""
+        """Write the records that the attempt of these messages has sent."""
         if not records:
             return
         add_ids(records, self._group, restored(messages))
@@ -142,9 +142,9 @@ class Effects:
             with job.runner.writing(pause=True):
                 await self._outgoing.deliver(records)
         except Refused as error:
-            raise RunFailed(Reject(str(error))) from None
+            raise AttemptFailed(Reject(str(error))) from None
         except SendError as error:
-            raise RunFailed(error) from None
+            raise AttemptFailed(error) from None
 
     async def _run_with_ids(self, job: Job, messages: list[Message], found: Mapping[Message, Identity]) -> None:
         async with self._ids.claim(found, messages) as claim:
@@ -181,7 +181,7 @@ class Effects:
 
 
 class EffectsInStore(Effects):
-    """Commits the effects of a run in one transaction of the store."""
+    """Commits the effects of an attempt in one transaction of the store."""
 
     async def _run_with_ids(self, job: Job, messages: list[Message], found: Mapping[Message, Identity]) -> None:
         if self._store.claims_ids:
@@ -192,11 +192,11 @@ class EffectsInStore(Effects):
             await super()._run_with_ids(job, messages, found)
 
     async def _call_and_commit(self, job: Job, claim: Claim) -> None:
-        """Call the handler in a transaction. Raises `RolledBack` or `NotCommitted` if the run must be repeated."""
+        """Call the handler in a transaction. Raises `RolledBack` or `NotCommitted` if the attempt must be repeated."""
         partition = job.partition
         finished = to_ranges(message.offset for message in claim.messages)
         progress = Progress(finished={partition.log: finished}, ids=list(claim.keys))
-        if job.together and not claim.held:  # or else it may have waited for another run since then
+        if job.together and not claim.held:  # or else it may have waited for another attempt since then
             progress.ready = job.ready
         called, journal = False, Journal()
         try:
@@ -218,7 +218,7 @@ class EffectsInStore(Effects):
             raise PartlyCommitted(claim, progress, refusal) from None
         except Exception as error:
             if called and not isinstance(error, LeaseLost | RolledBack):
-                raise RunFailed(error) from None  # the store refuses what the handler has written
+                raise AttemptFailed(error) from None  # the store refuses what the handler has written
             raise
         if topics := [one.topic for one in journal.undone if isinstance(one, Record | Inserted)]:
             names = ", ".join(dict.fromkeys(topics))
@@ -229,7 +229,7 @@ class EffectsInStore(Effects):
             await asyncio.get_running_loop().run_in_executor(self._threads, Context().run, _after_commit, function)
 
     async def _add_records(self, job: Job, progress: Progress, journal: Journal, messages: list[Message]) -> None:
-        """Put the records of a run into its transaction."""
+        """Put the records of an attempt into its transaction."""
         records = [one for one in journal.entries if isinstance(one, Record)]
         if self._store.outbox is None:  # they come first then, because a crash after the commit would lose them
             await self.deliver(job, records, messages)
@@ -239,7 +239,7 @@ class EffectsInStore(Effects):
 
 
 class EffectsInKafka(Effects):
-    """Keeps the records of a run for the transaction of Kafka that commits its offset (`sending/transactions.py`)."""
+    """Keeps the records of an attempt for the transaction of Kafka that commits its offset (`sending/transactions.py`)."""
 
     async def write_dead_letter(self, partition: Assigned, message: Message, letter: DeadLetter) -> None:
         """Keep a dead letter like a record of the handler. Raises `KafkaError`."""
@@ -259,7 +259,7 @@ class EffectsInKafka(Effects):
 
 
 async def _end_if_dismissed(runner: HandlerTask) -> None:
-    """A cancelled run keeps its key, its ids and its partition as long as one of its threads lives."""
+    """A cancelled attempt keeps its key, its ids and its partition as long as one of its threads lives."""
     if runner.threads:
         await runner.wait_for_threads()
     await runner.end_if_dismissed()

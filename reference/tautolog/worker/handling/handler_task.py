@@ -15,20 +15,20 @@ class HandlerTask:
     """One task that runs handlers. A handler can cancel it, too, but only the worker may end it.
 
     `private_task` is one that no handler knows. If it is cancelled, all tasks are: the worker or the event loop ends.
-    `run` is the run whose handler has not ended, and `offsets` are those of its messages. `seconds` and `hangs` are for `hangs.py`.
+    `attempt` is the attempt whose handler has not ended, and `offsets` are those of its messages. `seconds` and `hangs` are for `hangs.py`.
     """
 
     def __init__(self, task: asyncio.Task[None], private_task: asyncio.Task[object]) -> None:
         self.task = task
         self.replaced = False
-        self.run: Outbox | None = None
+        self.attempt: Outbox | None = None
         self.offsets: Sequence[int] = ()
         self.seconds: float | None = None
         self.hangs = False
         self._private_task = private_task
 
     def writing(self, *, pause: bool) -> contextlib.AbstractContextManager[None]:  # noqa: ARG002  # for `Runner`
-        """A block in which the task waits for Kafka to take the records of a run."""
+        """A block in which the task waits for Kafka to take the records of an attempt."""
         return contextlib.nullcontext()
 
     @property
@@ -38,11 +38,11 @@ class HandlerTask:
 
     @property
     def threads(self) -> list[Future[Any]]:
-        """The threads of the run that have not ended."""
-        return list(self.run.threads or ()) if self.run else []
+        """The threads of the attempt that have not ended."""
+        return list(self.attempt.threads or ()) if self.attempt else []
 
     async def wait_for_threads(self) -> None:
-        """Wait for the threads of the run. Only the end of the worker interrupts this, so call `end_if_dismissed` afterwards."""
+        """Wait for the threads of the attempt. Only the end of the worker interrupts this, so call `end_if_dismissed` afterwards."""
         waiting = [asyncio.wrap_future(thread) for thread in self.threads]
         ended = asyncio.gather(*waiting, return_exceptions=True)  # a late error is of no use
         try:

@@ -1,7 +1,7 @@
 """Finds a handler that hangs, which makes `/health` fail.
 
-A run does not read the clock, because that would slow down all handlers. Each look adds the time since the last one instead.
-The time in which a run waits for the store or for Kafka does not count, and neither does an outage: a restart would not help.
+An attempt does not read the clock, because that would slow down all handlers. Each look adds the time since the last one instead.
+The time in which an attempt waits for the store or for Kafka does not count, and neither does an outage: a restart would not help.
 """
 
 from __future__ import annotations
@@ -14,24 +14,24 @@ from tautolog.worker.group.assigned import Job
 log = logging.getLogger("tautolog.worker")
 
 HANG_SECONDS = 300.0
-"""A run without a timeout hangs after this time. It is the default of Kafka's `max.poll.interval.ms`."""
+"""An attempt without a timeout hangs after this time. It is the default of Kafka's `max.poll.interval.ms`."""
 GRACE_SECONDS = 10.0
-"""A run with a timeout hangs if it has not ended this long after it."""
+"""An attempt with a timeout hangs if it has not ended this long after it."""
 
 
 class Hangs:
-    """Watches the runs of one worker from the time `now` on."""
+    """Watches the attempts of one worker from the time `now` on."""
 
     def __init__(self, now: float) -> None:
         self._looked = now
 
     def look(self, jobs: Iterable[Job], now: float, *, in_outage: bool) -> str | None:
-        """Describe the run that has hung for the longest time, if there is one."""
+        """Describe the attempt that has hung for the longest time, if there is one."""
         passed, self._looked = now - self._looked, now
         found = []
         for job in () if in_outage else jobs:
             runner, timeout = job.runner, job.partition.subscription.timeout
-            if runner.run is None:
+            if runner.attempt is None:
                 continue
             seconds = runner.seconds = 0.0 if runner.seconds is None else runner.seconds + passed
             if seconds >= (HANG_SECONDS if timeout is None else timeout + GRACE_SECONDS):

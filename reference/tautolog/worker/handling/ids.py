@@ -28,7 +28,7 @@ import attrs
 from tautolog.worker.errors import Reject
 from tautolog.worker.group.assigned import Assigned
 from tautolog.worker.group.leases import Leases
-from tautolog.worker.handling.calls import RunFailed
+from tautolog.worker.handling.calls import AttemptFailed
 from tautolog.worker.handling.dead_letters import (
     ID_HEADER,
     ID_TOPIC_HEADER,
@@ -56,7 +56,7 @@ class Identity(NamedTuple):
 
 @attrs.frozen
 class Claim:
-    """The messages of one run of a handler.
+    """The messages of one attempt of a handler.
 
     Attributes:
         messages: The messages that are not finished yet.
@@ -125,7 +125,7 @@ class Ids:
         """For the guarantee "transactional": leave out the messages whose id belongs to another offset.
 
         The store cannot take part in Kafka's transaction, so it cannot know whether an id is finished. It decides instead, before
-        the first run, which copy of a message may run. Kafka's transaction then gives this one offset one effect.
+        the first attempt, which copy of a message may run. Kafka's transaction then gives this one offset one effect.
         """
         left, first = list(found), set[Message]()
         while left:  # more than once only if the batch has several copies of a message
@@ -181,7 +181,7 @@ def identify(partition: Assigned, messages: Sequence[Message]) -> dict[Message, 
             one.keys.append(key_of_copy(partition, message, text))
         try:
             text = _id_from_user(partition, message)
-        except RunFailed:
+        except AttemptFailed:
             if not one.ids:
                 raise
         else:
@@ -236,7 +236,7 @@ def _id_from_user(partition: Assigned, message: Message) -> str | None:
     try:
         return _as_text(copy_context().run(function, message))
     except BaseException as error:  # noqa: BLE001  # the code of the user, like a handler
-        raise RunFailed(Reject(f"the id function failed: {reason(error)}")) from None
+        raise AttemptFailed(Reject(f"the id function failed: {reason(error)}")) from None
 
 
 def _as_text(given: object) -> str | None:

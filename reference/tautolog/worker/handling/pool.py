@@ -1,6 +1,6 @@
 """`processes=`: runs a handler in child processes (`pool_child.py`). Order, retries and commits stay in the worker.
 
-A child has one run at a time. So its end fails only that run, and a cancelled run can be ended with its process. Python's
+A child has one attempt at a time. So its end fails only that attempt, and a cancelled attempt can be ended with its process. Python's
 `ProcessPoolExecutor` can do neither: one crash fails all its calls.
 """
 
@@ -25,11 +25,11 @@ from typing import Any
 
 from tautolog.worker.errors import SendError, UsageError
 from tautolog.worker.handling import pool_child
-from tautolog.worker.handling.calls import RunFailed
+from tautolog.worker.handling.calls import AttemptFailed
 from tautolog.worker.handling.dead_letters import reason
 from tautolog.worker.handling.pool_child import LENGTH, Answer, Request
 from tautolog.worker.handling.steps import Proceed
-from tautolog.worker.message import CURRENT_RUN, Message
+from tautolog.worker.message import CURRENT_ATTEMPT, Message
 from tautolog.worker.monitoring import tracing
 from tautolog.worker.options import Options
 from tautolog.worker.sending.sending import OUTLIVED
@@ -48,8 +48,8 @@ IMPORTABLE = (
 )
 
 
-class ProcessEnded(Exception):  # noqa: N818  # the result of a run
-    """The process of a handler ended during a run."""
+class ProcessEnded(Exception):  # noqa: N818  # the result of an attempt
+    """The process of a handler ended during an attempt."""
 
 
 def conflict(subscription: Subscription, options: Options) -> str | None:
@@ -64,7 +64,7 @@ def conflict(subscription: Subscription, options: Options) -> str | None:
 
 
 class _Child:
-    """One process. `retired` is set when it must get no further run."""
+    """One process. `retired` is set when it must get no further attempt."""
 
     def __init__(self) -> None:
         self.retired = asyncio.Event()
@@ -121,7 +121,7 @@ class _Child:
         return f"was ended by signal {number} ({signal.strsignal(number)})"
 
     def _kill(self) -> None:
-        """Also kill the programs that the handler has started, because they would work beside its next run."""
+        """Also kill the programs that the handler has started, because they would work beside its next attempt."""
         self._process.kill()
         if sys.platform != "win32" and self._process.pid and not self._killed:
             self._killed = True  # later, another process may have this number
@@ -167,15 +167,15 @@ class HandlerPool:
         try:
             await proceed()
         finally:
-            if child.busy.locked():  # a task of a middleware has outlived the run
+            if child.busy.locked():  # a task of a middleware has outlived the attempt
                 child.retired.set()
             elif not child.retired.is_set():
                 self._idle.put_nowait(child)
 
     async def handle(self, given: Message | list[Message]) -> None:
-        """Run the handler in the reserved process. Its records and its error become those of this run."""
+        """Run the handler in the reserved process. Its records and its error become those of this attempt."""
         messages = given if isinstance(given, list) else [given]
-        outbox = CURRENT_RUN.get()
+        outbox = CURRENT_ATTEMPT.get()
         assert outbox is not None
         request = Request(
             [_for_child(one) for one in messages],
@@ -189,7 +189,7 @@ class HandlerPool:
             raise TypeError(f"the message cannot be pickled for the process of its handler: {reason(error)}") from None
         answer: Answer = pickle.loads(await _CHILD.get().ask(data))  # noqa: S301  # from our own child
         if answer.failure is not None:
-            raise RunFailed(answer.failure.error())
+            raise AttemptFailed(answer.failure.error())
         for record in answer.records:
             if not outbox.add(record):
                 raise SendError(OUTLIVED)

@@ -1,6 +1,6 @@
 """A process of `pool.py`, and what the two send each other: pickles, each after its length.
 
-The first request has the group, the topic, the handler and `Log`. Its answer is the text of a problem, or empty. Each further one is a run.
+The first request has the group, the topic, the handler and `Log`. Its answer is the text of a problem, or empty. Each further one is an attempt.
 """
 
 from __future__ import annotations
@@ -25,17 +25,17 @@ from tautolog.common.processes import end_with_parent
 from tautolog.worker.errors import Reject, Retry, meant
 from tautolog.worker.handling.dead_letters import reason
 from tautolog.worker.handling.django_connections import call_and_tidy
-from tautolog.worker.message import CURRENT_RUN, Headers, Message, Outbox, Record
+from tautolog.worker.message import CURRENT_ATTEMPT, Headers, Message, Outbox, Record
 from tautolog.worker.monitoring import tracing
 from tautolog.worker.sending.sending import Outgoing, Sent
 
 LENGTH = Struct(">Q")
 STOP_SIGNALS = (signal.SIGINT, signal.SIGTERM)
-"""Ctrl-C and systemd send these to all processes. A child outlasts them, so that the worker can finish its runs and stop cleanly."""
+"""Ctrl-C and systemd send these to all processes. A child outlasts them, so that the worker can finish its attempts and stop cleanly."""
 
 
 class Request(NamedTuple):
-    """A run. `span` has the headers of its span."""
+    """An attempt. `span` has the headers of its span."""
 
     messages: list[Message]
     batch: bool
@@ -105,7 +105,7 @@ class Failure(NamedTuple):
 
 
 class Answer(NamedTuple):
-    """The result of a run."""
+    """The result of an attempt."""
 
     records: list[Record]
     failure: Failure | None = None
@@ -159,7 +159,7 @@ def main(connection: socket.socket) -> None:
             return read(LENGTH.unpack(read(LENGTH.size))[0])
 
         def answer(data: bytes) -> None:
-            for stream in (sys.stdout, sys.stderr):  # the process may be killed in a later run
+            for stream in (sys.stdout, sys.stderr):  # the process may be killed in a later attempt
                 with contextlib.suppress(AttributeError, OSError, ValueError):
                     stream.flush()
             connection.sendall(LENGTH.pack(len(data)) + data)
@@ -178,7 +178,7 @@ def main(connection: socket.socket) -> None:
 
 
 def _run(outbox: Outbox, handler: Callable[[Any], object], data: bytes) -> Answer:
-    CURRENT_RUN.set(outbox)
+    CURRENT_ATTEMPT.set(outbox)
     try:
         request: Request = pickle.loads(data)  # noqa: S301  # as above
         for message in request.messages if request.transactional else ():

@@ -1,4 +1,4 @@
-"""Processes a job: runs its messages when they are due, and turns a failed run into a retry or a dead letter.
+"""Processes a job: runs its messages when they are due, and turns a failed attempt into a retry or a dead letter.
 
 This is the same for all guarantees. `effects.py` has the part that differs.
 """
@@ -21,12 +21,12 @@ from tautolog.history.operations import Operations
 from tautolog.worker.errors import Reject, Retry, SendError
 from tautolog.worker.group.assigned import Assigned, Job
 from tautolog.worker.guarantees import Guarantee
-from tautolog.worker.handling.calls import RunFailed
+from tautolog.worker.handling.calls import AttemptFailed
 from tautolog.worker.handling.crashes import Crashes
 from tautolog.worker.handling.dead_letters import ID_HEADER, DeadLetters, is_for_another_group, one_line, reason
 from tautolog.worker.handling.effects import NotCommitted, PartlyCommitted, Revoked, restored
 from tautolog.worker.handling.ids import Ids, id_in_header, identify, key_of_copy
-from tautolog.worker.handling.retries import FIRST_RUN, Pending
+from tautolog.worker.handling.retries import FIRST_ATTEMPT, Pending
 from tautolog.worker.handling.steps import NotNow, Unfit, through
 from tautolog.worker.handling.times import DELIVER_AT, EXPIRES_AT, Times, first_timestamp, now_ms
 from tautolog.worker.message import Message, bytes_of, names
@@ -50,7 +50,7 @@ CLOCK_SECONDS = 0.002
 FIRST_DELAY, LONGEST_DELAY = 0.5, 30.0
 """The delay before a dead letter is written again grows from the first to the second."""
 REPEATS, REPEAT_SECONDS = 8, 0.002
-"""A run that the database has rolled back counts as failed only after this many repeats, because the message may be the cause."""
+"""An attempt that the database has rolled back counts as failed only after this many repeats, because the message may be the cause."""
 
 
 class Processor:
@@ -108,7 +108,7 @@ class Processor:
         self._plain = not guarantee.exactly_once and history is None
 
     async def process(self, job: Job) -> None:
-        """Run the handler for the job's messages. Then schedule the next run of those that are left, or start the next job."""
+        """Run the handler for the job's messages. Then schedule the next attempt of those that are left, or start the next job."""
         partition = job.partition
         try:
             left = await (self._attempt(job, job.messages) if job.together else self._one_by_one(job))
@@ -139,15 +139,15 @@ class Processor:
         """Run the handler once, if it is due. Return the messages that are neither processed nor dead-lettered."""
         partition, crashes = job.partition, self._crashes
         offsets = [message.offset for message in messages] if len(messages) > 1 else [messages[0].offset]
-        pending = partition.pending.get(offsets[0], FIRST_RUN)
+        pending = partition.pending.get(offsets[0], FIRST_ATTEMPT)
         job.runner.offsets = offsets
-        if pending is not FIRST_RUN:
+        if pending is not FIRST_ATTEMPT:
             if pending.due > asyncio.get_running_loop().time() + CLOCK_SECONDS:
                 return messages
             if pending.letter is not None:  # this is decided: the handler must not run again
                 return await self._write_dead_letter(job, messages[0])
         try:
-            if pending is not FIRST_RUN or partition.marks.careful or crashes.turn.locked():
+            if pending is not FIRST_ATTEMPT or partition.marks.careful or crashes.turn.locked():
                 async with crashes.watch(partition, offsets, pending):
                     if not partition.revoked:
                         await self._handle(job, messages, pending.attempt)
@@ -168,7 +168,7 @@ class Processor:
         except LeaseLost:
             await self._store.save(Progress(), partition.held)  # raises it again if the partition's lease is lost
             return restored(messages)  # only the lease on an id is lost: another worker has a copy of the message
-        except RunFailed as failed:
+        except AttemptFailed as failed:
             return await self._fail(job, restored(messages), pending.attempt, failed.error)
         except PartlyCommitted as committed:
             return await self._give_up_refused(job, restored(messages), pending.attempt, committed)
@@ -201,19 +201,21 @@ class Processor:
         return left
 
     async def _fail(self, job: Job, messages: list[Message], attempt: int, error: BaseException) -> list[Message]:
-        """Plan the next run of failed messages, and return them. If there is none, write the dead letter."""
+        """Plan the next attempt of failed messages, and return them. If there is none, write the dead letter."""
         partition = job.partition
         chance = random.random()  # noqa: S311  # jitter
-        following = partition.subscription.policy.next_run(attempt, error, len(messages), chance)
+        following = partition.subscription.policy.next_attempt(attempt, error, len(messages), chance)
         what, why, trace = names(messages), reason(error), trace_of_handler(error)
         if following is None:
-            log.error("%s is a dead letter after run %d: %s", what, attempt, why, exc_info=trace)
+            log.error("%s is a dead letter after attempt %d: %s", what, attempt, why, exc_info=trace)
             (message,) = messages
             letter = DeadLetter(partition.subscription.dead_letter, attempt, why)
             partition.pending[message.offset] = Pending(letter=letter)
             return await self._write_dead_letter(job, message)
         self._counters.retries += len(messages)
-        log.warning("%s failed, run %d follows in %.1f s: %s", what, attempt + 1, following.delay, why, exc_info=trace)
+        log.warning(
+            "%s failed, attempt %d follows in %.1f s: %s", what, attempt + 1, following.delay, why, exc_info=trace
+        )
         job.together = job.together and following.together
         offsets = [message.offset for message in messages]
         due = asyncio.get_running_loop().time() + following.delay
@@ -226,7 +228,7 @@ class Processor:
     async def _give_up_refused(
         self, job: Job, messages: list[Message], attempt: int, committed: PartlyCommitted
     ) -> list[Message]:
-        """End a run whose transaction was committed in part. No message runs again: those with a refused command are dead letters."""
+        """End an attempt whose transaction was committed in part. No message runs again: those with a refused command are dead letters."""
         partition, refusal, ran = job.partition, committed.refusal, committed.claim.messages
         failed = {message: index for index, message in enumerate(ran) if refusal.concerns(index)}
         # A redriven copy would repeat the commands that were executed.
@@ -242,7 +244,7 @@ class Processor:
         job.together = False
         left = []
         for message in failed:
-            log.error("%s is a dead letter after run %d: %s", names([message]), attempt, letter.reason)
+            log.error("%s is a dead letter after attempt %d: %s", names([message]), attempt, letter.reason)
             partition.pending[message.offset] = Pending(letter=letter)
             left += await self._write_dead_letter(job, message)
         return left
@@ -269,7 +271,7 @@ class Processor:
                 restored(messages)
             except RolledBack as rolled_back:
                 if (repeats := repeats + 1) > REPEATS:
-                    raise RunFailed(rolled_back.error) from None
+                    raise AttemptFailed(rolled_back.error) from None
                 restored(messages)
                 log.info("%s runs again: %s", names(messages), reason(rolled_back.error))
                 await asyncio.sleep(random.random() * REPEAT_SECONDS * 2**repeats)  # noqa: S311  # jitter

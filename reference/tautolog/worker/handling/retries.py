@@ -1,4 +1,4 @@
-"""Decides after a failed run: the handler runs again after a delay, or the message becomes a dead letter."""
+"""Decides after a failed attempt: the handler runs again after a delay, or the message becomes a dead letter."""
 
 from __future__ import annotations
 
@@ -15,8 +15,8 @@ ENDED_PROCESS = (
 )
 
 
-class NextRun(NamedTuple):
-    """The next run: its delay in seconds, and whether the handler gets the batch as a whole."""
+class NextAttempt(NamedTuple):
+    """The next attempt: its delay in seconds, and whether the handler gets the batch as a whole."""
 
     delay: float
     together: bool = True
@@ -26,34 +26,34 @@ class NextRun(NamedTuple):
 class RetryPolicy:
     """Exponential backoff with jitter, up to a number of retries.
 
-    One message can make a whole batch fail. So the last run processes the messages of a batch one by one, and only those that fail
-    are dead-lettered. After `Reject`, and without retries, this happens in the next run.
+    One message can make a whole batch fail. So the last attempt processes the messages of a batch one by one, and only those that fail
+    are dead-lettered. After `Reject`, and without retries, this happens in the next attempt.
 
     >>> policy = RetryPolicy(retries=2, first_delay=1.0, longest_delay=60.0)
     >>> for attempt in (1, 2, 3):
-    ...     print(policy.next_run(attempt, ValueError(), messages=500, chance=1.0))
-    NextRun(delay=1.0, together=True)
-    NextRun(delay=2.0, together=False)
-    NextRun(delay=0.0, together=False)
+    ...     print(policy.next_attempt(attempt, ValueError(), messages=500, chance=1.0))
+    NextAttempt(delay=1.0, together=True)
+    NextAttempt(delay=2.0, together=False)
+    NextAttempt(delay=0.0, together=False)
     """
 
     retries: int = 5
     first_delay: float = 1.0
     longest_delay: float = 60.0
 
-    def next_run(self, attempt: int, error: BaseException, messages: int, chance: float) -> NextRun | None:
-        """Return the delay after the failed run number `attempt`, or None for the dead-letter topic.
+    def next_attempt(self, attempt: int, error: BaseException, messages: int, chance: float) -> NextAttempt | None:
+        """Return the delay after the failed attempt number `attempt`, or None for the dead-letter topic.
 
         `chance` is a random number from 0 to 1. It shortens the delay by up to half, so that messages that failed at the same time
         are not retried at the same time.
         """
         if attempt > self.retries or isinstance(error, Reject):
-            return NextRun(0.0, together=False) if messages > 1 else None
+            return NextAttempt(0.0, together=False) if messages > 1 else None
         if isinstance(error, Retry) and error.after is not None:
             delay = error.after
         else:
             delay = min(self.longest_delay, self.first_delay * 2.0 ** min(attempt - 1, 100)) * (1 + chance) / 2
-        return NextRun(delay, together=attempt < self.retries)
+        return NextAttempt(delay, together=attempt < self.retries)
 
 
 @attrs.frozen
@@ -61,10 +61,10 @@ class Pending:
     """What comes next for a message that has run before.
 
     Attributes:
-        attempt: The number of the next run, from 1. With `letter`: of the next try to write it.
+        attempt: The number of the next attempt, from 1. With `letter`: of the next try to write it.
         due: The time of the event loop before which nothing happens.
         letter: Set if the message is a dead letter that is not written yet.
-        crashes: The number of processes that ended during its runs. Above 0, it runs alone (`crashes.py`).
+        crashes: The number of processes that ended during its attempts. Above 0, it runs alone (`crashes.py`).
 
     """
 
@@ -74,13 +74,13 @@ class Pending:
     crashes: int = 0
 
 
-FIRST_RUN = Pending()
+FIRST_ATTEMPT = Pending()
 
 
 def resumed(failed: int, note: Note, retries: int, dead_letter: str, due: float = 0.0) -> Pending:
-    """Decide what follows for a message that an earlier worker has left with `failed` failed runs and this note.
+    """Decide what follows for a message that an earlier worker has left with `failed` failed attempts and this note.
 
-    The first crash that leaves a mark counts twice, because runs are marked only after a crash.
+    The first crash that leaves a mark counts twice, because attempts are marked only after a crash.
 
     >>> resumed(0, Note(running=Running.WITH_OTHERS), 5, "dead")
     Pending(attempt=1, due=0.0, letter=None, crashes=2)

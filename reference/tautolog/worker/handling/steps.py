@@ -1,10 +1,10 @@
-"""The steps around a run of a handler. `chain.py` chooses them once, and a subscription without steps pays nothing.
+"""The steps around an attempt of a handler. `chain.py` chooses them once, and a subscription without steps pays nothing.
 
-A step is `async def step(messages, proceed)`. It calls `await proceed()` for the rest of the run. There are two kinds:
+A step is `async def step(messages, proceed)`. It calls `await proceed()` for the rest of the attempt. There are two kinds:
 
-| kind | surrounds | `proceed` raises | the step fails the run with |
+| kind | surrounds | `proceed` raises | the step fails the attempt with |
 |---|---|---|---|
-| outer | the ids, the transaction, the inner steps and the commit | `RunFailed`, or an error of the worker | `RunFailed`, `Unfit`, `NotNow` |
+| outer | the ids, the transaction, the inner steps and the commit | `AttemptFailed`, or an error of the worker | `AttemptFailed`, `Unfit`, `NotNow` |
 | inner | the handler, in its `contextvars` context | the handler's error | any error, like a handler |
 """
 
@@ -28,8 +28,8 @@ class Unfit(Exception):  # noqa: N818  # the state of messages
         self.reasons = reasons
 
 
-class NotNow(Exception):  # noqa: N818  # the result of a run
-    """The run cannot begin, and the messages are not the cause. They run again after `seconds`, and lose no retry."""
+class NotNow(Exception):  # noqa: N818  # the result of an attempt
+    """The attempt cannot begin, and the messages are not the cause. They run again after `seconds`, and lose no retry."""
 
     def __init__(self, reason: str, seconds: float) -> None:
         super().__init__(reason)

@@ -1,6 +1,6 @@
-"""`timeout=`: the innermost step of a run.
+"""`timeout=`: the innermost step of an attempt.
 
-At the timeout the transaction is revoked, and the handler is cancelled. The run has failed then, whatever the handler or a
+At the timeout the transaction is revoked, and the handler is cancelled. The attempt has failed then, whatever the handler or a
 middleware does afterwards. A thread cannot be cancelled, so it keeps its place until it returns: otherwise its late effects could
 follow those of the next message with its key, and the threads would have no limit.
 """
@@ -15,7 +15,7 @@ from tautolog.worker.store import Revocable
 
 
 class Limit:
-    """The timeout of one run. `expired` says whether the time is over."""
+    """The timeout of one attempt. `expired` says whether the time is over."""
 
     def __init__(self, seconds: float, transaction: Revocable | None) -> None:
         self.expired = False
@@ -23,7 +23,7 @@ class Limit:
         self._transaction = transaction
 
     def error(self) -> TimeoutError:
-        """The error of a run whose time is over."""
+        """The error of an attempt whose time is over."""
         return TimeoutError(f"the handler did not end within {self._seconds:g} s")
 
     async def __call__(self, _messages: list[Message], proceed: Proceed) -> None:

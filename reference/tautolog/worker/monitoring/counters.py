@@ -12,7 +12,7 @@ class Counters:
     Attributes:
         finished: Messages whose handler succeeded.
         skipped: Messages that were delivered again after they were finished.
-        retries: Failed runs of a handler that were followed by another run.
+        retries: Failed attempts of a handler that were followed by another attempt.
         dead_letters: Messages that went to a dead-letter topic.
         deleted: Offsets whose records Kafka deleted before the group had finished them.
 

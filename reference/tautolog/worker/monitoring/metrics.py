@@ -61,7 +61,7 @@ class Metrics(Collector):
         reports = [one.status for one in vitals if one.status]
         for name, text in (
             ("finished", "Messages whose handler succeeded."),
-            ("retries", "Failed runs of a handler that were followed by another one."),
+            ("retries", "Failed attempts of a handler that were followed by another one."),
             ("dead_letters", "Messages that went to a dead-letter topic."),
             ("deleted", "Offsets that Kafka deleted before the group had processed them."),
         ):

@@ -1,4 +1,4 @@
-"""The outer step that gives each run a span of OpenTelemetry. `docs/how-to/scale-workers.md` lists the spans."""
+"""The outer step that gives each attempt a span of OpenTelemetry. `docs/how-to/scale-workers.md` lists the spans."""
 
 from __future__ import annotations
 
@@ -6,7 +6,7 @@ import contextlib
 from collections.abc import Sequence
 from typing import Any
 
-from tautolog.worker.handling.calls import RunFailed
+from tautolog.worker.handling.calls import AttemptFailed
 from tautolog.worker.handling.dead_letters import reason
 from tautolog.worker.handling.steps import Proceed, Step
 from tautolog.worker.message import Message
@@ -28,7 +28,7 @@ def span_step(subscription: Subscription, group: str) -> Step | None:
     async def step(messages: list[Message], proceed: Proceed) -> None:
         producers = [tracing.context_in(one.headers) for one in messages]
         parent = producers[0] if len(messages) == 1 else context.Context()  # a span has one parent
-        earlier = [tracing.context_in(run) for run in dict.fromkeys(one.last_span for one in messages) if run]
+        earlier = [tracing.context_in(span) for span in dict.fromkeys(one.last_span for one in messages) if span]
         attributes = common | _attributes(messages, batch=bool(subscription.batch))
         links = tracing.links_to([*producers, *earlier])
         span = tracer.start_span(name, parent, trace.SpanKind.CONSUMER, attributes, links)
@@ -37,9 +37,9 @@ def span_step(subscription: Subscription, group: str) -> Step | None:
         try:
             await proceed()
         except BaseException as raised:
-            error = raised.error if isinstance(raised, RunFailed) else raised
+            error = raised.error if isinstance(raised, AttemptFailed) else raised
             tracing.mark_failed(span, error, reason(error))
-            if isinstance(raised, RunFailed):
+            if isinstance(raised, AttemptFailed):
                 with contextlib.suppress(Exception):  # the text of an error is code of the user
                     span.record_exception(error)
             headers = tracing.headers_of(inside)

@@ -39,7 +39,7 @@ def context_in(headers: Iterable[Header]) -> Context:
     carrier = {name.lower(): value.decode(errors="replace") for name, value in headers if value}
     try:
         return propagate.extract(carrier, context.Context())
-    except Exception:  # a propagator of the application must not fail a run for the header of a stranger
+    except Exception:  # a propagator of the application must not fail an attempt for the header of a stranger
         log.debug("the context of a trace cannot be read", exc_info=True)
         return context.Context()
 

@@ -230,7 +230,7 @@ async def _write(
         try:
             async with turn or contextlib.nullcontext():
                 producer = await using.enter_async_context(producers.use())
-                for topic in topics:  # first, so that a run with a missing topic writes nothing
+                for topic in topics:  # first, so that an attempt with a missing topic writes nothing
                     await producer.partitions_for(topic)
                 for record in records:
                     answers.append(await _hand_over(producer, record, settled))  # noqa: PERF401  # keeps a part after an error

@@ -14,7 +14,7 @@ from typing import Any, NamedTuple
 
 from tautolog.worker.errors import SendError
 from tautolog.worker.handling.dead_letters import ID_HEADER, ID_TOPIC_HEADER, REDRIVEN_HEADER
-from tautolog.worker.message import CURRENT_RUN, Record
+from tautolog.worker.message import CURRENT_ATTEMPT, Record
 from tautolog.worker.monitoring import tracing
 from tautolog.worker.sending import own_stores
 from tautolog.worker.sending.own_connections import (
@@ -37,8 +37,8 @@ NO_ENGINE = (
     'pass session.connection(bind_arguments={"mapper": MODEL}), with a model in the database of the store'
 )
 READ_ONLY, NO_SUCH_TABLE = "25006", "42P01"
-NOT_IN_RUN = (
-    "this transaction takes records only from the worker of its handler, and within its run: "
+NOT_IN_ATTEMPT = (
+    "this transaction takes records only from the worker of its handler, and within its attempt: "
     "start a thread with asyncio.to_thread, or with contextvars.copy_context().run"
 )
 
@@ -50,19 +50,19 @@ def entry_of(record: Record) -> Entry:
     return Entry(record.topic, fields["key"], fields["value"], headers)
 
 
-def is_of_run(transaction: Any, outgoing: object) -> bool:
-    """Whether this is `message.transaction` of the caller's run. Then the record must keep its turn among the others of the run.
+def is_of_attempt(transaction: Any, outgoing: object) -> bool:
+    """Whether this is `message.transaction` of the caller's attempt. Then the record must keep its turn among the others of the attempt.
 
-    Raises `SendError` for that of another run, unless it is a connection that can insert the record.
+    Raises `SendError` for that of another attempt, unless it is a connection that can insert the record.
     """
-    if (outbox := CURRENT_RUN.get()) is not None and outbox.is_for(outgoing):
+    if (outbox := CURRENT_ATTEMPT.get()) is not None and outbox.is_for(outgoing):
         connection = transaction.connection if django_database(transaction) else transaction
-        run = getattr(connection, "run", connection)  # of PostgreSQL
-        journal = None if getattr(run, "borrower", None) else getattr(run, "journal", None)
+        attempt = getattr(connection, "attempt", connection)  # of PostgreSQL
+        journal = None if getattr(attempt, "borrower", None) else getattr(attempt, "journal", None)
         if transaction is outbox or (journal and journal.entries is outbox.records):
             return True
     if isinstance(transaction, Revocable):
-        raise SendError(NOT_IN_RUN)
+        raise SendError(NOT_IN_ATTEMPT)
     return False
 
 
@@ -101,7 +101,7 @@ class _Insertion(NamedTuple):
             check_django(database)
             # Django's test runner creates this attribute, and replaces each database by one that is not the store.
             is_test |= hasattr(sys.modules.get("django.core.mail"), "outbox")
-            if self.outgoing.in_test is not None and CURRENT_RUN.get() is None:
+            if self.outgoing.in_test is not None and CURRENT_ATTEMPT.get() is None:
                 self.outgoing.in_test(database, self.entry)
         if link.is_async:
             return _awaited(link, self._steps(link, is_test=is_test))
@@ -110,9 +110,12 @@ class _Insertion(NamedTuple):
         return None
 
     def _steps(self, link: Link, *, is_test: bool) -> Steps[None]:
-        group, outbox, run = self.outgoing.group, CURRENT_RUN.get(), getattr(link.driver, "run", None)
+        group, outbox, attempt = self.outgoing.group, CURRENT_ATTEMPT.get(), getattr(link.driver, "attempt", None)
         is_borrowed = (
-            outbox is not None and run is not None and run is outbox.transaction and outbox.is_for(self.outgoing)
+            outbox is not None
+            and attempt is not None
+            and attempt is outbox.transaction
+            and outbox.is_for(self.outgoing)
         )
         if not is_test and not is_borrowed:
             yield from own_stores.check(link, group, self.store)

@@ -1,4 +1,4 @@
-"""`Worker.send`: makes a record of its arguments, and gives it to the current run or to Kafka.
+"""`Worker.send`: makes a record of its arguments, and gives it to the current attempt or to Kafka.
 
 All work that decides whether a record is sent happens in the call, and none in the `await`. So a plain function can send, and a
 forgotten `await` loses nothing. `docs/how-to/send-from-a-worker.md` describes the guarantees.
@@ -24,7 +24,7 @@ from weakref import WeakValueDictionary
 from tautolog.worker.errors import SendError
 from tautolog.worker.handling.dead_letters import ID_HEADER, ID_TOPIC_HEADER, REDRIVEN_HEADER, fingerprint, reason
 from tautolog.worker.handling.times import DELIVER_AT
-from tautolog.worker.message import CURRENT_RUN, Message, Record, checked_record
+from tautolog.worker.message import CURRENT_ATTEMPT, Message, Record, checked_record
 from tautolog.worker.monitoring import tracing
 from tautolog.worker.sending import background
 from tautolog.worker.sending.delivering import Sender
@@ -35,10 +35,10 @@ log = logging.getLogger("tautolog.worker")
 LONGEST_DELAY = 1000 * 365 * 86400.0
 BURST_RECORDS = 500
 OUTLIVED = (
-    "the run of the handler that started this task or thread has ended, so its message cannot wait for this record: "
+    "the attempt of the handler that started this task or thread has ended, so its message cannot wait for this record: "
     "wait for the task in the handler, or create it with context=contextvars.Context()"
 )
-NOT_OF_RUN = (
+NOT_OF_ATTEMPT = (
     "with processes=, only the handler's own thread can send, and only with the worker that has the handler "
     "when its module is imported"
 )
@@ -80,9 +80,9 @@ def _milliseconds(timestamp: int | datetime) -> int:
 
 
 def add_ids(records: Sequence[Record], group: str, causes: Sequence[Message]) -> None:
-    """Give each record an id that is the same when a later run of these messages sends the same record.
+    """Give each record an id that is the same when a later attempt of these messages sends the same record.
 
-    The id depends on the content, because a run that sends something else may be the one whose effect is committed. An id that the
+    The id depends on the content, because an attempt that sends something else may be the one whose effect is committed. An id that the
     handler has chosen stays. One that it has only copied from its message does not.
     """
     first, last = causes[0], causes[-1]
@@ -307,21 +307,21 @@ class Outgoing:
         self._loops: dict[asyncio.AbstractEventLoop, _InLoop] = {}
 
     def send(self, record: Record) -> Sent:
-        """Add the record to the current run. Outside of runs, begin to write it; without an event loop, wait for the answer."""
-        outbox = CURRENT_RUN.get()
+        """Add the record to the current attempt. Outside of attempts, begin to write it; without an event loop, wait for the answer."""
+        outbox = CURRENT_ATTEMPT.get()
         if outbox is not None and outbox.is_for(self):
             if not outbox.add(record):
                 raise SendError(OUTLIVED)
             return Sent()
         if self.only_in_runs:
-            raise SendError(NOT_OF_RUN)
+            raise SendError(NOT_OF_ATTEMPT)
         if not background.caller_is_in_loop():
             background.wait_for(self._write(record))
             return Sent()
         return self._here().start(record, self._timeout())
 
     async def deliver(self, records: Sequence[Record]) -> None:
-        """Write the records of a run, however long Kafka is away. Raises `SendError`."""
+        """Write the records of an attempt, however long Kafka is away. Raises `SendError`."""
         await self._here().sender.deliver(records)
 
     @contextlib.asynccontextmanager
@@ -366,5 +366,5 @@ class Outgoing:
 
 
 if hasattr(os, "register_at_fork"):
-    # A child of a handler would add its records to a copy of the run, which nobody writes.
-    os.register_at_fork(after_in_child=lambda: CURRENT_RUN.set(None))
+    # A child of a handler would add its records to a copy of the attempt, which nobody writes.
+    os.register_at_fork(after_in_child=lambda: CURRENT_ATTEMPT.set(None))

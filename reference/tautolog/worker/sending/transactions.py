@@ -316,7 +316,7 @@ async def _refusal(producer: AIOKafkaProducer, record: Record) -> KafkaError | N
 
 
 def _after_refusal(partition: Assigned, offset: int, record: Record, error: KafkaError) -> Progress:
-    if len(record.batch) > 1:  # messages with a failed run are resumed one by one
+    if len(record.batch) > 1:  # messages with a failed attempt are resumed one by one
         return Progress(attempts={partition.log: dict.fromkeys(record.batch, 1)})
     place = f"{partition} offset {offset}"
     if record.letter:

@@ -1,6 +1,6 @@
 """The interface of all stores. A store has the state that survives a worker and that the workers of a group share.
 
-A store belongs to one consumer group. It has the finished messages, the number of failed runs of others, the leases, and the
+A store belongs to one consumer group. It has the finished messages, the number of failed attempts of others, the leases, and the
 reports of the workers. The committed offset in Kafka decides where a group continues. `resume.py` compares the two.
 
 Each call takes many messages, because a worker saves a few times a second, not for each message. Every call is atomic. If a process
@@ -30,8 +30,8 @@ from tautolog.worker.store.outbox import Entry, Journal, StoredOutbox
 KEEP_IDS_SECONDS = 14 * 86_400
 """The minimum time for which ids are kept. A message or a dead letter should not be sent again later."""
 WAITING = "waiting for "
-REVOKED = "this transaction is revoked: the run of its handler has ended, or the worker has lost the partition"
-OF_ANOTHER_RUN = (
+REVOKED = "this transaction is revoked: the attempt of its handler has ended, or the worker has lost the partition"
+OF_ANOTHER_ATTEMPT = (
     "this is the transaction of another message, which a pool or a variable has kept: "
     "use message.transaction, or an engine of tautolog.worker.sqlalchemy"
 )
@@ -50,7 +50,7 @@ class LeaseLost(StoreError):  # noqa: N818  # same
 
 
 class RolledBack(StoreError):  # noqa: N818  # same
-    """The database has ended a transaction with `error`, such as a deadlock. Nothing is written, and another run may succeed."""
+    """The database has ended a transaction with `error`, such as a deadlock. Nothing is written, and another attempt may succeed."""
 
     def __init__(self, error: Exception) -> None:
         super().__init__(str(error))
@@ -58,10 +58,10 @@ class RolledBack(StoreError):  # noqa: N818  # same
 
 
 class IdsTaken(StoreError):  # noqa: N818  # same
-    """A transaction has not begun, because the messages with these `ids` are finished. Without any, another run has one of its ids."""
+    """A transaction has not begun, because the messages with these `ids` are finished. Without any, another attempt has one of its ids."""
 
     def __init__(self, ids: Collection[str] = ()) -> None:
-        super().__init__("another run has the id of this message")
+        super().__init__("another attempt has the id of this message")
         self.ids = ids
 
 
@@ -90,7 +90,7 @@ class PartlyRefused(Reject):
 class Revocable(ABC):
     """A `Message.transaction` that the worker can take back from a handler, even from a thread that it cannot stop.
 
-    The transaction of a store also has the `journal` of its run.
+    The transaction of a store also has the `journal` of its attempt.
     """
 
     journal: Journal
@@ -102,11 +102,11 @@ class Revocable(ABC):
         """Drop the entries of the journal that a rollback has undone. Call this when the handler has returned."""
 
     def after_run(self, given: object) -> object:
-        """What a message keeps in the place of the result of `for_message`, when its run has ended."""
+        """What a message keeps in the place of the result of `for_message`, when its attempt has ended."""
         return given
 
     def for_message(self, index: int, *, awaited: bool = False) -> object:  # noqa: ARG002  # for subclasses
-        """The transaction for this message of the run. `awaited` says that the handler's code is async."""
+        """The transaction for this message of the attempt. `awaited` says that the handler's code is async."""
         return self
 
     @abstractmethod
@@ -119,7 +119,7 @@ class Revocable(ABC):
 
 
 RUNNING: ContextVar[Revocable | None] = ContextVar("tautolog.worker.transaction", default=None)
-"""The transaction of the run, in its handler and in the tasks that the handler starts."""
+"""The transaction of the attempt, in its handler and in the tasks that the handler starts."""
 
 
 class Partition(NamedTuple):
@@ -149,11 +149,11 @@ class Running(IntEnum):
 
 
 class Note(NamedTuple):
-    """What the next owner must know about an unfinished message, besides its failed runs.
+    """What the next owner must know about an unfinished message, besides its failed attempts.
 
     Attributes:
-        due: the time that the handler chose for the next run, in seconds since 1970, or 0.
-        crashes: the number of processes that ended during its earlier runs.
+        due: the time that the handler chose for the next attempt, in seconds since 1970, or 0.
+        crashes: the number of processes that ended during its earlier attempts.
         running: a value of `Running`.
 
     """
@@ -188,7 +188,7 @@ class Progress:
         finished: the finished offsets of each partition, as ranges. A range may cover offsets without a message (transaction
             markers, compacted records), so the first range should start at the end of the last save.
         ids: the ids of finished messages that have one: ids from the user, and those of redriven messages.
-        attempts: the number of runs for messages that failed, by offset.
+        attempts: how often each message has failed, by offset.
         dead: the messages that will be written to a dead-letter topic, by offset. After that, the offset is finished.
         notes: the new notes of messages, by offset.
         open: True when a worker begins to run handlers for a partition, False when it has ended them.

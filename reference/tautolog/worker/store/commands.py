@@ -1,4 +1,4 @@
-"""The Redis pipeline as one run of a handler gets it. It only collects commands, and only during this run.
+"""The Redis pipeline as one attempt of a handler gets it. It only collects commands, and only during this attempt.
 
 It never has a connection. So whatever a handler does with it, and however late, Redis gets nothing but the store's one transaction.
 """
@@ -11,7 +11,7 @@ from attrs import Factory, define
 from redis.asyncio import Redis
 from redis.asyncio.client import Pipeline
 
-from tautolog.worker.store.base import OF_ANOTHER_RUN, REVOKED, RUNNING, Revocable, StoreError
+from tautolog.worker.store.base import OF_ANOTHER_ATTEMPT, REVOKED, RUNNING, Revocable, StoreError
 from tautolog.worker.store.outbox import Journal
 
 OWN_COMMANDS = {"DISCARD", "EXEC", "MULTI", "QUIT", "RESET", "SELECT", "UNWATCH", "WATCH"}
@@ -28,7 +28,7 @@ class Command(NamedTuple):
 
 @define
 class Queue:
-    """The commands of one run, and the scripts that they need."""
+    """The commands of one attempt, and the scripts that they need."""
 
     commands: list[Command] = Factory(list)
     scripts: set[Any] = Factory(set)
@@ -60,7 +60,7 @@ class Commands(Pipeline, Revocable):  # type: ignore[misc]  # the base classes o
         if not self._queue.open:
             raise StoreError(REVOKED)
         if (caller := RUNNING.get()) is not None and getattr(caller, "journal", None) is not self.journal:
-            raise StoreError(OF_ANOTHER_RUN)
+            raise StoreError(OF_ANOTHER_ATTEMPT)
         name = args[0].decode(errors="replace") if isinstance(args[0], bytes) else str(args[0])
         if OWN_COMMANDS.intersection(name.upper().split()[:1]):
             raise StoreError(f"a handler cannot send {name}: {QUEUE_ONLY}")

@@ -1,11 +1,11 @@
-"""The SQLite connection as one run of a handler gets it: it works during this run, and never afterwards.
+"""The SQLite connection as one attempt of a handler gets it: it works during this attempt, and never afterwards.
 
 A thread cannot be cancelled. With the store's own connection, a handler that has lost its partition would later write without a
 transaction, or into the transaction of another message. So its calls go through a proxy, and so do those of its cursors and blobs.
-Each call of a proxy checks that the run and its transaction still exist.
+Each call of a proxy checks that the attempt and its transaction still exist.
 
 `sqlite3.Cursor(connection)` accepts no proxy. So the handler gets the real object, whose methods lead to the proxy of the current
-run. If anything still refers to this object after the run, it becomes read-only for ever, and the store opens another connection.
+attempt. If anything still refers to this object after the attempt, it becomes read-only for ever, and the store opens another connection.
 """
 
 from __future__ import annotations
@@ -25,7 +25,7 @@ ROLLED_BACK = "the handler rolled its transaction back: it has to raise an excep
 _NOT_FOR_HANDLERS = ("set_authorizer", "deserialize", "setconfig")
 """With these, a handler could end the transaction of the store."""
 MARKS = "CREATE TEMP TABLE tautolog_sent (one INTEGER PRIMARY KEY, total INTEGER) WITHOUT ROWID"
-"""It has the number for the `Journal` of a run."""
+"""It has the number for the `Journal` of an attempt."""
 
 
 class Connection(sqlite3.Connection):
@@ -77,7 +77,7 @@ class Direct:
 
 
 class Access:
-    """The right of one run to use the connection."""
+    """The right of one attempt to use the connection."""
 
     def __init__(self, connection: Direct) -> None:
         self.connection = connection
@@ -116,7 +116,7 @@ class Access:
                 self._mark()
 
     def settle_journal(self) -> None:
-        """Read the number that has survived, and leave none for the next run."""
+        """Read the number that has survived, and leave none for the next attempt."""
         with self._lock:
             if not self._ended and self.connection.in_transaction:
                 self._mark()
@@ -188,7 +188,7 @@ class _Handle(_Proxy):
     """A cursor or a blob."""
 
     def close(self) -> None:
-        """Close it, unless the end of the run has done so."""
+        """Close it, unless the end of the attempt has done so."""
         with contextlib.suppress(StoreError):
             self._access.call(self._target.close)
 

@@ -139,9 +139,9 @@ class StoredOutbox(ABC):
 
 
 class Journal:
-    """What a run has asked for in case of a commit: its records, and functions to call afterwards.
+    """What an attempt has asked for in case of a commit: its records, and functions to call afterwards.
 
-    One rule decides which of them a run keeps: a rollback undoes the entries that were added in its transaction or savepoint, unless they
+    One rule decides which of them an attempt keeps: a rollback undoes the entries that were added in its transaction or savepoint, unless they
     were added after a failed statement, because those report the failure. Closing a connection is no rollback, unless an exception causes it.
     The rule does not ask whether a transaction has written, because nobody can tell: PostgreSQL gives a transaction id to each 33rd `nextval`.
 

@@ -1,7 +1,7 @@
 """`postgresql://user@host/database`: a store in PostgreSQL, for workers on any number of machines.
 
 The names of its tables and functions begin with `tautolog_` (`postgresql.sql`), so the database may also have your own tables. With
-the guarantee `inbox`, each run of a handler has a connection and a transaction of its own. The store adds the finished offsets to it,
+the guarantee `inbox`, each attempt of a handler has a connection and a transaction of its own. The store adds the finished offsets to it,
 and checks the leases in the same statement. Transactions of one partition do not wait for each other.
 
 The commit checks the lease under a shared lock, and a new owner takes this lock alone. So a commit is either before the new owner's first
@@ -50,7 +50,7 @@ from tautolog.worker.store.base import (
     union,
     without_login,
 )
-from tautolog.worker.store.postgresql_connection import ENDED, UNMARKED, WAS_RESET, Run
+from tautolog.worker.store.postgresql_connection import ENDED, UNMARKED, WAS_RESET, Attempt
 from tautolog.worker.store.postgresql_outbox import PostgresqlOutbox
 from tautolog.worker.store.postgresql_pool import ConnectionPool, PooledConnection, checked, conninfo_of, described
 from tautolog.worker.store.postgresql_spares import Spare, Spares
@@ -74,7 +74,7 @@ ANSWER_SECONDS = 10.0
 COMMIT_SECONDS = 60.0
 """A commit gets more time, because it runs the deferred triggers of the handler."""
 CHECKED_SECONDS = 0.1
-"""For this time after a commit, the next run begins without a check of the leases. Only the check of its own commit must be exact."""
+"""For this time after a commit, the next attempt begins without a check of the leases. Only the check of its own commit must be exact."""
 RETRY_SECONDS = 0.5
 CLEAN_SECONDS, CLEAN_IDS = 60.0, 10_000
 """How often expired rows are deleted, and how many ids at once."""
@@ -133,7 +133,9 @@ class PostgresqlStore(Store):
     async def open(self) -> None:
         """Connect, and create or complete the tables in the `search_path`."""
         self._own = ConnectionPool(self._conninfo, self._name, OWN_CONNECTIONS)
-        self._handlers = ConnectionPool(self._conninfo, self._name, math.inf)  # the worker limits the number of runs
+        self._handlers = ConnectionPool(
+            self._conninfo, self._name, math.inf
+        )  # the worker limits the number of attempts
         self._spares = Spares(self._handlers, ANSWER_SECONDS)
         try:
             await self._find_tables()
@@ -209,11 +211,11 @@ class PostgresqlStore(Store):
                     self._next_cleaning = now
 
     @contextlib.asynccontextmanager
-    async def transaction(self, progress: Progress, held: Mapping[str, int]) -> AsyncIterator[Run]:
+    async def transaction(self, progress: Progress, held: Mapping[str, int]) -> AsyncIterator[Attempt]:
         """Run a transaction on a connection of its own. It is durable when the block has ended.
 
         Raises `RolledBack` after a deadlock, a serialisation failure or a broken connection, whatever the block has made of it.
-        With `claims_ids`, the transaction begins by adding its ids, so their index keeps all other runs from having them.
+        With `claims_ids`, the transaction begins by adding its ids, so their index keeps all other attempts from having them.
         """
         spare = await self._spares.take()
         ticket = spare.ticket if spare else next(self._tickets)
@@ -240,21 +242,26 @@ class PostgresqlStore(Store):
         if committed:
             committed.opened = opened
         again = [*begin, self._claiming(ids, again=True)] if ids else begin
-        run, spare = Run(link, again, partial(self._abandon, ticket), has_written=bool(ids)), None
+        attempt, spare = Attempt(link, again, partial(self._abandon, ticket), has_written=bool(ids)), None
         try:
             try:
-                yield run
+                yield attempt
             except Exception as error:
-                run.seal()
-                if not run.revoked and not run.busy and run.error and (link.broken or _is_passing(run.error)):
-                    raise RolledBack(run.error) from error
+                attempt.seal()
+                if (
+                    not attempt.revoked
+                    and not attempt.busy
+                    and attempt.error
+                    and (link.broken or _is_passing(attempt.error))
+                ):
+                    raise RolledBack(attempt.error) from error
                 raise
-            run.seal()
-            _check_end(run)
+            attempt.seal()
+            _check_end(attempt)
             sent = time.monotonic()
             statements = self._committing(progress, held, leases)
             if backlog and self._last_begun is committed and self._spares.allowed(link):
-                following = next(self._tickets)  # the next run is probably of this partition, too
+                following = next(self._tickets)  # the next attempt is probably of this partition, too
                 spare = Spare(link, following, ";".join(["BEGIN", *self._beginning([following, *locks], None)]), sent)
                 statements += f";{spare.statements}"
             await self._commit(link, statements, ticket, progress)
@@ -263,20 +270,20 @@ class PostgresqlStore(Store):
                 committed.finished = union(committed.finished, finished)
                 committed.held, committed.time = held, sent
         except Exception:
-            run.seal()
+            attempt.seal()
             spare = None
             if committed:
                 committed.held = None
-            if not run.revoked and not run.busy:
+            if not attempt.revoked and not attempt.busy:
                 with contextlib.suppress(psycopg.Error):
                     await link.ask("ROLLBACK", ANSWER_SECONDS)
             raise
         finally:
-            run.seal()
-            if run.revoked or run.busy:
-                run.revoke()
+            attempt.seal()
+            if attempt.revoked or attempt.busy:
+                attempt.revoke()
             else:
-                run.revoked = True  # a late `revoke` must not close the connection of another run
+                attempt.revoked = True  # a late `revoke` must not close the connection of another attempt
                 if spare and link.pgconn.transaction_status == pq.TransactionStatus.INTRANS:
                     self._spares.keep(spare)
                 else:
@@ -437,7 +444,7 @@ class PostgresqlStore(Store):
     ) -> tuple[PooledConnection, PGresult]:
         """Take a connection, and send statements that may be repeated. The caller gives the connection back.
 
-        The first attempt uses `begun`, if there is one, and rolls its transaction back. With `rest`, it only adds this to it.
+        The first try uses `begun`, if there is one, and rolls its transaction back. With `rest`, it only adds this to it.
         """
         while True:
             try:
@@ -501,15 +508,15 @@ class PostgresqlStore(Store):
                     union(known[one].finished, new) == known[one].finished for one, new in progress.finished.items()
                 )
 
-    def _abandon(self, ticket: int, run: Run) -> None:
-        """Close the connection of a run. The server notices this only after a running statement, so that needs `tautolog_end`."""
+    def _abandon(self, ticket: int, attempt: Attempt) -> None:
+        """Close the connection of an attempt. The server notices this only after a running statement, so that needs `tautolog_end`."""
 
         async def end() -> None:
             with contextlib.suppress(StoreError):
                 await self._rows(self._call("end", str(ticket)))
 
-        busy = run.busy
-        run.abandon()
+        busy = attempt.busy
+        attempt.abandon()
         with contextlib.suppress(RuntimeError):  # the event loop is gone
             self._handlers.give_back(None)
             if busy:
@@ -562,18 +569,18 @@ class PostgresqlStore(Store):
         return f"CLOSE tautolog;SET CONSTRAINTS ALL IMMEDIATE;RESET ROLE;{adding};COMMIT"
 
 
-def _check_end(run: Run) -> None:
+def _check_end(attempt: Attempt) -> None:
     """Raise an exception if the transaction of a handler that has returned cannot be committed."""
-    if run.revoked:
+    if attempt.revoked:
         raise LeaseLost(REVOKED)
-    if run.busy:
+    if attempt.busy:
         raise StoreError("the handler has returned before the end of one of its statements")
-    if run.was_reset:
+    if attempt.was_reset:
         raise StoreError(WAS_RESET)
-    status, error = run.link.pgconn.transaction_status, run.error
+    status, error = attempt.link.pgconn.transaction_status, attempt.error
     if status == pq.TransactionStatus.INTRANS:
         return
-    if run.link.broken or (error and _is_passing(error)):
+    if attempt.link.broken or (error and _is_passing(error)):
         raise RolledBack(error or psycopg.OperationalError("the connection is closed"))
     if status == pq.TransactionStatus.IDLE:
         raise StoreError(ENDED)
@@ -606,7 +613,7 @@ def _hash(one: str) -> int:
 def _change(progress: Progress, partition: Partition, expected: list[range]) -> dict[str, Any]:
     """An entry for `tautolog_save`. Dead letters and notes are JSON in a text, because `jsonb` refuses NUL and infinity."""
     unfinished: dict[str, object] = {
-        f"attempts:{at}": runs for at, runs in progress.attempts.get(partition, {}).items()
+        f"attempts:{at}": count for at, count in progress.attempts.get(partition, {}).items()
     }
     for offset, letter in progress.dead.get(partition, {}).items():
         unfinished[f"dead:{offset}"] = json.dumps(letter)

@@ -1,13 +1,13 @@
-"""The PostgreSQL connection as one run of a handler gets it: it works during this run, and never afterwards.
+"""The PostgreSQL connection as one attempt of a handler gets it: it works during this attempt, and never afterwards.
 
-Each run gets a new connection object of psycopg around the store's connection of libpq. So libraries accept it, and its settings
-end with the run. psycopg sends every statement through `wait`, also those of cursors, so this method checks that the run still exists.
+Each attempt gets a new connection object of psycopg around the store's connection of libpq. So libraries accept it, and its settings
+end with the attempt. psycopg sends every statement through `wait`, also those of cursors, so this method checks that the attempt still exists.
 
 Only the worker commits. For the handler, `commit` sets a savepoint and `rollback` returns to it, so code that has its own
 transactions, such as an ORM, runs unchanged. Two of its transactions cannot overlap, because the rollback of one would undo the writes of
 both. So a pool gets a second object from `borrow`, and only this one works until it is closed.
 
-The setting `tautolog.sent` has the number for the `Journal` of the run, because a rollback restores a setting, too.
+The setting `tautolog.sent` has the number for the `Journal` of the attempt, because a rollback restores a setting, too.
 """
 
 from __future__ import annotations
@@ -25,13 +25,13 @@ from psycopg.abc import AdaptContext
 from psycopg.adapt import AdaptersMap
 from psycopg.rows import tuple_row
 
-from tautolog.worker.store.base import OF_ANOTHER_RUN, REVOKED, RUNNING, Revocable, StoreError
+from tautolog.worker.store.base import OF_ANOTHER_ATTEMPT, REVOKED, RUNNING, Revocable, StoreError
 from tautolog.worker.store.outbox import Inserted, Journal, follows
 from tautolog.worker.store.postgresql_pool import PooledConnection, checked
 
 ENDED = "the handler has ended the worker's transaction with SQL: call rollback(), or raise an exception"
 BORROWED = (
-    "the connection of this run is borrowed, for example by an open Session of SQLAlchemy, and a run has only one transaction: "
+    "the connection of this attempt is borrowed, for example by an open Session of SQLAlchemy, and an attempt has only one transaction: "
     "use that session, or commit or close it first"
 )
 ISOLATION_LEVELS = ("read uncommitted", "read committed", "repeatable read", "serializable")
@@ -46,7 +46,7 @@ INTRANS, INERROR = pq.TransactionStatus.INTRANS, pq.TransactionStatus.INERROR
 CLOSED = pq.PGconn.connect_start(b"=")  # libpq refuses these settings before it opens a socket
 CLOSED.finish()
 
-Lent = TypeVar("Lent", bound="_OfRun")
+Lent = TypeVar("Lent", bound="_OfAttempt")
 
 
 class End(NamedTuple):
@@ -62,8 +62,8 @@ def closing() -> End:
     return End(error=None if isinstance(error, GeneratorExit) else error)
 
 
-class Run(Revocable):
-    """The right of one run to use a connection. `begin` has the statements that make a new transaction the worker's.
+class Attempt(Revocable):
+    """The right of one attempt to use a connection. `begin` has the statements that make a new transaction the worker's.
 
     `has_written` says that these statements write.
 
@@ -78,7 +78,12 @@ class Run(Revocable):
     """
 
     def __init__(
-        self, link: PooledConnection, begin: list[str], on_revoke: Callable[[Run], None], *, has_written: bool = False
+        self,
+        link: PooledConnection,
+        begin: list[str],
+        on_revoke: Callable[[Attempt], None],
+        *,
+        has_written: bool = False,
     ) -> None:
         self.journal = Journal()
         self.link = link
@@ -86,7 +91,7 @@ class Run(Revocable):
         self.revoked = False
         self.open = True
         self.was_reset = self._began_with_reset = False
-        self.borrower: _OfRun | None = None
+        self.borrower: _OfAttempt | None = None
         self.failed_at: int | None = None
         self.kept: set[int] = set()
         self._begin = begin
@@ -109,7 +114,7 @@ class Run(Revocable):
         return self._connection
 
     def seal(self) -> None:
-        """Refuse all further calls. Without the real connection, a late `cancel` cannot reach the statement of another run."""
+        """Refuse all further calls. Without the real connection, a late `cancel` cannot reach the statement of another attempt."""
         with self._lock:
             self.open = False
         for connection in (self._connection, self.borrower):
@@ -124,25 +129,25 @@ class Run(Revocable):
             if not self.open:
                 raise StoreError(REVOKED)
             if RUNNING.get() not in (None, self):
-                raise StoreError(OF_ANOTHER_RUN)
+                raise StoreError(OF_ANOTHER_ATTEMPT)
             if self.borrower is not None or self._calls:
                 raise StoreError(BORROWED)
             self._listeners = self.link.pgconn.notice_handler, self.link.pgconn.notify_handler  # psycopg replaces them
             self.borrower = lent = kind(self)
             return lent
 
-    def take_back(self, connection: _OfRun) -> None:
+    def take_back(self, connection: _OfAttempt) -> None:
         """Close this object, if it is the borrowed one."""
         with self._lock:
             if self.open and connection is self.borrower:
                 connection.pgconn, self.borrower = CLOSED, None
                 self.link.pgconn.notice_handler, self.link.pgconn.notify_handler = self._listeners
 
-    def used_by(self, connection: _OfRun) -> Self:
-        """Raise `StoreError` if the caller belongs to another run, or another object has borrowed the connection."""
+    def used_by(self, connection: _OfAttempt) -> Self:
+        """Raise `StoreError` if the caller belongs to another attempt, or another object has borrowed the connection."""
         caller = RUNNING.get()
         if caller is not None and caller is not self and self.open:
-            raise StoreError(OF_ANOTHER_RUN)
+            raise StoreError(OF_ANOTHER_ATTEMPT)
         if self.borrower is not None and self.borrower is not connection:
             raise StoreError(BORROWED)
         return self
@@ -161,7 +166,7 @@ class Run(Revocable):
         return bool(self._calls or pgconn.transaction_status == pq.TransactionStatus.ACTIVE or pgconn.pipeline_status)
 
     def abandon(self) -> None:
-        """Close the connection of a sealed run: now, or when the handler's call has noticed the end of the session."""
+        """Close the connection of a sealed attempt: now, or when the handler's call has noticed the end of the session."""
         with self._lock:
             self._abandoned = True
             if self._calls:
@@ -326,12 +331,12 @@ def _watch_sqlalchemy() -> None:
         importlib.import_module("tautolog.worker.store.sqlalchemy_ends")
 
 
-class _OfRun(psycopg.BaseConnection[Any]):
-    """What both kinds of connections share. `run` and `reason_of_rollback` are for the helpers for Django and SQLAlchemy."""
+class _OfAttempt(psycopg.BaseConnection[Any]):
+    """What both kinds of connections share. `attempt` and `reason_of_rollback` are for the helpers for Django and SQLAlchemy."""
 
-    def __init__(self, run: Run) -> None:
-        super().__init__(run.link.pgconn)
-        self.run = run
+    def __init__(self, attempt: Attempt) -> None:
+        super().__init__(attempt.link.pgconn)
+        self.attempt = attempt
         self.reason_of_rollback: Callable[[], End] = lambda: End(explicit=True)
         self._converting: AdaptersMap | None = None
         vars(psycopg.BaseConnection)["prepare_threshold"].fset(self, None)
@@ -347,7 +352,7 @@ class _OfRun(psycopg.BaseConnection[Any]):
 
     @property
     def prepare_threshold(self) -> int | None:
-        """None, because the next run would use the same names for its prepared statements."""
+        """None, because the next attempt would use the same names for its prepared statements."""
         return None
 
     @prepare_threshold.setter
@@ -369,24 +374,24 @@ class _OfRun(psycopg.BaseConnection[Any]):
 
     def cursor(self, *args: Any, **kwargs: Any) -> Any:
         """Return a new cursor."""
-        if not self.run.open:
+        if not self.attempt.open:
             raise StoreError(REVOKED)
         return super().cursor(*args, **kwargs)  # type: ignore[misc]  # the next base class has it
 
 
-class Connection(_OfRun, psycopg.Connection[Any]):
+class Connection(_OfAttempt, psycopg.Connection[Any]):
     """The `transaction` of a plain handler."""
 
     def wait(self, *args: Any, **kwargs: Any) -> Any:
         """Exchange data with the server."""
-        with self.run.used_by(self):
-            self.run.mark()
+        with self.attempt.used_by(self):
+            self.attempt.mark()
             return super().wait(*args, **kwargs)
 
     @contextlib.contextmanager
     def transaction(self, *args: Any, **kwargs: Any) -> Iterator[psycopg.Transaction]:
         """Set a savepoint."""
-        with super().transaction(*args, **kwargs) as savepoint, self.run.in_savepoint(savepoint):
+        with super().transaction(*args, **kwargs) as savepoint, self.attempt.in_savepoint(savepoint):
             yield savepoint
 
     def commit(self) -> None:
@@ -399,49 +404,51 @@ class Connection(_OfRun, psycopg.Connection[Any]):
 
     def borrow(self) -> Connection:
         """Return a connection for a pool, such as that of SQLAlchemy. Its `rollback` undoes only its own writes."""
-        lent = self.run.lend(Connection)
+        lent = self.attempt.lend(Connection)
         try:
             lent.commit()
         except BaseException:
-            self.run.take_back(lent)
+            self.attempt.take_back(lent)
             raise
         return lent
 
     def close(self) -> None:
         """Roll a borrowed connection back, and return it. The real one stays open, because it belongs to the store."""
-        if self is self.run.borrower:
+        if self is self.attempt.borrower:
             try:
-                with contextlib.suppress(psycopg.Error, StoreError):  # then the run cannot commit either
+                with contextlib.suppress(psycopg.Error, StoreError):  # then the attempt cannot commit either
                     self._settle(closing())
             finally:
-                self.run.take_back(self)
+                self.attempt.take_back(self)
 
     def _settle(self, end: End | None) -> None:
-        run = self.run.used_by(self)
-        if run.open and run.needs_mark(end):
-            number = len(run.journal.entries)
+        attempt = self.attempt.used_by(self)
+        if attempt.open and attempt.needs_mark(end):
+            number = len(attempt.journal.entries)
             cursor = psycopg.Cursor(self, row_factory=tuple_row).execute(_marking(number).encode())
-            run.marked(cursor.fetchall()[0][0], number)
-        for statement in (statements := run.statements(end)):
+            attempt.marked(cursor.fetchall()[0][0], number)
+        for statement in (statements := attempt.statements(end)):
             psycopg.Cursor(self).execute(statement.encode())
-        run.settled(statements)
+        attempt.settled(statements)
 
 
-class AsyncConnection(_OfRun, psycopg.AsyncConnection[Any]):
+class AsyncConnection(_OfAttempt, psycopg.AsyncConnection[Any]):
     """The `transaction` of an async handler."""
 
     async def wait(self, *args: Any, **kwargs: Any) -> Any:
         """Exchange data with the server."""
-        with self.run.used_by(self):
-            if number := self.run.marking():
-                self.run.marked((await self.run.link.ask(_marking(number), MARK_SECONDS)).get_value(0, 0), number)
+        with self.attempt.used_by(self):
+            if number := self.attempt.marking():
+                self.attempt.marked(
+                    (await self.attempt.link.ask(_marking(number), MARK_SECONDS)).get_value(0, 0), number
+                )
             return await super().wait(*args, **kwargs)
 
     @contextlib.asynccontextmanager
     async def transaction(self, *args: Any, **kwargs: Any) -> AsyncIterator[psycopg.AsyncTransaction]:
         """Set a savepoint."""
         async with super().transaction(*args, **kwargs) as savepoint:
-            with self.run.in_savepoint(savepoint):
+            with self.attempt.in_savepoint(savepoint):
                 yield savepoint
 
     async def commit(self) -> None:
@@ -454,29 +461,29 @@ class AsyncConnection(_OfRun, psycopg.AsyncConnection[Any]):
 
     async def borrow(self) -> AsyncConnection:
         """Return a connection for a pool, such as that of SQLAlchemy. Its `rollback` undoes only its own writes."""
-        lent = self.run.lend(AsyncConnection)
+        lent = self.attempt.lend(AsyncConnection)
         try:
             await lent.commit()
         except BaseException:
-            self.run.take_back(lent)
+            self.attempt.take_back(lent)
             raise
         return lent
 
     async def close(self) -> None:
         """Roll a borrowed connection back, and return it. The real one stays open, because it belongs to the store."""
-        if self is self.run.borrower:
+        if self is self.attempt.borrower:
             try:
-                with contextlib.suppress(psycopg.Error, StoreError):  # then the run cannot commit either
+                with contextlib.suppress(psycopg.Error, StoreError):  # then the attempt cannot commit either
                     await self._settle(closing())
             finally:
-                self.run.take_back(self)
+                self.attempt.take_back(self)
 
     async def _settle(self, end: End | None) -> None:
-        run = self.run.used_by(self)
-        if run.open and run.needs_mark(end):
-            number = len(run.journal.entries)
+        attempt = self.attempt.used_by(self)
+        if attempt.open and attempt.needs_mark(end):
+            number = len(attempt.journal.entries)
             cursor = await psycopg.AsyncCursor(self, row_factory=tuple_row).execute(_marking(number).encode())
-            run.marked((await cursor.fetchall())[0][0], number)
-        for statement in (statements := run.statements(end)):
+            attempt.marked((await cursor.fetchall())[0][0], number)
+        for statement in (statements := attempt.statements(end)):
             await psycopg.AsyncCursor(self).execute(statement.encode())
-        run.settled(statements)
+        attempt.settled(statements)

@@ -1,7 +1,7 @@
-"""Transactions that the PostgreSQL store has begun before a run needs them.
+"""Transactions that the PostgreSQL store has begun before an attempt needs them.
 
-While messages wait, a commit also begins the next transaction, which saves one of the three round trips of a run. Its `now()` and its
-snapshot are those of that commit, so it only fits a run that could have begun then: an earlier message with its key must be in them.
+While messages wait, a commit also begins the next transaction, which saves one of the three round trips of an attempt. Its `now()` and its
+snapshot are those of that commit, so it only fits an attempt that could have begun then: an earlier message with its key must be in them.
 """
 
 from __future__ import annotations
@@ -15,13 +15,13 @@ import psycopg
 from tautolog.worker.store.postgresql_pool import ConnectionPool, PooledConnection
 
 KEEP_SECONDS = 0.005
-"""A transaction that no run takes within this time is rolled back."""
+"""A transaction that no attempt takes within this time is rolled back."""
 CHAIN_SECONDS = 0.1
 """After this time, a connection ends its chain of transactions, because PgBouncer can only share one that has none."""
 
 
 class Spare(NamedTuple):
-    """An open transaction without a run. `statements` have begun it, not before the `time.monotonic()` in `sent`."""
+    """An open transaction without an attempt. `statements` have begun it, not before the `time.monotonic()` in `sent`."""
 
     link: PooledConnection
     ticket: int
@@ -46,13 +46,13 @@ class Spares:
         return asyncio.get_running_loop().time() < link.last_used + CHAIN_SECONDS
 
     def keep(self, spare: Spare) -> None:
-        """Keep a transaction for the next run."""
+        """Keep a transaction for the next attempt."""
         self._spares.append(spare)
         if self._timer is None:
             self._timer = asyncio.get_running_loop().call_later(KEEP_SECONDS, self._expire)
 
     async def take(self) -> Spare | None:
-        """Return the newest transaction. With None, all connections without a run are in the pool, so it opens none too many."""
+        """Return the newest transaction. With None, all connections without an attempt are in the pool, so it opens none too many."""
         while self._ending and not self._spares:
             await asyncio.wait(self._ending)
         return self._spares.pop() if self._spares else None

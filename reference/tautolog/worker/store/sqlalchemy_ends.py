@@ -1,4 +1,4 @@
-"""Tells a run why SQLAlchemy ends a transaction, because only a rollback or an exception undoes its records (`outbox.Journal`).
+"""Tells an attempt why SQLAlchemy ends a transaction, because only a rollback or an exception undoes its records (`outbox.Journal`).
 
 The driver gets the same `rollback()` from `session.rollback()`, from `session.close()` and from the pool, and no event of SQLAlchemy
 tells them apart. So importing this module wraps the public methods that know the reason. The wrappers only note it. They work

@@ -4,7 +4,7 @@ The names of the store's tables begin with `tautolog_`, so the file may also hav
 handlers write to them in the transaction that also saves the progress. The store uses SQLite's write-ahead log. SQLite has one
 writer at a time, so these transactions run one after another.
 
-Ids are stored as sorted runs of 64-bit hashes, with 8 bytes for each. A process reads a run once.
+Ids are stored as sorted chunks of 64-bit hashes, with 8 bytes for each. A process reads a chunk once. The column `run` numbers the chunks.
 """
 
 from __future__ import annotations
@@ -64,8 +64,8 @@ It is not SQLite's `user_version`, because that belongs to the application whose
 DAY_SECONDS = 86_400
 BUSY_SECONDS = 10.0
 """The time to wait for the transaction of another process."""
-LARGEST_RUN = 1 << 18
-"""A run with this number of ids is not merged with newer runs. All its ids expire together."""
+LARGEST_CHUNK = 1 << 18
+"""A chunk with this number of ids is not merged with newer chunks. All its ids expire together."""
 
 Result = TypeVar("Result")
 
@@ -85,7 +85,7 @@ class SqliteStore(Store):
         self._reports: Reports
         self._threads = HandlerThreads()  # handlers can occupy all threads of the event loop
         self._lock = asyncio.Lock()
-        self._runs: dict[int, array[int]] = {}
+        self._chunks: dict[int, array[int]] = {}
         self._in_handler = False
         self._ignored: set[str | None] = set()
         self._leases_cleaned = 0.0
@@ -269,30 +269,32 @@ class SqliteStore(Store):
             self.outbox.add(progress.sent)
 
     def _add_ids(self, ids: Iterable[str]) -> None:
-        """Add a run of hashes, and merge it with earlier runs that are not larger. This keeps the number of runs small."""
+        """Add a chunk of hashes, and merge it with earlier chunks that are not larger. This keeps the number of chunks small."""
         now = self._clock()
         self._sql("DELETE FROM tautolog_ids WHERE grp = ? AND expires <= ?", now)
         hashes = array("Q", sorted(map(hash_of, ids)))
-        for run, size in self._sql("SELECT run, size FROM tautolog_ids WHERE grp = ? ORDER BY run DESC"):
-            if not len(hashes) >= size < LARGEST_RUN:
+        for number, size in self._sql("SELECT run, size FROM tautolog_ids WHERE grp = ? ORDER BY run DESC"):
+            if not len(hashes) >= size < LARGEST_CHUNK:
                 break
-            hashes.extend(self._run(run))
-            self._sql("DELETE FROM tautolog_ids WHERE grp = ? AND run = ?", run)
+            hashes.extend(self._chunk(number))
+            self._sql("DELETE FROM tautolog_ids WHERE grp = ? AND run = ?", number)
         row = now + KEEP_IDS_SECONDS, len(hashes), array("Q", sorted(hashes)).tobytes()
         self._sql("INSERT INTO tautolog_ids (grp, expires, size, hashes) VALUES (?, ?, ?, ?)", *row)
 
     def _seen(self, ids: Iterable[str]) -> set[str]:
         rows = self._sql("SELECT run FROM tautolog_ids WHERE grp = ? AND expires > ?", self._clock())
-        self._runs = {run: self._run(run) for (run,) in rows}
+        self._chunks = {number: self._chunk(number) for (number,) in rows}
         hashes = {hash_of(one): one for one in ids}
-        return {one for wanted, one in hashes.items() if any(_contains(run, wanted) for run in self._runs.values())}
+        return {
+            one for wanted, one in hashes.items() if any(_contains(chunk, wanted) for chunk in self._chunks.values())
+        }
 
-    def _run(self, run: int) -> array[int]:
-        """The hashes of a run. They are read once, because a run never changes."""
-        if run not in self._runs:
-            ((hashes,),) = self._sql("SELECT hashes FROM tautolog_ids WHERE grp = ? AND run = ?", run)
-            self._runs[run] = array("Q", hashes)
-        return self._runs[run]
+    def _chunk(self, number: int) -> array[int]:
+        """The hashes of a chunk. They are read once, because a chunk never changes."""
+        if number not in self._chunks:
+            ((hashes,),) = self._sql("SELECT hashes FROM tautolog_ids WHERE grp = ? AND run = ?", number)
+            self._chunks[number] = array("Q", hashes)
+        return self._chunks[number]
 
     def _clean_leases(self, now: float) -> None:
         if now > self._leases_cleaned + DAY_SECONDS:  # nobody releases the names of `reserve`
@@ -408,6 +410,6 @@ class SqliteStore(Store):
         return sqlite3.SQLITE_IGNORE
 
 
-def _contains(run: array[int], wanted: int) -> bool:
-    place = bisect_left(run, wanted)
-    return place < len(run) and run[place] == wanted
+def _contains(chunk: array[int], wanted: int) -> bool:
+    place = bisect_left(chunk, wanted)
+    return place < len(chunk) and chunk[place] == wanted

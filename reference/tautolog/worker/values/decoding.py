@@ -1,6 +1,6 @@
 """The step that sets `Message.data`: by `decode=`, by the type in `Message[T]`, or by both in this order.
 
-Each run decodes again, so a retry does not see what the run before it has changed. A value that does not fit makes only its own
+Each attempt decodes again, so a retry does not see what the attempt before it has changed. A value that does not fit makes only its own
 message a dead letter. A decoder that raises `Retry` says nothing about the value, so its message waits and loses no retry.
 """
 
@@ -65,7 +65,7 @@ class Decoding:
         self._next_report = 0.0
 
     async def __call__(self, messages: list[Message], proceed: Proceed) -> None:
-        """Decode all messages of a run, and then continue it."""
+        """Decode all messages of an attempt, and then continue it."""
         unfit = {}
         for message in messages:
             try:
