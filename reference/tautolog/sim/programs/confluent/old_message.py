@@ -19,8 +19,8 @@ class Message:
     _key: Any = None
     _value: Any = None
     _headers: Any = None
-    _timestamp: tuple[int, int] = (TIMESTAMP_NOT_AVAILABLE, -1)
     _error: KafkaError | None = None
+    _timestamp: tuple[int, int] = (TIMESTAMP_NOT_AVAILABLE, -1)
     _latency: float = -1
     _leader_epoch: int = -1
 
