@@ -24,9 +24,9 @@ from tautolog.core.metadata.records import (
     TopicRecord,
     encode,
 )
-from tautolog.core.partition.in_sync import Progress
 from tautolog.core.partition.isr_changes import IsrChanges
 from tautolog.core.partition.replicas import Replicas
+from tautolog.core.replication.commits import Progress
 from tautolog.core.runtime.node import CONTROLLERS
 from tautolog.core.runtime.runtime import Runtime
 from tautolog.core.runtime.timers import Timer
@@ -53,7 +53,7 @@ DESCRIBED = {
     **dict.fromkeys((BrokerConfig, SimDisk, IsrChanges, Image), lambda _: None),
     Timer: lambda timer: timer.action is not None,
 }
-IGNORED = {"InSync._began_ms", "FollowerSession.compared_ms", "Partition._report", "Fetcher._ended_ms"}
+IGNORED = {"InSync.began_ms", "FollowerSession.compared_ms", "Partition._report", "Fetcher._ended_ms"}
 IGNORED |= {"Fetcher._quick_ms", "Fetcher._warn_ms", "Fetcher._stuck"}  # times for timeouts and warnings
 
 

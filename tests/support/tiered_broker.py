@@ -164,7 +164,7 @@ class TieredBroker(StoreRuntime):
         """End all transactions, and commit all records."""
         while self.history.open:
             self.append(*self.history.open)
-        self.partition.high_watermark = self.log.end_offset
+        self.partition.log.set_high_watermark(self.log.end_offset)
 
     def delete_records(self, offset):
         """Ask for a later start."""

@@ -189,7 +189,7 @@ class Progress(Rule):
 
     def _of_log(self, replica: Replica, config: Callable[[str], int]) -> Iterator[Due]:
         log, clock = replica.log, self._clocks[replica.node]
-        if (replica.committed.topic, replica.committed.partition) in replica.node.broker.replicas.set_aside:
+        if (replica.committed.topic, replica.committed.partition) in replica.node.broker.replicas.failures:
             return
         # The end of a run checks that no replica waits for the store for ever.
         waits = replica.node.broker.tiering.evidence.is_awaited((replica.committed.topic, replica.committed.partition))

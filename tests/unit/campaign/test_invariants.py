@@ -89,7 +89,7 @@ def test_different_committed_record_is_found(world):
     _, partition = follower(world)
     partition.log._cut(1, None)  # `truncate` would first wait for a sync
     partition.append_fetched(build([(None, b"2")], base_offset=1, leader_epoch=0), world.instant())
-    partition.high_watermark = 2
+    partition.log.set_high_watermark(2)
     with pytest.raises(CheckFailed, match=r"orders-0, offset 1: .* another committed batch"):
         world.check()
 

@@ -1,16 +1,22 @@
 """Each invariant of the core refuses its change before anything is stored, and then the node stops or loads its state again."""
 
+import ast
+import re
+from pathlib import Path
+
 import attrs
 import pytest
 
-from tautolog.core.controller.elections import Outcome, change_record
+import tautolog.core
 from tautolog.core.controller.invariants import check_records
+from tautolog.core.controller.partition_changes import change_record
 from tautolog.core.errors import IllegalChange, InvariantBroken
 from tautolog.core.groups.classic.group import ClassicGroup, GroupState
 from tautolog.core.groups.consumer.group import ConsumerGroup
 from tautolog.core.metadata.records import ProducerIdsRecord, RemoteLogRecord
 from tautolog.core.quorum.state import ElectionState
 from tautolog.core.remote.segments import EpochStart, RemoteSegment
+from tautolog.core.replication.elections import Roles
 from tautolog.core.share.batches import RecordState, Stored
 from tautolog.core.share.in_flight import Acknowledged, AcknowledgeType, AcquireLimits, InFlight, Limits, LogBatch
 from tautolog.core.share.records import Key
@@ -51,14 +57,27 @@ def broker(cluster):
 def test_high_watermark_neither_falls_nor_leaves_the_log(broker, offset, text):
     partition = broker.replicas.get("orders", 0)
     with pytest.raises(IllegalChange, match=text) as raised:
-        partition.high_watermark = offset
+        partition.log.set_high_watermark(offset)
     assert partition.high_watermark == 1
     assert guarantee_of(raised.value).startswith("the high watermark stays")
 
 
+def test_no_assignment_bypasses_the_check_of_the_high_watermark():
+    core = Path(tautolog.core.__file__).parent
+    found = [
+        f"{path.name}: {ast.unparse(node)}"
+        for path in sorted(core.rglob("*.py"))
+        if re.search(r"\.high_watermark\b.* [-+]?= ", source := path.read_text("utf-8"))
+        for node in ast.walk(ast.parse(source))
+        if isinstance(node, ast.Attribute) and isinstance(node.ctx, ast.Store) and node.attr == "high_watermark"
+        if path == core / "log" / "log.py" or ast.unparse(node.value).endswith("log")
+    ]
+    assert found == ["log.py: self.high_watermark"] * 2, "the constructor, and `set_high_watermark`"
+
+
 def test_partition_is_opened_again_after_an_illegal_change(cluster, broker, contained):
     old = broker.replicas.get("orders", 0).log
-    broker.after(0, lambda: setattr(broker.replicas.get("orders", 0), "high_watermark", 0))
+    broker.after(0, lambda: old.set_high_watermark(0))
     cluster.run(2000)
     assert type(contained.pop()) is IllegalChange
     assert broker.replicas.get("orders", 0).log is not old
@@ -128,9 +147,10 @@ def test_remote_segments_continue_and_their_start_rises(broker):
         check_records(image, [record(4)])
 
 
-def test_leader_of_a_partition_is_in_sync(broker):
-    with pytest.raises(IllegalChange, match="gets the leader 2"):
-        change_record(bytes(16), 0, broker.image.partition("orders", 0), Outcome(2, [1], [], recovering=False))
+@pytest.mark.parametrize(("leader", "elr", "text"), [(2, [], "gets the leader 2"), (1, [1], "and the eligible ones")])
+def test_leader_of_a_partition_is_in_sync_and_no_eligible_replica_is(broker, leader, elr, text):
+    with pytest.raises(IllegalChange, match=text):
+        change_record(bytes(16), 0, broker.image.partition("orders", 0), Roles(leader, [1], elr, recovering=False))
 
 
 def test_classic_group_cannot_skip_a_state():

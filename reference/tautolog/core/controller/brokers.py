@@ -12,18 +12,17 @@ of the fenced broker have an old epoch, and the others refuse them.
 
 from __future__ import annotations
 
-from collections.abc import Collection, Iterator, Sequence
+from collections.abc import Callable, Collection, Iterator, Sequence
 from functools import cache, partial
 from typing import Final
 
 import attrs
 
-from tautolog.core.controller import elections
 from tautolog.core.controller.by_logs import AT_ONCE, ByLogs
 from tautolog.core.controller.controller import Controller
 from tautolog.core.controller.disks import handed_over
-from tautolog.core.controller.elections import Rules
 from tautolog.core.controller.last_followers import LastFollowers
+from tautolog.core.controller.partition_changes import change_record
 from tautolog.core.metadata import data_version, disks, features
 from tautolog.core.metadata.doubts import SINCE_VERSION, Loss, LostReplica
 from tautolog.core.metadata.image import PartitionImage, RegisteredBroker, Topic
@@ -36,6 +35,9 @@ from tautolog.core.metadata.records import (
     SupportedFeature,
     UnregisterBrokerRecord,
 )
+from tautolog.core.replication import elections
+from tautolog.core.replication.commits import has_min_isr
+from tautolog.core.replication.elections import Rules
 from tautolog.core.runtime.node import CONTROLLERS, Durable, Failure, FailureKind, Outcome
 from tautolog.core.runtime.protections import Protection
 from tautolog.core.runtime.reloading import Part
@@ -150,11 +152,7 @@ class Brokers:
     def register(self, body: BrokerRegistrationRequest) -> int | ErrorCode:
         """Register a broker that has started, and return its new broker epoch.
 
-        If the broker may have lost data, its replicas are no longer eligible leaders (KIP-966). A second process
-        with the id of a live broker is refused. But if it has the same data directory and the same address, it is the
-        same broker after a restart, and not a clone. After a controlled shutdown, the address may differ (KAFKA-19047).
-        In the model, a broker that may have lost data does
-        `restart_unclean` or `restart_unclean_from_elr`.
+        It leaves the in-sync replicas. If it may have lost data, its replicas are no longer eligible leaders either (KIP-966).
         """
         controller = self._controller
         if body.cluster_id != controller.quorum.cluster_id:
@@ -165,25 +163,36 @@ class Brokers:
         if not features.can_run(controller.image, ranges):
             return ErrorCode.UNSUPPORTED_VERSION
         known = controller.image.brokers.get(body.broker_id)
-        session = self._sessions.get(body.broker_id)
         if known is not None and known.incarnation_id == body.incarnation_id:
             return known.epoch  # the broker repeats its request, because the answer was lost
-        alive = session is not None and session.heard and known is not None and not known.fenced
-        address = next(((end.host, end.port) for end in body.listeners if end.name == CONTROLLERS), None)
-        stopped = session is not None and session.may_stop
-        elsewhere = known is not None and known.endpoint(CONTROLLERS) != address and not stopped
-        if Protection.ONE_NODE_FOR_EACH_ID in controller.without:
-            elsewhere = False
-        if alive and known is not None and (known.log_dirs != body.log_dirs or elsewhere):
+        if known is not None and self._is_clone(known, body):
             return ErrorCode.DUPLICATE_BROKER_REGISTRATION
         self._last_followers.settle()
-        clean = known is not None and body.previous_broker_epoch == known.epoch
-        if known is not None and not clean:
+        return self._register_process(known, body)
+
+    def _is_clone(self, known: RegisteredBroker, body: BrokerRegistrationRequest) -> bool:
+        """Whether a second process has the id of a live broker.
+
+        With the same data directory and the same address, it is the same broker after a restart. After a controlled shutdown, the
+        address may differ (KAFKA-19047).
+        """
+        session = self._sessions.get(known.node_id)
+        if session is None or not session.heard or known.fenced:
+            return False
+        address = next(((end.host, end.port) for end in body.listeners if end.name == CONTROLLERS), None)
+        elsewhere = known.endpoint(CONTROLLERS) != address and not session.may_stop
+        if Protection.ONE_NODE_FOR_EACH_ID in self._controller.without:
+            elsewhere = False
+        return known.log_dirs != body.log_dirs or elsewhere
+
+    def _register_process(self, known: RegisteredBroker | None, body: BrokerRegistrationRequest) -> int | ErrorCode:
+        """Write the registration of a new process, and take the partitions from the `known` one."""
+        controller, last_epoch = self._controller, None if known is None else known.epoch
+        if last_epoch not in {None, body.previous_broker_epoch}:
             self._runtime.reached.add(Situation.UNCLEAN_SHUTDOWN)
-        # After a crash the broker may lack records that it had acknowledged, so its replicas are no longer eligible (KIP-966).
-        lost = () if clean else (body.broker_id,)
-        if Protection.KIP_966_UNCLEAN_SHUTDOWN in controller.without:
-            lost = ()
+        lost = elections.not_eligible_after_start(
+            body.broker_id, last_epoch, body.previous_broker_epoch, controller.without
+        )
         if refusal := self._write([], self._doubts(body.broker_id, body.log_dirs, crashed=bool(lost))):
             return refusal
         epoch = controller.next_offset
@@ -424,7 +433,7 @@ class Brokers:
                 lost.append(LostReplica(node_id, before[0]))
             doubts = doubts._replace(lost=lost, losses=losses)
             complete = len(partition.replicas) > 1 and (node_id in partition.isr or node_id in partition.elr)
-            if crashed and complete and len(others) < min(rules(topic).min_isr, len(partition.replicas)):
+            if crashed and complete and not has_min_isr(others, partition.replicas, rules(topic).min_isr):
                 doubts = doubts._replace(crashed=sorted({*doubts.crashed, node_id}))
             if doubts != partition.doubts:
                 records.append(PartitionDoubtsRecord(topic.topic_id, index, doubts))
@@ -443,17 +452,17 @@ class Brokers:
         rules = cache(partial(self.rules, gone=node_id))
         for topic, index, partition in self._partitions():
             blind = emptied and not elections.needs_logs(partition, rules(topic))
-            heir = elections.heir(partition, node_id, rules(topic).active) if blind else None
+            heir = _heir(partition, node_id, rules(topic).active) if blind else None
             counts = node_id in partition.isr or node_id == partition.leader or node_id in partition.elr
             if not counts and heir is None:
                 continue
             isr = [node for node in partition.isr if node != node_id]
             if leaving and not isr:
                 continue  # the last in-sync replica stays the leader until its broker stops
-            outcome = self._elect(partition, rules(topic), isr=isr, lost=lost, last_leader=heir)
-            change = elections.change_record(topic.topic_id, index, partition, outcome, last_leader=heir)
+            roles = self._elect(partition, rules(topic), isr=isr, lost=lost, last_leader=heir)
+            change = change_record(topic.topic_id, index, partition, roles, last_leader=heir)
             if change is not None:
-                changes += [*self._last_followers.note(topic, index, node_id, outcome, rules(topic)), change]
+                changes += [*self._last_followers.note(topic, index, node_id, roles, rules(topic)), change]
         return changes
 
     def _elect(
@@ -464,15 +473,30 @@ class Brokers:
         isr: Sequence[int] | None = None,
         lost: Collection[int] = (),
         last_leader: int | None = None,
-    ) -> elections.Outcome:
-        outcome = elections.elect(partition, rules, isr=isr, lost=lost, last_leader=last_leader)
-        if outcome.leader in partition.elr:
+    ) -> elections.Roles:
+        roles = elections.elect(partition, rules, isr=isr, lost=lost, last_leader=last_leader)
+        if roles.leader in partition.elr:
             self._runtime.reached.add(Situation.ELIGIBLE_LEADER)
-        elif outcome.recovering and not partition.recovering:
+        elif roles.recovering and not partition.recovering:
             self._runtime.reached.add(Situation.LAST_KNOWN_LEADER)
-        return outcome
+        return roles
 
     def _write(self, first: list[MetadataRecord], changes: list[MetadataRecord]) -> ErrorCode:
         """Write records that belong together. A very large number of changes needs several batches."""
         refusal = self._controller.write_in_batches(first + changes)
         return ErrorCode.NONE if refusal is None else refusal.error
+
+
+def _heir(partition: PartitionImage, emptied: int, active: Callable[[int], bool]) -> int | None:
+    """Return the replica that counts as the last leader in place of one that has a new disk, or None if nothing changes.
+
+    An empty leader would make the others delete all their records. They may lack the newest ones, but each of them is a better choice.
+    This is needed only during an upgrade, while the logs cannot be compared.
+    """
+    last = [
+        node for node in (partition.leader, *partition.isr, *partition.last_known_elr) if node in partition.replicas
+    ]
+    if last[:1] != [emptied] or set(partition.isr) - {emptied}:
+        return None
+    others = (node for node in partition.replicas if node != emptied and node not in partition.adding)
+    return min(others, key=lambda node: (node not in partition.elr, not active(node)), default=None)

@@ -1,31 +1,15 @@
-"""Elects the leader of a partition without one by the logs of its replicas (after the unclean recovery of KIP-966).
+"""Carries out the elections by the logs: it collects the reports, keeps the time of each wait, and writes the result.
 
-The metadata says which replicas should have all committed records. But a broker that has restarted may run with an older copy of its
-directory, and cannot know that. So each replica of a partition without a leader reports its log (`partition/reports.py`), and the
-controller elects the most complete one (`comparing.py`):
+`core/replication/elections_by_logs.py` has the rules, and `partition/reports.py` sends the reports. They are only in the memory of the
+active controller, so the brokers send them again to the next one.
 
-    at once                            all replicas have reported, or an eligible one that has run since it was in sync
-    after broker.session.timeout.ms    an eligible replica has reported, or none of those that are away should be complete
-    after unclean.recovery.timeout.ms  a replica that is away should be complete, and so should one that has reported, but for its crash
-    never                              only replicas that are away should be complete, or the others have lost their logs
-
-An unclean election does not wait for replicas that are away, unless each reporting one has lost records. Only an operator's request
-elects a replica that has lost its whole log. If an election has to do without a lost log, the metadata keeps that loss until an operator accepts it.
-
-The reports are only in the memory of the active controller. The brokers send them again to the next one.
-
-The *most complete* log has the newest point that a replica knows to be committed. Among those, it is that of a replica that should be
-complete, or one that continues it. The newest epoch alone is no proof, because a leader can commit records of an older epoch without
-writing any.
-
-The metadata keeps what a follower that returns much later needs: lost and crashed replicas, losses that no operator has accepted, and the
-last elections that were not provably clean, each with the end of the winner's log. If a replica is away, such an election skips 100
-leader epochs: that replica may have records of the next epochs, because the metadata may be an older copy, too.
+The metadata keeps what a follower that returns much later needs (`metadata/doubts.py`): lost and crashed replicas, and the last elections
+that were not provably clean. If an election has to do without a lost log, the metadata keeps that loss until an operator accepts it.
 """
 
 from __future__ import annotations
 
-from collections.abc import Callable, Collection
+from collections.abc import Callable
 from functools import cache
 from math import inf
 from typing import Final
@@ -33,13 +17,14 @@ from typing import Final
 import attrs
 
 from tautolog.common.steps import ENTRY, RECORD
-from tautolog.core.controller import comparing, elections
 from tautolog.core.controller.controller import Controller
-from tautolog.core.controller.elections import Outcome, Rules
-from tautolog.core.metadata.doubts import DoubtfulElection, Loss, LostReplica
+from tautolog.core.controller.partition_changes import change_record
+from tautolog.core.metadata.doubts import Loss, LostReplica
 from tautolog.core.metadata.image import PartitionImage, RegisteredBroker, Topic
 from tautolog.core.metadata.records import NO_LEADER, MetadataRecord, PartitionDoubtsRecord
-from tautolog.core.runtime.protections import Protection
+from tautolog.core.replication import elections, elections_by_logs
+from tautolog.core.replication.elections import Roles, Rules
+from tautolog.core.replication.elections_by_logs import Choice, Logs, Wait
 from tautolog.core.runtime.reloading import Part
 from tautolog.core.runtime.situations import Situation
 from tautolog.core.runtime.slices import Job, Work
@@ -54,8 +39,6 @@ TIMEOUT: Final = "unclean.recovery.timeout.ms"
 LOOK_MS: Final = 500
 AT_ONCE: Final = 200
 """The partitions that one step looks at when it is time."""
-SKIPPED_EPOCHS: Final = 100
-"""If the metadata is an older copy too, a replica that is away may have records of the next epochs. A leader must not use these again."""
 
 
 @attrs.define
@@ -131,7 +114,7 @@ class ByLogs:
                 self._runtime.report("warning", f"{topic.name}-{log.partition_index}: {text}, so the logs are compared")
                 first.append(PartitionDoubtsRecord(*key, partition.doubts._replace(disputed=True)))
                 first += self._deposed(topic, log.partition_index, rules(topic))
-            elif broker.node_id == partition.leader and comparing.whole_at(log) > log.end_offset:
+            elif broker.node_id == partition.leader and has_loss(log):
                 first += _noted_loss(partition, broker, log) + self._deposed(topic, log.partition_index, rules(topic))
             elif partition.replicas == [broker.node_id] and log.end_offset != partition.doubts.synced_end:
                 doubts = partition.doubts._replace(synced_by=broker.node_id, synced_end=log.end_offset)
@@ -197,74 +180,39 @@ class ByLogs:
                 records += self.elected(topic, index, rules(topic))
         return records
 
-    def _has_waited(self, key: TopicIdPartition, partition: PartitionImage, wait_ms: int) -> bool:
+    def _has_waited(self, key: TopicIdPartition, partition: PartitionImage, wait: Wait) -> bool:
+        """Whether a wait is over. It begins again when a report or a change of the metadata gives it another length."""
+        if wait is Wait.FOR_EVER:
+            return False
+        config = self._controller.config
+        long_ms = config.get_int(TIMEOUT)
+        short_ms = min(long_ms, config.get_int("broker.session.timeout.ms"))
+        wait_ms = {Wait.NOT_AT_ALL: 0, Wait.SHORT: short_ms, Wait.LONG: long_ms}[wait]
         reports, now_ms = self._of(key, partition), self._runtime.now.monotonic_ms
         if reports.wait is None or reports.wait[0] != wait_ms:
             reports.wait = wait_ms, now_ms
         self._next_ms = min(self._next_ms, reports.wait[1] + wait_ms)
         return now_ms >= reports.wait[1] + wait_ms
 
-    def _wait_ms(
-        self, partition: PartitionImage, rules: Rules, logs: dict[int, ReportedLog], heard: list[int]
-    ) -> int | None:
-        """Return how long the election waits for the replicas that have not reported. None means until they do."""
-        config = self._controller.config
-        long_ms = config.get_int(TIMEOUT)
-        short_ms = min(long_ms, config.get_int("broker.session.timeout.ms"))
-        away = [node for node in partition.replicas if node not in heard]
-        eligible, trusted = any(node in logs for node in _eligible(partition)), _trusted(partition)
-        if not away:
-            return 0
-        if all(map(partition.doubts.has_lost, logs)):
-            return None  # even a replica that was behind may have the lost records
-        if rules.unclean or (eligible and partition.doubts.disputed):
-            return short_ms if any(map(rules.active, away)) else 0
-        if eligible or not any(node in trusted for node in away):
-            return short_ms
-        return long_ms if any(node in logs for node in trusted) else None
-
     # electing
 
     def elected(self, topic: Topic, index: int, rules: Rules) -> list[MetadataRecord]:
         """Return the records that give a leader to a partition without one, or none if it must wait."""
-        partition = topic.partitions[index]
-        outcome = elections.elect(partition, rules)
-        if outcome.leader != NO_LEADER or not elections.needs_logs(partition, rules):
-            return self._changed(topic, index, outcome)
-        reported = self._reported((topic.topic_id, index), partition, rules)
-        logs = {node: log for node, log in reported.items() if _may_lead(partition, node, log, rules)}
-        proven = [node for node, log in logs.items() if log.was_in_sync and node in partition.elr]
-        if proven and not partition.doubts.disputed:
-            return self._changed(topic, index, elections.with_leader(partition, rules, proven[0]))
+        key, partition = (topic.topic_id, index), topic.partitions[index]
+        roles = elections.elect(partition, rules)
+        if roles.leader != NO_LEADER or not elections.needs_logs(partition, rules):
+            return self._changed(topic, index, roles)
+        reported = self._reported(key, partition, rules)
+        logs = elections_by_logs.candidates(partition, rules, reported)
+        if (proven := elections_by_logs.proven(partition, logs)) is not None:
+            return self._changed(topic, index, elections.with_leader(partition, rules, proven))
         if rules.asked and not logs:
-            blind = elections.elect(partition, rules._replace(by_logs=False))
-            if blind.leader == NO_LEADER:
-                return []
-            blind = blind._replace(
-                elr=[node for node in blind.elr if not partition.doubts.has_lost(node)],
-                recovering=blind.recovering or partition.doubts.has_lost(blind.leader),
-            )
-            return self._in_doubt(topic, index, blind, {}, unclean=True, asked=True)
-        wait_ms = self._wait_ms(partition, rules, logs, list(reported)) if logs else None
-        waits_for_disk = _has_lost_only_replica(partition)
-        if Protection.ONLY_REPLICA_WAITS in rules.without:
-            waits_for_disk = False
-        if waits_for_disk and not (rules.unclean and any(node in logs for node in partition.adding)):
-            wait_ms = None
-        if not rules.asked and (wait_ms is None or not self._has_waited((topic.topic_id, index), partition, wait_ms)):
-            return []
-        commit = comparing.newest_commit(logs.values(), partition.doubts)
-        eligible = [node for node in logs if node in _eligible(partition)]
-        leader = comparing.most_complete(logs, eligible or _trusted(partition), commit)
-        short = [node for node, log in logs.items() if not comparing.has(log, commit)]
-        outcome = elections.with_leader(partition, rules, leader, lost=short)
-        if not eligible:
-            # The next leader commits other records, and nobody knows whether those that are away have the same.
-            outcome = outcome._replace(elr=[])
-        whole = [node for node in _trusted(partition) if node in logs and node not in short]
-        return self._in_doubt(
-            topic, index, outcome, reported, whole, unclean=rules.unclean and not eligible, asked=rules.asked
-        )
+            blind = elections_by_logs.choose_blindly(partition, rules)
+            return [] if blind is None else self._in_doubt(topic, index, blind, {}, asked=True)
+        if rules.asked or self._has_waited(key, partition, elections_by_logs.wait(partition, rules, logs, reported)):
+            choice = elections_by_logs.choose(partition, rules, logs)
+            return self._in_doubt(topic, index, choice, reported, asked=rules.asked)
+        return []
 
     def _reported(self, key: TopicIdPartition, partition: PartitionImage, rules: Rules) -> dict[int, ReportedLog]:
         """Return the reports of the live replicas, in the order of the replicas."""
@@ -276,96 +224,59 @@ class ByLogs:
             if node in known and rules.active(node) and known[node][0] == brokers[node].epoch
         }
 
-    def _changed(self, topic: Topic, index: int, outcome: Outcome) -> list[MetadataRecord]:
+    def _changed(self, topic: Topic, index: int, roles: Roles) -> list[MetadataRecord]:
         partition = topic.partitions[index]
-        if outcome.leader in partition.elr:
+        if roles.leader in partition.elr:
             self._runtime.reached.add(Situation.ELIGIBLE_LEADER)
-        elif outcome.recovering and not partition.recovering:
+        elif roles.recovering and not partition.recovering:
             self._runtime.reached.add(Situation.LAST_KNOWN_LEADER)
-        if partition.doubts.has_lost(outcome.leader):
-            text = f"broker {outcome.leader} leads without the log that it has lost, so offsets may be used again"
+        if partition.doubts.has_lost(roles.leader):
+            text = f"broker {roles.leader} leads without the log that it has lost, so offsets may be used again"
             self._runtime.report("warning", f"{topic.name}-{index}: {text}")
-        change = elections.change_record(topic.topic_id, index, partition, outcome)
+        change = change_record(topic.topic_id, index, partition, roles)
         return [] if change is None else [change]
 
     def _in_doubt(
-        self,
-        topic: Topic,
-        index: int,
-        outcome: Outcome,
-        reported: dict[int, ReportedLog],
-        whole: Collection[int] = (),
-        *,
-        unclean: bool,
-        asked: bool,
+        self, topic: Topic, index: int, choice: Choice, reported: Logs, *, asked: bool
     ) -> list[MetadataRecord]:
-        """Return the records of an election that is not provably clean. The doubt comes first, because a batch may end between them.
-
-        `whole` has the reporting replicas that should have all committed records, and have those that the others know of.
-        """
+        """Return the records of an election that is not provably clean. The doubt comes first, because a batch may end between them."""
         partition, brokers = topic.partitions[index], self._controller.image.brokers
-        ends = {node: comparing.end_of(log) for node, log in reported.items()}
-        used = max([partition.leader_epoch, *(epoch for epoch, _ in ends.values())])
-        if any(node not in reported for node in partition.replicas):
-            used += SKIPPED_EPOCHS
-        last_epoch, end_offset = ends.get(outcome.leader, (-1, 0))
-        election = DoubtfulElection(
-            used + 1,
-            last_epoch,
-            end_offset,
-            leaders_between=last_epoch < partition.leader_epoch - 1,
-            trusted=sorted(set(_trusted(partition))),
-            seemed_complete=bool(whole),
-            after_crash=not any(node in partition.elr for node in whole),
-        )
+        election = elections_by_logs.remembered(partition, choice, reported)
         doubts = partition.doubts.after(election, [brokers[node].epoch for node in reported])
-        if unclean:
+        if choice.unclean:
             doubts = doubts._replace(unclean=election)
         blind = not any(node in reported for node in election.trusted)
-        losses = [Loss(*one, end_offset) for one in doubts.lost if one.node_id in _once_complete(partition)]
+        complete = elections_by_logs.once_complete(partition)
+        losses = [Loss(*one, election.end_offset) for one in doubts.lost if one.node_id in complete]
         doubts = doubts.with_losses([one for one in losses if blind or one.certain])
         if asked:
             doubts = doubts._replace(losses=[])
+        ends = {node: elections_by_logs.end_of(log) for node, log in reported.items()}
         if blind or len(set(ends.values())) > 1:
             logs = "".join(
                 f"; broker {node} ends at offset {end} in epoch {epoch}" for node, (epoch, end) in ends.items()
             )
             doubt = ", and may lack committed records" if blind else ""
-            text = f"{topic.name}-{index}: broker {outcome.leader} leads{doubt}{logs}"
+            text = f"{topic.name}-{index}: broker {choice.roles.leader} leads{doubt}{logs}"
             self._runtime.report("warning" if blind else "info", text)
-        return [PartitionDoubtsRecord(topic.topic_id, index, doubts, used), *self._changed(topic, index, outcome)]
+        used_epoch = election.leader_epoch - 1  # the change of the leader begins the next one
+        doubt_record = PartitionDoubtsRecord(topic.topic_id, index, doubts, used_epoch)
+        return [doubt_record, *self._changed(topic, index, choice.roles)]
 
 
-def _eligible(partition: PartitionImage) -> list[int]:
-    """A broker registers before it opens its logs. So a replica stays in `elr` if only that start finds damage, and cuts its log."""
-    return [node for node in partition.elr if not partition.doubts.has_lost(node)]
+def has_loss(log: ReportedLog) -> bool:
+    """Whether a log lacks records that it has had: they are gone, or its opening has set them aside behind damage."""
+    return log.is_cut or log.lost_end > log.end_offset
 
 
-def _trusted(partition: PartitionImage) -> list[int]:
-    """The replicas that have all committed records, unless their disks have lost some without a trace."""
-    return [node for node in _once_complete(partition) if not partition.doubts.has_lost(node)]
+def needed_end(log: ReportedLog) -> int:
+    """Return the end offset with which a log that `has_loss` counts as whole again.
 
-
-def _once_complete(partition: PartitionImage) -> list[int]:
-    """A partition without a leader can have in-sync replicas: their brokers stop, and are not fenced yet."""
-    return [*partition.isr, *partition.elr, *partition.doubts.crashed, *partition.last_known_elr]
-
-
-def _has_lost_only_replica(partition: PartitionImage) -> bool:
-    """A move does not end this wait, because the replicas that it adds have at most a part of the lost log."""
-    old = [node for node in partition.replicas if node not in partition.adding or node in _once_complete(partition)]
-    return len(old) == 1 and partition.doubts.has_lost(old[0])
-
-
-def _may_lead(partition: PartitionImage, node_id: int, log: ReportedLog, rules: Rules) -> bool:
-    """An empty log that is new says nothing about the partition. Its replica would hand out offset 0 again.
-
-    If the only replica runs with another disk than the last time, nobody can compare their logs.
+    It needs each record that is gone. Of those that its opening has set aside it needs the first, because the others need not have been
+    committed.
     """
-    new = node_id in partition.adding and node_id not in _trusted(partition)
-    if Protection.ONLY_REPLICA_WAITS in rules.without:
-        return True
-    return (log.end_offset > 0 and len(partition.replicas) > 1) or not (new or partition.doubts.has_lost(node_id))
+    first_set_aside = log.end_offset
+    return max(log.lost_end, first_set_aside + 1) if log.is_cut else log.lost_end
 
 
 def _noted_loss(partition: PartitionImage, broker: RegisteredBroker, log: ReportedLog) -> list[MetadataRecord]:
@@ -376,8 +287,8 @@ def _noted_loss(partition: PartitionImage, broker: RegisteredBroker, log: Report
         for one in doubts.lost
         if (one.node_id, one.directory_id) != (broker.node_id, directory_id) or log.end_offset < one.end_offset
     ]
-    if comparing.whole_at(log) > log.end_offset and not any(one.node_id == broker.node_id for one in lost):
-        lost.append(LostReplica(broker.node_id, directory_id, comparing.whole_at(log)))
+    if has_loss(log) and not any(one.node_id == broker.node_id for one in lost):
+        lost.append(LostReplica(broker.node_id, directory_id, needed_end(log)))
     if lost == doubts.lost:
         return []
     return [PartitionDoubtsRecord(log.topic_id, log.partition_index, doubts._replace(lost=lost))]

@@ -11,11 +11,12 @@ from __future__ import annotations
 
 from collections.abc import Callable, Iterator
 
-from tautolog.core.controller import elections
-from tautolog.core.controller.elections import Rules
+from tautolog.core.controller.partition_changes import change_record
 from tautolog.core.metadata import disks
 from tautolog.core.metadata.image import Image, Topic
 from tautolog.core.metadata.records import MetadataRecord
+from tautolog.core.replication import elections
+from tautolog.core.replication.elections import Rules
 from tautolog.core.runtime.reloading import Part
 
 CHANGES = Part.QUORUM
@@ -27,7 +28,7 @@ def handed_over(image: Image, rules: Callable[[Topic], Rules]) -> Iterator[Metad
     for topic in image.topics.values():
         for index, partition in enumerate(topic.partitions):
             if not marked.isdisjoint(partition.isr) and (isr := disks.working(image, partition.isr)):
-                outcome = elections.elect(partition, rules(topic), isr=isr)
-                change = elections.change_record(topic.topic_id, index, partition, outcome)
+                roles = elections.elect(partition, rules(topic), isr=isr)
+                change = change_record(topic.topic_id, index, partition, roles)
                 if change is not None:
                     yield change

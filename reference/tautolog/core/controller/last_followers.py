@@ -15,10 +15,11 @@ from collections.abc import Callable
 from typing import Final
 
 from tautolog.core.controller.controller import Controller
-from tautolog.core.controller.elections import Outcome, Rules
 from tautolog.core.metadata import data_version
 from tautolog.core.metadata.image import Image, PartitionImage, Topic
 from tautolog.core.metadata.records import MetadataRecord, PartitionDoubtsRecord
+from tautolog.core.replication.commits import has_min_isr
+from tautolog.core.replication.elections import Roles, Rules
 from tautolog.core.runtime.reloading import Part
 from tautolog.core.runtime.timers import Timer
 
@@ -53,14 +54,14 @@ class LastFollowers:
             self._timer.cancel()
         self._timer = None
 
-    def note(self, topic: Topic, index: int, node_id: int, outcome: Outcome, rules: Rules) -> list[MetadataRecord]:
+    def note(self, topic: Topic, index: int, node_id: int, roles: Roles, rules: Rules) -> list[MetadataRecord]:
         """Return the records that come before the change in which the controller takes `node_id` out of the in-sync replicas."""
         controller, partition = self._controller, topic.partitions[index]
-        if node_id not in partition.isr or outcome.isr != [outcome.leader] or rules.min_isr > 1:
+        if node_id not in partition.isr or roles.isr != [roles.leader] or rules.min_isr > 1:
             return []
-        if outcome.leader == controller.quorum.node_id or data_version.older_than(controller.image, SINCE_VERSION):
+        if roles.leader == controller.quorum.node_id or data_version.older_than(controller.image, SINCE_VERSION):
             return []
-        self._wait_for(outcome.leader, controller.next_offset)
+        self._wait_for(roles.leader, controller.next_offset)
         doubts = partition.doubts._replace(crashed=sorted({*partition.doubts.crashed, node_id}))
         return [PartitionDoubtsRecord(topic.topic_id, index, doubts)]
 
@@ -105,4 +106,4 @@ def holds_commits(image: Image, partition: PartitionImage) -> bool:
 
 
 def _commits_alone(partition: PartitionImage, rules: Rules) -> bool:
-    return partition.leader >= 0 and len(partition.isr) >= min(rules.min_isr, len(partition.replicas))
+    return partition.leader >= 0 and has_min_isr(partition.isr, partition.replicas, rules.min_isr)

@@ -1,11 +1,7 @@
 """Requests about partitions: new in-sync replicas, elections, reassignments.
 
-The leader of a partition proposes a new set of in-sync replicas with AlterPartition. The controller accepts it only
-from the current leader, and only if it is based on the current state of the partition (`partition_epoch`). Each new
-member must be alive, and must not have restarted since it caught up (KIP-841, KIP-903).
-
-A reassignment first adds the new replicas. When all of them are in sync, it removes the old ones. If the replication factor
-becomes smaller, it also waits for the replicas that stay.
+`core/replication/` decides which proposal is accepted, who leads, and when a reassignment ends. This module reads the requests, writes the
+records, and responds.
 
 The changes of one request are one batch, because each batch costs a write, a sync and an answer to each other node. So each change is
 computed from the state before the request, and a request changes a partition at most once.
@@ -18,15 +14,15 @@ from functools import cache, partial
 from itertools import islice
 from typing import Final, TypeAlias
 
-from tautolog.core.controller import elections
 from tautolog.core.controller.brokers import Brokers
 from tautolog.core.controller.controller import Controller
 from tautolog.core.controller.creation import Refusal, check_replicas
-from tautolog.core.controller.elections import Rules
+from tautolog.core.controller.partition_changes import change_record
 from tautolog.core.metadata import displaced
 from tautolog.core.metadata.image import PartitionImage, Topic
 from tautolog.core.metadata.records import NO_LEADER, MetadataRecord, PartitionChangeRecord, PartitionDoubtsRecord
-from tautolog.core.runtime.protections import Protection
+from tautolog.core.replication import elections, membership
+from tautolog.core.replication.elections import Rules
 from tautolog.core.runtime.reloading import Part
 from tautolog.core.runtime.situations import Situation
 from tautolog.core.runtime.timers import Timer
@@ -37,7 +33,6 @@ from tautolog.protocol.messages.alter_partition import (
     AlterPartitionResponse,
     AlterPartitionResponsePartitionData,
     AlterPartitionResponseTopicData,
-    BrokerState,
 )
 
 CHANGES = Part.QUORUM
@@ -53,11 +48,6 @@ NEXT_MS: Final = 100
 
 TopicAndIndex: TypeAlias = tuple[Topic, int]
 _Decision: TypeAlias = PartitionChangeRecord | Refusal | None
-
-
-def _moved(target: Sequence[int], adding: Sequence[int], removing: Sequence[int], isr: Sequence[int]) -> bool:
-    """Whether a reassignment can end. Its end must not leave fewer replicas in sync than necessary."""
-    return set(target if len(adding) < len(removing) else adding) <= set(isr)
 
 
 class Partitions:
@@ -147,7 +137,9 @@ class Partitions:
     ) -> tuple[ErrorCode, PartitionChangeRecord | None]:
         index = data.partition_index
         partition = topic.partitions[index]
-        error = self._refusal(partition, sender, data)
+        error = membership.refusal(partition, sender, data, self._controller.image.brokers, self._controller.without)
+        if error is ErrorCode.INVALID_UPDATE_VERSION:
+            self._controller.runtime.reached.add(Situation.OUTDATED_ISR)
         if not error:
             isr = [member.broker_id for member in data.new_isr_with_epochs]
             return error, _accepted(topic, index, rules, isr, recovering=data.leader_recovery_state == 1)
@@ -156,42 +148,6 @@ class Partitions:
             # A late copy must not succeed when the reason has gone. An empty change begins the next partition epoch.
             return error, PartitionChangeRecord(index, topic.topic_id)
         return error, None
-
-    def _refusal(self, partition: PartitionImage, sender: int, data: AlterPartitionRequestPartitionData) -> ErrorCode:
-        """Return the error if a proposal is refused (`alter_partition` in the model)."""
-        if data.leader_epoch > partition.leader_epoch or data.partition_epoch > partition.partition_epoch:
-            return ErrorCode.NOT_CONTROLLER  # the leader knows newer metadata than this controller
-        if data.leader_epoch < partition.leader_epoch:
-            return ErrorCode.FENCED_LEADER_EPOCH
-        if sender != partition.leader:
-            return ErrorCode.INVALID_REQUEST
-        # A late request could bring back a replica that has left the ISR since, and that the leader no longer waits for (KIP-497).
-        outdated = data.partition_epoch < partition.partition_epoch
-        if Protection.ALTER_PARTITION_EPOCH in self._controller.without:
-            outdated = False
-        if outdated:
-            self._controller.runtime.reached.add(Situation.OUTDATED_ISR)
-            return ErrorCode.INVALID_UPDATE_VERSION
-        members = data.new_isr_with_epochs
-        ids = {member.broker_id for member in members}
-        if sender not in ids or len(ids) < len(members) or not ids.issubset(partition.replicas):
-            return ErrorCode.INVALID_REQUEST
-        eligible = all(self._may_be_in_sync(partition, member) for member in members)
-        return ErrorCode.NONE if eligible else ErrorCode.INELIGIBLE_REPLICA
-
-    def _may_be_in_sync(self, partition: PartitionImage, member: BrokerState) -> bool:
-        """Check a proposed member against what the leader may not know yet."""
-        broker = self._controller.image.brokers.get(member.broker_id)
-        # A fenced broker must not join, because it could be elected (KIP-841). But a leader that shuts down stays in the ISR of its
-        # successor.
-        present = member.broker_id in partition.isr or (broker is not None and broker.active)
-        # A broker that has restarted since the leader saw it catch up may have an empty disk now (KIP-903).
-        same_process = broker is not None and member.broker_epoch in {-1, broker.epoch}
-        if Protection.KIP_841_FENCED_JOIN in self._controller.without:
-            present = True
-        if Protection.KIP_903_BROKER_EPOCH in self._controller.without:
-            same_process = True
-        return present and same_process
 
     # elections
 
@@ -264,7 +220,7 @@ class Partitions:
             return Refusal(ErrorCode.INVALID_REPLICATION_FACTOR, text)
         adding = [node for node in target if node not in original]
         removing = [node for node in original if node not in target]
-        if _moved(target, adding, removing, partition.isr):
+        if membership.move_can_end(target, adding, removing, partition.isr):
             return _replaced(topic, index, rules, list(target), [], [])
         return _replaced(topic, index, rules, [*target, *removing], adding, removing)
 
@@ -288,16 +244,14 @@ def _accepted(
     if not any(map(rules.active, isr)):  # the last in-sync replica stays the leader until its broker stops
         rules = rules._replace(active=lambda node: node == partition.leader)
     replicas = [node for node in partition.replicas if node not in partition.removing]
-    if _moved(replicas, partition.adding, partition.removing, isr):
-        outcome = elections.elect(partition, rules, isr=isr, replicas=replicas)
+    if membership.move_can_end(replicas, partition.adding, partition.removing, isr):
+        roles = elections.elect(partition, rules, isr=isr, replicas=replicas)
         none: list[int] | None = []
     else:
         replicas, none = partition.replicas, None
-        outcome = elections.elect(partition, rules, isr=isr)
-    outcome = outcome._replace(recovering=recovering and partition.recovering)
-    return elections.change_record(
-        topic.topic_id, index, partition, outcome, replicas=replicas, adding=none, removing=none
-    )
+        roles = elections.elect(partition, rules, isr=isr)
+    roles = roles._replace(recovering=recovering and partition.recovering)
+    return change_record(topic.topic_id, index, partition, roles, replicas=replicas, adding=none, removing=none)
 
 
 def _altered(
@@ -318,18 +272,16 @@ def _preferred(topic: Topic, index: int, rules: Rules) -> PartitionChangeRecord 
     first = partition.replicas[0]
     if first not in partition.isr or not rules.active(first):
         return None
-    return elections.change_record(topic.topic_id, index, partition, elections.elect(partition, rules))
+    return change_record(topic.topic_id, index, partition, elections.elect(partition, rules))
 
 
 def _replaced(
     topic: Topic, index: int, rules: Rules, replicas: list[int], adding: list[int], removing: list[int]
 ) -> _Decision:
     partition = topic.partitions[index]
-    outcome = elections.elect(partition, rules, replicas=replicas)
+    roles = elections.elect(partition, rules, replicas=replicas)
     complete = {*partition.isr, *partition.elr} or set(partition.last_known_elr)
-    if complete and complete.isdisjoint(replicas) and not outcome.isr:
+    if complete and complete.isdisjoint(replicas) and not roles.isr:
         text = f"None of the replicas {replicas} of {topic.name}-{index} has all records: that would be an unclean election."
         return Refusal(ErrorCode.INVALID_REPLICA_ASSIGNMENT, text)
-    return elections.change_record(
-        topic.topic_id, index, partition, outcome, replicas=replicas, adding=adding, removing=removing
-    )
+    return change_record(topic.topic_id, index, partition, roles, replicas=replicas, adding=adding, removing=removing)

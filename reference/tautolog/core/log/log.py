@@ -34,7 +34,7 @@ from typing import Final
 
 from tautolog.common import steps
 from tautolog.common.steps import ENTRY, Steps, bytes_cost, finish, restarting
-from tautolog.core.errors import InvariantBroken
+from tautolog.core.errors import IllegalChange, InvariantBroken
 from tautolog.core.log.checkpoint import FILE, Checkpoint
 from tautolog.core.log.cleaning import Rounds, choose
 from tautolog.core.log.compaction import CLEANED, SWAP, WAIT, Cleaner, Round, finish_swap
@@ -103,7 +103,7 @@ class Log:
         self.end_offset = 0
         self.size_bytes = 0
         self.high_watermark = 0
-        """All records below it are committed. The owner sets it; `open` restores it from the checkpoint and the manifest."""
+        """All records below it are committed. Only `set_high_watermark` changes it. It is no property, because each fetch reads it."""
         self.unscanned = 0
         """The data that a start after a crash must scan: bytes, and `BATCH_COST` for each batch."""
         self.ahead: Ahead | None = None
@@ -212,7 +212,7 @@ class Log:
         self.end_offset = recovery.end_offset
         self.unscanned = recovery.scanned_bytes + recovery.scanned_batches * BATCH_COST
         committed = max(recovery.checkpoint.high_watermark, recovery.committed_end, self.start_offset)
-        self.high_watermark = min(committed, self.end_offset)
+        self.set_high_watermark(min(committed, self.end_offset), may_fall=True)
         if self.unscanned > _SCANNED_MUCH:
             yield from self._preparing_checkpoint()
             self.checkpoint()
@@ -649,6 +649,23 @@ class Log:
         """
         return self.epochs.end_offset_for(epoch, self.end_offset)
 
+    # the high watermark
+
+    def set_high_watermark(self, offset: int, *, may_fall: bool = False) -> None:
+        """The records below `offset` are committed. It `may_fall` only if the log loses its records from there on, or is opened."""
+        # While a log begins again at a later offset, its start is already there, and its end is not.
+        is_beyond = offset > self.end_offset and offset > self.start_offset
+        if is_beyond or (offset < self.high_watermark and not may_fall):
+            how = "beyond the end of the log" if is_beyond else "back"
+            text = f"{self.folder}: the high watermark goes {how} from {self.high_watermark} to {offset}"
+            raise IllegalChange(text, "the high watermark stays inside the log, and falls only with a truncation")
+        self.high_watermark = offset
+
+    def lower_high_watermark(self, end_offset: int) -> None:
+        """The log is truncated to `end_offset`. The records that get the later offsets must not count as committed."""
+        if end_offset < self.high_watermark:
+            self.set_high_watermark(end_offset, may_fall=True)
+
     # truncating
 
     def cut_point(self, offset: int) -> int:
@@ -716,12 +733,14 @@ class Log:
         self._planned = None
         producers = self._producers_at(start)
         marked = self._scanning_from(start, lambda: producers)._replace(discarded_to=self.end_offset)
-        before = self.high_watermark, self._cleaned_to
-        self.high_watermark, self._cleaned_to = start, min(self._cleaned_to, start)
+        high_watermark, cleaned_to = self.high_watermark, self._cleaned_to
+        self.set_high_watermark(start, may_fall=True)
+        self._cleaned_to = min(self._cleaned_to, start)
         try:
             self._write_shortening(marked, start)
         except StorageError:
-            self.high_watermark, self._cleaned_to = before
+            self.set_high_watermark(high_watermark, may_fall=True)
+            self._cleaned_to = cleaned_to
             raise
         self.end_offset, self.unscanned = start, 0
         self._install([])
@@ -764,7 +783,8 @@ class Log:
         self._cut_mark.set()
         if max(self._written.high_watermark, self._written.cleaned_to) > end:
             # After an unclean election. Or after a crash, the next records would count as committed, or as cleaned.
-            self.high_watermark, self._cleaned_to = min(self.high_watermark, end), min(self._cleaned_to, end)
+            self.lower_high_watermark(end)
+            self._cleaned_to = min(self._cleaned_to, end)
             self._write_checkpoint(self._written)
         # First, because if the disk kept such a snapshot, it would later pass for one of the new batches.
         self.producers.changed |= self._snapshots.newest > end
@@ -801,7 +821,7 @@ class Log:
         self._period = -2  # an older segment may be the active one again
         self.grows = False  # the new end may be in a gap, which no file shows
         self.epochs.truncate_from_end(end)
-        self.high_watermark = min(self.high_watermark, end)
+        self.lower_high_watermark(end)
         self._cleaned_to = min(self._cleaned_to, end)
         before, self.producers = self.producers, producers
         producers.changed |= self._snapshots.newest >= 0  # also if all producers have expired since that snapshot
@@ -845,14 +865,16 @@ class Log:
         kept = [offset] if producers.producers else []
         self._rounds.stop()
         self._planned = None
-        before = self.start_offset, self.high_watermark, self._cleaned_to
+        before, high_watermark = (self.start_offset, self._cleaned_to), self.high_watermark
         try:
             if then is not None:
                 self._cut_mark.set(syncs=2)
-            self.start_offset = self.high_watermark = self._cleaned_to = offset
+            self.start_offset = self._cleaned_to = offset
+            self.set_high_watermark(offset, may_fall=True)
             self._write_shortening(self._written.scanning_from(offset, snapshot=max(kept, default=-1)), offset)
         except StorageError:
-            self.start_offset, self.high_watermark, self._cleaned_to = before
+            self.start_offset, self._cleaned_to = before
+            self.set_high_watermark(high_watermark, may_fall=True)
             if (
                 offset > self.end_offset
             ):  # the old log may grow past this snapshot, which lacks its aborted transactions
@@ -972,7 +994,8 @@ class Log:
         self.producers.forget_before(offset)
         with suppress(StorageError):  # the next checkpoint writes them
             self._write_epochs()
-        self.high_watermark = max(self.high_watermark, offset)
+        if offset > self.high_watermark:
+            self.set_high_watermark(offset)
         if count:
             gone = self._segments[:count]
             self._install(self._segments[count:])

@@ -102,7 +102,7 @@ class _Cut:
 
     def _truncate(self) -> None:
         self._log.truncate(self._offset, self._truncated, into=self._folder)
-        self._log.high_watermark = min(self._log.high_watermark, self._offset)
+        self._log.lower_high_watermark(self._offset)
 
     def _truncated(self) -> None:
         if self._log.end_offset >= self._before[2] and self._log.version == self._before[1]:

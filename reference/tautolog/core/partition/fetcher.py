@@ -4,9 +4,8 @@ The offset of a fetch tells the leader which records this broker has. With `--fs
 fetch is sent. The answer has whole batches with the leader's offsets. The follower checks and appends them, and the next fetch
 lists the partitions that have changed. A large answer is appended in slices, and the next fetch waits for the last of them.
 
-If the log has records that the leader does not have, the follower removes them first. For this, the leader compares
-the epoch of the follower's last record with its own log, and returns where the logs differ (KIP-101, 279, 320). `shortening` decides
-whether the follower may believe that.
+If the log has records that the leader does not have, the follower removes them first. `core/replication/truncation.py` says which, and
+`shortening` does it.
 
 A partition that waits for the throttle leaves the session, so the fetches of the other partitions go on. So does a replica that a
 move adds, while it syncs its copy: the fetch that shows it caught up may end the move, and then a power cut must not take the old records.
@@ -30,6 +29,7 @@ from tautolog.core.partition.partition import Partition
 from tautolog.core.partition.shortening import Shortening
 from tautolog.core.partition.throttles import Throttle
 from tautolog.core.remote.backpressure import Backpressure
+from tautolog.core.replication import truncation
 from tautolog.core.runtime.node import CONTROLLERS, Durable, Failure, FailureKind, Outcome
 from tautolog.core.runtime.ports import StorageError, SyncFailed
 from tautolog.core.runtime.protections import Protection
@@ -332,67 +332,26 @@ class Fetcher:
 
     def _take(self, partition: Partition, data: PartitionData) -> tuple[int, bool]:
         """Handle the answer for one partition. Return the cost, and whether `data` has more records to append."""
-        cost, more = RECORD, False
         key = partition.topic_id, partition.index
         try:
             if data.error_code:
                 self._refused(partition, ErrorCode(data.error_code), data)
-                return cost, more
+                return RECORD, False
             if self._stuck:
                 self._stuck.pop(key, None)
             if data.diverging_epoch.epoch >= 0:
-                # The leader names the last epoch that both logs may have. They differ behind its earlier end, and the next fetch
-                # compares again, because this log may lack that epoch (KIP-279). The own high watermark would be the wrong place to
-                # cut: it is one fetch behind the leader's, so committed records would go (KIP-101).
-                _, own_end = partition.log.end_offset_for_epoch(data.diverging_epoch.epoch)
-                if Protection.KIP_279_EPOCH_LOOKUP in self._runtime.without:
-                    own_end = partition.log.end_offset
-                    self._trusted.add(key)  # one request seemed enough
-                self._runtime.reached.add(Situation.TRUNCATION)
-                offset = min(own_end, data.diverging_epoch.end_offset)
-                self._shortening.diverges(partition, offset, data.high_watermark, self._next_fetch(partition))
-                return 5 * FILE, more
-            if data.high_watermark < 0 and self._shortening.disputes_epoch(partition, self._next_fetch(partition)):
-                return cost, more
-            if data.high_watermark < 0 and data.log_start_offset == partition.log_end_offset:
-                if not self._shortening.keeps_first(partition, self._next_fetch(partition)):
-                    partition.discard(self._next_fetch(partition))
-                return 5 * FILE, more
+                self._diverges(partition, data)
+                return 5 * FILE, False
+            if data.high_watermark < 0:  # the leader could not compare the logs (`Partition.check_follower`)
+                if self._shortening.disputes_epoch(partition, self._next_fetch(partition)):
+                    return RECORD, False
+                if data.log_start_offset == partition.log_end_offset:
+                    if not self._shortening.keeps_first(partition, self._next_fetch(partition)):
+                        partition.discard(self._next_fetch(partition))
+                    return 5 * FILE, False
             if Protection.KIP_320_FENCED_TRUNCATION in self._runtime.without:
                 self._trusted.add(key)  # one comparison in an epoch seemed enough
-            if data.records:
-                if self._waits_for_room(partition, data) or self._begins_earlier(partition, data):
-                    return 5 * FILE, more
-                if key in self._failing:  # a full disk needs the leader's deletions, also if the append fails again
-                    partition.follow(data.high_watermark, data.log_start_offset)
-                segments = len(partition.log.segments)
-                in_sync = partition.log_end_offset >= data.high_watermark
-                count, size = partition.append_fetched(data.records, self._runtime.now)
-                if partition.log.config.remote_storage_enable and self._backpressure is not None:
-                    self._backpressure.appended((partition.topic, partition.index), size)
-                if self._throttle.covers(partition):
-                    self._throttle.count(size, in_sync=in_sync)
-                cost += (
-                    FILE // 2 + 2 * FILE * (len(partition.log.segments) - segments) + RECORD * count + bytes_cost(size)
-                )
-                if more := size < len(data.records):
-                    data.records = memoryview(data.records)[size:]
-                    self._asked[key] = partition.leader_epoch, partition.log_end_offset
-                self._failing.discard(key)
-                self._changed[key] = None
-            # With all committed records, this replica may be in the ISR before its own metadata says so.
-            self._lagging.pop(key, None)
-            if partition.log_end_offset < data.high_watermark:
-                self._lagging[key] = None
-            elif key in self._arriving and not more:
-                self._arriving.remove(key)
-                self._sync_copy(partition)
-            start_offset = partition.log_start_offset
-            partition.log.leader_purged_to = data.last_stable_offset  # an older release sends -1
-            partition.follow(data.high_watermark, data.log_start_offset)
-            if partition.log_start_offset != start_offset:
-                self._changed[key] = None  # the leader may wait until the records are deleted here, too
-                cost += 4 * FILE
+            return self._copy(key, partition, data)
         except (StorageError, RecordsError) as error:
             if key not in self._failing:
                 self._failing.add(key)
@@ -403,9 +362,52 @@ class Fetcher:
         except Exception as error:  # noqa: BLE001  # the other partitions of this answer continue
             self._later(partition, self._config.get_int("replica.fetch.backoff.ms"))
             self._runtime.after(0, partial(self._runtime.recover, f"the replication of {partition.log.folder}", error))
-        else:
-            return cost, more
         return FILE, False
+
+    def _diverges(self, partition: Partition, data: PartitionData) -> None:
+        """The leader lacks the last records of this log."""
+        log, without = partition.log, self._runtime.without
+        offset = truncation.common_end(log.epochs, log.end_offset, data.diverging_epoch, without)
+        if Protection.KIP_279_EPOCH_LOOKUP in without:
+            self._trusted.add((partition.topic_id, partition.index))  # one request seemed enough
+        self._runtime.reached.add(Situation.TRUNCATION)
+        self._shortening.diverges(partition, offset, data.high_watermark, self._next_fetch(partition))
+
+    def _copy(self, key: TopicIdPartition, partition: Partition, data: PartitionData) -> tuple[int, bool]:
+        """`_take` for a log that the leader's continues: append the records, and take over the high watermark and the start offset."""
+        log, cost, more = partition.log, RECORD, False
+        if data.records:
+            if self._waits_for_room(partition, data) or self._begins_earlier(partition, data):
+                return 5 * FILE, False
+            if key in self._failing:  # a full disk needs the leader's deletions, also if the append fails again
+                partition.follow(data.high_watermark, data.log_start_offset)
+            segments = len(log.segments)
+            in_sync = log.end_offset >= data.high_watermark
+            count, size = partition.append_fetched(data.records, self._runtime.now)
+            if log.config.remote_storage_enable and self._backpressure is not None:
+                self._backpressure.appended((partition.topic, partition.index), size)
+            if self._throttle.covers(partition):
+                self._throttle.count(size, in_sync=in_sync)
+            cost += FILE // 2 + 2 * FILE * (len(log.segments) - segments) + RECORD * count + bytes_cost(size)
+            if more := size < len(data.records):
+                data.records = memoryview(data.records)[size:]
+                self._asked[key] = partition.leader_epoch, log.end_offset
+            self._failing.discard(key)
+            self._changed[key] = None
+        # With all committed records, this replica may be in the ISR before its own metadata says so.
+        self._lagging.pop(key, None)
+        if log.end_offset < data.high_watermark:
+            self._lagging[key] = None
+        elif key in self._arriving and not more:
+            self._arriving.remove(key)
+            self._sync_copy(partition)
+        start_offset = partition.log_start_offset
+        log.leader_purged_to = data.last_stable_offset  # an older release sends -1
+        partition.follow(data.high_watermark, data.log_start_offset)
+        if partition.log_start_offset != start_offset:
+            self._changed[key] = None  # the leader may wait until the records are deleted here, too
+            cost += 4 * FILE
+        return cost, more
 
     def _waits_for_room(self, partition: Partition, data: PartitionData) -> bool:
         """Whether records that wait for their upload have almost filled the disk. Then the partition leaves the session for a while."""

@@ -34,6 +34,7 @@ from tautolog.protocol.messages.fetch import (
     FetchPartition,
     FetchRequest,
     FetchResponse,
+    ForgottenTopic,
     PartitionData,
 )
 from tautolog.protocol.topic_partition import TopicPartition
@@ -161,12 +162,8 @@ class Followers:
         session.max_bytes = body.max_bytes
         self._release(session)
         errors: list[FetchableTopicResponse] = []
-        for topic in body.forgotten_topics_data:
-            for index in topic.partitions:
-                partition = self._find(topic.topic_id, index)
-                # An expected partition is in no session, so the follower means an earlier leader epoch, and names it again soon.
-                if partition is not None and partition not in session.expected:
-                    session.forget(partition)
+        if body.forgotten_topics_data:
+            self._forget(session, body.forgotten_topics_data)
         touched: list[Partition] = []
         for asked in body.topics:
             for wanted in asked.partitions:
@@ -187,6 +184,15 @@ class Followers:
         wait_ms = min(body.max_wait_ms, EXPECTED_MS) if session.expected else body.max_wait_ms
         session.timer = self._runtime.after(wait_ms, lambda: self._late(session))
         return None
+
+    def _forget(self, session: FollowerSession, topics: list[ForgottenTopic]) -> None:
+        """A follower has taken partitions out of its session."""
+        for topic in topics:
+            for index in topic.partitions:
+                partition = self._find(topic.topic_id, index)
+                # An expected partition is in no session, so the follower means an earlier leader epoch, and names it again soon.
+                if partition is not None and partition not in session.expected:
+                    session.forget(partition)
 
     def _comes_soon(self, partition: Partition, node_id: int) -> bool:
         """Whether the follower will request a partition as soon as it can. Its own throttle may delay that for minutes."""

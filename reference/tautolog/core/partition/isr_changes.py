@@ -1,10 +1,7 @@
-"""Changes of the in-sync replicas: the leader proposes them, and the controller decides (AlterPartition, KIP-497).
+"""Sends the proposals of a leader for new in-sync replicas to the controller, and repeats them until it has decided (AlterPartition).
 
-A leader proposes to add a follower that has caught up, and to remove one that is too slow. Each proposal contains
-the current partition epoch and the broker epochs of the members, so a late proposal has no effect.
-
-A leader makes one proposal in a partition epoch, as in the model. It never changes or withdraws it, because a copy can still reach the
-controller. Until the next partition epoch, it counts both the old and the new members. A refusal also begins a new partition epoch.
+`core/replication/membership.py` says who is proposed. A leader makes one proposal in a partition epoch, and never withdraws it. So a
+refusal begins a new partition epoch, too.
 """
 
 from __future__ import annotations
@@ -17,10 +14,10 @@ from typing import Final, cast
 from tautolog.common.steps import RECORD
 from tautolog.core.channel import ControllerChannel
 from tautolog.core.configs.broker import BrokerConfig
-from tautolog.core.errors import IllegalChange
 from tautolog.core.metadata import disks, image
 from tautolog.core.metadata.publisher import Metadata
 from tautolog.core.partition.partition import Partition
+from tautolog.core.replication import membership
 from tautolog.core.runtime.node import Answer, Durable, Outcome
 from tautolog.core.runtime.reloading import Part
 from tautolog.core.runtime.runtime import Runtime
@@ -68,14 +65,14 @@ class IsrChanges:
         self._busy = False
 
     def start(self) -> None:
-        """Check regularly for slow followers, and propose to remove them (`request_isr_shrink` in the model)."""
+        """Check regularly for slow followers, and propose to remove them."""
         lag_ms = self._config.get_int("replica.lag.time.max.ms")
         self._runtime.after(max(lag_ms // 2, 1), self.start, TimerName.LAGGING_FOLLOWERS)
         now_ms = self._runtime.now.monotonic_ms
         for partition in self._partitions.values():
             state = partition.in_sync
             if state is not None and state.proposal is None:
-                lagging = list(state.lagging(partition.log.end_offset, now_ms, lag_ms))
+                lagging = list(membership.lagging(state, partition.log.end_offset, now_ms, lag_ms))
                 if lagging:
                     self._runtime.reached.add(Situation.LAGGING_FOLLOWER)
                     self._propose(partition, [node for node in state.isr if node not in lagging])
@@ -88,15 +85,12 @@ class IsrChanges:
                 self._send_soon(partition)
 
     def caught_up(self, partition: Partition, node_id: int) -> None:
-        """A follower has fetched. Propose it if it has caught up (`request_isr_expansion` in the model)."""
-        state = partition.in_sync
-        if state is not None and state.may_join(node_id, partition.high_watermark):
-            broker = self._metadata.image.brokers.get(node_id)
-            # After a restart, a fetch from before it says nothing about the records that the broker still has (KIP-903).
-            if broker is None or not broker.active or broker.epoch != state.progress[node_id].broker_epoch:
-                return
-            if not disks.stays_out(self._metadata.image, broker, state.isr):
-                self._propose(partition, [*state.isr, node_id])
+        """A follower has fetched. Propose it if it has caught up."""
+        state, known = partition.in_sync, self._metadata.image
+        if state is None or not membership.may_join(state, node_id, partition.log.high_watermark, known.brokers):
+            return
+        if not disks.stays_out(known, known.brokers[node_id], state.isr):
+            self._propose(partition, [*state.isr, node_id])
 
     def broker_changed(self, node_id: int) -> None:
         """A broker was fenced or unfenced. If it has caught up, it can be added now."""
@@ -111,13 +105,8 @@ class IsrChanges:
                 self.caught_up(partition, node_id)
 
     def _propose(self, partition: Partition, members: list[int]) -> None:
-        state = partition.in_sync
-        assert state is not None
-        if state.proposal is not None:
-            what = f"{partition.topic}-{partition.index}: the leader proposes {members}"
-            text = f"{what}, but {list(state.proposal)} may still be accepted"
-            raise IllegalChange(text, "a leader has one proposal of in-sync replicas at a time")
-        state.proposal = {node: state.progress[node].broker_epoch if node in state.progress else -1 for node in members}
+        assert partition.in_sync is not None
+        membership.propose(partition.in_sync, members)
         self._send_soon(partition)
 
     def _send_soon(self, partition: Partition) -> None:

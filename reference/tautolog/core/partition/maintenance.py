@@ -3,7 +3,7 @@
 This module decides when; `tautolog.core.log` decides what to delete or compact. Each task is one job of `slices` that takes the partitions
 one after another. So its cost in a step, and the memory of the cleaner, do not grow with their number.
 
-If a task raises an exception, its partition is *set aside*: the log is opened again from its files and goes on to serve clients, but this
+If a task raises an exception, the log is opened again from its files and goes on to serve clients, but this
 task skips it, because it would fail in the same way. A change of the topic's configs or a restart ends this. An error of the disk is only
 reported, and the next run tries again.
 """
@@ -36,7 +36,7 @@ CHECKPOINT: Final = "checkpoint"
 class Maintenance:
     """Maintains the logs of `partitions`.
 
-    `work` counts how much a recovery would have to read. `set_aside` has the failed tasks of each partition. `reload` opens a log again.
+    `work` counts how much a recovery would have to read. `failures` has the failed tasks of each partition. `reload` opens a log again.
     """
 
     def __init__(
@@ -45,14 +45,14 @@ class Maintenance:
         config: BrokerConfig,
         partitions: Mapping[TopicPartition, Partition],
         work: RecoveryWork,
-        set_aside: dict[TopicPartition, set[str]],
+        failures: dict[TopicPartition, set[str]],
         reload: Callable[[Partition], None],
     ) -> None:
         self._runtime = runtime
         self._config = config
         self._partitions = partitions
         self._work = work
-        self._set_aside = set_aside
+        self._failures = failures
         self._reload = reload
         self._jobs: dict[str, Job] = {}
         self._uncleaned: deque[Partition] = deque()
@@ -156,7 +156,7 @@ class Maintenance:
         """Run a task for one partition. Return False if it was skipped or has failed."""
         yield RECORD
         key, log = (partition.topic, partition.index), partition.log
-        if self._partitions.get(key) is not partition or task in self._set_aside.get(key, ()):
+        if self._partitions.get(key) is not partition or task in self._failures.get(key, ()):
             return False
         try:
             for cost in work(log):
@@ -190,6 +190,8 @@ class Maintenance:
         self._reload(partition)
 
     def _skip(self, task: str, partition: Partition, why: str) -> None:
-        self._set_aside.setdefault((partition.topic, partition.index), set()).add(task)
-        line = f"{partition.topic}-{partition.index} is set aside: no {task} until its configs change or the broker restarts: {why}"
+        self._failures.setdefault((partition.topic, partition.index), set()).add(task)
+        line = (
+            f"{partition.topic}-{partition.index} gets no {task} until its configs change or the broker restarts: {why}"
+        )
         self._runtime.report("error", line)

@@ -4,7 +4,7 @@ The leader writes offsets and its leader epoch into each batch, keeps the high w
 batches. A follower appends the batches of the leader without changes. This module does not access the disk
 (`tautolog.core.log` does), and never waits (`fetches`, `followers` and `fetcher` do).
 
-The high watermark is the smallest log end offset of the in-sync replicas (`in_sync`). With one replica, each append
+`core/replication/` decides when a record is committed, and whether the log of a follower continues this one. With one replica, each append
 is committed at once. Followers learn of each append, consumers only of committed records.
 """
 
@@ -17,23 +17,23 @@ from itertools import islice
 from typing import Final, NamedTuple, Protocol, TypeAlias
 
 from tautolog.common.steps import finish
-from tautolog.core.errors import IllegalChange
 from tautolog.core.log.epochs import NO_EPOCH
 from tautolog.core.log.log import Log
 from tautolog.core.metadata import image
 from tautolog.core.metadata.doubts import NO_DOUBTS
 from tautolog.core.partition.flushes import Flushes
-from tautolog.core.partition.in_sync import InSync
 from tautolog.core.partition.joining import Following, join
 from tautolog.core.partition.results import Appended, failed
 from tautolog.core.partition.validation import Checked, InvalidBatch, check_quickly, reading
 from tautolog.core.remote.segments import RemoteLog
+from tautolog.core.replication import truncation
+from tautolog.core.replication.commits import InSync, fence, has_min_isr
 from tautolog.core.runtime.ports import Instant, StorageError
 from tautolog.core.runtime.protections import Protection
 from tautolog.core.runtime.timers import Action
 from tautolog.protocol.errors import ErrorCode
 from tautolog.protocol.messages._base import Buffer
-from tautolog.protocol.messages.fetch import EpochEndOffset, FetchPartition, PartitionData
+from tautolog.protocol.messages.fetch import FetchPartition, PartitionData
 from tautolog.protocol.records.batch import NO_PRODUCER_ID, Batch, assign, batches, check, parse, stamp
 from tautolog.protocol.records.control import EndMarker, build_end_marker
 from tautolog.protocol.records.errors import RecordsError
@@ -196,7 +196,7 @@ class Partition:
         """
 
     def update(self, state: image.PartitionImage, now: Instant, without: frozenset[Protection]) -> None:
-        """Apply the state of this partition in the committed metadata (`learn_partition_record` in the model)."""
+        """Apply the state of this partition in the committed metadata."""
         self.remote, self.doubts = state.remote, state.doubts
         if state.partition_epoch <= self.partition_epoch:
             # The answer to a proposal may have brought this state first, but it has no replicas.
@@ -264,15 +264,6 @@ class Partition:
     def high_watermark(self) -> int:
         """All records below it are committed."""
         return self.log.high_watermark
-
-    @high_watermark.setter
-    def high_watermark(self, offset: int) -> None:
-        log = self.log
-        if not log.high_watermark <= offset <= log.end_offset:
-            how = "back" if offset < log.high_watermark else "beyond the end of the log"
-            text = f"{self.topic}-{self.index}: the high watermark goes {how} from {log.high_watermark} to {offset}"
-            raise IllegalChange(text, "the high watermark stays inside the log, and falls only with a truncation")
-        log.high_watermark = offset
 
     @property
     def log_start_offset(self) -> int:
@@ -343,18 +334,18 @@ class Partition:
         return batch is not None and batch.base_offset >= end_offset and batch.leader_epoch >= epoch
 
     def advance_high_watermark(self) -> None:
-        """Raise the high watermark to the offset that each in-sync replica has reached. It never decreases."""
+        """Commit what `InSync.committed` allows, and respond to those who wait for it. `flushes` and `holds_commits` only delay that."""
         offset = self.log.end_offset if self.flushes is None else self.flushed_offset
         if self.in_sync is not None:
             offset = self.in_sync.committed(offset, self.log.config.min_insync_replicas)
         elif not self.leads:
             return
         elif self.flushes is None:
-            self.high_watermark = offset
+            self.log.set_high_watermark(offset)
             return
         if offset <= self.high_watermark or self.holds_commits:
             return
-        self.high_watermark = offset
+        self.log.set_high_watermark(offset)
         if self.on_commit is not None:
             self.on_commit(self)
         uncommitted, awaited = self._uncommitted, self._awaited
@@ -370,7 +361,7 @@ class Partition:
 
     def has_quorum(self) -> bool:
         """Whether enough replicas are in sync for `acks=all`."""
-        return self.in_sync is None or len(self.isr) >= min(self.log.config.min_insync_replicas, len(self.replicas))
+        return self.in_sync is None or has_min_isr(self.isr, self.replicas, self.log.config.min_insync_replicas)
 
     def when_committed(self, end_offset: int, then: Committed) -> None:
         """Call `then` when all records below `end_offset` are committed, or with an error if that is not possible."""
@@ -415,43 +406,46 @@ class Partition:
     # followers
 
     def check_follower(self, node_id: int, wanted: FetchPartition) -> PartitionData | None:
-        """Return an answer if a follower cannot continue from its position, or None."""
+        """Return None if a follower is in this epoch and has a part of this log, so that its position counts. Otherwise its answer."""
         if not self.leads:
             return failed(self.index, ErrorCode.NOT_LEADER_OR_FOLLOWER)
-        error = self.check_epoch(wanted.current_leader_epoch)
-        if error and (self.in_sync is None or self.in_sync.fences(error)):
-            return failed(self.index, error)
+        if wanted.current_leader_epoch not in {self.leader_epoch, NO_EPOCH}:
+            without = frozenset() if self.in_sync is None else self.in_sync.without
+            if error := fence(self.leader_epoch, wanted.current_leader_epoch, without):
+                return failed(self.index, error)
         if node_id not in self.replicas:
             return failed(self.index, ErrorCode.UNKNOWN_LEADER_EPOCH)
+        log, offset, last_epoch = self.log, wanted.fetch_offset, wanted.last_fetched_epoch
+        if offset <= log.start_offset:
+            return self._check_follower_at_start(wanted)
+        if last_epoch >= 0 and (diverging := truncation.divergence(log.epochs, log.end_offset, last_epoch, offset)):
+            answer = failed(self.index, ErrorCode.NONE)
+            answer.diverging_epoch = diverging
+            if diverging.epoch >= 0:  # it tells the follower whether other records are committed in place of its own
+                answer.high_watermark = self.high_watermark
+            return answer
+        return failed(self.index, ErrorCode.OFFSET_OUT_OF_RANGE) if offset > log.end_offset else None
+
+    def _check_follower_at_start(self, wanted: FetchPartition) -> PartitionData | None:
+        """`check_follower` if this log no longer has the follower's last record, because it was deleted or moved to the object store."""
         log, offset = self.log, wanted.fetch_offset
-        has_older = 0 <= wanted.log_start_offset < offset == log.start_offset
-        if offset <= log.start_offset and self.remote.start_offset < log.start_offset <= self.remote.end_offset:
-            # The store has the record before this log, so the follower can compare with it, or continue at the remote end.
-            differs = wanted.last_fetched_epoch not in {NO_EPOCH, self.remote.epoch_at(offset - 1)}
-            if offset < log.start_offset or (has_older and differs):
-                answer = failed(self.index, ErrorCode.OFFSET_MOVED_TO_TIERED_STORAGE)
-                answer.log_start_offset = log.start_offset
-                return answer
+        is_tiered = self.remote.start_offset < log.start_offset <= self.remote.end_offset
+        if offset == log.start_offset:
+            # The store has the record before this log. Without it, a record of the same epoch as the first one here is as good.
+            epoch = self.remote.epoch_at(offset - 1) if is_tiered else log.epochs.epoch_at(offset)
+            has_older = 0 <= wanted.log_start_offset < offset
+            if not has_older or wanted.last_fetched_epoch in {NO_EPOCH, epoch}:
+                return None
+        if is_tiered:  # the follower compares its log with the store, or continues at the remote end
+            answer = failed(self.index, ErrorCode.OFFSET_MOVED_TO_TIERED_STORAGE)
         elif offset < log.start_offset:
             answer = failed(self.index, ErrorCode.OFFSET_OUT_OF_RANGE)
-            answer.log_start_offset = log.start_offset
-            return answer
-        elif has_older and wanted.last_fetched_epoch not in {NO_EPOCH, log.epochs.epoch_at(offset)}:
-            # This log has deleted all that the follower's records could be compared with. They may never have been committed, so
-            # the follower must remove them before its position counts. The answer has no high watermark.
+        else:
+            # Its records may never have been committed, so it must remove them before its position counts. An answer without an error
+            # and without a high watermark says so.
             answer = failed(self.index, ErrorCode.NONE)
-            answer.log_start_offset = offset
-            return answer
-        # An epoch has one leader. So if this log has the follower's last record in the same epoch, both are equal up to there.
-        if wanted.last_fetched_epoch >= 0 and offset > log.start_offset:
-            epoch, end = log.end_offset_for_epoch(wanted.last_fetched_epoch)
-            if epoch != wanted.last_fetched_epoch or end < offset:
-                answer = failed(self.index, ErrorCode.NONE)
-                answer.diverging_epoch = EpochEndOffset(epoch, end)
-                if epoch >= 0:  # it tells the follower whether other records are committed in place of its own
-                    answer.high_watermark = self.high_watermark
-                return answer
-        return failed(self.index, ErrorCode.OFFSET_OUT_OF_RANGE) if offset > log.end_offset else None
+        answer.log_start_offset = log.start_offset
+        return answer
 
     def acknowledged(self, node_id: int, broker_epoch: int, offset: int, now_ms: int) -> None:
         """A follower has all records below `offset`."""
@@ -489,7 +483,7 @@ class Partition:
 
         self.log.truncate(end_offset, done)
         self.cutting = True
-        self.log.high_watermark = min(self.high_watermark, end_offset)
+        self.log.lower_high_watermark(end_offset)
 
     def discard(self, then: Action) -> None:
         """On a follower: remove all records, because the leader's log begins at the end of this one.
@@ -523,7 +517,7 @@ class Partition:
         if log_start_offset > self.log.start_offset:
             self.log.delete_before(min(log_start_offset, self.log.end_offset))
         if offset > self.high_watermark:
-            self.high_watermark = offset
+            self.log.set_high_watermark(offset)
             stable = self.last_stable_offset
             for fetch in list(self.waiting):
                 if not fetch.committed or stable > self._stable:
@@ -681,9 +675,7 @@ class Partition:
         """Compare the leader epoch of a client with the current one (KIP-320). -1 means that the client knows none."""
         if current_leader_epoch in {self.leader_epoch, NO_EPOCH}:
             return ErrorCode.NONE
-        if current_leader_epoch < self.leader_epoch:
-            return ErrorCode.FENCED_LEADER_EPOCH
-        return ErrorCode.UNKNOWN_LEADER_EPOCH
+        return fence(self.leader_epoch, current_leader_epoch)
 
     def delete_records(self, before: int) -> ErrorCode:
         """Raise the log start offset to `before`, or to the high watermark for -1. It never decreases.

@@ -90,24 +90,10 @@ def read_partition(
     """
     log = partition.log
     offset, start_offset = wanted.fetch_offset, partition.log_start_offset
-    if wanted.current_leader_epoch >= 0 and (error := partition.check_epoch(wanted.current_leader_epoch)):
-        return failed(partition.index, error)
-    if replica_id >= 0 and not partition.leads:
-        return failed(partition.index, ErrorCode.NOT_LEADER_OR_FOLLOWER)
-    if replica_id >= 0 and (replica_id == partition.leader or replica_id not in partition.replicas):
-        known = wanted.current_leader_epoch >= 0
-        return failed(partition.index, ErrorCode.UNKNOWN_LEADER_EPOCH if known else ErrorCode.NOT_LEADER_OR_FOLLOWER)
-    if not partition.leads and not (from_follower and _may_serve(partition, offset)):
-        return failed(partition.index, ErrorCode.NOT_LEADER_OR_FOLLOWER)
-    diverging = NO_DIVERGENCE
-    if wanted.last_fetched_epoch >= 0:
-        epoch, end = partition.end_offset_for_epoch(wanted.last_fetched_epoch)
-        if end < 0 or offset < start_offset:
-            return failed(partition.index, ErrorCode.OFFSET_OUT_OF_RANGE)
-        if epoch < wanted.last_fetched_epoch or end < offset:
-            diverging = EpochEndOffset(epoch, end)
-    if diverging is NO_DIVERGENCE and not start_offset <= offset <= log.end_offset:
-        return failed(partition.index, ErrorCode.OFFSET_OUT_OF_RANGE)
+    if answer := _check_position(
+        partition, wanted, start_offset, replica_id, from_follower=from_follower, committed=committed
+    ):
+        return answer
     high_watermark = log.high_watermark
     stable = partition.last_stable_offset
     records: Buffer = b""
@@ -116,7 +102,7 @@ def read_partition(
     has_room = (at_least_one or max_bytes >= HEADER_SIZE) and (
         offset >= log.start_offset or len(loading) - from_disk(loading) < MOST_LOADING
     )
-    if offset < end and diverging is NO_DIVERGENCE and has_room:
+    if offset < end and has_room:
         try:
             records, ended = _next_records(
                 partition,
@@ -150,13 +136,48 @@ def read_partition(
         high_watermark,
         stable,
         start_offset,
-        diverging,
+        NO_DIVERGENCE,
         NO_LEADER,
         NO_SNAPSHOT,
         aborted,
         -1,
         records,
     )
+
+
+def _check_position(
+    partition: Partition,
+    wanted: FetchPartition,
+    start_offset: int,
+    replica_id: int,
+    *,
+    from_follower: bool,
+    committed: bool,
+) -> PartitionData | None:
+    """Return the answer if this broker does not read at the position, or else None. The first reason decides the error."""
+    index, offset = partition.index, wanted.fetch_offset
+    if 0 <= wanted.current_leader_epoch != partition.leader_epoch:
+        return failed(index, partition.check_epoch(wanted.current_leader_epoch))
+    if partition.leader != partition.node_id and not (
+        replica_id < 0 and from_follower and _may_serve(partition, offset)
+    ):
+        return failed(index, ErrorCode.NOT_LEADER_OR_FOLLOWER)
+    if replica_id >= 0 and (replica_id == partition.leader or replica_id not in partition.replicas):
+        known = wanted.current_leader_epoch >= 0
+        return failed(index, ErrorCode.UNKNOWN_LEADER_EPOCH if known else ErrorCode.NOT_LEADER_OR_FOLLOWER)
+    if offset < start_offset:
+        return failed(index, ErrorCode.OFFSET_OUT_OF_RANGE)
+    if wanted.last_fetched_epoch >= 0:  # the reader asks whether this log has its last record (KIP-320)
+        epoch, end = partition.end_offset_for_epoch(wanted.last_fetched_epoch)
+        if end < 0:
+            return failed(index, ErrorCode.OFFSET_OUT_OF_RANGE)
+        if epoch < wanted.last_fetched_epoch or end < offset:
+            offsets = partition.high_watermark, partition.last_stable_offset, start_offset
+            diverging = EpochEndOffset(epoch, end)
+            return PartitionData(
+                index, 0, *offsets, diverging, NO_LEADER, NO_SNAPSHOT, [] if committed else None, -1, b""
+            )
+    return failed(index, ErrorCode.OFFSET_OUT_OF_RANGE) if offset > partition.log.end_offset else None
 
 
 def _next_records(

@@ -2,8 +2,8 @@
 
 This module opens and deletes their logs, applies each change of the metadata, and finds the partition for a request.
 
-A new state of an open partition applies at once. Logs are opened in slices, or when a producer needs them. A log that cannot be opened
-*sets its partition aside*: requests for it get NOT_LEADER_OR_FOLLOWER, and the other partitions go on. See also `maintenance`.
+A new state of an open partition applies at once. Logs are opened in slices, or when a producer needs them. If a log cannot be opened,
+only its partition fails: requests for it get NOT_LEADER_OR_FOLLOWER, and the other partitions go on. See also `maintenance`.
 """
 
 from __future__ import annotations
@@ -91,9 +91,9 @@ class Replicas:
         self._changing = False
         self._retried: set[TopicPartition] = set()
         self.partitions: dict[TopicPartition, Partition] = {}
-        self.set_aside: dict[TopicPartition, set[str]] = {}
-        """The partitions that are set aside, each with the work that has failed: `OPENING`, or a task of `maintenance`."""
-        self._maintenance = Maintenance(runtime, config, self.partitions, self._work, self.set_aside, self.reload)
+        self.failures: dict[TopicPartition, set[str]] = {}
+        """For each partition with a failure, the work that has failed: `OPENING`, or a task of `maintenance`."""
+        self._maintenance = Maintenance(runtime, config, self.partitions, self._work, self.failures, self.reload)
         self.aside = AsideRecords(runtime, metadata, self._folders, self.partitions)
         self.leftovers = Leftovers(runtime, metadata, self._folders, self.aside, self.watch, self.log_config, node_id)
         self.watch.set_aside, self.watch.sets_aside = self.aside.found_soon, True
@@ -268,7 +268,7 @@ class Replicas:
         log.config = self.log_config(topic)
         partition = Partition(topic.name, topic.topic_id, index, log, node_id=self._node_id, report=runtime.report)
         self.partitions[key] = partition
-        if self.set_aside.pop(key, None) is not None:
+        if self.failures.pop(key, None) is not None:
             runtime.report("info", f"{topic.name}-{index} is open again")
         self._flush_as_configured(partition)
         self.leftovers.opened(partition, state)
@@ -278,7 +278,7 @@ class Replicas:
             runtime.after(0, partial(self._metadata.repeat, topic.topic_id, index))
 
     def _recovering(self, topic: Topic, index: int) -> Steps[Log | None]:
-        """Recover a log from its files. If that fails, set the partition aside and try again later."""
+        """Recover a log from its files. If that fails, note the failure and try again later."""
         runtime, key = self._runtime, (topic.name, index)
         folder = folder_of(topic.name, topic.topic_id, index)
         when_durable = partial(self._maintenance.when_durable, key)
@@ -302,7 +302,7 @@ class Replicas:
                 self.watch.manifest.note_loss(folder, log.end_offset + 1)
         except Exception as error:  # a failure stays in its partition
             why = str(error)
-            if OPENING not in self.set_aside.get(key, ()) and not isinstance(error, StorageError):
+            if OPENING not in self.failures.get(key, ()) and not isinstance(error, StorageError):
                 runtime.contain(f"the opening of {topic.name}-{index}", error)
             elif isinstance(error, (SyncFailed, InvariantBroken)):
                 raise
@@ -314,10 +314,10 @@ class Replicas:
                 runtime.report("error", f"{topic.name}-{index} needs another leader: {why}")
                 return log
         log.abandon()
-        if OPENING not in self.set_aside.get(key, ()):
+        if OPENING not in self.failures.get(key, ()):
             runtime.reached.add(Situation.UNOPENED_LOG)
-            self.set_aside[key] = {OPENING}
-            runtime.report("error", f"{topic.name}-{index} cannot be opened and is set aside: {why}")
+            self.failures[key] = {OPENING}
+            runtime.report("error", f"{topic.name}-{index} cannot be opened: {why}")
         if key not in self._retried:
             self._retried.add(key)
             runtime.after(OPEN_AGAIN_MS, partial(self._open_again, key))
@@ -325,18 +325,18 @@ class Replicas:
 
     def _open_again(self, key: TopicPartition) -> None:
         self._retried.discard(key)
-        if OPENING in self.set_aside.get(key, ()):
+        if OPENING in self.failures.get(key, ()):
             self._metadata.repeat(self._metadata.image.topics[key[0]].topic_id, key[1])
 
     def _problems(self) -> Iterator[OwnProblem]:
-        if closed := [key for key, failed in self.set_aside.items() if OPENING in failed]:
+        if closed := [key for key, failed in self.failures.items() if OPENING in failed]:
             advice = "its output has the reason, such as a wrong owner of the files; it tries again by itself"
             yield OwnProblem("log-not-open", f"cannot open the log of {named(closed)}", advice, closed)
 
     def reload(self, partition: Partition) -> None:
         """Open the log of a partition again, because an exception may have left it half changed.
 
-        The partition keeps its followers and its waiting requests. If the log cannot be opened, the partition is set aside.
+        The partition keeps its followers and its waiting requests. If the log cannot be opened, the partition is closed.
         A log that ends below its former high watermark has lost its end (`reports`). So has a shorter log of a leader with followers.
         """
         key, old = (partition.topic, partition.index), partition.log
@@ -403,7 +403,7 @@ class Replicas:
                 config = self.log_config(topic)
                 if config != partition.log.config:
                     partition.log.config = config
-                    self.set_aside.pop((name, partition.index), None)  # the old value may have caused the failure
+                    self.failures.pop((name, partition.index), None)  # the old value may have caused the failure
                     partition.log.uncleanable = False
                     self._flush_as_configured(partition)
                     if partition.leads:  # fewer replicas may be enough now
@@ -428,9 +428,9 @@ class Replicas:
         """Give up one partition. `leftovers` deletes its files if that is safe."""
         key = topic.name, index
         partition = self.partitions.pop(key, None)
-        had_files = key in self._unopened or key in self.set_aside
+        had_files = key in self._unopened or key in self.failures
         self._unopened.pop(key, None)
-        self.set_aside.pop(key, None)
+        self.failures.pop(key, None)
         if partition is not None:
             self._close(partition)
             with suppress(StorageError):  # the file of the cleaner is deleted with the folder

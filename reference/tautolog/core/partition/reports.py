@@ -18,7 +18,7 @@ from typing import Final, cast
 import attrs
 
 from tautolog.core.channel import ControllerChannel
-from tautolog.core.controller import comparing
+from tautolog.core.controller.by_logs import needed_end
 from tautolog.core.log.log import Log
 from tautolog.core.metadata import data_version
 from tautolog.core.metadata.doubts import SINCE_VERSION
@@ -196,7 +196,7 @@ class LogReports:
             _is_cut(log, partition),
         )
         if reported.is_cut and data_version.older_than(self._metadata.image, CUTS_SINCE_VERSION):
-            reported.lost_end = comparing.whole_at(reported)
+            reported.lost_end = needed_end(reported)
         return reported
 
     def _answered(self, sent: dict[Partition, int], broker_epoch: int, outcome: Outcome) -> None:

@@ -1,15 +1,7 @@
-"""Decides what a follower does with records that its leader lacks.
+"""Carries out what a follower does with records that its leader lacks: it truncates, sets them aside, or disputes the leader.
 
-After a clean election they were never committed, and the follower cuts them. But a leader may have started with an older copy of its
-directory, and then the follower may have the last copy. So the follower looks at its own evidence first:
-
-    the records are below its high watermark,           it disputes the leader: the controller compares the logs, and elects again
-    or an election that was not provably clean
-    has passed them over
-
-    and the leader has committed other records there,   it sets them aside, and then cuts them
-    or its election has compared this log,
-    or an operator has chosen an unclean election
+`core/replication/truncation.py` has the rule. This module adds the replicas that a move brings back, and the leaders that have deleted
+all that a follower could compare.
 
 The metadata does not show what an only replica has lost. Nor does it show that a partition once had only one. So each log that is moved
 back sets the records aside, as `leftovers.py` would.
@@ -33,6 +25,7 @@ from tautolog.core.partition.cuts import cut_aside
 from tautolog.core.partition.notes import may_be_acknowledged
 from tautolog.core.partition.partition import Partition, ReturnedLog
 from tautolog.core.partition.reports import LogReports
+from tautolog.core.replication import truncation
 from tautolog.core.runtime.protections import Protection
 from tautolog.core.runtime.runtime import Runtime
 from tautolog.core.runtime.timers import Action
@@ -52,10 +45,8 @@ class Shortening:
     def diverges(self, partition: Partition, offset: int, leader_committed: int, again: Action) -> None:
         """The leader lacks the records from `offset` on, and has the high watermark `leader_committed`. `again` fetches again."""
         log = partition.log
-        committed = max(offset, log.start_offset) < log.high_watermark
         end = _last_epoch(partition), log.end_offset
-        elections = partition.doubts.passed_over(*end)
-        doubtful = committed or bool(elections)
+        doubtful = truncation.may_be_committed(max(offset, log.start_offset), end, log.high_watermark, partition.doubts)
         returned = _returned(partition)
         if Protection.FOLLOWER_KEEPS_COMMITTED in self._runtime.without:
             doubtful, returned = False, None
@@ -65,6 +56,7 @@ class Shortening:
             partition.truncate(offset, again)
         elif (why := self._why_leader_wins(partition, offset, leader_committed)) is not None:
             # A replica that was known to be behind, with records older than the winner's, most likely has the tail of a former leader.
+            elections = partition.doubts.passed_over(*end)
             behind = not any(one.lacked(*end) or partition.node_id in one.trusted for one in elections)
             self._cut(partition, offset, why, again, was_behind=behind)
         else:
@@ -98,16 +90,18 @@ class Shortening:
         self._runtime.after(DISPUTE_MS, again)
 
     def _why_leader_wins(self, partition: Partition, offset: int, leader_committed: int) -> str | None:
-        doubts, leader = partition.doubts, f"leader {partition.leader}"
         own = self._metadata.image.brokers.get(partition.node_id)
-        if doubts.gave_up(_last_epoch(partition), partition.log.end_offset):
-            return f"{leader} lacks them after an unclean election"
-        if leader_committed > offset:
-            return f"{leader} lacked them, and has committed other records at their offsets"
-        just_elected = bool(doubts.elections) and doubts.elections[-1].leader_epoch == partition.leader_epoch
-        if just_elected and own is not None and own.epoch in doubts.heard:
-            return f"{leader} lacks them, and has won the comparison of the logs"
-        return None if self._reports.possible else f"{leader} lacks them, and a broker is too old for a comparison"
+        why = truncation.why_leader_wins(
+            offset,
+            (_last_epoch(partition), partition.log.end_offset),
+            partition.doubts,
+            leader_epoch=partition.leader_epoch,
+            leader_committed=leader_committed,
+            broker_epoch=None if own is None else own.epoch,
+        )
+        if why is None and not self._reports.possible:
+            why = "lacks them, and a broker is too old for a comparison"
+        return None if why is None else f"leader {partition.leader} {why}"
 
     def keeps_first(self, partition: Partition, again: Action) -> bool:
         """The log is about to begin again behind its end. Return whether it sets records aside first; `again` then fetches again.

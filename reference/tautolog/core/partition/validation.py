@@ -128,14 +128,15 @@ def _not_a_batch(records: Buffer, error: RecordsError) -> InvalidBatch:
 
 def check_quickly(records: Buffer | None, config: LogConfig, now_ms: int) -> InvalidBatch | Batch | None:
     """Return the refusal or the header of a batch for a topic with `config`, or None if its records must be read."""
-    size = len(records or b"")
-    batch = Batch(0, *_read_header(records)) if records is not None and size >= HEADER_SIZE else None
+    if not records:
+        return _NO_BATCH
+    size = len(records)
+    batch = Batch(0, *_read_header(records)) if size >= HEADER_SIZE else None
     if batch is None or batch.size != size or batch.magic != MAGIC:
         found = only_batch(records)
         if isinstance(found, InvalidBatch):
             return found
         batch, size = found, found.size
-    assert records is not None
     if batch.base_offset:
         return _INVALID
     if size > config.max_message_bytes:
@@ -153,13 +154,19 @@ def check_quickly(records: Buffer | None, config: LogConfig, now_ms: int) -> Inv
         return _INVALID
     if not compression and size - HEADER_SIZE < _SMALLEST_RECORD * count:
         return _INVALID
-    if config.compacts or attributes & LOG_APPEND_TIME or not _within_bounds(batch, config, now_ms):
-        return None
-    if config.compression_type != "producer" and Codec[config.compression_type] != compression:
-        return None
-    if not (_trusted(batch, config) if compression else _plausible(records, batch)):
+    if _must_be_read(records, batch, config, now_ms):
         return None
     return batch if size <= config.segment_bytes else InvalidBatch(ErrorCode.RECORD_LIST_TOO_LARGE)
+
+
+def _must_be_read(records: Buffer, batch: Batch, config: LogConfig, now_ms: int) -> bool:
+    """Whether a valid header is not enough, because each record must be checked, or the batch must be written again."""
+    if config.compacts or batch.attributes & LOG_APPEND_TIME or not _within_bounds(batch, config, now_ms):
+        return True
+    compression = batch.attributes & COMPRESSION_MASK
+    if config.compression_type != "producer" and Codec[config.compression_type] != compression:
+        return True
+    return not (_trusted(batch, config) if compression else _plausible(records, batch))
 
 
 def _within_bounds(batch: Batch, config: LogConfig, now_ms: int) -> bool:

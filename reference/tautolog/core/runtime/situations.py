@@ -39,7 +39,7 @@ class Situation(StrEnum):
     REMOTE_RESTART = "remote-restart"
     """A replica drops its log, and continues at the end of the remote segments."""
     UNOPENED_LOG = "unopened-log"
-    """A log cannot be opened, so its partition is set aside."""
+    """A log cannot be opened, so this broker does not serve its partition."""
     METADATA_TRUNCATION = "metadata-truncation"
     """A node removes metadata that the controller does not have."""
     FETCHED_SNAPSHOT = "fetched-snapshot"

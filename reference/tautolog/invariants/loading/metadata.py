@@ -206,7 +206,7 @@ class MetadataLoads(Check):
             for index, known in enumerate(topic.partitions):
                 key = topic.name, index
                 partition = replicas.partitions.get(key)
-                if broker.node_id not in known.replicas or (partition is None and key in replicas.set_aside):
+                if broker.node_id not in known.replicas or (partition is None and key in replicas.failures):
                     continue
                 wanted[key] = {"topic id": topic.topic_id, "config": twin.replicas.log_config(topic)}
                 if partition is not None:

@@ -149,8 +149,8 @@ class Metrics:
         )
         yield _single(
             "tautolog_set_aside_partitions",
-            "Partitions set aside after a failure.",
-            len(self._broker.replicas.set_aside),
+            "Partitions whose log cannot be opened, or whose retention or compaction has failed.",
+            len(self._broker.replicas.failures),
         )
         repairs, scrubber = self._broker.repairs, self._broker.scrubber
         yield _single(

@@ -207,7 +207,7 @@ def test_log_is_opened_again_after_each_error_and_a_shorter_one_does_not_lead(dr
     def expect_log(when, duration_ms, expected):
         broker.runtime.run(duration_ms)
         one = broker.replicas.get("a", 0)
-        found = one and (one.high_watermark, one.log_end_offset), bool(broker.replicas.set_aside)
+        found = one and (one.high_watermark, one.log_end_offset), bool(broker.replicas.failures)
         assert found == (expected, not expected), f"the offsets of a log {when}, and whether it is set aside"
 
     topic, key = broker.topics["a"], ("a", 0)

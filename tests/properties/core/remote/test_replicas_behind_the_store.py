@@ -113,7 +113,7 @@ class Broker(TieredBroker):
 
     def _keep_records(self, high_watermark):
         """Records of another history have no copy in the store, and those above the high watermark may be such ones."""
-        self.partition.high_watermark = high_watermark
+        self.partition.log.set_high_watermark(high_watermark)
         self.log.roll(self.now)
         self.configure(local_retention_bytes=0)
         self.run(1500)

@@ -5,11 +5,12 @@ from __future__ import annotations
 import pytest
 
 from support.cluster_world import ClusterWorld
-from tautolog.core.controller import elections
+from tautolog.core.controller.partition_changes import change_record
 from tautolog.core.metadata.image import PartitionImage
 from tautolog.core.metadata.records import FeatureLevelRecord, ProducerIdsRecord
 from tautolog.core.quorum import snapshots
 from tautolog.core.quorum.member import TOPIC as METADATA
+from tautolog.core.replication import elections
 from tautolog.core.runtime.node import CONTROLLERS, Peer
 from tautolog.core.runtime.ports import StorageError, StorageFull
 from tautolog.protocol.errors import ErrorCode
@@ -265,7 +266,7 @@ def test_last_replica_leads_again_after_a_reassignment_during_its_shutdown():
     """A broker that shuts down cannot be elected. So the partition loses its leader first, and its in-sync replica later."""
     partition = PartitionImage([2, 1], [1], -1, 1, 1)
     fenced = elections.elect(partition, elections.Rules(lambda _: False, 2), isr=[])
-    assert elections.change_record(bytes(16), 0, partition, fenced).last_known_elr == [1]
+    assert change_record(bytes(16), 0, partition, fenced).last_known_elr == [1]
 
 
 @pytest.mark.parametrize("empty_one_is_first", [True, False])

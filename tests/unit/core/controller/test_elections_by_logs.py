@@ -6,7 +6,6 @@ from support.cluster_world import ClusterWorld
 from tautolog.core.channel import ControllerChannel
 from tautolog.core.controller.by_logs import ByLogs
 from tautolog.core.controller.disks import handed_over
-from tautolog.core.controller.elections import Rules
 from tautolog.core.controller.last_followers import LastFollowers
 from tautolog.core.controller.partitions import UNCLEAN
 from tautolog.core.log import aside
@@ -18,6 +17,7 @@ from tautolog.core.partition import notes
 from tautolog.core.partition.fetcher import Fetcher
 from tautolog.core.partition.notes import PAUSE_MS, Notes
 from tautolog.core.partition.replicas import OPEN_AGAIN_MS
+from tautolog.core.replication.elections import Rules
 from tautolog.core.runtime.node import Failure, FailureKind
 from tautolog.core.runtime.ports import StorageError
 from tautolog.core.runtime.protections import Protection

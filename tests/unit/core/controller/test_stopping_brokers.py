@@ -3,10 +3,10 @@
 import pytest
 
 from support.cluster_world import ClusterWorld
-from tautolog.core.controller.elections import Rules
 from tautolog.core.controller.partitions import _accepted
 from tautolog.core.metadata.image import PartitionImage, Topic
 from tautolog.core.metadata.records import PartitionChangeRecord
+from tautolog.core.replication.elections import Rules
 from tautolog.protocol.messages.broker_heartbeat import BrokerHeartbeatRequest
 
 

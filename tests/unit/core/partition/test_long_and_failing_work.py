@@ -77,8 +77,8 @@ def test_bug_in_the_cleaner_sets_one_partition_aside(monkeypatch, contained):
     monkeypatch.setattr(broker.replicas.get("names", 0).log, "cleaning", Mock(side_effect=ZeroDivisionError))
     broker.wait(5000)
     assert type(contained.pop()) is ZeroDivisionError
-    assert broker.replicas.set_aside == {("names", 0): {"compaction"}}
-    assert "names-0 is set aside" in broker.reports()[0]
+    assert broker.replicas.failures == {("names", 0): {"compaction"}}
+    assert "names-0 gets no compaction" in broker.reports()[0]
     assert records_left(broker) == [11, 2]
     assert broker.produce("names", batch(key=b"more")).base_offset == 11
 

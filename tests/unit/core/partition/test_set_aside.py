@@ -234,7 +234,7 @@ class TestStart:
         tear(process.disk)
         process.disk.fail("read", f"{folder}/*", times=10**6)
         alone.restart(1, cleanly=False)
-        assert list(process.broker.replicas.set_aside) == [("t", 0)]
+        assert list(process.broker.replicas.failures) == [("t", 0)]
         return process.disk
 
     @pytest.mark.parametrize("cleanly", [True, False])
@@ -257,7 +257,7 @@ class TestStart:
         path, position = alone.place(1, 4)[:2]
         disk = self.closed_after_a_power_cut(alone, lambda _disk: None)
         disk.heal()
-        assert alone.run(10_000, lambda: not alone.processes[1].broker.replicas.set_aside)
+        assert alone.run(10_000, lambda: not alone.processes[1].broker.replicas.failures)
         alone.run(300)
         alone.restart(1, cleanly=False, meanwhile=lambda: disk.truncate(path, position + 12))
         alone.run(100)

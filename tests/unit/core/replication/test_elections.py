@@ -4,10 +4,11 @@ from __future__ import annotations
 
 import pytest
 
-from tautolog.core.controller.elections import Outcome, Rules, change_record, elect
+from tautolog.core.controller.partition_changes import change_record
 from tautolog.core.metadata.doubts import Doubts, LostReplica
 from tautolog.core.metadata.image import PartitionImage
 from tautolog.core.metadata.records import NO_LEADER
+from tautolog.core.replication.elections import Roles, Rules, elect
 
 
 def partition(leader=1, isr=(1, 2, 3), elr=(), last_known=()):
@@ -21,37 +22,37 @@ def rules(*alive, min_isr=2, **options):
 @pytest.mark.parametrize(
     ("before", "isr", "alive", "after"),
     [
-        pytest.param(partition(), [2, 3], {2, 3}, Outcome(2, [2, 3], [], recovering=False), id="the leader dies"),
-        pytest.param(partition(), [1, 3], {1, 3}, Outcome(1, [1, 3], [], recovering=False), id="a follower dies"),
+        pytest.param(partition(), [2, 3], {2, 3}, Roles(2, [2, 3], [], recovering=False), id="the leader dies"),
+        pytest.param(partition(), [1, 3], {1, 3}, Roles(1, [1, 3], [], recovering=False), id="a follower dies"),
         pytest.param(
             partition(isr=(1, 3)),
             [3],
             {2, 3},
-            Outcome(3, [3], [1], recovering=False),
+            Roles(3, [3], [1], recovering=False),
             id="the dead leader stays eligible",
         ),
         pytest.param(
-            partition(3, (3,), (1,)), [], {1, 2}, Outcome(1, [1], [3], recovering=False), id="an eligible replica leads"
+            partition(3, (3,), (1,)), [], {1, 2}, Roles(1, [1], [3], recovering=False), id="an eligible replica leads"
         ),
         pytest.param(
             partition(3, (3,), (1,)),
             [],
             {2},
-            Outcome(NO_LEADER, [], [3, 1], recovering=False),
+            Roles(NO_LEADER, [], [3, 1], recovering=False),
             id="a replica without all records does not lead",
         ),
         pytest.param(
             partition(NO_LEADER, (), (), (3,)),
             [],
             {2, 3},
-            Outcome(3, [3], [], recovering=True),
+            Roles(3, [3], [], recovering=True),
             id="the last leader is back",
         ),
         pytest.param(
             partition(NO_LEADER, (), (), (3,)),
             [],
             {2},
-            Outcome(NO_LEADER, [], [], recovering=False),
+            Roles(NO_LEADER, [], [], recovering=False),
             id="it is not back yet",
         ),
     ],
@@ -61,7 +62,7 @@ def test_clean_election(before, isr, alive, after):
 
 
 def test_unclean_election_chooses_any_live_replica():
-    assert elect(partition(3, (3,)), rules(2, unclean=True), isr=[]) == Outcome(2, [2], [], recovering=True)
+    assert elect(partition(3, (3,)), rules(2, unclean=True), isr=[]) == Roles(2, [2], [], recovering=True)
 
 
 def test_replica_that_may_have_lost_records_is_not_eligible():

@@ -1,0 +1,237 @@
+"""Who leads if no in-sync replica is left: the one with the most complete log (after the unclean recovery of KIP-966).
+
+This happens when all brokers restart. The metadata says which replicas should have all committed records. But each of them may
+have lost the end of its log in a power cut, or may run with an older copy of its directory, and cannot know that. Usually they have not all
+lost the same. So each replica of a partition without a leader reports its log, and the controller asks in this order:
+
+1. `candidates`: which of these logs say anything about the partition?
+2. `proven`: has an eligible replica run ever since it was in sync? Then it has lost nothing, and leads at once.
+3. `wait`: could a replica that has not reported have more? Then the election waits for it.
+4. `choose`: which log is the most complete one?
+5. `remembered`: what must a replica know that returns later, with records that the winner lacked?
+
+An election that reaches the fourth step is not provably clean. It keeps each committed record if one replica that should be complete has
+reported, and has in fact lost nothing (`leader_is_complete` in the model `replication-healing`). If not, no follower destroys a record
+that may have been committed (`truncation.may_be_committed`).
+"""
+
+from __future__ import annotations
+
+from collections.abc import Collection, Mapping, Sequence
+from enum import Enum, auto
+from typing import Final, NamedTuple, TypeAlias
+
+from tautolog.core.log.epochs import NO_EPOCH
+from tautolog.core.metadata.doubts import DoubtfulElection, Doubts
+from tautolog.core.metadata.image import PartitionImage
+from tautolog.core.metadata.records import NO_LEADER
+from tautolog.core.replication import elections
+from tautolog.core.replication.elections import Roles, Rules
+from tautolog.core.replication.truncation import Point
+from tautolog.core.runtime.protections import Protection
+from tautolog.protocol.messages.report_logs import ReportedLog
+
+Logs: TypeAlias = Mapping[int, ReportedLog]
+"""The logs of live replicas by their node ids, in the order of the replicas."""
+
+SKIPPED_EPOCHS: Final = 100
+
+
+class Wait(Enum):
+    """How long an election waits for the replicas that have not reported."""
+
+    NOT_AT_ALL = auto()
+    SHORT = auto()
+    """`broker.session.timeout.ms`: for a broker that is only a little late."""
+    LONG = auto()
+    """`unclean.recovery.timeout.ms`: for a machine that starts again."""
+    FOR_EVER = auto()
+    """Until they report, or an operator gives their records up."""
+
+
+class Choice(NamedTuple):
+    """The result of an election that is not provably clean."""
+
+    roles: Roles
+    whole: Sequence[int]
+    """The replicas that should have all committed records, and whose logs did not contradict that."""
+    unclean: bool
+    """Whether an operator has allowed it to give up committed records."""
+
+
+# what the metadata expects
+
+
+def once_complete(partition: PartitionImage) -> list[int]:
+    """The replicas that had all committed records when they were last seen. Without a leader, in-sync ones are those that shut down."""
+    return [*partition.isr, *partition.elr, *partition.doubts.crashed, *partition.last_known_elr]
+
+
+def _trusted(partition: PartitionImage) -> list[int]:
+    """Those of them that should still have all: they have reported no loss, although a power cut may have taken records without a trace."""
+    return [node for node in once_complete(partition) if not partition.doubts.has_lost(node)]
+
+
+def _eligible(partition: PartitionImage) -> list[int]:
+    """Those of them that have had no power cut either. A broker registers before it opens its logs, so it may find a loss and stay in `elr`."""
+    return [node for node in partition.elr if not partition.doubts.has_lost(node)]
+
+
+# the five steps
+
+
+def candidates(partition: PartitionImage, rules: Rules, reported: Logs) -> Logs:
+    """Return the logs whose replicas may lead.
+
+    Model: `replication-healing`, `return_with_new_disk`.
+    """
+
+    def may_lead(node_id: int, log: ReportedLog) -> bool:
+        if Protection.ONLY_REPLICA_WAITS in rules.without:
+            return True
+        if log.end_offset > 0 and len(partition.replicas) > 1:
+            return True  # the comparison shows what it is worth
+        # An empty log on a new disk, or of a replica that a move adds, does not mean that the partition is empty. It would give out
+        # offset 0 again. And the log of an only replica with a loss cannot be compared with anything.
+        is_new = node_id in partition.adding and node_id not in _trusted(partition)
+        return not (is_new or partition.doubts.has_lost(node_id))
+
+    return {node: log for node, log in reported.items() if may_lead(node, log)}
+
+
+def proven(partition: PartitionImage, logs: Logs) -> int | None:
+    """Return a replica that surely has all committed records: it is eligible, and its process has kept the log open since it was in sync.
+
+    Model: `replication-elr`, `elect_leader_from_elr`.
+    """
+    # After a dispute, a follower has shown that the last leader lacked records. So to have been in sync with it proves nothing.
+    if partition.doubts.disputed:
+        return None
+    return next((node for node, log in logs.items() if log.was_in_sync and node in partition.elr), None)
+
+
+def wait(partition: PartitionImage, rules: Rules, logs: Logs, reported: Collection[int]) -> Wait:
+    """Return how long the election waits. A wait costs availability, so the more it can save, the longer it is."""
+    if not logs or _waits_for_only_replica(partition, rules, logs):
+        return Wait.FOR_EVER
+    away = [node for node in partition.replicas if node not in reported]
+    if not away:
+        return Wait.NOT_AT_ALL
+    if all(map(partition.doubts.has_lost, logs)):
+        return Wait.FOR_EVER  # even a replica that was behind may have the lost records
+    has_eligible, trusted = any(node in logs for node in _eligible(partition)), _trusted(partition)
+    if rules.unclean or (has_eligible and partition.doubts.disputed):
+        # The topic prefers a leader, or the follower with the disputed records is alive. So only a live broker is worth a wait.
+        return Wait.SHORT if any(map(rules.active, away)) else Wait.NOT_AT_ALL
+    if has_eligible or not any(node in trusted for node in away):
+        # One that is away has more only if a disk here was replaced by an older copy.
+        return Wait.SHORT
+    if any(node in logs for node in trusted):
+        # One that is here was complete, but a power cut may have taken records that one that is away still has.
+        return Wait.LONG
+    return Wait.FOR_EVER  # all that are here were behind, so this would be an unclean election (KIP-106)
+
+
+def _waits_for_only_replica(partition: PartitionImage, rules: Rules, logs: Logs) -> bool:
+    """Whether the only replica has lost its log. A move does not end this wait, because the replicas that it adds have at most a part."""
+    old = [node for node in partition.replicas if node not in partition.adding or node in once_complete(partition)]
+    has_lost = len(old) == 1 and partition.doubts.has_lost(old[0])
+    if Protection.ONLY_REPLICA_WAITS in rules.without:
+        has_lost = False
+    return has_lost and not (rules.unclean and any(node in logs for node in partition.adding))
+
+
+def choose(partition: PartitionImage, rules: Rules, logs: Logs) -> Choice:
+    """Elect the replica with the most complete log.
+
+    Model: `replication-healing`, `elect_by_logs`.
+    """
+    assert partition.leader == NO_LEADER, "without a leader, no log changes after its report"
+    commit = _newest_commit(logs.values(), partition.doubts)
+    short = [node for node, log in logs.items() if not _has(log, commit)]
+    eligible = [node for node in logs if node in _eligible(partition)]
+    leader = _most_complete(logs, eligible or _trusted(partition), short)
+    roles = elections.with_leader(partition, rules, leader, lost=short)
+    if not eligible:
+        # The winner may lack committed records, and commit others in their place. Then those that are away no longer have them all.
+        roles = roles._replace(elr=[])
+    whole = [node for node in _trusted(partition) if node in logs and node not in short]
+    return Choice(roles, whole, unclean=rules.unclean and not eligible)
+
+
+def choose_blindly(partition: PartitionImage, rules: Rules) -> Choice | None:
+    """Elect any live replica, even one that has lost its whole log. Return None if there is none.
+
+    Model: `replication-healing`, `give_up`.
+    """
+    assert rules.asked, "only an operator gives up a whole log"
+    roles, has_lost = elections.elect(partition, rules._replace(by_logs=False)), partition.doubts.has_lost
+    if roles.leader == NO_LEADER:
+        return None
+    elr = [node for node in roles.elr if not has_lost(node)]
+    return Choice(roles._replace(elr=elr, recovering=roles.recovering or has_lost(roles.leader)), [], unclean=True)
+
+
+def remembered(partition: PartitionImage, choice: Choice, reported: Logs) -> DoubtfulElection:
+    """Return what the metadata keeps of an election: its epoch, and where the log of the winner ended.
+
+    A follower that returns much later sees from this whether the election has passed over its records, or whether they were never
+    committed.
+
+    Model: `replication-healing`, `elect_by_logs`.
+    """
+    ends = {node: end_of(log) for node, log in reported.items()}
+    # The metadata may be an older copy, too. An epoch must never get a second leader, so the new one is above all that the logs have,
+    # and far above them if a replica is away.
+    used = max([partition.leader_epoch, *(epoch for epoch, _ in ends.values())])
+    if any(node not in reported for node in partition.replicas):
+        used += SKIPPED_EPOCHS
+    last_epoch, end_offset = ends.get(choice.roles.leader, (NO_EPOCH, 0))
+    return DoubtfulElection(
+        used + 1,
+        last_epoch,
+        end_offset,
+        leaders_between=last_epoch < partition.leader_epoch - 1,
+        trusted=sorted(set(_trusted(partition))),
+        seemed_complete=bool(choice.whole),
+        after_crash=not any(node in partition.elr for node in choice.whole),
+    )
+
+
+# comparing logs
+
+
+def _most_complete(logs: Logs, trusted: Collection[int], short: Collection[int]) -> int:
+    """Return the replica with the most complete log. `short` lack a record that is known to be committed. Of equal logs, the first wins.
+
+    Raft takes the log with the newest last epoch. That would be wrong here: a leader can commit records of an earlier epoch without
+    writing one of its own, and a leader between the two may have left other records at their offsets. So the comparison begins with a
+    replica that should be complete, and prefers another one only if that has the same records and more.
+    """
+    complete = [node for node in logs if node not in short] or list(logs)
+    base = logs[max([node for node in complete if node in trusted] or complete, key=lambda node: end_of(logs[node]))]
+    longer = [node for node in complete if _has(logs[node], end_of(base))]
+    return max(longer, key=lambda node: (logs[node].end_offset > base.end_offset, end_of(logs[node]), node in trusted))
+
+
+def _newest_commit(logs: Collection[ReportedLog], doubts: Doubts) -> Point:
+    """Return the newest point that a replica knows to be committed, and that no unclean election has given up."""
+    points = (_point_at(log, log.high_watermark) for log in logs)
+    return max((point for point in points if point[0] >= 0 and not doubts.gave_up(*point)), default=(NO_EPOCH, 0))
+
+
+def _has(log: ReportedLog, point: Point) -> bool:
+    """Whether a log has this point. Records that it has deleted, or whose epoch its report no longer names, count as equal."""
+    epoch, end_offset = point
+    own, _ = _point_at(log, end_offset)
+    return log.end_offset >= end_offset and (own == epoch or NO_EPOCH in {own, epoch})
+
+
+def end_of(log: ReportedLog) -> Point:
+    """Return the point of the last record."""
+    return _point_at(log, log.end_offset)
+
+
+def _point_at(log: ReportedLog, end_offset: int) -> Point:
+    epochs = (one.epoch for one in reversed(log.epochs) if one.start_offset < end_offset)
+    return next(epochs, NO_EPOCH), end_offset
