@@ -51,6 +51,7 @@ nav:
       - explanation/scaling.md
   - Why to trust it:
       - explanation/evidence.md
+      - explanation/replication.md
       - reference/compatibility.md
       - reference/differences.md
       - reference/removals.md

@@ -1,4 +1,4 @@
-"""Renews `docs/images/`: `python -m tools.images [NAME ...]`. It needs a few minutes, and Chromium for `replay`.
+"""Renews `docs/images/`: `python -m tools.images [NAME ...]`. It needs a few minutes, and Chromium for `replay` and `transcripts`.
 
 It prints the rows of each chart, because `docs/explanation/experiments.md` states some of their figures.
 """
@@ -10,9 +10,13 @@ from pathlib import Path
 
 from tautolog.experiments.catalog import EXPERIMENTS
 from tautolog.local.python import TAUTOLOG
+from tools.transcript_pictures import picture
+from tools.transcripts import FOLDER
 
 IMAGES = Path(__file__).parents[1] / "docs" / "images"
 REPLAYED = "KIP_101_TRUNCATE_BY_EPOCH"
+DRAWN = "commit", "slow_follower", "kip_101", "kip_279", "eligible_leader"
+"""The transcripts of which `docs/explanation/replication.md` has a picture."""
 
 
 def chart(name: str) -> None:
@@ -30,19 +34,26 @@ def replay() -> None:
         page = Path(folder, "failure.html")
         subprocess.run([*TAUTOLOG, "replay", REPLAYED, "--html", page], check=False)  # noqa: S603  # its exit code is 1
         browser = ["chromium", "--headless", "--no-sandbox", "--hide-scrollbars", f"--user-data-dir={folder}/profile"]
-        picture = [
+        shot = [
             "--window-size=1200,1900",
             "--force-device-scale-factor=1.1",
             f"--screenshot={IMAGES / 'replay.png'}",
         ]
-        subprocess.run([*browser, *picture, page.resolve(strict=True).as_uri()], check=True)  # noqa: S603  # fixed words
+        subprocess.run([*browser, *shot, page.resolve(strict=True).as_uri()], check=True)  # noqa: S603  # fixed words
+
+
+def transcripts() -> None:
+    """Draw the transcripts of replication."""
+    for name in DRAWN:
+        drawn = picture((FOLDER / f"{name}.txt").read_text(encoding="utf-8"))
+        (IMAGES / f"replication-{name.replace('_', '-')}.svg").write_text(drawn, encoding="utf-8")
 
 
 if __name__ == "__main__":
-    for wanted in sys.argv[1:] or [path.stem for path in sorted(IMAGES.glob("*.svg")) if path.stem in EXPERIMENTS] + [
-        "replay"
-    ]:
-        if wanted == "replay":
-            replay()
+    others = {"replay": replay, "transcripts": transcripts}
+    charts = [path.stem for path in sorted(IMAGES.glob("*.svg")) if path.stem in EXPERIMENTS]
+    for wanted in sys.argv[1:] or [*charts, *others]:
+        if wanted in others:
+            others[wanted]()
         else:
             chart(wanted)

@@ -12,8 +12,8 @@
   // ---- the state of a log at a broker
   const statesOf = () => {
     const found = new Map(scene.brokers.map((b) => [b, []]));
-    for (const [time, broker, log, leads, epoch, start, end, watermark, epochs] of scene.states)
-      if (log === view.log) found.get(broker).push({ time, leads, epoch, start, end, watermark, epochs });
+    for (const [time, broker, log, leads, epoch, start, end, watermark, epochs, names] of scene.states)
+      if (log === view.log) found.get(broker).push({ time, leads, epoch, start, end, watermark, epochs, names });
     return found;
   };
   let states = statesOf();
@@ -65,6 +65,7 @@
   };
 
   // ---- a log as a row of records: filled ones are committed, and the colour is the epoch in which they were written
+  // Each shows its offset, unless the scene names the records, as that of a transcript does.
   const logRange = (time) => {
     const found = scene.brokers.map((b) => stateAt(b, time)).filter((s) => s);
     const end = Math.max(1, ...found.map((s) => s.end));
@@ -90,7 +91,7 @@
       if (has) {
         const epoch = epochAt(state, offset), done = offset < state.watermark;
         out += `<rect ${box} rx="2" style="fill:${colour(epoch)};fill-opacity:${done ? 1 : 0.25};stroke:${differs ? "var(--bad)" : done ? "none" : colour(epoch)};stroke-width:${differs ? 2.5 : 1}"/>`;
-        if (cell >= 15) out += `<text x="${x + (cell - gap) / 2}" y="${y + 26}" text-anchor="middle" style="font-size:${offset > 99 ? 8 : 10}px;fill:${done ? "#fff" : "var(--ink)"}">${offset}</text>`;
+        if (cell >= 15) out += `<text x="${x + (cell - gap) / 2}" y="${y + 26}" text-anchor="middle" style="font-size:${offset > 99 ? 8 : 10}px;fill:${done ? "#fff" : "var(--ink)"}">${state.names ? escape(state.names[offset]) : offset}</text>`;
       } else if (violated && offset < committed) out += `<rect ${box} rx="2" style="fill:none;stroke:var(--bad);stroke-dasharray:2 2"/>`;
     }
     if (cell < 15) out += `<text x="${x0}" y="${y + 41}" style="fill:var(--soft)">${from}</text><text x="${x0 + (to - from) * cell}" y="${y + 41}" text-anchor="end" style="fill:var(--soft)">${to - 1}</text>`;
