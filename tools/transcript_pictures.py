@@ -61,7 +61,9 @@ def scene_of(text: str) -> dict[str, Any]:
         return (time_ms - played.events[0][0]) * 1000
 
     faults = [(micros(begin), micros(end), verb, node) for begin, end, verb, node in _faults(played)]
-    moments = [(micros(time_ms), "end", f"{CONTROLLER}: {state}", [], -1) for time_ms, state in played.decided]
+    moments: list[tuple[int, str, str, list[int], int]] = [
+        (micros(time_ms), "end", f"{CONTROLLER}: {state}", [], -1) for time_ms, state in played.decided
+    ]
     moments += [
         (begin, "fault", CAPTIONS[verb].format(node), [columns.index(node)], end) for begin, end, verb, node in faults
     ]

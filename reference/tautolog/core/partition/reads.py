@@ -158,9 +158,10 @@ def _check_position(
     index, offset = partition.index, wanted.fetch_offset
     if 0 <= wanted.current_leader_epoch != partition.leader_epoch:
         return failed(index, partition.check_epoch(wanted.current_leader_epoch))
-    if partition.leader != partition.node_id and not (
-        replica_id < 0 and from_follower and _may_serve(partition, offset)
-    ):
+    may_read_here = partition.leader == partition.node_id or (
+        from_follower and replica_id < 0 and _may_serve(partition, offset)
+    )
+    if not may_read_here:
         return failed(index, ErrorCode.NOT_LEADER_OR_FOLLOWER)
     if replica_id >= 0 and (replica_id == partition.leader or replica_id not in partition.replicas):
         known = wanted.current_leader_epoch >= 0

@@ -124,7 +124,7 @@ def wait(partition: PartitionImage, rules: Rules, logs: Logs, reported: Collecti
         # The topic prefers a leader, or the follower with the disputed records is alive. So only a live broker is worth a wait.
         return Wait.SHORT if any(map(rules.active, away)) else Wait.NOT_AT_ALL
     if has_eligible or not any(node in trusted for node in away):
-        # One that is away has more only if a disk here was replaced by an older copy.
+        # By the metadata, none that is away is better. But it cannot show that a disk here is an older copy.
         return Wait.SHORT
     if any(node in logs for node in trusted):
         # One that is here was complete, but a power cut may have taken records that one that is away still has.
