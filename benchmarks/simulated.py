@@ -2,12 +2,18 @@
 
 * **speed**: three brokers, a producer that sends once a second and a group of two consumers, all with aiokafka, in virtual seconds
   per second of one processor;
-* **seeds**: the same programs for 30 virtual seconds with drawn faults, in seeds a second on all processors.
+* **seeds**: the same programs for 30 virtual seconds with drawn faults, in seeds a second on all processors;
+* **light**, **heavy**: a service that starts four times, in CPU milliseconds for each seed. The light one uses aiokafka, and the heavy one
+  also FastAPI and SQLAlchemy, which each start imports afresh.
 """
 
 from __future__ import annotations
 
 import asyncio
+import importlib
+import os
+import sys
+import tempfile
 import time
 from pathlib import Path
 
@@ -17,6 +23,16 @@ from benchmarks.framework import OURS, CommandLine, Row, Table, positive
 from tautolog.testing.exploring import Explorer, cores
 from tautolog.testing.run import Settings
 from tautolog.testing.world import SimulatedWorld
+
+STARTS = 4
+LIGHT = """
+import aiokafka
+
+async def main(bootstrap):
+    async with aiokafka.AIOKafkaProducer(bootstrap_servers=bootstrap) as producer:
+        await producer.send_and_wait("orders", b"started")
+"""
+HEAVY = f"import fastapi, sqlalchemy.orm\n{LIGHT}"
 
 
 async def consume(bootstrap: str, seen: set[int]) -> None:
@@ -67,14 +83,38 @@ def seeds(count: int) -> float:
     return count / (time.monotonic() - began)
 
 
+def starts(name: str, text: str, count: int) -> float:
+    """CPU milliseconds for a seed in which a service with this text starts several times. The test has imported it, too."""
+
+    async def test(world: SimulatedWorld) -> None:
+        cluster = await world.kafka(topics={"orders": 1})
+        host = world.host("service").run(f"{name}:main", cluster.bootstrap)
+        await host.result()
+        for _ in range(STARTS - 1):
+            host.restart()
+            await host.result()
+
+    with tempfile.TemporaryDirectory() as folder:
+        Path(folder, f"{name}.py").write_text(text, encoding="utf-8")
+        sys.path.append(folder)
+        importlib.import_module(name)
+        explorer = Explorer(test, Settings(seeds=count, faults=()), name, Path(folder))
+        began = sum(os.times()[:4])
+        report = explorer.explore()
+    assert not report.failure, report.failure
+    return 1000 * (sum(os.times()[:4]) - began) / count
+
+
 def main() -> None:
     parser = CommandLine("benchmarks.simulated", __doc__, rounds=1)
     parser.add_argument("--seconds", type=positive(int), default=600, help="virtual seconds of the row speed (600)")
-    parser.add_argument("--seeds", type=positive(int), default=40, help="seeds of the row seeds (40)")
+    parser.add_argument("--seeds", type=positive(int), default=40, help="seeds of the other rows (40)")
     options = parser.parse_args()
     rows = [
         Row({"speed": "speed, virtual seconds a second"}, lambda: speed(options.seconds)),
         Row({"seeds": f"seeds a second on {cores()} processors"}, lambda: seeds(options.seeds)),
+        Row({"light": "light service, CPU ms a seed"}, lambda: starts("light", LIGHT, options.seeds)),
+        Row({"heavy": "heavy service, CPU ms a seed"}, lambda: starts("heavy", HEAVY, options.seeds)),
     ]
     chosen = parser.choose(rows, options.only)
     Table(options, [OURS]).describe(chosen)

@@ -52,8 +52,12 @@ def simulated(seeds: int | range = 100, **settings: Any) -> Callable[[Function],
             import pytest  # noqa: PLC0415  # a module with simulated tests can be imported without it
 
             report = _check(functools.wraps(function)(lambda world: function(*args, world=world, **fixtures)), chosen)
-            if report.failure:
-                pytest.fail(report.failure, pytrace=False)
+            try:
+                for text in report.warnings:
+                    warnings.warn(text, stacklevel=1)
+            finally:  # with `-W error`, a warning must not hide the failure
+                if report.failure:
+                    pytest.fail(report.failure, pytrace=False)
             if report.skipped is not None:
                 pytest.skip(report.skipped)
             if chosen.faults and len(report.digests) >= ENOUGH_SEEDS and not report.faults:

@@ -20,12 +20,14 @@ from tautolog.sim.choices import Seeded
 from tautolog.sim.cluster import Cluster
 from tautolog.sim.faults import Fault
 from tautolog.sim.plan import Plan
+from tautolog.sim.programs.loading import preload
 from tautolog.sim.programs.unsupported import CannotSimulate, MissingExtra, load_compiled
 from tautolog.sim.shrinking import shrink
 from tautolog.sim.world import World
-from tautolog.testing import recording, sharing
+from tautolog.testing import recording
 from tautolog.testing.forks import RunDied, run_all
-from tautolog.testing.run import Result, Settings, Test, files_of, run
+from tautolog.testing.programs import prepare
+from tautolog.testing.run import Result, Settings, Test, run
 
 FOLDER: Final = ".tautolog"
 
@@ -42,6 +44,8 @@ class Report:
     """The reason, if all runs called `pytest.skip`."""
     faults: int = 0
     """The number of faults in all runs."""
+    warnings: list[str] = attrs.field(factory=list)
+    """Those of all runs, each once."""
 
     def add(self, result: Result) -> None:
         """Count one run."""
@@ -49,6 +53,7 @@ class Report:
             self.skipped = result.skipped
         self.digests[str(result.seed)] = result.digest
         self.faults += len(result.faults)
+        self.warnings += [one for one in result.warnings if one not in self.warnings]
 
 
 def cores() -> int:
@@ -62,15 +67,13 @@ class Explorer:
     """Explores one test. `place` is its node id, and `root` the folder of the project."""
 
     def __init__(self, test: Test, settings: Settings, place: str, root: Path) -> None:
-        self._test = test
         self._settings = settings
         self._place = place
         self._root = root
         load_compiled()
         recording.prepare()
         _load_broker()
-        for file in files_of(test):
-            sharing.uses(*file)  # once for all seeds
+        self._test = prepare(test)
 
     def explore(self) -> Report:
         """Run all seeds up to the first that fails."""
@@ -121,6 +124,7 @@ class Explorer:
                     shutil.rmtree(started.pop(0)[1], ignore_errors=True)
                     result = Result(**answer)
                     compile_all(result.codecs)
+                    preload(result.files)
                     yield result, output
         except RunDied as death:
             yield Result(started[0][0], "", 0, [], "died", f"The process of the run ended early:\n{death}"), ""

@@ -44,7 +44,7 @@ class Host:
         return self._world.processes[self.name]
 
     def run(self, main: Callable[..., Any] | str, *arguments: Any, env: Mapping[str, object] | None = None) -> Self:
-        """Start a program. Each start of the host imports the application's modules afresh, and calls `main(*arguments)`.
+        """Start a program. Each start of the host imports the application and its libraries afresh, and calls `main(*arguments)`.
 
         `main` is a plain function, an `async def`, or a name: `"shop.billing:main"` is a function, and `"shop.billing"` and `"manage.py"`
         run as they would on the command line. `env` has more environment variables.
@@ -81,7 +81,8 @@ class Host:
             else:
                 await pause(POLL_SECONDS)
         assert process.main is not None
-        return None if process.exited else process.main.result()
+        result = None if process.exited else process.main.result()
+        return result if self._launcher is None else self._launcher.received(result)
 
     @property
     def is_running(self) -> bool:

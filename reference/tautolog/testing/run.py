@@ -4,7 +4,6 @@ from __future__ import annotations
 
 import asyncio
 import gc
-import inspect
 import logging
 import os
 import sys
@@ -24,18 +23,18 @@ from tautolog.protocol.codec import compiled
 from tautolog.sim.choices import Seeded
 from tautolog.sim.faults import FAULTS, Fault
 from tautolog.sim.process import NodeFailed
+from tautolog.sim.programs import loading
 from tautolog.sim.programs.application import Application, Launch
 from tautolog.sim.programs.folder import Folder
 from tautolog.sim.programs.injector import DEFAULT, KILLED, Injector
-from tautolog.sim.programs.modules import Modules
 from tautolog.sim.programs.pinning import pinned, replace_everywhere, running_loop
-from tautolog.sim.programs.stdlib import files, locks, logs, selecting, signals, sockets, sqlite, threads
+from tautolog.sim.programs.stdlib import files, locks, logs, selecting, signals, sockets, sqlite, state, threads
 from tautolog.sim.programs.threads import leave_process
 from tautolog.sim.programs.unsupported import CannotSimulate, missing_extra, place_of, refuse, refuse_library
 from tautolog.sim.scheduler import SECOND
 from tautolog.sim.server_process import ServerProcess
 from tautolog.sim.world import World
-from tautolog.testing.programs import Launcher
+from tautolog.testing.programs import Launcher, Prepared
 from tautolog.testing.world import TEST, SimulatedWorld
 
 _pins: list[AbstractContextManager[None]] = []
@@ -65,7 +64,7 @@ class Settings:
     limit_seconds: float = 1800.0
     """The simulated time after which a test fails."""
     shared: Sequence[str] = ()
-    """Modules of the application that the test and all hosts have in common. They keep their variables when a host is killed."""
+    """Modules of the application, and libraries, that the test and all hosts have in common. They keep their variables when a host is killed."""
 
     def __attrs_post_init__(self) -> None:
         for name in ("seeds", "most_faults"):
@@ -99,6 +98,10 @@ class Result:
     """The HTML page of a failed run, if it was drawn."""
     skipped: str | None = None
     """The reason, if the test called `pytest.skip`."""
+    warnings: list[str] = attrs.field(factory=list)
+    """What may make the test pass although it should fail."""
+    files: list[str] = attrs.field(factory=list)
+    """The modules that the run has read. Later runs need not read them again."""
 
 
 class _Log(logging.Handler):
@@ -130,14 +133,7 @@ class _Log(logging.Handler):
             self._kills.append(self.lines[-1])
 
 
-def files_of(test: Test) -> list[tuple[str, str]]:
-    """The file of a test and each `conftest.py`, with their packages."""
-    conftests = [vars(module) for name, module in sys.modules.items() if name.rpartition(".")[2] == "conftest"]
-    found = [getattr(inspect.unwrap(test), "__globals__", {}), *conftests]
-    return [(names["__file__"], names.get("__package__") or "") for names in found if names.get("__file__")]
-
-
-def _simulate_python(world: World, modules: Modules, folder: Folder, log: _Log) -> None:
+def _simulate_python(world: World, launcher: Launcher, folder: Folder, log: _Log) -> None:
     """Connect Python and its libraries to this world, for the rest of this process."""
     sys.path[:] = map(os.path.abspath, sys.path)
     folder.enter()
@@ -152,12 +148,13 @@ def _simulate_python(world: World, modules: Modules, folder: Folder, log: _Log) 
     replace_everywhere(
         ExitStack(), threads.install() | sockets.install() | selecting.install() | refuse(folder.project)
     )
-    modules.on_library = refuse_library
-    modules.install()
+    state.install()
+    launcher.modules.on_library = refuse_library
+    launcher.install()
 
 
 def run(
-    test: Test, settings: Settings, seed: int, plan: Sequence[Fault] | None, place: Path, *, drawn: bool = False
+    test: Prepared, settings: Settings, seed: int, plan: Sequence[Fault] | None, place: Path, *, drawn: bool = False
 ) -> Result:
     """Run a test once, in the empty folder `place`. This process cannot be used for anything else afterwards."""
     world = World(Seeded(seed))
@@ -169,15 +166,13 @@ def run(
     watch = Watch()
     if drawn:
         watch.attach(world)
-    test_files = files_of(test)
-    folder, modules = Folder(place, Path.cwd()), Modules(Path.cwd(), dict(test_files))
-    modules.share(settings.shared)
-    launcher = Launcher(modules, folder, test_files, injector.at_effect)
+    folder = Folder(place, Path.cwd())
+    launcher = Launcher(test, settings.shared, folder, injector.at_effect)
     simulated = SimulatedWorld(world, injector, watch.make_broker if drawn else Broker, launcher)
-    main = Application(world.machine(TEST), TEST, Launch(lambda: test(simulated)))
+    main = Application(world.machine(TEST), TEST, Launch(lambda: test.function(simulated)))
     world.add(main)
     error: BaseException | None = None
-    _simulate_python(world, modules, folder, log)
+    _simulate_python(world, launcher, folder, log)
     main.start()
     assert main.main is not None
     try:
@@ -191,6 +186,7 @@ def run(
     except (NodeFailed, CannotSimulate, asyncio.CancelledError) as failure:
         error = failure
     leave_process()
+    launcher.modules.end_all()
     os.chdir(folder.project)
     error = missing_extra(error) or error
     restarted = any(isinstance(one, Application) and one.runs > 1 for one in world.processes.values())
@@ -211,6 +207,8 @@ def run(
         log=log.last_lines() if error is not None else [],
         codecs=compiled(),
         picture=picture,
+        warnings=launcher.warnings(),
+        files=loading.read,
     )
 
 

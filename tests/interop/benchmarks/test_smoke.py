@@ -21,7 +21,7 @@ TABLES = {  # the arguments, and the number of lines
     "benchmarks.delay": ("--seconds 0.01 --longest 0.1 --only transactional", 1),
     "benchmarks.metrics": ("--starts 1 --only small pipelined", 2),
     "benchmarks.model": ("--only conform-idempotence", 1),
-    "benchmarks.simulated": ("--seconds 3 --seeds 1", 2),
+    "benchmarks.simulated": ("--seconds 3 --seeds 1 --only speed seeds light", 3),
     "benchmarks.simulator": ("--seconds 5 --seeds 1", 4),
     "benchmarks.simulators": ("--seconds 5 --seeds 1", 2),
     "benchmarks.wire": ("--seconds 0.0001", 18),

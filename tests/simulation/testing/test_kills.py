@@ -73,20 +73,6 @@ def test_each_run_of_each_host_has_its_own_modules(project, program):
 
 
 @pytest.mark.slow
-@pytest.mark.parametrize("change", ["billing.price = 7", "mock.patch('billing.price', 7).start()"])
-def test_module_that_the_test_changes_is_shared(project, change):
-    project.write(billing="price = 1\ndef main(): return price")
-    assert not project.failure(f"""
-        import billing
-        from unittest import mock
-
-        def test(world):
-            {change}
-            assert world.host("billing").run(billing.main).result() == 7
-    """)
-
-
-@pytest.mark.slow
 def test_lazy_object_of_the_test_is_not_evaluated(project):
     assert not project.failure("""
         from django.conf import settings

@@ -13,19 +13,21 @@ import sys
 from collections.abc import Callable, Mapping, Sequence
 from concurrent.futures import ThreadPoolExecutor
 from functools import partial
-from types import ModuleType
-from typing import Any, Final
+from typing import Any, Final, Protocol
 
 import attrs
 
 from tautolog.sim.loop import SimLoop
 from tautolog.sim.machine import Machine, Tenant
 from tautolog.sim.process import State
-from tautolog.sim.programs.modules import Modules
-from tautolog.sim.programs.program import Program
+from tautolog.sim.programs.modules import Modules, Start
+from tautolog.sim.programs.private import Private
+from tautolog.sim.programs.program import RESTART_MS, Program
 from tautolog.sim.programs.stdlib.files import OpenFiles
 from tautolog.sim.programs.stdlib.locks import release_at_end
+from tautolog.sim.programs.stdlib.logs import keep_handlers
 from tautolog.sim.programs.stdlib.signals import Handlers
+from tautolog.sim.programs.stdlib.state import Methods, keep_standard_state
 from tautolog.sim.programs.stdlib.threads import Exit
 from tautolog.sim.programs.threads import Threads, running, without_running_loop
 from tautolog.sim.programs.unsupported import place_of_error
@@ -35,6 +37,12 @@ EXECUTOR_THREADS: Final = 8
 """The threads of `asyncio.to_thread`. Python's own number depends on the processors of the real machine."""
 STOP_SECONDS: Final = 30
 """A program that must start again is killed if it has not stopped after this time, as in Kubernetes."""
+QUICK_IMPORTS: Final = 2000
+"""A program that keeps failing starts again later and later once it has imported so many modules, as in Kubernetes.
+
+Each import takes real time and memory. Without this, a test with a broken service would run out of them before it shows the error.
+"""
+LONGEST_RESTART_MS: Final = 60_000
 _NO_LOOP: Final = ("no running event loop", "no current event loop", "within an async function")
 """What asyncio and aiokafka say if they are used outside of a coroutine."""
 
@@ -105,6 +113,16 @@ class ThreadedLoop(SimLoop):
         self._executor = executor
 
 
+class Guest(Protocol):
+    """The objects of the test in one start of a host."""
+
+    def enter(self) -> None:
+        """The modules of the start are in place."""
+
+    def leave(self) -> None:
+        """They are still in place."""
+
+
 @attrs.frozen
 class Launch:
     """How each run of a program begins."""
@@ -117,26 +135,59 @@ class Launch:
     environment: Mapping[str, str] = attrs.field(factory=dict)
     directory: str = "."
     on_effect: Callable[[str], None] | None = None
+    guest: Callable[[Start], Guest] | None = None
+    before_turn: Callable[[], None] = lambda: None
+    """Called while the test's modules are still in place, whenever a thread of the program is about to run."""
 
 
 class _Globals:
     """What Python keeps once for each real process. It is exchanged whenever a thread of another process runs."""
 
-    def __init__(self, launch: Launch, modules: Modules) -> None:
+    def __init__(self, launch: Launch, modules: Modules, threads: Threads) -> None:
+        self._launch = launch
         self._modules = modules
-        self._imported: tuple[dict[str, ModuleType], Any] = {"__main__": ModuleType("__main__")}, {}
-        self._argv = list(launch.argv)
-        self._environment = {os.fsencode(name): os.fsencode(value) for name, value in launch.environment.items()}
-        self._directory = launch.directory
+        self._threads = threads
+        self._private = threads.private = Private()
+        self._methods = Methods(self._private, modules)
+        self._start: Start | None = None
+        self._guest: Guest | None = None
 
-    def exchange(self) -> None:
-        self._imported = self._modules.exchange(self._imported)
-        self._argv, sys.argv = sys.argv, self._argv
-        environ: Any = os.environ
-        self._environment, environ._data = environ._data, self._environment  # noqa: SLF001  # a copy would be slow
-        directory, self._directory = self._directory, os.getcwd()  # noqa: PTH109  # same
-        if directory != self._directory:
-            os.chdir(directory)
+    @property
+    def imported(self) -> int:
+        return 0 if self._start is None else self._start.imported
+
+    def enter(self) -> None:
+        self._launch.before_turn()
+        if self._start is None:
+            self._begin()
+        else:
+            self._private.exchange()
+            self._modules.current = self._start
+        if self._guest is not None:
+            self._guest.enter()
+
+    def leave(self) -> None:
+        if self._guest is not None:
+            self._guest.leave()
+        self._methods.keep_changes()
+        self._private.exchange()
+        self._modules.current = None
+
+    def _begin(self) -> None:
+        launch, private = self._launch, self._private
+        keep_standard_state(private)
+        keep_handlers(private)
+        environment = {os.fsencode(name): os.fsencode(value) for name, value in launch.environment.items()}
+        for names, name, value in (vars(sys), "argv", list(launch.argv)), (vars(os.environ), "_data", environment):
+            private.keep(names, name)
+            names[name] = value
+        private.keep_setting(os.getcwd, os.chdir)
+        os.chdir(launch.directory)
+        self._start = self._modules.begin(private)
+        self._start.before_import, self._start.on_end = self._methods.watch, self._methods.end
+        self._threads.on_end.append(partial(self._modules.end, self._start))
+        if launch.guest is not None:
+            self._guest = launch.guest(self._start)
 
 
 class Application(Program):
@@ -148,6 +199,9 @@ class Application(Program):
         super().__init__(machine, name, self._run)
         self._launch = launch
         self._needs_loop = False
+        self._globals: _Globals | None = None
+        self._began_ns = self._failed_imports = 0
+        self._delay_ms = RESTART_MS
         self._kept: list[object] = []
         """The memory of earlier runs. Python would call each `__del__` when it frees them."""
 
@@ -157,7 +211,9 @@ class Application(Program):
         release_at_end(loop.threads)
         loop.threads.on_effect = launch.on_effect
         if launch.modules is not None:
-            loop.threads.on_enter = loop.threads.on_leave = _Globals(launch, launch.modules).exchange
+            self._began_ns = self.site.now_ns
+            own = self._globals = _Globals(launch, launch.modules, loop.threads)
+            loop.threads.on_enter, loop.threads.on_leave = own.enter, own.leave
         return loop
 
     async def _run(self) -> Any:
@@ -186,6 +242,15 @@ class Application(Program):
         super().start()
         if self.awaits_start:
             self.site.scheduler.after(STOP_SECONDS * SECOND, self._end_stop, self.runs)
+
+    def _restart_ms(self) -> int:
+        if self._globals is None or self.site.now_ns - self._began_ns > STOP_SECONDS * SECOND:
+            self._failed_imports, self._delay_ms = 0, RESTART_MS
+        else:
+            self._failed_imports += self._globals.imported
+            if self._failed_imports > QUICK_IMPORTS:
+                self._delay_ms = min(2 * self._delay_ms, LONGEST_RESTART_MS)
+        return self._delay_ms
 
     def _end_stop(self, run: int) -> None:
         if run == self.runs and self.awaits_start:

@@ -71,4 +71,8 @@ class Program(Process):
             if self.runs == run and self.machine.has_power:
                 self.start()
 
-        self.site.scheduler.after(RESTART_MS * MILLISECOND, again)
+        self.site.scheduler.after(self._restart_ms() * MILLISECOND, again)
+
+    def _restart_ms(self) -> int:
+        """The delay after the error that has just ended the program."""
+        return RESTART_MS

@@ -24,6 +24,7 @@ from typing import Any, Final
 from greenlet import getcurrent, greenlet  # type: ignore[import-untyped]  # it has no types
 
 from tautolog.sim.loop import SimLoop
+from tautolog.sim.programs.private import Private
 
 EFFECT_SECONDS: Final = 0.002
 """The time before and after an effect. It includes the start of a millisecond, because a plan counts in milliseconds."""
@@ -58,6 +59,8 @@ class SimThread:
         """Whether it is in compiled code, where they cannot run."""
         self.uninterrupted = False
         """Whether it passes switch points and effects without a stop."""
+        self.imports_common = False
+        """Whether it imports a module that all processes have in common."""
         self.short_waits = 0
         """How many of its last waits for sockets were shorter than the kernel allows, and ended without an event."""
         self.is_waiting = False
@@ -107,6 +110,8 @@ class Threads:
         """Each releases something that the kernel takes from a process that has ended."""
         self.on_effect: Callable[[str], None] | None = None
         """Called before and after each effect. Without it, effects take no time."""
+        self.private: Private | None = None
+        """What it has for itself in common objects. The test has none."""
         self.parts: dict[Callable[..., Any], Any] = {}
         """What the replacements of the standard library keep for this process (`part`)."""
         self._stream = background.machine.site.choices.stream(f"threads/{background.machine.host}")
@@ -153,6 +158,7 @@ class Threads:
             for release in self.on_end:
                 release()
             if self.main.job is None and self.main.runner is not None:
+                self.main.runner.gr_context = None  # a callback may have set a context variable
                 _idle.append(self.main.runner)
                 self.main.runner = None
 
@@ -274,6 +280,12 @@ def current_thread() -> SimThread:
     if running.thread is None:
         raise RuntimeError("only a thread of a simulated program can do this, not a callback of the simulator")
     return running.thread
+
+
+def own_state() -> Private | None:
+    """Where the changes of the caller belong. None if they are for all processes: those of the test, and of a common import."""
+    thread = running.thread
+    return None if thread is None or thread.imports_common else thread.threads.private
 
 
 def background_loop() -> SimLoop:

@@ -1,4 +1,4 @@
-"""Each run of a host has its own handlers of `logging`, besides those of the test and of the libraries.
+"""Each start of a host has its own configuration of `logging`, on top of that of the test and of the common libraries.
 
 The loggers are common to all processes. So without this, each start would add its handlers again, and each line would be written twice.
 """
@@ -6,40 +6,85 @@ The loggers are common to all processes. So without this, each start would add i
 from __future__ import annotations
 
 import logging
-from typing import Any
+from functools import partial
+from typing import Any, Final
+from weakref import WeakValueDictionary
 
+from tautolog.sim.programs.private import Private
 from tautolog.sim.programs.stdlib.patching import put, replaces
-from tautolog.sim.programs.threads import Threads, running
+from tautolog.sim.programs.threads import Threads, current_thread, own_state
 
-Handlers = list[logging.Handler]
+_SETTINGS: Final = frozenset({"level", "disabled", "propagate", "_disable", "loggerClass", "logRecordFactory"})
+"""The attributes of the loggers and of their manager that a configuration sets."""
 
 
-def _of_process(_: Threads) -> dict[logging.Logger, tuple[Handlers, Handlers]]:
-    """For each logger, the handlers of this process, and the common ones that it has seen."""
+def _of_process(_: Threads) -> dict[tuple[logging.Logger, str], tuple[list[Any], list[Any]]]:
+    """For each logger, the handlers and the filters of this process, and the common ones that it has seen."""
     return {}
 
 
-def _handlers(logger: logging.Logger) -> Handlers:
-    common: Handlers = vars(logger).setdefault("handlers", [])
-    thread = running.thread
-    if thread is None or thread.uninterrupted or thread.threads.on_effect is None:  # only hosts have effects
+def _known_names(_: Threads) -> set[str]:
+    """The loggers for which this process has asked."""
+    return set()
+
+
+def _items(name: str, logger: logging.Logger) -> list[Any]:
+    common: list[Any] = vars(logger).setdefault(name, [])
+    if own_state() is None:
         return common
-    loggers = thread.threads.part(_of_process)
-    own: list[logging.Handler]
-    own, seen = loggers.get(logger) or loggers.setdefault(logger, ([], []))
+    loggers = current_thread().threads.part(_of_process)
+    own: list[Any]
+    own, seen = loggers.get((logger, name)) or loggers.setdefault((logger, name), ([], []))
     if seen != common:
         own[:] = [one for one in own if one in common or one not in seen] + [one for one in common if one not in seen]
         seen[:] = common
     return own
 
 
-def _set_handlers(logger: logging.Logger, handlers: Handlers) -> None:
-    _handlers(logger)[:] = handlers
+def _set_items(name: str, logger: logging.Logger, items: list[Any]) -> None:
+    _items(name, logger)[:] = items
+
+
+def _assign(owner: Any, name: str, value: Any) -> None:
+    if name in _SETTINGS and name in vars(owner) and (private := own_state()) is not None:
+        private.keep(vars(owner), name)
+        private.on_exchange(_forget_levels)
+    object.__setattr__(owner, name, value)
+
+
+def _forget_levels() -> None:
+    """Each logger remembers which levels it writes."""
+    for logger in (logging.root, *logging.root.manager.loggerDict.values()):
+        if levels := getattr(logger, "_cache", None):
+            levels.clear()
+
+
+def keep_handlers(private: Private) -> None:
+    """Give a start its own register of handlers, because `dictConfig` closes all that are in it."""
+    names = vars(logging)
+    private.keep(names, "_handlers")
+    private.keep(names, "_handlerList")
+    names.update(_handlers=WeakValueDictionary(), _handlerList=[])
 
 
 def install(of_run: logging.Handler) -> None:
-    """Replace the attribute `handlers`. `of_run` is the root's handler that keeps the log of a failure."""
-    put(logging.Logger, "handlers", property(_handlers, _set_handlers))
+    """Replace the attributes of the loggers. `of_run` is the root's handler that keeps the log of a failure."""
+    for name in ("handlers", "filters"):
+        put(logging.Logger, name, property(partial(_items, name), partial(_set_items, name)))
+    for kind in (logging.Logger, logging.Manager):
+        put(kind, "__setattr__", _assign)
+    find = logging.Manager.getLogger
+
+    @replaces(logging.Manager, "getLogger")
+    def find_as_new(self: logging.Manager, name: str) -> logging.Logger:
+        """`dictConfig` disables the loggers that exist. One that only another process has created did not exist for this one."""
+        logger = find(self, name)
+        if own_state() is not None and name not in (known := current_thread().threads.part(_known_names)):
+            known.add(name)
+            if logger.disabled:
+                logger.disabled = False
+        return logger
+
     configure = logging.basicConfig
 
     @replaces(logging, "basicConfig")

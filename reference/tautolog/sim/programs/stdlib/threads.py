@@ -265,8 +265,8 @@ def _install_exit() -> None:
     @replaces(atexit)
     def register(function: Any, /, *arguments: Any, **options: Any) -> Any:
         thread = running.thread
-        # A library that is being imported belongs to all hosts, and so does the list of `weakref.finalize`.
-        if thread is not None and not thread.uninterrupted and getattr(function, "__module__", "") != "weakref":
+        # A common library belongs to all hosts, and so does the list of `weakref.finalize`.
+        if thread is not None and not thread.imports_common and getattr(function, "__module__", "") != "weakref":
             thread.threads.part(Exit).functions.append(partial(lambda call: call(*arguments, **options), function))
         return function
 
