@@ -8,13 +8,13 @@ overtake it meanwhile.
 from __future__ import annotations
 
 from collections import Counter
-from collections.abc import Sequence
+from collections.abc import Mapping, Sequence
 
 from tautolog.core.api._restores import Restore, is_restore
 from tautolog.core.api._sliced import now_or_in_slices
 from tautolog.core.configs import definitions, effective
 from tautolog.core.configs.definitions import Source
-from tautolog.core.controller.controller import not_controller
+from tautolog.core.controller.controller import Draft, not_controller
 from tautolog.core.controller.creation import DUPLICATE_NAME, THROTTLED, Refusal
 from tautolog.core.metadata.records import MetadataRecord, PartitionRecord, TopicRecord
 from tautolog.core.runtime.node import Durable, Peer, Request
@@ -48,13 +48,8 @@ def _creating(broker: Services, peer: Peer, request: Request, body: CreateTopics
     if broker.quorum.leader is None:  # it has resigned meanwhile
         broker.reply(request.token, not_controller(CreateTopicsResponse), Durable.NOTHING)
         return
-    waits: dict[str, int] = {}
-    if broker.quotas.limits_mutations(peer) and not body.validate_only:
-        for name in (topic.name for topic in single if topic.name not in broker.controller.image.topics):
-            records = drafts[name].records if name in drafts else ()  # an invalid topic has no draft, and costs nothing
-            if wait_ms := broker.quotas.count_mutations(peer, sum(isinstance(one, PartitionRecord) for one in records)):
-                waits[name] = wait_ms
-        single = [topic for topic in single if topic.name not in waits]
+    waits = {} if body.validate_only else _count_against_quota(broker, peer, single, drafts)
+    single = [topic for topic in single if topic.name not in waits]
     outcomes = broker.controller.create_topics(single, drafts, validate_only=body.validate_only)
     results = []
     inherited = _inherited(broker)
@@ -67,6 +62,19 @@ def _creating(broker: Services, peer: Peer, request: Request, body: CreateTopics
     results += (_refused(name, DUPLICATE_NAME) for name, count in counts.items() if count > 1)
     results += (_refused(name, THROTTLED) for name in waits)
     broker.controller.answer(request.token, CreateTopicsResponse(max(waits.values(), default=0), results))
+
+
+def _count_against_quota(
+    broker: Services, peer: Peer, topics: list[CreatableTopic], drafts: Mapping[str, Draft]
+) -> dict[str, int]:
+    """Count the partitions of the new topics. Return the names of those that exceed the client's quota, with their waits."""
+    waits: dict[str, int] = {}
+    if broker.quotas.limits_mutations(peer):
+        for name in (topic.name for topic in topics if topic.name not in broker.controller.image.topics):
+            records = drafts[name].records if name in drafts else ()  # an invalid topic has no draft, and costs nothing
+            if wait_ms := broker.quotas.count_mutations(peer, sum(isinstance(one, PartitionRecord) for one in records)):
+                waits[name] = wait_ms
+    return waits
 
 
 def _created(

@@ -33,21 +33,7 @@ def handle(broker: Services, peer: Peer, request: Request) -> DeleteTopicsRespon
     if not broker.config.get_bool("delete.topic.enable"):
         error = ErrorCode.TOPIC_DELETION_DISABLED if request.version >= 3 else ErrorCode.INVALID_REQUEST
         return DeleteTopicsResponse(0, [DeletableTopicResult(topic.name, topic.topic_id, error) for topic in asked])
-    results: list[DeletableTopicResult] = []
-    chosen: list[Topic] = []
-    counts = Counter((topic.name, topic.topic_id) for topic in asked)
-    for (name, topic_id), count in counts.items():
-        topic = _topic(broker, name, topic_id)
-        if name is not None and topic is not None and (None, topic.topic_id) in counts:
-            results.append(DeletableTopicResult(name, topic.topic_id, ErrorCode.INVALID_REQUEST, _NAMED_BY_BOTH))
-        elif name is None and topic is not None and (topic.name, ZERO_UUID) in counts:
-            continue  # the entry with the name gets the error
-        else:
-            outcome = _chosen(topic, name, topic_id, count)
-            if isinstance(outcome, Refusal):
-                results.append(DeletableTopicResult(name, topic_id, outcome.error, outcome.message))
-            else:
-                chosen.append(outcome)
+    chosen, results = _sort_out(broker, asked)
     waits: dict[str, int] = {}
     if broker.quotas.limits_mutations(peer):
         waits = {topic.name: broker.quotas.count_mutations(peer, len(topic.partitions)) for topic in chosen}
@@ -58,6 +44,26 @@ def handle(broker: Services, peer: Peer, request: Request) -> DeleteTopicsRespon
     results += (DeletableTopicResult(topic.name, topic.topic_id, error, text) for topic in chosen)
     broker.controller.answer(request.token, DeleteTopicsResponse(max(waits.values(), default=0), results))
     return None
+
+
+def _sort_out(broker: Services, asked: list[DeleteTopicState]) -> tuple[list[Topic], list[DeletableTopicResult]]:
+    """Return the topics that the request names exactly once, and the errors for its other entries."""
+    errors: list[DeletableTopicResult] = []
+    chosen: list[Topic] = []
+    counts = Counter((topic.name, topic.topic_id) for topic in asked)
+    for (name, topic_id), count in counts.items():
+        topic = _topic(broker, name, topic_id)
+        if name is not None and topic is not None and (None, topic.topic_id) in counts:
+            errors.append(DeletableTopicResult(name, topic.topic_id, ErrorCode.INVALID_REQUEST, _NAMED_BY_BOTH))
+        elif name is None and topic is not None and (topic.name, ZERO_UUID) in counts:
+            continue  # the entry with the name gets the error
+        else:
+            outcome = _chosen(topic, name, topic_id, count)
+            if isinstance(outcome, Refusal):
+                errors.append(DeletableTopicResult(name, topic_id, outcome.error, outcome.message))
+            else:
+                chosen.append(outcome)
+    return chosen, errors
 
 
 def _topic(broker: Services, name: str | None, topic_id: bytes) -> Topic | None:

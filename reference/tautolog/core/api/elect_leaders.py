@@ -25,18 +25,10 @@ def handle(broker: Services, peer: Peer, request: Request) -> None:  # noqa: ARG
     """Elect a leader for each requested partition, or for all. In the second case, the answer has only the necessary elections."""
     body = request.body
     assert isinstance(body, ElectLeadersRequest)
-    image = broker.controller.image
     kind = body.election_type if request.version >= 1 else PREFERRED
-    if body.topic_partitions is None:
-        asked = [(topic.name, list(range(len(topic.partitions)))) for topic in image.topics.values()]
-    else:
-        asked = [(topic.topic, topic.partitions) for topic in body.topic_partitions]
-    too_many = body.topic_partitions is not None and sum(len(indexes) for _, indexes in asked) > MAX_RECORDS
-    refused = TOO_MANY_RECORDS if too_many else None
+    asked, refused = _asked(broker, body, request.version)
     if kind not in {PREFERRED, UNCLEAN}:
         refused = Refusal(ErrorCode.INVALID_REQUEST, f"There is no election type {kind}")
-    if too_many and request.version >= 1:  # version 0 has no error code for the whole request
-        asked = []
     found = [[refused or _find(broker, name, index) for index in indexes] for name, indexes in asked]
     outcomes = broker.partitions.elect((one for own in found for one in own if not isinstance(one, Refusal)), kind)
     results = []
@@ -50,6 +42,20 @@ def handle(broker: Services, peer: Peer, request: Request) -> None:  # noqa: ARG
         if partitions:
             results.append(ReplicaElectionResult(name, partitions))
     broker.controller.answer(request.token, ElectLeadersResponse(0, (refused or ELECTED).error, results))
+
+
+def _asked(
+    broker: Services, body: ElectLeadersRequest, version: int
+) -> tuple[list[tuple[str, list[int]]], Refusal | None]:
+    """Return the partitions that get an answer, by topic, and the refusal if the request names too many."""
+    if body.topic_partitions is None:
+        topics = broker.controller.image.topics.values()
+        return [(topic.name, list(range(len(topic.partitions)))) for topic in topics], None
+    asked = [(topic.topic, topic.partitions) for topic in body.topic_partitions]
+    if sum(len(indexes) for _, indexes in asked) <= MAX_RECORDS:
+        return asked, None
+    # Version 0 has no error code for the whole request, so each partition gets it.
+    return [] if version >= 1 else asked, TOO_MANY_RECORDS
 
 
 def _find(broker: Services, name: str, index: int) -> TopicAndIndex | Refusal:

@@ -9,7 +9,7 @@ librdkafka would ask again up to one second later.
 
 from __future__ import annotations
 
-from collections.abc import Sequence
+from collections.abc import Collection, Sequence
 from functools import partial
 from typing import Final
 
@@ -86,25 +86,19 @@ def _answer(broker: Services, peer: Peer, request: Request) -> MetadataResponse 
     body = request.body
     assert isinstance(body, MetadataRequest)
     version = request.version
-    everything = body.topics is None or (version == 0 and not body.topics)
     asked = body.topics or []
     ids = dict.fromkeys(topic.topic_id for topic in asked if topic.topic_id != ZERO_UUID)
     if (ids and version < 12) or (not ids and any(topic.name is None for topic in asked)):
         return _refused(asked, version)
-    topics: list[MetadataResponseTopic] = []
-    allowed = False
+    may_create = False
     operations = TOPIC_OPERATIONS if body.include_topic_authorized_operations and version >= 8 else NOT_ASKED
-    if everything:
-        topics += (_described(broker, topic, operations) for topic in broker.image.topics.values())
+    if _asks_for_all(body, version):
+        topics = [_described(broker, topic, operations) for topic in broker.image.topics.values()]
     elif ids:
-        by_id = broker.image.by_id
-        unknown = ErrorCode.UNKNOWN_TOPIC_ID
-        topics += (MetadataResponseTopic(unknown, None, topic_id) for topic_id in ids if topic_id not in by_id)
-        topics += (_described(broker, by_id[topic_id], operations) for topic_id in ids if topic_id in by_id)
+        topics = _by_id(broker, ids, operations)
     else:
-        wanted = body.allow_auto_topic_creation or version < 4
-        allowed = wanted and broker.config.get_bool("auto.create.topics.enable")
-        topics += _by_name(broker, [topic.name or "" for topic in asked], operations)
+        topics = _by_name(broker, asked, operations)
+        may_create = _may_create(broker, body, version)
     wants_cluster = body.include_cluster_authorized_operations and 8 <= version <= 10
     answer = MetadataResponse(
         brokers=[
@@ -116,7 +110,18 @@ def _answer(broker: Services, peer: Peer, request: Request) -> MetadataResponse 
         topics=topics,
         cluster_authorized_operations=CLUSTER_OPERATIONS if wants_cluster else NOT_ASKED,
     )
-    return _create_missing(broker, peer, request, answer) if allowed else answer
+    return _create_missing(broker, peer, request, answer) if may_create else answer
+
+
+def _asks_for_all(body: MetadataRequest, version: int) -> bool:
+    """Version 0 has no null, so an empty list means all topics there."""
+    return body.topics is None or (version == 0 and not body.topics)
+
+
+def _may_create(broker: Services, body: MetadataRequest, version: int) -> bool:
+    """Before version 4, a client cannot forbid the creation of a missing topic."""
+    wanted = body.allow_auto_topic_creation or version < 4
+    return wanted and broker.config.get_bool("auto.create.topics.enable")
 
 
 def _create_missing(
@@ -143,10 +148,16 @@ def _create_missing(
     return None
 
 
-def _by_name(broker: Services, asked: list[str], operations: int) -> list[MetadataResponseTopic]:
+def _by_id(broker: Services, ids: Collection[bytes], operations: int) -> list[MetadataResponseTopic]:
+    by_id = broker.image.by_id
+    unknown = [MetadataResponseTopic(ErrorCode.UNKNOWN_TOPIC_ID, None, one) for one in ids if one not in by_id]
+    return unknown + [_described(broker, by_id[one], operations) for one in ids if one in by_id]
+
+
+def _by_name(broker: Services, asked: list[MetadataRequestTopic], operations: int) -> list[MetadataResponseTopic]:
     known: list[MetadataResponseTopic] = []
     unknown: list[MetadataResponseTopic] = []
-    for name in dict.fromkeys(asked):
+    for name in dict.fromkeys(one.name or "" for one in asked):
         topic = broker.image.topics.get(name)
         if topic is not None:
             known.append(_described(broker, topic, operations))

@@ -193,11 +193,15 @@ class _Produce:
                     answers += self._accept(partition, appended, data, joined)
                     continue
             self._remember_refusal(name, topic, data, appended.error)
-            if appended.error == _GAP and partition and len(partition.replicas) > 1 and self.broker.quorum.may_be_stale:
-                # Another broker may lead by now, and have the missing batches. The producer would stop for a gap that does not exist.
-                appended = Appended(ErrorCode.NOT_LEADER_OR_FOLLOWER)
-            answers.append(_answer(index, appended))
+            answers.append(_answer(index, self._as_reported(appended, partition)))
         return answers
+
+    def _as_reported(self, refusal: Appended, partition: Partition | None) -> Appended:
+        """Return the refusal that the producer gets."""
+        if refusal.error == _GAP and partition and len(partition.replicas) > 1 and self.broker.quorum.may_be_stale:
+            # Another broker may lead by now, and have the missing batches. The producer would stop for a gap that does not exist.
+            return Appended(ErrorCode.NOT_LEADER_OR_FOLLOWER)
+        return refusal
 
     def _neighbours(self, waiting: Following, first: PartitionProduceData) -> Following:
         """The next batches, as long as `_refusal` would let them pass, as it has let `first`."""

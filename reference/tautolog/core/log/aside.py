@@ -33,6 +33,8 @@ from tautolog.protocol.records.errors import RecordsError
 
 DESCRIPTION: Final = "set-aside.json"
 COPYING: Final = ".copying"
+UNKNOWN_END: Final = -1
+"""The end offset of files that nobody has read."""
 _MARK: Final = "-aside"
 _PARTITION: Final = r"(?P<topic>.+)-(?P<index>\d+)@(?P<id>[\w-]{22})"
 _NAME: Final = re.compile(rf"{_PARTITION}{_MARK}\d+", re.ASCII)
@@ -52,7 +54,7 @@ class Reason(NamedTuple):
 
 
 class SetAsideRecords(NamedTuple):
-    """The records of one cut, from `first_offset` to below `end_offset`. That is -1 if nobody knows it. `topic` may be shortened."""
+    """The records of one cut, from `first_offset` to below `end_offset`. That may be `UNKNOWN_END`. `topic` may be shortened."""
 
     folder: str
     topic: str
@@ -150,7 +152,12 @@ def read_entry(storage: Storage, folder: str) -> SetAsideRecords | None:
         return SetAsideRecords(folder, *named, *offsets, reason.why, reason.acknowledged, reason.differs)
     except (ValueError, KeyError, TypeError, OverflowError):
         return SetAsideRecords(
-            folder, *named, first_offset(storage, folder) or 0, -1, "their description is lost", acknowledged=True
+            folder,
+            *named,
+            first_offset(storage, folder) or 0,
+            UNKNOWN_END,
+            "their description is lost",
+            acknowledged=True,
         )
 
 

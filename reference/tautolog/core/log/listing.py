@@ -54,23 +54,25 @@ def comparing(storage: Storage, folder: str, point: Checkpoint, names: list[str]
     expected = announced.union(listed)
     first = _containing(listed, point.start_offset)
     last = min(listed[-1], point.segment, max(present)) if present else 0
+    undoubted = (present & expected) - announced
     found = Differences([], [])
-    before = max((base for base in present if base < first), default=None)
+    before = max((base for base in present if base < first), default=None)  # the last file that belongs to the log
     end = None  # of the batches in the file `before`, once it is read
     for base in sorted(base for base in present | expected if first <= base < last):
-        belongs = base in expected
-        if before is not None and (not belongs or base in announced or base not in present):
-            end = end or (yield from _end_of(storage, folder, before))
-            if not belongs and end == (base, True):
-                found.missing.append(base)
-            # If the earlier file has these offsets, the cleaner has merged the two. If its end is damaged, a repair covers both.
-            belongs = belongs and base >= end.offset and (base in present or end.is_intact)
-        if belongs and base in present:
-            before, end = base, None
-        elif base in present:
+        if base not in undoubted and before is not None and end is None:
+            end = yield from _end_of(storage, folder, before)
+        if base not in expected:
             found.foreign.append(base)
-        elif belongs and before is not None:
-            found.missing.append(base)
+            if end == _End(base, is_intact=True):  # no listed file has its offsets
+                found.missing.append(base)
+        elif base not in present:
+            # If the earlier file has these offsets, the cleaner has merged the two. If its end is damaged, a repair covers both.
+            if end and end.is_intact and end.offset <= base:
+                found.missing.append(base)
+        elif base in announced and end and base < end.offset:  # it is left from the merge into the earlier file
+            found.foreign.append(base)
+        else:
+            before, end = base, None
     return found
 
 

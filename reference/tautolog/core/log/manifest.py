@@ -35,6 +35,8 @@ _READS: Final = 3
 """A read can return wrong bytes once, and the next write would then replace notes that are still there."""
 _STORED: Final = 7
 """So many fields of a note are written."""
+_NEVER_REACHED: Final = 2**63 - 1
+"""The end of a loss that no append can end."""
 _NAME: Final = re.compile(rf"{PREFIX}(\d{{1,18}})", re.ASCII)
 # The files of data version 4. The first one has the lines of a manifest, with the first two fields of each note.
 _OLD_COMMITS: Final = "leader-commits"
@@ -89,6 +91,22 @@ class Growing(Protocol):
         """Return `Note.synced_end` and `Note.shortenings`. They are true after the next sync."""
 
 
+def _read_again_if_damaged(storage: Storage) -> tuple[dict[str, Note], bool]:
+    """Return the notes, and whether their files are whole. Raises `StorageError` if the disk refuses each read."""
+    result = None
+    for attempts_left in reversed(range(_READS)):
+        try:
+            _, is_whole = result = read(storage.list(""), lambda name: storage.read(name, 0, storage.size(name)))
+        except StorageError as error:
+            if result is None and not attempts_left:
+                raise StorageError(f"{error}; if the files {PREFIX}* stay unreadable, remove them") from error
+        else:
+            if is_whole:
+                break
+    assert result is not None
+    return result
+
+
 class Manifest:
     """The notes about all logs in `storage`. Without one, they are only in memory. `when_synced` need not cause a sync."""
 
@@ -121,16 +139,8 @@ class Manifest:
         if self._unread is None or storage is None:
             return
         folders, kept_data, syncs_always = self._unread
-        results: list[tuple[dict[str, Note], bool]] = []
-        for attempts_left in reversed(range(_READS)):
-            try:
-                results.append(read(storage.list(""), lambda name: storage.read(name, 0, storage.size(name))))
-            except StorageError as error:
-                if not results and not attempts_left:
-                    raise StorageError(f"{error}; if the files {PREFIX}* stay unreadable, remove them") from error
-            if results and results[-1][1]:
-                break
-        self._unread, (found, is_whole) = None, results[-1]
+        found, is_whole = _read_again_if_damaged(storage)
+        self._unread = None
         self._notes = {folder: found[folder] for folder in folders if folder in found}
         self._is_outdated = not is_whole or len(self._notes) < len(found)
         for folder in () if kept_data else folders:
@@ -169,6 +179,10 @@ class Manifest:
                 folder, lost_end=max(lost_end, old.lost_end), set_aside_to=max(set_aside_to, old.set_aside_to)
             )
 
+    def note_loss_from(self, folder: str, offset: int) -> None:
+        """`note_loss` for the record at `offset`. More may be lost behind it, but nothing shows how many."""
+        self.note_loss(folder, offset + 1)
+
     def note_durably(self, folder: str, **fields: Any) -> None:
         """`note`, and wait for the disk. Raises `StorageError`, and then changes nothing."""
         old = self.of(folder)
@@ -185,7 +199,7 @@ class Manifest:
         """Move the file `OLD_LOST_END` into the note. If it is damaged, only an operator or another replica can end the loss."""
         path = f"{folder}/{OLD_LOST_END}"
         found = _OLD_LOSS.fullmatch(bytes(storage.read(path, 0, storage.size(path))).strip())
-        lost_end, set_aside_to = map(int, found.groups(b"0")) if found else (2**63 - 1, 0)
+        lost_end, set_aside_to = map(int, found.groups(b"0")) if found else (_NEVER_REACHED, 0)
         self.note_loss(folder, lost_end, set_aside_to=set_aside_to)
         storage.remove(path)
 

@@ -17,7 +17,7 @@ from collections.abc import Iterator
 from contextlib import suppress
 from itertools import count, pairwise
 from operator import attrgetter
-from typing import Final
+from typing import Final, NamedTuple
 
 from tautolog.common import steps
 from tautolog.common.steps import RECORD, Steps, bytes_cost
@@ -63,6 +63,27 @@ _FOREIGN: Final = aside.Reason(
 _UNMERGED: Final = aside.Reason(
     "the file that has replaced theirs is missing, perhaps because the directory was copied while its broker was running"
 )
+
+
+class _Rest(NamedTuple):
+    """The bytes of a segment's file behind its last valid batch, from `position` to `end`."""
+
+    segment: Segment
+    position: int
+    end: int
+
+    @property
+    def path(self) -> str:
+        """The file."""
+        return self.segment.log_path
+
+
+class _Intact(NamedTuple):
+    """The offsets of the intact batches behind a cut. `real_offset` has the right first bytes, if those of the first batch are damaged."""
+
+    first_offset: int
+    end_offset: int
+    real_offset: bytes
 
 
 def _past_damage(
@@ -117,9 +138,8 @@ def replay_producers(
         for batch, chunk in _past_damage(storage, segment, from_offset, found) if past_damage else found:
             if batch.last_offset >= end_offset:
                 break
-            if (
-                batch.last_offset >= from_offset
-            ):  # a snapshot at the start of the log may be inside a batch, and lacks it
+            # A snapshot at the start of the log may be inside a batch, and lacks it.
+            if batch.last_offset >= from_offset:
                 mend(chunk, batch)
                 states.observe(batch, chunk)
             yield RECORD + bytes_cost(batch.size)
@@ -160,6 +180,7 @@ class Recovery:
         self._synced_end = 0
         self._kept_data = self._cut = self._settled = self._lost_checkpoint = self._restorable = False
         self._states_from = 0  # the producer states contain all batches below this offset
+        self._lacks_states = False  # then they are built when the end of the log is known
 
     def run(self, *, restorable: bool = False) -> Work:
         """Recover the log. Raises `StorageError` if the disk refuses a call.
@@ -170,7 +191,20 @@ class Recovery:
         self._manifest.require()
         self._kept_data = self._watch.rules_out_power_cut(self._folder)
         names = self._storage.list(self._folder)
-        known = self._read_checkpoint(names)
+        known, names = self._finish_interrupted(self._read_checkpoint(names), names)
+        known = self._read_facts(known, names)
+        has_joined = yield from self._choose_segments(known, names)
+        yield from self._find_end(names)
+        yield from self._fit_to_end(names)
+        self._list_again(has_joined=has_joined)
+        if self._cut:
+            self._storage.sync_all()
+        if CUTTING_FILE in names:
+            self._storage.remove(f"{self._folder}/{CUTTING_FILE}")
+        self._note_result()
+
+    def _finish_interrupted(self, known: Checkpoint | None, names: list[str]) -> tuple[Checkpoint | None, list[str]]:
+        """Finish the swaps and cuts that the last process has begun. Return the checkpoint and the files after that."""
         names = self._finish_swaps(known or Checkpoint(), names)
         if CUTTING_FILE in names:
             for name in names:
@@ -181,11 +215,15 @@ class Recovery:
             self._report("info", f"{self._folder}: its truncation to offset {known.start_offset} is completed")
             known = finish_emptying(self._storage, self._folder, known, self._watch, self._now.wall_ms)
             names = self._storage.list(self._folder)
+        return known, names
+
+    def _read_facts(self, known: Checkpoint | None, names: list[str]) -> Checkpoint | None:
+        """Learn from the checkpoint and the manifest which offsets the log must have. Return the checkpoint, or its replacement."""
         self.was_damaged = DAMAGED_FILE in names
         if OLD_LOST_END in names:
             self._manifest.take_old_loss(self._storage, self._folder)
         bases = offsets_of(names, LOG)
-        if restorable and known is None:
+        if self._restorable and known is None:
             known = self._replace_checkpoint(bases, names)
         self.checkpoint = known or Checkpoint()
         self.start_offset = self.checkpoint.start_offset
@@ -194,24 +232,34 @@ class Recovery:
         self.committed_end = max(self._synced_end, note.committed_end)
         if known is None:
             self.start_offset = self._start_without_checkpoint(bases[0] if bases else 0, names)
+        return known
+
+    def _choose_segments(self, known: Checkpoint | None, names: list[str]) -> Steps[bool]:
+        """Fill `segments`: foreign files leave the folder, and empty ones keep the places of missing segments.
+
+        Return whether an empty one has the place of a foreign one, because it then joins the list in the checkpoint.
+        """
         foreign, missing = yield from listing.comparing(self._storage, self._folder, self.checkpoint, names)
         unmerged = not {*foreign}.isdisjoint(missing)
         self._set_foreign_aside(foreign, LOG, _UNMERGED if unmerged else _FOREIGN)
-        bases = sorted({*bases}.difference(foreign))
+        bases = sorted({*offsets_of(names, LOG)}.difference(foreign))
         # The batches after the recovery point change the producers, even if they are below the start.
         needed_from = min(self.start_offset, known.segment) if known and known.segment in bases else self.start_offset
-        if restorable and known is not None and bases and self.start_offset < bases[0] <= known.segment:
+        if self._restorable and known is not None and bases and self.start_offset < bases[0] <= known.segment:
             bases.insert(0, self._replace_first_segments(bases[0], names))
         for base in missing:
             self._replace_segment(base, base, bases[bisect_right(bases, base)], names)
-        bases = sorted([*bases, *missing])
         self._remove_void_snapshots(names)
         for offset in offsets_of(names, INVALID):
             if offset < self.start_offset:
                 self._storage.remove(file_name(self._folder, offset, INVALID))
-        bases = yield from self._usable(bases)
+        bases = yield from self._usable(sorted([*bases, *missing]))
         yield from self._find_segments(bases, names, needed_from)
         self._compare_sizes()
+        return unmerged
+
+    def _find_end(self, names: list[str]) -> Work:
+        """Take the producers and the epochs at the recovery point from their files, and scan the batches after it."""
         yield from self._read_producers(names)
         if self.segments:
             starts = [segment.base_offset for segment in self.segments]
@@ -224,12 +272,17 @@ class Recovery:
             self.end_offset = self.checkpoint.recovery_point
             yield from self._read_epochs(names, [])
         reached = max(self.start_offset, self.end_offset if self.segments else 0)
-        if restorable and reached < self.checkpoint.recovery_point:
+        if self._restorable and reached < self.checkpoint.recovery_point:
             self._manifest.note_loss(self._folder, self.checkpoint.recovery_point)
         if self.end_offset < self.start_offset or not self.segments:
             self._remove_all()
+
+    def _fit_to_end(self, names: list[str]) -> Work:
+        """The producers, the epochs, the snapshots and the high watermark must know of no record that the log does not have."""
         first_offset = self.segments[0].base_offset if self.segments else self.end_offset
-        if self.end_offset < self._states_from or (self._states_from < first_offset and self.producers.producers):
+        is_ahead = self.end_offset < self._states_from
+        has_gap = self._states_from < first_offset and self.producers.producers
+        if self._lacks_states or is_ahead or has_gap:
             self.producers = yield from replay_producers(
                 self._storage, self._folder, self.segments, self.end_offset, self.checkpoint
             )
@@ -241,12 +294,6 @@ class Recovery:
             self.checkpoint = self.checkpoint._replace(high_watermark=self.end_offset, cleaned_to=cleaned_to)
             self._storage.replace(f"{self._folder}/{FILE}", self.checkpoint.encode())
             self._cut = True
-        self._list_again(has_joined=unmerged)
-        if self._cut:
-            self._storage.sync_all()
-        if CUTTING_FILE in names:
-            self._storage.remove(f"{self._folder}/{CUTTING_FILE}")
-        self._note_result()
 
     def _note_result(self) -> None:
         """Compare the end of the log with the manifest."""
@@ -303,7 +350,7 @@ class Recovery:
         self._report("warning", f"{paths[0]}{more}: no part of the log, perhaps from an older copy of the directory")
         into = aside.new_folder(storage, self._folder, self._now.wall_ms) if self._watch.sets_aside else None
         if into is not None:
-            aside.describe(storage, into, bases[0], -1, reason)
+            aside.describe(storage, into, bases[0], aside.UNKNOWN_END, reason)
             self._watch.set_aside(into)
         for path in paths:
             storage.mark_dirty(path)
@@ -321,9 +368,8 @@ class Recovery:
         kept = tuple(bases[: bisect_right(bases, point.segment)])
         first = max(listing.first_listed(point), min(bases, default=point.start_offset))
         if has_joined or point.swapping or any(base >= first for base in {*point.segments}.difference(kept)):
-            for base in sorted(
-                {*point.swapping}.intersection(bases)
-            ):  # a killed process may have given it its final name
+            # A killed process may have given such a file its final name.
+            for base in sorted({*point.swapping}.intersection(bases)):
                 self._storage.mark_dirty(file_name(self._folder, base, LOG))
             self._storage.sync_all()
             self.checkpoint = point.listing(self.segments)._replace(swapping=())
@@ -373,10 +419,9 @@ class Recovery:
         Return a checkpoint that says so. A follower learns the real start from its leader.
         """
         if self._lost_checkpoint and not bases:
-            self._manifest.note_loss(self._folder, 1)
-            self._storage.replace(
-                f"{self._folder}/{FILE}", Checkpoint().encode()
-            )  # or each start would find this loss again
+            self._manifest.note_loss_from(self._folder, 0)
+            # Without a new checkpoint, each start would find this loss again.
+            self._storage.replace(f"{self._folder}/{FILE}", Checkpoint().encode())
         if not bases or (self._start_without_checkpoint(bases[0], names) < bases[0] and not self._kept_data):
             return None  # a power cut may have taken first segments that were never synced
         start = self._start_of_epochs(names) or 0
@@ -477,7 +522,7 @@ class Recovery:
             self.producers.changed = True
         elif name not in names or not (yield from self.producers.loading(self._read(name))):
             self._report("warning", f"{self._folder}/{name} is missing or damaged: producers are read from the log")
-            self._states_from = 2**63  # build all states when the end of the log is known
+            self._lacks_states = True
 
     def _read_epochs(self, names: list[str], below: list[Segment]) -> Work:
         """Read the epochs below the start of the scan from their file, and those that it lacks from the batches."""
@@ -607,7 +652,7 @@ class Recovery:
                 mend(chunk, batch)
                 if batch.leader_epoch != epochs.latest:  # older, if the file has epochs of a log that was given up
                     epochs.assign(batch.leader_epoch, batch.base_offset)
-                if batch.producer_id >= 0 and batch.last_offset >= states_from:
+                if not self._lacks_states and batch.producer_id >= 0 and batch.last_offset >= states_from:
                     producers.observe(batch, chunk)
                 segment.note(batch, at)
                 self.scanned_batches += 1
@@ -641,17 +686,15 @@ class Recovery:
         """The log ends in this segment, after its last valid batch. Remove the rest and the later segments."""
         segment, later = self.segments[index], self.segments[index + 1 :]
         kept = segment.size
-        rest = (segment.log_path, kept, size) if size > kept else None
+        rest = _Rest(segment, kept, size) if size > kept else None
         cause = "a batch before them was damaged" if rest else "a segment before them was missing or too short"
-        into = yield from self._setting_aside(
-            (segment, size) if rest else None, [one.log_path for one in later], self.end_offset, cause
-        )
+        into = yield from self._setting_aside(rest, [one.log_path for one in later], self.end_offset, cause)
         if into is None and self._watch.sets_aside:
             yield from self._keeping_invalid(
                 [(segment.log_path, kept, size), *((one.log_path, 0, one.size) for one in later)]
             )
-        if self._restorable and into is None and rest and self._is_damage(*rest):
-            self._manifest.note_loss(self._folder, self.end_offset + 1)  # this batch may have been acknowledged
+        if self._restorable and into is None and rest and self._is_damage(rest):
+            self._manifest.note_loss_from(self._folder, self.end_offset)  # this batch may have been acknowledged
         line = f"{segment.log_path}: truncated at position {kept}, offset {self.end_offset}: {why}; {size - kept} bytes removed"
         if later:
             line += f", and {len(later)} later segments"
@@ -678,69 +721,80 @@ class Recovery:
             )
         self._storage.sync_all()
 
-    def _is_damage(self, path: str, position: int, size: int) -> bool:
-        """Whether the invalid batch at `position` of a file with `size` bytes was once whole. The end of a process only cuts one short."""
+    def _is_damage(self, rest: _Rest) -> bool:
+        """Whether the invalid batch with which `rest` begins was once whole. The end of a process only cuts one short."""
         if self.end_offset < self._synced_end:
             return True
-        if not self._kept_data or size - position < HEADER_SIZE:
+        if not self._kept_data or rest.end - rest.position < HEADER_SIZE:
             return False
-        header = Batch(0, *HEADER.unpack_from(self._storage.read(path, position, HEADER_SIZE)))
-        return HEADER_SIZE <= header.size <= size - position
+        header = Batch(0, *HEADER.unpack_from(self._storage.read(rest.path, rest.position, HEADER_SIZE)))
+        return HEADER_SIZE <= header.size <= rest.end - rest.position
 
-    def _setting_aside(
-        self, cut: tuple[Segment, int] | None, paths: list[str], offset: int, cause: str
-    ) -> Steps[str | None]:
-        """Prepare a cut at `offset`, which removes the rest of one segment (`cut`, with the size of its file) and the files in `paths`.
+    def _setting_aside(self, rest: _Rest | None, paths: list[str], offset: int, cause: str) -> Steps[str | None]:
+        """Prepare a cut at `offset`, which removes the `rest` of one segment and the files in `paths`.
 
         If they have an intact batch, copy the rest, and return the folder into which the caller must move these files.
         """
-        storage, end_offset, real_offset = self._storage, -1, b""
-        rest = cut and (cut[0].log_path, cut[0].size, cut[1])
         if not self._watch.sets_aside:
             return None
         synced_end = max(self._synced_end, self.checkpoint.recovery_point)
         certain = self._kept_data or self._lost_checkpoint or offset < synced_end
-        for path, position in [*([rest[:2]] if rest else []), *((path, 0) for path in paths)]:
-            for at, batch, _ in aside.intact(storage, path, position):
-                # No checksum covers the offset, so that may be the damage. The place of the first batch tells its real one.
-                is_first = rest is not None and (path, at) == rest[:2]
-                if cut and batch and is_first and self._has_wrong_offset(cut[0], at, cut[1], batch, offset):
-                    batch.base_offset, real_offset = offset, offset.to_bytes(_OFFSET_BYTES, "big")
-                # A power cut may have put zeros in the place of an offset.
-                if batch is not None and batch.base_offset < (0 if certain else offset):
-                    end_offset = max(end_offset, offset + batch.last_offset_delta + 1)
-                elif batch is not None:
-                    offset, end_offset = min(offset, batch.base_offset), max(end_offset, batch.next_offset)
-                yield steps.FILE if batch is None else 2 * RECORD + (batch.size >> 10)
-        first_offset = max(offset, self.start_offset)
+        first_offset, end_offset, real_offset = yield from self._finding_intact(rest, paths, offset, certain=certain)
         if end_offset <= first_offset:
             return None
-        if rest and self._is_damage(*rest):
-            # The damaged batch counts, too. The intact ones may have lower offsets, for example if they are in its values.
+        if rest and self._is_damage(rest):
+            # The damaged batch counts, too, with at least its first record. The intact ones may have lower offsets, for example if
+            # they are in its values.
             end_offset = max(end_offset, self.end_offset + 1)
         reason = aside.Reason(f"at a start{'' if certain else ' after a power cut'}, {cause}", certain, differs=False)
-        into = aside.new_folder(storage, self._folder, self._now.wall_ms)
-        target = f"{into}/{rest[0].rpartition('/')[2]}" if rest else ""
+        into = aside.new_folder(self._storage, self._folder, self._now.wall_ms)
         try:
-            aside.describe(storage, into, first_offset, end_offset, reason)
-            if rest:
-                source, position, size = rest
-                if real_offset:  # with it, the batch can be saved, and compared with the log
-                    storage.append(target + aside.COPYING, real_offset)
-                yield from aside.copying(storage, source, position + len(real_offset), size, target + aside.COPYING)
-            for path in paths:
-                storage.mark_dirty(path)
-            storage.sync_all()
-            if rest:
-                storage.rename(target + aside.COPYING, target)
-                storage.sync_all()
+            aside.describe(self._storage, into, first_offset, end_offset, reason)
+            yield from self._securing(rest, real_offset, paths, into)
             if certain and self._restorable:
                 self._manifest.note_loss(self._folder, set_aside_to=end_offset)
         except StorageError:  # the log stays closed and uncut, until the disk has room
-            aside.tidy(storage, into)
+            aside.tidy(self._storage, into)
             raise
         self._watch.set_aside(into)
         return into
+
+    def _finding_intact(self, rest: _Rest | None, paths: list[str], offset: int, *, certain: bool) -> Steps[_Intact]:
+        """Find the intact batches that a cut at `offset` would remove. `certain` rules out that a power cut has torn them."""
+        end_offset, real_offset = 0, b""
+        places = [(rest.path, rest.position)] if rest else []
+        places += ((path, 0) for path in paths)
+        for path, position in places:
+            for at, batch, _ in aside.intact(self._storage, path, position):
+                if batch is None:
+                    yield steps.FILE
+                    continue
+                # No checksum covers the offset, so that may be the damage. The place of the first batch tells its real one.
+                is_first = (path, at) == places[0]
+                if rest and is_first and self._has_wrong_offset(rest.segment, at, rest.end, batch, offset):
+                    batch.base_offset, real_offset = offset, offset.to_bytes(_OFFSET_BYTES, "big")
+                if batch.base_offset < (0 if certain else offset):  # a power cut may have put zeros in its place
+                    end_offset = max(end_offset, offset + batch.last_offset_delta + 1)
+                else:
+                    offset, end_offset = min(offset, batch.base_offset), max(end_offset, batch.next_offset)
+                yield 2 * RECORD + (batch.size >> 10)
+        return _Intact(max(offset, self.start_offset), end_offset, real_offset)
+
+    def _securing(self, rest: _Rest | None, real_offset: bytes, paths: list[str], into: str) -> Work:
+        """Make a copy of `rest` in the folder `into`, and the files in `paths`, durable. Only then may the log be cut."""
+        storage = self._storage
+        target = f"{into}/{rest.path.rpartition('/')[2]}" if rest else ""
+        if rest:
+            if real_offset:  # with it, the batch can be saved, and compared with the log
+                storage.append(target + aside.COPYING, real_offset)
+            position = rest.position + len(real_offset)
+            yield from aside.copying(storage, rest.path, position, rest.end, target + aside.COPYING)
+        for path in paths:
+            storage.mark_dirty(path)
+        storage.sync_all()
+        if rest:
+            storage.rename(target + aside.COPYING, target)
+            storage.sync_all()
 
     def _remove_all(self) -> None:
         """No record is left. The next record gets an offset that was never used, unless the lost ones may be restored.
@@ -756,7 +810,7 @@ class Recovery:
                 self.checkpoint = self.checkpoint.scanning_from(end, snapshot=-1)._replace(cleaned_to=0)
                 self._storage.replace(f"{self._folder}/{FILE}", self.checkpoint.encode())
                 self._cut = True
-                self._states_from = 2**63
+                self._lacks_states = True
         for segment in reversed(self.segments):
             self._settle()
             segment.remove()

@@ -309,19 +309,23 @@ class TransactionCoordinator:
             if commit and not new_epoch:
                 self._early.committed(name, connection)
             self._decide(transaction, then, commit=commit, new_epoch=new_epoch)
-        elif not new_epoch and not commit and name in self._early:
-            then(
-                ProducerIdentity(ErrorCode.NONE, producer_id, epoch)
-            )  # it has no partitions, so nothing is left to abort
-        elif not new_epoch:
-            # All transactions of this producer have the same epoch. With none open, the request can only repeat the last end.
-            then(_repeated_end(transaction, commit=commit) if ended else ProducerIdentity(ErrorCode.INVALID_TXN_STATE))
-        elif not commit:
+        elif new_epoch and commit:
+            # No transaction has begun in this epoch, so there is nothing to commit.
+            then(ProducerIdentity(ErrorCode.INVALID_TXN_STATE))
+        elif new_epoch:
             # The producer gives up a transaction whose first batch may still be on its way. The new epoch fences that batch.
             self._abort_empty(transaction, then)
         else:
-            # No transaction has begun in this epoch, so there is nothing to commit.
-            then(ProducerIdentity(ErrorCode.INVALID_TXN_STATE))
+            then(self._end_without_transaction(transaction, epoch, commit=commit))
+
+    def _end_without_transaction(self, transaction: Transaction, epoch: int, *, commit: bool) -> ProducerIdentity:
+        """Answer a producer whose transactions all have the same epoch, while none is open."""
+        if not commit and transaction.transactional_id in self._early:
+            # It has no partitions, so nothing is left to abort.
+            return ProducerIdentity(ErrorCode.NONE, transaction.producer_id, epoch)
+        if transaction.state is State.EMPTY:
+            return ProducerIdentity(ErrorCode.INVALID_TXN_STATE)
+        return _repeated_end(transaction, commit=commit)  # the request can only repeat the last end
 
     def _end_in_previous_epoch(self, transaction: Transaction, then: Then, *, commit: bool) -> None:
         """Answer a producer that does not know the epoch after its transaction: its answer was lost, or the coordinator has aborted it."""

@@ -43,7 +43,7 @@ from tautolog.protocol import bundles
 from tautolog.protocol.codec import decode_request
 from tautolog.protocol.errors import ErrorCode, ProtocolError
 from tautolog.protocol.frames import SIZE_BYTES, split
-from tautolog.protocol.messages._base import Buffer
+from tautolog.protocol.messages._base import Buffer, Message
 from tautolog.protocol.messages.api_keys import API_VERSIONS, ENVELOPE, PRODUCE
 from tautolog.protocol.messages.api_versions import ApiVersionsRequest
 from tautolog.protocol.messages.envelope import EnvelopeResponse
@@ -567,11 +567,12 @@ class Connection(asyncio.BufferedProtocol):
     def _request(self, now: Instant, frame: memoryview) -> int:
         """Decode one frame and give it to the node, with the next ones if they are a bundle. Return the number of requests."""
         limits = self._listener.client_limits
-        began = limits.clock() if limits and limits.has_quotas() else None
+        quotas = limits if limits and limits.has_quotas() else None
+        began = quotas.clock() if quotas else 0.0
         key, version, correlation_id, client_id, body = decode_request(frame)
         self.last_key = key
         kind = OpenRequest
-        if began is not None and limits and (wait_ms := limits.wait_ms(now, self.peer, client_id)):
+        if quotas and (wait_ms := quotas.wait_ms(now, self.peer, client_id)):
             kind = Throttled
             self.mute(wait_ms)
         if body is None:
@@ -600,13 +601,19 @@ class Connection(asyncio.BufferedProtocol):
             driver.receive(now, self.peer, message)
         else:
             driver.meter.receive(now, self.peer, message, size, self._sample)
-        if size >= self._limits.large_request_bytes and request.answer_bytes is None and not message.bundle:
-            request.size = _wide_answer_bytes(cast("ProduceRequest", body)) if key == PRODUCE else size
-            if request.size:
-                self._count_open()
-        if began is not None and limits:
-            limits.count_time(self.peer, client_id, began)
+        if size >= self._limits.large_request_bytes and not message.bundle:
+            self._count_large(request, body, size)
+        if quotas:
+            quotas.count_time(self.peer, client_id, began)
         return len(message.bundle) or 1
+
+    def _count_large(self, request: OpenRequest, body: Message, size: int) -> None:
+        """Count the memory that a large request holds until its answer. The records of a Produce request have another queue."""
+        if request.answer_bytes is not None:
+            return
+        request.size = _wide_answer_bytes(cast("ProduceRequest", body)) if request.key == PRODUCE else size
+        if request.size:
+            self._count_open()
 
     def _gather(self, now: Instant, message: Request) -> int:
         """Add the next requests in the buffer to a Produce request, as far as the node takes them at once. Return their size."""
