@@ -9,7 +9,7 @@ import pytest
 from tautolog.core.broker import Broker
 from tautolog.core.partition.partition import Partition
 from tautolog.sim import probes
-from tautolog.sim.probe import Field, Probe
+from tautolog.sim.probe import Field, Names, Probe
 
 PACKAGE = Path(__file__).parents[2] / "reference" / "tautolog"
 OBSERVERS = [
@@ -62,9 +62,16 @@ def test_each_way_to_patch_is_found(line):
     assert patches(line)
 
 
+def test_no_check_has_a_private_name_in_a_string():
+    """The type checker does not follow such a name, so it would outlive its field."""
+    sources = [path.read_text(encoding="utf-8") for path in (PACKAGE / "invariants").rglob("*.py")]
+    lines = [line for source in sources for line in source.splitlines() if "__slots__ = " not in line]
+    assert set(re.findall(r'"(_[a-z]\w*)"', "\n".join(lines))) == {"_fields"}  # it is public in a named tuple
+
+
 def test_each_probe_is_used():
     used = set(re.findall(r"\bprobes\.(\w+)", "".join(path.read_text(encoding="utf-8") for path in OBSERVERS)))
-    assert {name for name, entry in vars(probes).items() if isinstance(entry, Probe | Field)} - used == set()
+    assert {name for name, entry in vars(probes).items() if isinstance(entry, Probe | Field | Names)} - used == set()
 
 
 def test_steps_are_the_methods_by_which_a_server_gives_the_time():
@@ -76,6 +83,8 @@ def test_steps_are_the_methods_by_which_a_server_gives_the_time():
 def test_entry_that_does_not_fit_its_class_is_refused():
     with pytest.raises(TypeError, match="Broker has no field _renamed"):
         Field(Broker, lambda it: it._renamed)
+    with pytest.raises(TypeError, match="Broker has no field _renamed"):
+        Names(Broker, lambda it: (it.replicas, it._renamed))
     with pytest.raises(TypeError, match="Broker has no method append"):
         Probe(Broker, Partition.append)
     with pytest.raises(TypeError, match="Partition has only slots"):

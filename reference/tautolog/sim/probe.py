@@ -1,4 +1,4 @@
-"""The two kinds of entries in the table `tautolog.sim.probes`: a method that may be observed, and a field that may be read.
+"""The kinds of entries in the table `tautolog.sim.probes`: a method that may be observed, a field that may be read, and names of fields.
 
 This is the only module that changes an object of a broker from outside. It changes one object and never a class, so a real broker pays
 nothing, and no run leaves anything behind for the next one. An entry that no longer fits its class raises an error when it is created.
@@ -65,14 +65,25 @@ class Probe(Generic[Owner, T]):
         self.replace(owner, observed)
 
 
+class Names(Generic[Owner]):
+    """The names of the fields of `owner` that `read` uses. Nobody calls it. It is a function, so that the type checker follows it."""
+
+    def __init__(self, owner: type[Owner], read: Callable[[Owner], object]) -> None:
+        self._names = read.__code__.co_names
+        for name in self._names:
+            if not any(name in _field_names(base) for base in owner.__mro__):
+                raise TypeError(f"{owner.__name__} has no field {name}")
+
+    def __iter__(self) -> Iterator[str]:
+        return iter(self._names)
+
+
 class Field(Generic[Owner, T]):
     """A field of the class `owner`. `read` returns it, and does nothing else. It is a function, so that the type checker follows it."""
 
     def __init__(self, owner: type[Owner], read: Callable[[Owner], T]) -> None:
-        (self.name,) = read.__code__.co_names
+        (self.name,) = Names(owner, read)
         self._read = read
-        if not any(self.name in _field_names(base) for base in owner.__mro__):
-            raise TypeError(f"{owner.__name__} has no field {self.name}")
 
     def __call__(self, owner: Owner) -> T:
         """The value in an object."""

@@ -1,7 +1,8 @@
 """The table of all that the simulator sees of a broker beyond its public state. No other module observes a method or reads a private name.
 
 A name in capitals is a method: `probes.CONTROLLER_WRITE.around(broker.controller, wrapper)`. A name that ends in `_of` is a field:
-`probes.fetchers_of(replication)`. `tautolog.sim.probe` has what each kind can do.
+`probes.fetchers_of(replication)`. One that ends in `_fields` has the names of fields that a comparison leaves out.
+`tautolog.sim.probe` has what each kind can do.
 
 So a change of the core that would break a check breaks the import of this module, and a search for the name of the entry finds each check
 that depends on it. Prefer a public fact of the core, or an effect, to a new entry.
@@ -31,6 +32,7 @@ from tautolog.core.controller.partitions import Partitions
 from tautolog.core.controller.spreading import Spreading
 from tautolog.core.coordinator.backlog import Backlog
 from tautolog.core.coordinator.journal import Journal
+from tautolog.core.groups.classic.group import ClassicGroup
 from tautolog.core.groups.classic.joining import Joining
 from tautolog.core.groups.classic.membership import Membership
 from tautolog.core.groups.classic.rebalances import Rebalances
@@ -47,6 +49,7 @@ from tautolog.core.groups.share.states import ShareStates
 from tautolog.core.groups.streams.heartbeats import StreamsHeartbeats
 from tautolog.core.lifecycle import Lifecycle
 from tautolog.core.log.aborted import AbortedIndex
+from tautolog.core.log.index import TimeIndex
 from tautolog.core.log.log import Log
 from tautolog.core.log.producers import ProducerStates
 from tautolog.core.log.segment import Segment
@@ -84,6 +87,7 @@ from tautolog.core.share.leader import ShareLeader
 from tautolog.core.share.sessions import ShareSessions
 from tautolog.core.topic_creation import TopicCreation
 from tautolog.core.transactions.coordinator import TransactionCoordinator
+from tautolog.core.transactions.early_begins import EarlyBegins
 from tautolog.core.transactions.markers import Markers
 from tautolog.core.transactions.verification import Verification
 from tautolog.net.server.calls import Calls, _Channel
@@ -94,7 +98,7 @@ from tautolog.net.server.node import Driver, ServedNode
 from tautolog.net.server.server import Server
 from tautolog.sim.clients.consumer import Consumer
 from tautolog.sim.disk import SimDisk
-from tautolog.sim.probe import Field, Probe
+from tautolog.sim.probe import Field, Names, Probe
 
 STEPS: Final = [
     Probe(Broker, getattr(Broker, name))
@@ -331,6 +335,34 @@ DEAD_LETTERS_WRITE = Probe(DeadLetters, DeadLetters.write)
 DEAD_LETTERS_PRODUCE = Probe(DeadLetters, DeadLetters._produce)
 share_sessions_of = Field(ShareFetches, lambda it: it._sessions)
 sessions_by_member_of = Field(ShareSessions, lambda it: it._sessions)
+
+# what a load need not restore; `tautolog.invariants.loading` has the reasons
+
+log_helper_fields = Names(Log, lambda it: (it._storage, it._work, it._reader, it._rounds, it._dropped, it._cut_mark))
+log_work_fields = Names(
+    Log, lambda it: (it._emptying, it._reindexing, it._planned, it._uncommitted, it._swapping, it._copying)
+)
+log_period_fields = Names(Log, lambda it: (it._period, it._period_start, it._recent_start))
+log_watch_fields = Names(Log, lambda it: it._watch)
+noted_end_fields = Names(Log, lambda it: it._noted_end)
+future_segment_fields = Names(Log, lambda it: it._future_segment)
+active_segment_fields = Names(Log, lambda it: it._active)
+cleaned_to_fields = Names(Log, lambda it: it._cleaned_to)
+segments_of = Field(Log, lambda it: it._segments)
+segment_storage_fields = Names(Segment, lambda it: it._storage)
+segment_use_fields = Names(Segment, lambda it: (it._loaded, it._indexed, it._times_checked, it._has_files, it._used))
+files_in_doubt_fields = Names(Segment, lambda it: it._files_in_doubt)
+index_fields = Names(Segment, lambda it: (it.index, it.times, it._last_indexed))
+largest_time_fields = Names(Segment, lambda it: (it._max_timestamp, it._max_offset))
+raw_times_of = Field(TimeIndex, lambda it: it._raw)
+awaited_member_fields = Names(ClassicGroup, lambda it: it._awaited)
+share_question_fields = Names(ShareHeartbeats, lambda it: it._asked)
+share_call_fields = Names(ShareStates, lambda it: it._open)
+session_fields = Names(Sessions, lambda it: (it._deadlines, it._timers))
+checked_group_fields = Names(HeartbeatSteps, lambda it: it._checked)
+topic_cache_fields = Names(Heartbeats, lambda it: (it._topics_version, it._topic_count))
+early_begin_fields = Names(EarlyBegins, lambda it: (it._committed_on, it._begun, it._waiting))
+heartbeat_step_fields = Names(GroupCoordinator, lambda it: it._steps)
 
 # the server
 

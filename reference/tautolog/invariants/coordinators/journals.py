@@ -29,6 +29,7 @@ from tautolog.sim import probes
 from tautolog.sim.guarantees import Guarantee
 from tautolog.sim.probe import Probe
 
+_CHANGE_OFFSETS: Final = probes.OFFSETS_COMMIT.name, probes.GROUPS_DELETE.name
 _GO_ON: Final = (ErrorCode.MEMBER_ID_REQUIRED, ErrorCode.GROUP_MAX_SIZE_REACHED)
 """A JoinGroup with one of these errors may have created its group, or removed a member."""
 
@@ -127,7 +128,7 @@ class GroupChanges(Rule):
         groups, group_id, refused = node.broker.groups.groups, id_of(*arguments), self._refused[node]
         old = groups.get(group_id)
         if (
-            name == "set_partitions"
+            name == probes.SHARE_SET_PARTITIONS.name
             and isinstance(old, ShareGroup)
             and len(old.unwritten) > probes.owed_records_of(old)
         ):
@@ -144,7 +145,7 @@ class GroupChanges(Rule):
         # After a join, a group that cannot become a classic one stays as it is.
         if not error and self._refused[node] > refused and not (name == "join" and isinstance(old, ConsumerGroup)):
             node.fail(f"{what} confirms a {name.strip('_')} that its log has refused", Guarantee.CONFIRMED_IS_COMMITTED)
-        if old is not None and name not in {"commit", "_delete"} and before["offsets"] != after.get("offsets"):
+        if old is not None and name not in _CHANGE_OFFSETS and before["offsets"] != after.get("offsets"):
             node.fail(f"{what} loses offsets by a {name}", Guarantee.COMMITTED_OFFSETS)
         if isinstance(new, EpochGroup) and len(new.unwritten) > probes.owed_records_of(new):
             node.fail(f"{what} keeps a change that is not in its log", Guarantee.RESTORED)

@@ -38,7 +38,7 @@ class Difference(NamedTuple):
 class Rules:
     """The exceptions from a comparison. A rule for a class also applies to its subclasses."""
 
-    volatile: Mapping[type, Collection[str]] = attrs.field(factory=dict)
+    volatile: Mapping[type, Iterable[str]] = attrs.field(factory=dict)
     """The fields that are never compared."""
     excused: Mapping[type, Callable[[Any, Any], Collection[str]]] = attrs.field(factory=dict)
     """Gets the live and the loaded object, and returns the fields that may differ in their present state."""

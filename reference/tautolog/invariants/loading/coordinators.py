@@ -89,15 +89,15 @@ _RULES: Final = Rules(
     outside=(Runtime, Metadata, BrokerConfig, Journal, BrokerChannel, TopicCreation, ProducerIds, Job, Backlog, Timer),
     volatile={
         # Requests that wait for an answer end with their connections, and the clients send them again.
-        ClassicGroup: ("pending_joins", "pending_syncs", "_awaited", "initial", "grew"),
+        ClassicGroup: ("pending_joins", "pending_syncs", *probes.awaited_member_fields, "initial", "grew"),
         ClassicGroupMember: ("join", "sync", "is_new", "protocols", "session_deadline_ms"),
-        ShareHeartbeats: ("_asked",),
-        ShareStates: ("_open",),
+        ShareHeartbeats: probes.share_question_fields,
+        ShareStates: probes.share_call_fields,
         # Each member gets a new session from the next coordinator.
-        Sessions: ("_deadlines", "_timers"),
+        Sessions: probes.session_fields,
         # Caches, which the next heartbeat fills. `steps` waits for the next request of a classic member within one rebalance.
-        HeartbeatSteps: ("_checked",),
-        Heartbeats: ("_topics_version", "_topic_count", "steps"),
+        HeartbeatSteps: probes.checked_group_fields,
+        Heartbeats: (*probes.topic_cache_fields, "steps"),
         ConsumerGroup: ("may_use", "searches"),
         # What the members report with their heartbeats, and work that the next heartbeat starts again.
         StreamsGroup: (
@@ -107,8 +107,8 @@ _RULES: Final = Rules(
         Transaction: ("open_in",),
         # The order of requests on a connection. Without it, a coordinator only refuses an abort that would change nothing,
         # and a begin that the client repeats.
-        EarlyBegins: ("_committed_on", "_begun", "_waiting"),
-        GroupCoordinator: ("_steps",),  # the same objects again
+        EarlyBegins: probes.early_begin_fields,
+        GroupCoordinator: probes.heartbeat_step_fields,  # the same objects again
     },
     excused={ClassicGroup: _rebalancing},
     normal={
@@ -120,7 +120,7 @@ _RULES: Final = Rules(
         StreamsGroup: {
             "in_use": lambda group: {task: one for task, one in group.in_use.items() if task[0].startswith(ACTIVE)}
         },
-        OpenOffsets: {"_open": _open_offsets},
+        OpenOffsets: {probes.open_offsets_of.name: _open_offsets},
         Transaction: {"partitions": lambda transaction: sorted(transaction.partitions)},
     },
 )

@@ -45,7 +45,7 @@ _INHERITED: Final = {
 """Configs of topics, and the configs of the broker that they replace."""
 _RULES: Final = Rules(
     volatile={
-        Acls: ("_cache",),  # see `_check_memory`
+        Acls: (probes.cached_decisions_of.name,),  # see `_check_memory`
         ElectionState: ("leader_id",),  # a node that starts asks for the leader again
     },
     # A record without directories and one with unassigned directories mean the same.

@@ -25,23 +25,21 @@ from tautolog.invariants.loading.twin import loading
 from tautolog.sim import probes
 from tautolog.sim.disk import SimDisk
 
-_INDEXES: Final = "index", "times", "_last_indexed"
-
 
 def _unread(live: Segment, _: Segment) -> Collection[str]:
     """A segment reads its indexes and its first batch when they are needed."""
     excused: list[str] = []
     if probes.cached_first_timestamp_of(live) is None or not live.size:
-        excused.append("_first_timestamp")
+        excused.append(probes.cached_first_timestamp_of.name)
     if not probes.loaded_of(live):
-        excused += (*_INDEXES, "_max_timestamp", "_max_offset")
+        excused += (*probes.index_fields, *probes.largest_time_fields)
     return excused
 
 
 def _half_cleaned(live: Log, _: Log) -> Collection[str]:
     """A recovery completes or undoes the round of the cleaner."""
     swaps = any(not segment.log_path.endswith(LOG) for segment in live.segments)
-    return ("_segments", "_bases", "size_bytes") if swaps or live.cleaner_has_begun else ()
+    return (probes.segments_of.name, probes.bases_of.name, "size_bytes") if swaps or live.cleaner_has_begun else ()
 
 
 def _begins_with_a_gap(live: Log, loaded: Log) -> Collection[str]:
@@ -70,45 +68,28 @@ def _epochs(log: Log, start_offset: int) -> object:
 _RULES: Final = Rules(
     volatile={
         Log: (
-            *(
-                "_storage",
-                "_work",
-                "disk_reads",
-                "_reader",
-                "ahead",
-                "_rounds",
-                "_dropped",
-                "_cut_mark",
-                "_emptying",
-                "_reindexing",
-                "_planned",
-                "_uncommitted",
-                "_swapping",
-                "_copying",
-                "uncleanable",
-            ),  # helpers, work under way
+            *(*probes.log_helper_fields, "disk_reads", "ahead"),
+            *(*probes.log_work_fields, "uncleanable"),  # work under way
             *("purged_to", "leader_purged_to"),  # a start forgets them, which only keeps tombstones for longer
-            *(
-                "unscanned",
-                "_written",
-                "_snapshots",
-            ),  # where the next recovery begins; see `logs`
-            *("integrity", "_watch", "repairing", "overwritten"),  # damage is found again; see `repairs`
-            *("_period", "_period_start", "_recent_start"),  # a new process checks all that it reads
+            # Where the next recovery begins; see `logs`.
+            *("unscanned", probes.checkpoint_of.name, probes.snapshots_of.name),
+            # Damage is found again; see `repairs`.
+            *("integrity", *probes.log_watch_fields, "repairing", "overwritten"),
+            *probes.log_period_fields,  # a new process checks all that it reads
             "high_watermark",  # is stored from time to time, and the leader or the followers raise it again
             *("epochs", "producers"),  # see `difference_of_replicas`
-            *("grows", "_noted_end"),  # the manifest is outside of the folder
-            "_future_segment",  # a new process warns again
-            "_active",  # the last of the segments
-            "_cleaned_to",  # if the disk refuses the checkpoint, the cleaner repeats its round
+            *("grows", *probes.noted_end_fields),  # the manifest is outside of the folder
+            *probes.future_segment_fields,  # a new process warns again
+            *probes.active_segment_fields,  # the last of the segments
+            *probes.cleaned_to_fields,  # if the disk refuses the checkpoint, the cleaner repeats its round
         ),
         Segment: (
-            *("_storage", "interval", "created_ms", "modified_ms"),  # from the broker that opens it
-            *("_loaded", "_indexed", "_times_checked", "_has_files", "_used"),  # what was read or written until now
+            *(*probes.segment_storage_fields, "interval", "created_ms", "modified_ms"),  # from the broker that opens it
+            *probes.segment_use_fields,  # what was read or written until now
             "listed_size",  # only an opening compares it
             "rewritten",  # an opening does not know it for a swap that it completes
             "lacks_entries",  # the next check builds the indexes again
-            "_files_in_doubt",  # a recovery checks the files itself
+            *probes.files_in_doubt_fields,  # a recovery checks the files itself
             *("rebuilds", "rebuilt"),  # the saving of an index that was built again
         ),
         OffsetIndex: ("written",),
@@ -117,15 +98,15 @@ _RULES: Final = Rules(
     excused={Segment: _unread, Log: lambda *logs: (*_half_cleaned(*logs), *_begins_with_a_gap(*logs))},
     normal={
         Log: {
-            "_segments": lambda log: log.segments[len(_useless(log)) :],
-            "_bases": lambda log: probes.bases_of(log)[len(_useless(log)) :],
+            probes.segments_of.name: lambda log: log.segments[len(_useless(log)) :],
+            probes.bases_of.name: lambda log: probes.bases_of(log)[len(_useless(log)) :],
             "size_bytes": lambda log: log.size_bytes - sum(segment.size for segment in _useless(log)),
         },
-        TimeIndex: {"_raw": lambda index: index.entries},
+        TimeIndex: {probes.raw_times_of.name: lambda index: index.entries},
     },
 )
 _WITHOUT_INDEXES: Final = attrs.evolve(
-    _RULES, volatile={**_RULES.volatile, Segment: (*_RULES.volatile[Segment], *_INDEXES)}
+    _RULES, volatile={**_RULES.volatile, Segment: (*_RULES.volatile[Segment], *probes.index_fields)}
 )
 """After a change of `index.interval.bytes`, a recovery gives other batches an entry. Lookups must still agree."""
 
