@@ -213,4 +213,7 @@ PROFILES: Final = {
         ),
     )
 }
-"""Name -> profile, in the order in which help lists them."""
+"""Name -> profile."""
+
+RECOMMENDED: Final = ("default", "cluster", "swarm", "healing", "control-unsynced")
+"""The profiles that `--profile list` shows. The others narrow the faults or the clients, mostly for this project's tests."""

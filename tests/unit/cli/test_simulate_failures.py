@@ -406,6 +406,11 @@ def test_failure_is_printed_if_it_cannot_be_saved(monkeypatch, capsys, tmp_path)
     assert sorted(path.name for path in tmp_path.iterdir()) == ["7.json", "7.jsonl"]
 
 
+def test_list_of_profiles_shows_only_the_usual_ones(run):
+    names = [line.partition(":")[0] for line in run([], "--profile", "list")[1].splitlines()]
+    assert names == ["default", "cluster", "swarm", "healing", "control-unsynced"]
+
+
 def test_lists_can_be_json(run):
     assert list(json.loads(run([], "--profile", "list", "--json")[1])) == list(PROFILES)
     assert list(json.loads(run([], "--without", "list", "--json")[1])) == list(Protection)

@@ -47,7 +47,7 @@ _MOST = 2**63 - 1
 @click.option(
     "--profile",
     metavar="NAME",
-    help="Workload and faults. 'list' prints all profiles.  [default: default; with --minutes or --without: swarm]",
+    help="Workload and faults. 'list' prints the usual ones.  [default: default; with --minutes or --without: swarm]",
 )
 @click.option(
     "--fsync",
@@ -96,7 +96,7 @@ def simulate(
     before Ctrl-C hold.
     """
     from tautolog.campaign.coverage import measured
-    from tautolog.campaign.profiles import PROFILES
+    from tautolog.campaign.profiles import PROFILES, RECOMMENDED
     from tautolog.campaign.run import run_seed
     from tautolog.cli.evidence.campaigns import Campaign, Report
     from tautolog.net.server.node import Fsync
@@ -107,10 +107,13 @@ def simulate(
     _check_protections(without)
     profile = profile or _default_profile(without, timed=minutes is not None, traced=trace is not None)
     if profile == "list":
-        _print_list({known.name: known.text for known in PROFILES.values()}, as_json=as_json)
+        _print_list({name: PROFILES[name].text for name in (PROFILES if as_json else RECOMMENDED)}, as_json=as_json)
         return 0
     if profile not in PROFILES:
-        raise Usage(f"--profile {profile}: there is no such profile; choose one of {', '.join(PROFILES)}")
+        usual = ", ".join(RECOMMENDED)
+        raise Usage(
+            f"--profile {profile}: there is no such profile; choose one of {usual}, or see '--profile list --json'"
+        )
     if fsync is not None and PROFILES[profile].fsync not in {None, fsync}:
         raise Usage(f"--fsync {fsync}: the profile {profile} always runs with --fsync {PROFILES[profile].fsync}")
     if executor is not None and (not _DASK.fullmatch(executor) or jobs > 1 or doublecheck):
