@@ -7,6 +7,7 @@ import importlib
 import re
 import subprocess
 import sys
+from collections import Counter
 from pathlib import Path
 
 import pytest
@@ -103,6 +104,18 @@ def test_unclear_names_are_found():
     source = "class BugMuseum:\n    def _judge(self): ...\n\ndef adjudge(): ...\n"
     found = unclear_names("report", source)
     assert found == ["BugMuseum: write broker, bug", "_judge: write check, checker"]
+
+
+def test_no_package_has_two_classes_of_one_name():
+    imitated = ROOT / "reference" / "tautolog" / "sim" / "programs" / "confluent"  # it needs the names of the library
+    classes = Counter(
+        (package.name, name)
+        for package in [*ROOT.glob("reference/tautolog/*/"), *ROOT.glob("*/tautolog_*/")]
+        for path in package.rglob("*.py")
+        if path.parent != imitated and path.parent.name != "messages"  # those are generated
+        for name in re.findall(r"^class (\w+)", path.read_text(encoding="utf-8"), re.MULTILINE)
+    )
+    assert [one for one, count in classes.items() if count > 1] == [("testing", "Kafka")]  # a release has both
 
 
 def test_every_api_module_defines_its_versions():

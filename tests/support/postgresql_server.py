@@ -15,7 +15,7 @@ from pathlib import Path
 import psycopg
 
 from tautolog.local.ports import free_port
-from tautolog.local.process import Program, until
+from tautolog.local.process import ChildProcess, until
 
 MISSING = "PostgreSQL is not installed (apt-get install postgresql)"
 SETTINGS = {"listen_addresses": "127.0.0.1", "unix_socket_directories": "", "shared_buffers": "32MB", "fsync": "off"}
@@ -81,7 +81,7 @@ class PostgresqlServer:
     def start(self):
         command = [*self.user, str(find() / "postgres"), "-D", str(self.data), "-p", str(self.port)]
         command += [f"--{name}={value}" for name, value in self.settings.items()]
-        self.process = Program("PostgreSQL", command, self.folder / "log", folder=self.folder)
+        self.process = ChildProcess("PostgreSQL", command, self.folder / "log", folder=self.folder)
         self.process.await_answer(lambda: psycopg.pq.PGconn.ping(self.url.encode()) == psycopg.pq.Ping.OK)
         return self
 

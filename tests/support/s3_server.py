@@ -18,7 +18,7 @@ from obstore.exceptions import BaseError
 from obstore.store import S3Store
 
 from tautolog.local.ports import free_port
-from tautolog.local.process import Program
+from tautolog.local.process import ChildProcess
 
 MISSING = "weed is not installed (micromamba create --channel conda-forge seaweedfs)"
 KEY, SECRET, BUCKET = "AKIAOFTHETESTS", "secret-of-the-tests", "history"
@@ -83,7 +83,7 @@ class S3Server:
             "server",
             *(f"-{name}={value}" for name, value in options.items()),
         ]
-        self.process = Program("SeaweedFS", command, self.folder / "weed.log", folder=self.folder)
+        self.process = ChildProcess("SeaweedFS", command, self.folder / "weed.log", folder=self.folder)
         self.process.await_answer(self._has_bucket)
         self.process.await_answer(self._takes_uploads)
         return self

@@ -7,7 +7,7 @@ from typing import Any
 
 from tautolog_checkers.history.events import OK, Event, History, is_client
 from tautolog_checkers.history.first_vocabulary import in_new_vocabulary
-from tautolog_checkers.kafka.logs import Log, Logs
+from tautolog_checkers.kafka.logs import Logs, PartitionLog
 from tautolog_checkers.kafka.rules import Rules, named_rules
 from tautolog_checkers.kafka.transactions import decode
 
@@ -99,6 +99,6 @@ class KafkaHistory:
         return found.union(*(one.reads[key][1] for one in self.transactions if one.type != OK and key in one.reads))
 
     @property
-    def partitions(self) -> dict[object, Log]:
+    def partitions(self) -> dict[object, PartitionLog]:
         """Key -> partition."""
         return self.logs.by_key

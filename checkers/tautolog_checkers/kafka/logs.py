@@ -15,7 +15,7 @@ from tautolog_checkers.history.events import FAIL, INFO, OK
 from tautolog_checkers.kafka.transactions import Transaction
 
 
-class Log:
+class PartitionLog:
     """One partition.
 
     Attributes:
@@ -107,7 +107,7 @@ class Logs:
     __slots__ = ("by_key", "effective")
 
     def __init__(self, transactions: list[Transaction]) -> None:
-        self.by_key: dict[Any, Log] = {}
+        self.by_key: dict[Any, PartitionLog] = {}
         self.effective: set[int] = set()
         unknown = self._collect(transactions)
         for transaction in unknown:
@@ -133,7 +133,7 @@ class Logs:
             for key, pairs in transaction.writes.items():
                 log = by_key.get(key)
                 if log is None:
-                    log = by_key[key] = Log()
+                    log = by_key[key] = PartitionLog()
                 writers = log.writers
                 for offset, value in pairs:
                     writers[value] = transaction
@@ -148,7 +148,7 @@ class Logs:
             for key, (offsets, values) in transaction.reads.items():
                 log = by_key.get(key)
                 if log is None:
-                    log = by_key[key] = Log()
+                    log = by_key[key] = PartitionLog()
                 slots = log.slots
                 known = tuple([slots.get(offset) for offset in offsets])  # type: ignore[arg-type]  # None is no key of it
                 if known != values:

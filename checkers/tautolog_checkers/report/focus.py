@@ -12,7 +12,7 @@ import attrs
 from tautolog_checkers.history.events import OK
 from tautolog_checkers.kafka.checks.run_events import FAILED
 from tautolog_checkers.kafka.kafka_history import KafkaHistory
-from tautolog_checkers.kafka.logs import Log
+from tautolog_checkers.kafka.logs import PartitionLog
 from tautolog_checkers.report.lanes import final_readers
 from tautolog_checkers.verdict import Anomaly
 
@@ -63,7 +63,7 @@ def _reader(kafka: KafkaHistory, key: Any, offset: int) -> list[int]:
     return [-min(ranks)[3]] if ranks else []
 
 
-def _writer(log: Log, offset: int) -> list[int]:
+def _writer(log: PartitionLog, offset: int) -> list[int]:
     """The send of the record at this offset, or of the record before a hole."""
     place = bisect(log.offsets, offset) - 1
     writer = log.writers.get(log.values[place]) if place >= 0 else None

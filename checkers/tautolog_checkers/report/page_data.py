@@ -17,7 +17,7 @@ from tautolog_checkers.history.operations import Operation, pair
 from tautolog_checkers.history.problems import HistoryError, Problems
 from tautolog_checkers.history.values import thaw
 from tautolog_checkers.kafka.kafka_history import KafkaHistory
-from tautolog_checkers.kafka.logs import Log
+from tautolog_checkers.kafka.logs import PartitionLog
 from tautolog_checkers.kafka.transactions import Transaction
 from tautolog_checkers.report.columns import packed
 from tautolog_checkers.report.focus import Focus, focus_of
@@ -223,7 +223,7 @@ def _kafka_history(history: History, verdict: Verdict) -> KafkaHistory | None:
     for event in kafka.worker_events:  # the history of a worker alone has no sends and no polls
         for key, _ in event.entries if event.f != "effect" else ():
             if key not in kafka.partitions:
-                kafka.partitions[key] = Log()
+                kafka.partitions[key] = PartitionLog()
     return kafka
 
 
@@ -320,7 +320,7 @@ def _runs(
         runs[key].extend((number, POLLED, first, many) for first, many in _spans(polled))
 
 
-def _where(log: Log, value: Any) -> int | None:
+def _where(log: PartitionLog, value: Any) -> int | None:
     """The offset of a record whose send did not return it, if a poll found it."""
     place = log.position.get(value)
     return None if place is None else log.offsets[place]
@@ -337,7 +337,7 @@ def _spans(offsets: list[int]) -> list[tuple[int, int]]:
     return spans
 
 
-def _values(log: Log, disputed: set[int], limit: int) -> list[Any]:
+def _values(log: PartitionLog, disputed: set[int], limit: int) -> list[Any]:
     """The values in the order of their offsets, each with at most `limit` bytes.
 
     A disputed offset has None, because any one record there would be the wrong label for some operation.

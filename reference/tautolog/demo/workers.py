@@ -7,7 +7,7 @@ from contextlib import closing
 from pathlib import Path
 
 from tautolog.demo.orders import SCHEMA
-from tautolog.local.process import Program
+from tautolog.local.process import ChildProcess
 from tautolog.local.python import TAUTOLOG
 
 
@@ -19,7 +19,7 @@ class Workers:
         self.log = folder / "workers.log"
         self.arguments = ["--store", f"sqlite:///{self.database.absolute()}", "--history", str(history.absolute())]
         self.arguments += ["--scale", str(count), "--log-level", "error"]
-        self.process: Program | None = None
+        self.process: ChildProcess | None = None
 
     def start(self, bootstrap: str) -> None:
         """Create the table of results and start the processes. They join the group when they are ready."""
@@ -28,7 +28,7 @@ class Workers:
             database.commit()
         command = [*TAUTOLOG, "work", "tautolog.demo.orders:worker", "--bootstrap", bootstrap, *self.arguments]
         # not in the user's folder, because `work` imports modules from its working directory first
-        self.process = Program("the workers", command, self.log, folder=self.log.parent)
+        self.process = ChildProcess("the workers", command, self.log, folder=self.log.parent)
 
     @property
     def running(self) -> bool:

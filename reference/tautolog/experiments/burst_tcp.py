@@ -35,7 +35,7 @@ from tautolog.experiments.burst import (
 from tautolog.experiments.burst_worker import worker
 from tautolog.experiments.experiment import Row, Settings
 from tautolog.local.load.clients import PATIENT, silence_client_log
-from tautolog.local.process import Program
+from tautolog.local.process import ChildProcess
 from tautolog.local.python import TAUTOLOG
 from tautolog.local.served import QUICK_GROUPS, Served
 
@@ -131,7 +131,7 @@ def processed(brokers: Served, settings: Settings) -> Iterator[BurstTrial]:
     command += ["--bootstrap", brokers.bootstrap, "--store", f"sqlite:///{folder}/store.sqlite"]
     with contextlib.closing(BurstTrial(folder, brokers.bootstrap, settings)) as trial:
         command += ["--history", str(trial.history), "--log-level", "error"]
-        workers = Program("the workers", command, folder / "workers.log", folder=folder)
+        workers = ChildProcess("the workers", command, folder / "workers.log", folder=folder)
         try:
             yield trial
         finally:

@@ -1,6 +1,6 @@
 """The process of a server: start it, wait until it is ready, send it signals, and end it.
 
-A `Program` runs a command. A `Fork` runs a function; it starts twice as fast, because it need not import Python's modules again.
+A `ChildProcess` runs a command. A `Fork` runs a function; it starts twice as fast, because it need not import Python's modules again.
 
 Each process leads a session of its own. So Ctrl-C reaches only its owner, which stops it in order, and a signal also reaches a server
 that a script has started. An owner that is killed stops nothing, so on Linux the system sends the process a signal in that case.
@@ -120,7 +120,7 @@ class Process(ABC):
         return code
 
 
-class Program(Process):
+class ChildProcess(Process):
     """A command. Its output is added to `log`; with `piped`, only its standard error. `name` begins the sentence of an error.
 
     It runs in `folder`, or else in the working directory. It gets SIGTERM when this process ends.

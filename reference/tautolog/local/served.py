@@ -10,7 +10,7 @@ from pathlib import Path
 from typing import Final, Self
 
 from tautolog.core.runtime.node import Address
-from tautolog.local.process import STOP_S, Program, resident_mb, until
+from tautolog.local.process import STOP_S, ChildProcess, resident_mb, until
 from tautolog.local.python import TAUTOLOG
 from tautolog.net.addresses import read_address, read_listeners
 from tautolog.net.disk.directory import CONFIG
@@ -52,9 +52,9 @@ class Served:
         self.program = program
         self.port = 0
         """The port of the first broker. 0 takes a free one; a single broker keeps it after a restart."""
-        self.process: Program | None = None
+        self.process: ChildProcess | None = None
         self._addresses = ""
-        self._restarted: dict[int, Program] = {}
+        self._restarted: dict[int, ChildProcess] = {}
         """The brokers of a cluster that were started again, and so are no children of `process`."""
 
     def __enter__(self) -> Self:
@@ -168,10 +168,10 @@ class Served:
         codes = [process.wait() for process in processes]
         return codes[0] if code_counts else None
 
-    def _launch(self, command: Sequence[str]) -> Program:
-        return Program(f"the broker with the log {self.log}", command, self.log, piped=True)
+    def _launch(self, command: Sequence[str]) -> ChildProcess:
+        return ChildProcess(f"the broker with the log {self.log}", command, self.log, piped=True)
 
-    def _running(self) -> Program:
+    def _running(self) -> ChildProcess:
         assert self.process is not None, "call start() first"
         return self.process
 

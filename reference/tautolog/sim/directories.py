@@ -10,7 +10,7 @@ from fnmatch import fnmatchcase
 
 from tautolog.net.disk.directory import LOCK, PID
 from tautolog.sim.disk import ROOT, Directory
-from tautolog.sim.inodes import File, Folder
+from tautolog.sim.inodes import File, FolderInode
 from tautolog.sim.machine import Machine
 
 
@@ -33,7 +33,7 @@ def files(machine: Machine, pattern: str = "*") -> list[str]:
 def folders(machine: Machine, pattern: str = "*") -> list[str]:
     """The paths of the folders that match a shell pattern."""
     found = _entries(machine.disk.system.find(str(ROOT)))
-    return sorted(path for path, node in found.items() if isinstance(node, Folder) and fnmatchcase(path, pattern))
+    return sorted(path for path, node in found.items() if isinstance(node, FolderInode) and fnmatchcase(path, pattern))
 
 
 def remove(machine: Machine, pattern: str) -> None:
@@ -63,11 +63,11 @@ def add_missing(machine: Machine, older: Directory) -> None:
     put(machine, directory)
 
 
-def _add_missing(folder: Folder, older: Folder) -> None:
+def _add_missing(folder: FolderInode, older: FolderInode) -> None:
     for name, node in older.entries.items():
         if name not in folder.entries:
-            folder.add(name, File(bytes(node.content)) if isinstance(node, File) else Folder())
-        if isinstance(node, Folder) and isinstance(own := folder.entries[name], Folder):
+            folder.add(name, File(bytes(node.content)) if isinstance(node, File) else FolderInode())
+        if isinstance(node, FolderInode) and isinstance(own := folder.entries[name], FolderInode):
             _add_missing(own, node)
 
 
@@ -78,8 +78,8 @@ def read(machine: Machine, path: str) -> bytes:
     return bytes(file.content)
 
 
-def _entries(folder: File | Folder | None, prefix: str = "") -> dict[str, File | Folder]:
-    found: dict[str, File | Folder] = {}
-    for name, node in folder.entries.items() if isinstance(folder, Folder) else ():
+def _entries(folder: File | FolderInode | None, prefix: str = "") -> dict[str, File | FolderInode]:
+    found: dict[str, File | FolderInode] = {}
+    for name, node in folder.entries.items() if isinstance(folder, FolderInode) else ():
         found |= {prefix + name: node, **_entries(node, f"{prefix}{name}/")}
     return found

@@ -38,7 +38,7 @@ from tautolog.protocol.messages._base import Buffer
 from tautolog.protocol.records.batch import batches
 from tautolog.sim.disk_faults import ROOT, DiskFault, DiskFaults, path_of
 from tautolog.sim.file_system import FileSystem, Fsync
-from tautolog.sim.inodes import SECTOR, File, Folder, RandomNumbers, bytes_of
+from tautolog.sim.inodes import SECTOR, File, FolderInode, RandomNumbers, bytes_of
 from tautolog.sim.storage_checks import Covered, StorageChecks
 
 __all__ = ["ROOT", "SECTOR", "Directory", "Event", "Operation", "RandomNumbers", "SimDisk", "Sync"]
@@ -139,7 +139,7 @@ class Spoiled(NamedTuple):
 class Directory(NamedTuple):
     """The files of a data directory outside of a machine, and the number of the disk on which it was created."""
 
-    files: Folder
+    files: FolderInode
     number: int
 
 
@@ -282,7 +282,9 @@ class SimDisk:
         """Return the sorted names in `folder` (`""` is the root). Names of folders end with `/`."""
         if self.storage is not None and not self._checking:
             return self.storage.list(folder)
-        return sorted(name + "/" if isinstance(node, Folder) else name for name, node in self._entries(folder).items())
+        return sorted(
+            name + "/" if isinstance(node, FolderInode) else name for name, node in self._entries(folder).items()
+        )
 
     def mark_dirty(self, path: str) -> None:
         """Let the next sync cover this file, its bytes and its name, although an earlier process wrote them."""
@@ -302,7 +304,7 @@ class SimDisk:
     def open(self, descriptors: int = 256, limits: NodeLimits = SHIPPED) -> ReservingStorage:
         """Start the storage of a new process, which finishes the replacements of the last one. Raises `SyncFailed`."""
         if not self.system.is_folder(_ROOT):
-            self.system.root = _with_root(Folder())
+            self.system.root = _with_root(FolderInode())
         self.system.most_descriptors = descriptors + 1  # and the lock
         self.storage = ReservingStorage(ROOT, descriptors=descriptors, system=self.system, limits=limits)
         return self.storage
@@ -464,12 +466,12 @@ class SimDisk:
         self._damaged = self.damaged_anywhere = self.lost_records = False
         self._spoiled.clear()
         self._repairs.clear()
-        self.system.mount(Folder())
+        self.system.mount(FolderInode())
 
     def directory(self, *, durable: bool = False) -> Directory:
         """Copy the data directory: all that a reader sees, or only what is `durable`."""
         data = self.system.find(_ROOT, durable=durable)
-        return Directory(data.copy(durable=durable) if isinstance(data, Folder) else Folder(), self.number)
+        return Directory(data.copy(durable=durable) if isinstance(data, FolderInode) else FolderInode(), self.number)
 
     def exchange(self, directory: Directory | None) -> None:
         """Replace the data directory by a copy of this one, or by an empty one. The machine does not start again."""
@@ -477,7 +479,7 @@ class SimDisk:
         if directory is None:
             self.last_number += 1
             self.system.reserved = 0
-            directory = Directory(Folder(), self.last_number)
+            directory = Directory(FolderInode(), self.last_number)
         self.number = directory.number
         self.exchanged = self.lost_records = True
         self._spoiled.clear()
@@ -538,15 +540,15 @@ class SimDisk:
         other = SimDisk()
         other.number = self.number
         data = self.system.find(_ROOT, durable=durable)
-        if isinstance(data, Folder):
+        if isinstance(data, FolderInode):
             other.system.mount(_with_root(data.copy(durable=durable, only=folder)))
         return other
 
     def after_power_cut(self, folder: str, chance: RandomNumbers) -> SimDisk:
         """Like `copy` for one top-level folder, but `chance` decides the fate of each unsynced change in it."""
-        other, data = SimDisk(), Folder()
+        other, data = SimDisk(), FolderInode()
         found = self.system.find(f"{_ROOT}/{folder}")
-        if isinstance(found, Folder):
+        if isinstance(found, FolderInode):
             data.add(folder, found.after_power_cut(chance))
         other.system.mount(_with_root(data))
         return other
@@ -573,14 +575,14 @@ class SimDisk:
             self.checks.is_clean(folder, without)
         return False
 
-    def _fsynced(self, node: File | Folder) -> None:
+    def _fsynced(self, node: File | FolderInode) -> None:
         if self.observers and (path := path_of(node)) not in OWN:
             self.tell("fsync", path)
 
-    def _entries(self, path: str, *, durable: bool = False) -> dict[str, File | Folder]:
+    def _entries(self, path: str, *, durable: bool = False) -> dict[str, File | FolderInode]:
         """The entries of a folder, as they will be when the next process has finished the replacements."""
         folder = self.system.find(f"{_ROOT}/{path}", durable=durable)
-        if not isinstance(folder, Folder):
+        if not isinstance(folder, FolderInode):
             return {}
         entries = _finished(folder.durable if durable else folder.entries, "", durable=durable)
         return entries if path else {name: node for name, node in entries.items() if name not in OWN}
@@ -588,15 +590,15 @@ class SimDisk:
     def _files(self, folder: str, *, durable: bool = False) -> Iterator[tuple[str, File]]:
         for name, node in self._entries(folder, durable=durable).items():
             path = f"{folder}/{name}" if folder else name
-            if isinstance(node, Folder):
+            if isinstance(node, FolderInode):
                 yield from self._files(path, durable=durable)
             else:
                 yield path, node
 
-    def _node(self, path: str, *, durable: bool = False) -> File | Folder | None:
+    def _node(self, path: str, *, durable: bool = False) -> File | FolderInode | None:
         above, _, name = path.rpartition("/")
         folder = self.system.find(f"{_ROOT}/{above}", durable=durable)
-        if not isinstance(folder, Folder) or (not above and name in OWN):
+        if not isinstance(folder, FolderInode) or (not above and name in OWN):
             return None
         entries = folder.durable if durable else folder.entries
         for other in entries:
@@ -615,7 +617,7 @@ class SimDisk:
         return file
 
 
-def _finished(every: dict[str, File | Folder], prefix: str, *, durable: bool) -> dict[str, File | Folder]:
+def _finished(every: dict[str, File | FolderInode], prefix: str, *, durable: bool) -> dict[str, File | FolderInode]:
     """Return the entries that begin with `prefix`, after their replacements are finished."""
     entries = {name: node for name, node in every.items() if name.startswith(prefix)}
     files = {name: node for name, node in entries.items() if "~" in name and isinstance(node, File)}
@@ -626,10 +628,10 @@ def _finished(every: dict[str, File | Folder], prefix: str, *, durable: bool) ->
     return entries
 
 
-def _with_root(data: Folder) -> Folder:
+def _with_root(data: FolderInode) -> FolderInode:
     """Return a file system that has only this data directory."""
     for name in reversed(ROOT.parts[1:]):
-        above = Folder()
+        above = FolderInode()
         above.add(name, data)
         data = above
     return data

@@ -11,7 +11,7 @@ from typing import Final
 import attrs
 
 from tautolog.net.disk.storage import final_name
-from tautolog.sim.inodes import File, Folder
+from tautolog.sim.inodes import File, FolderInode
 
 ROOT: Final = Path("/srv/data")
 """The data directory. Its parent is new, too, so a broker must make both names durable."""
@@ -36,7 +36,7 @@ class DiskFault:
 class DiskFaults(list[DiskFault]):
     """The faults that have not happened yet."""
 
-    def take(self, operation: str, node: File | Folder) -> DiskFault | None:
+    def take(self, operation: str, node: File | FolderInode) -> DiskFault | None:
         """Return the fault that applies to this call, if any, and count it as used.
 
         A `write` counts as `replace` if it goes to the new content of a replaced file, and else as `append`.
@@ -67,7 +67,7 @@ class DiskFaults(list[DiskFault]):
         fault.times += 1
 
 
-def path_of(node: File | Folder) -> str:
+def path_of(node: File | FolderInode) -> str:
     """The path in the data directory. The new content of a replaced file has the path of that file."""
     names = [final_name(node.name)]
     while node.folder is not None:

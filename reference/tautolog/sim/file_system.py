@@ -20,7 +20,7 @@ from typing import Any, Final, NamedTuple, TypeVar
 from tautolog.core.errors import InvariantBroken
 from tautolog.protocol.messages._base import Buffer
 from tautolog.sim.disk_faults import DiskFault, DiskFaults, path_of
-from tautolog.sim.inodes import File, Folder, Move, RandomNumbers, ShortWrite, power_cut
+from tautolog.sim.inodes import File, FolderInode, Move, RandomNumbers, ShortWrite, power_cut
 from tautolog.sim.page_cache import PageCache
 
 T = TypeVar("T")
@@ -30,7 +30,7 @@ _SIZE: Final = 1 << 30
 class Fsync(NamedTuple):
     """A call of `fsync` that waits for the disk. It covers the changes up to the number `last`."""
 
-    node: File | Folder
+    node: File | FolderInode
     last: int
     boot: int
 
@@ -53,7 +53,7 @@ class FileSystem:
     """The files of one machine, and the descriptors of the process that uses them. All paths are absolute."""
 
     def __init__(self, chance: RandomNumbers, faults: DiskFaults) -> None:
-        self.root = Folder()
+        self.root = FolderInode()
         self.faults = faults
         self.capacity: int | None = None
         self.used = 0
@@ -74,13 +74,13 @@ class FileSystem:
         """While the threads of a sync run: the number of the latest change before its start. Their calls cover no later one."""
         self.waiting: list[Fsync] | None = None
         """If this is a list, `fsync` only adds to it. The caller then lets time pass, and calls `finish`."""
-        self.on_fsync: Callable[[File | Folder], None] = lambda _node: None
-        self.on_rename: Callable[[File | Folder], None] = lambda _node: None
+        self.on_fsync: Callable[[File | FolderInode], None] = lambda _node: None
+        self.on_rename: Callable[[File | FolderInode], None] = lambda _node: None
         self.dropped: dict[File, None] = {}
         """The files in which readers see bytes that a failed `fsync` has dropped."""
         self._chance = chance
-        self._open: dict[int, File | Folder] = {}
-        self._locks: dict[int, File | Folder] = {}
+        self._open: dict[int, File | FolderInode] = {}
+        self._locks: dict[int, File | FolderInode] = {}
         self._next_error: dict[int, int] = {}  # by descriptor, after a write that was short because of this error
         self._descriptors = self._calls = self._ids = 0
         self._boot = 1
@@ -104,7 +104,7 @@ class FileSystem:
             self._move(node := File(), (folder, name))
         elif flags & os.O_EXCL:
             raise _error(errno.EEXIST)
-        elif isinstance(node, Folder):
+        elif isinstance(node, FolderInode):
             if flags & (os.O_WRONLY | os.O_RDWR):
                 raise _error(errno.EISDIR)
         elif flags & os.O_TRUNC:
@@ -198,12 +198,12 @@ class FileSystem:
 
     def is_folder(self, path: str, /) -> bool:
         """Whether the path exists and is a folder."""
-        return isinstance(self.find(path), Folder)
+        return isinstance(self.find(path), FolderInode)
 
     def listdir(self, path: str, /) -> list[str]:
         """The names in a folder, the newest first, so that code which expects an order fails. Names of folders end with `/`."""
         entries = self._folder(path).entries
-        return [name + "/" if isinstance(node, Folder) else name for name, node in reversed(entries.items())]
+        return [name + "/" if isinstance(node, FolderInode) else name for name, node in reversed(entries.items())]
 
     def rename(self, path: str, target: str, /) -> None:
         """Move a file or a folder. A file replaces the file at `target`, and a folder replaces an empty folder."""
@@ -212,8 +212,8 @@ class FileSystem:
         if old is node:
             return
         if old is not None and type(old) is not type(node):
-            raise _error(errno.EISDIR if isinstance(old, Folder) else errno.ENOTDIR)
-        if isinstance(old, Folder) and old.entries:
+            raise _error(errno.EISDIR if isinstance(old, FolderInode) else errno.ENOTDIR)
+        if isinstance(old, FolderInode) and old.entries:
             raise _error(errno.ENOTEMPTY)
         if target.startswith(f"{path}/"):
             raise _error(errno.EINVAL)
@@ -226,7 +226,7 @@ class FileSystem:
     def unlink(self, path: str, /) -> None:
         """Remove the name of a file. Its open descriptors still work."""
         node = self._existing(path)
-        if isinstance(node, Folder):
+        if isinstance(node, FolderInode):
             raise _error(errno.EISDIR)
         self._check("remove", node)
         self.used -= len(node.content)
@@ -237,7 +237,7 @@ class FileSystem:
         folder, name = self._place(path)
         if name in folder.entries:
             raise _error(errno.EEXIST)
-        self._move(Folder(), (folder, name))
+        self._move(FolderInode(), (folder, name))
 
     def rmdir(self, path: str, /) -> None:
         """Remove an empty folder."""
@@ -246,11 +246,11 @@ class FileSystem:
             raise _error(errno.ENOTEMPTY)
         self._move(folder, None)
 
-    def find(self, path: str, *, durable: bool = False) -> File | Folder | None:
+    def find(self, path: str, *, durable: bool = False) -> File | FolderInode | None:
         """The file or folder that a reader finds at this path, or the one that is `durable` there."""
-        node: File | Folder | None = self.root
+        node: File | FolderInode | None = self.root
         for name in _names(path):
-            if type(node) is not Folder:
+            if type(node) is not FolderInode:
                 return None
             node = (node.durable if durable else node.entries).get(name)
         return node
@@ -310,7 +310,7 @@ class FileSystem:
         power_cut(self.root, chance)
         self.mount(self.root)
 
-    def mount(self, root: Folder, *, boot: bool = True) -> None:
+    def mount(self, root: FolderInode, *, boot: bool = True) -> None:
         """Use these files, which have no pending changes. With `boot`, the machine starts with them."""
         self.end_process()
         self.root = root
@@ -318,7 +318,7 @@ class FileSystem:
         self.dropped.clear()
         self._boot += boot
 
-    def _node(self, descriptor: int) -> File | Folder:
+    def _node(self, descriptor: int) -> File | FolderInode:
         node = self._open.get(descriptor)
         if node is None:
             raise InvariantBroken("a file descriptor is used after it was closed")
@@ -331,24 +331,24 @@ class FileSystem:
         self._node(descriptor)
         raise _error(errno.EISDIR)
 
-    def _existing(self, path: str) -> File | Folder:
+    def _existing(self, path: str) -> File | FolderInode:
         node = self.find(path)
         if node is None:
             self._place(path)  # a file in the place of a folder is another error
             raise _error(errno.ENOENT)
         return node
 
-    def _folder(self, path: str) -> Folder:
+    def _folder(self, path: str) -> FolderInode:
         node = self._existing(path)
-        if not isinstance(node, Folder):
+        if not isinstance(node, FolderInode):
             raise _error(errno.ENOTDIR)
         return node
 
-    def _place(self, path: str) -> tuple[Folder, str]:
+    def _place(self, path: str) -> tuple[FolderInode, str]:
         folder, _, name = path.rpartition("/")
         return self._folder(folder), name
 
-    def _move(self, node: File | Folder, target: tuple[Folder, str] | None) -> None:
+    def _move(self, node: File | FolderInode, target: tuple[FolderInode, str] | None) -> None:
         self.changes += 1
         Move(self.changes, node, target)
 
@@ -359,7 +359,7 @@ class FileSystem:
         if file.folder is not None:
             self.used += len(file.content) - before
 
-    def _check(self, operation: str, node: File | Folder) -> None:
+    def _check(self, operation: str, node: File | FolderInode) -> None:
         if self.faults and (fault := self.faults.take(operation, node)):
             raise _error(fault.number)
 

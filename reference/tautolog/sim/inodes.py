@@ -36,7 +36,7 @@ class File:
         self.content = bytearray(content)
         self.durable = bytearray(content)
         self.pending: list[tuple[int, int, bytes | None]] = []
-        self.folder: Folder | None = None
+        self.folder: FolderInode | None = None
         self.name = ""
 
     def change(self, number: int, position: int, data: bytes | None) -> None:
@@ -92,16 +92,16 @@ class File:
         return data if fate and data else b""
 
 
-class Folder:
+class FolderInode:
     """The names in a folder. `pending` has the changes that are not durable, the oldest first."""
 
     __slots__ = ("durable", "entries", "folder", "name", "pending")
 
     def __init__(self) -> None:
-        self.entries: dict[str, File | Folder] = {}
-        self.durable: dict[str, File | Folder] = {}
+        self.entries: dict[str, File | FolderInode] = {}
+        self.durable: dict[str, File | FolderInode] = {}
         self.pending: dict[Move, None] = {}
-        self.folder: Folder | None = None
+        self.folder: FolderInode | None = None
         self.name = ""
 
     def flush(self, last: int) -> None:
@@ -120,21 +120,25 @@ class Folder:
         self.entries = dict(self.durable)
         for name, node in self.entries.items():
             node.folder, node.name = self, name
-            if isinstance(node, Folder):
+            if isinstance(node, FolderInode):
                 node.reload()
 
-    def copy(self, *, durable: bool, only: str = "") -> Folder:
+    def copy(self, *, durable: bool, only: str = "") -> FolderInode:
         """Return an independent folder, without pending changes: of all that a reader sees, or of all that is `durable`."""
-        other = Folder()
+        other = FolderInode()
         for name, node in (self.durable if durable else self.entries).items():
             if not only or name == only:
-                twin = node.copy(durable=durable) if isinstance(node, Folder) else File(bytes_of(node, durable=durable))
+                twin = (
+                    node.copy(durable=durable)
+                    if isinstance(node, FolderInode)
+                    else File(bytes_of(node, durable=durable))
+                )
                 other.add(name, twin)
         return other
 
-    def after_power_cut(self, chance: RandomNumbers) -> Folder:
+    def after_power_cut(self, chance: RandomNumbers) -> FolderInode:
         """Return an independent folder with the files that a power cut may leave here. The folder itself survives."""
-        names, other = Folder(), Folder()
+        names, other = FolderInode(), FolderInode()
         names.durable = dict(self.durable)
         for move in self.pending:
             if len(move.folders) == 1 and chance.below(2):
@@ -149,7 +153,7 @@ class Folder:
                 other.add(name, file)
         return other
 
-    def add(self, name: str, node: File | Folder) -> None:
+    def add(self, name: str, node: File | FolderInode) -> None:
         """Add a name that is durable at once."""
         self.entries[name] = self.durable[name] = node
         node.folder, node.name = self, name
@@ -158,7 +162,7 @@ class Folder:
         """All files that a reader finds here and below."""
         found: list[File] = []
         for node in self.entries.values():
-            found += node.files() if isinstance(node, Folder) else [node]
+            found += node.files() if isinstance(node, FolderInode) else [node]
         return found
 
 
@@ -170,13 +174,13 @@ class Move:
 
     __slots__ = ("folders", "node", "number", "replaced", "source", "target")
 
-    def __init__(self, number: int, node: File | Folder, target: tuple[Folder, str] | None) -> None:
+    def __init__(self, number: int, node: File | FolderInode, target: tuple[FolderInode, str] | None) -> None:
         self.number = number
         self.node = node
         self.source = None if node.folder is None else (node.folder, node.name)
         self.target = target
-        self.replaced: File | Folder | None = None
-        self.folders: dict[Folder, None] = {}
+        self.replaced: File | FolderInode | None = None
+        self.folders: dict[FolderInode, None] = {}
         if node.folder is not None:
             del node.folder.entries[node.name]
             self.folders[node.folder] = None
@@ -188,7 +192,7 @@ class Move:
                 self.replaced.folder = None
             folder.entries[name] = node
             self.folders[folder] = None
-        elif isinstance(node, Folder):
+        elif isinstance(node, FolderInode):
             self.folders[node] = None  # only an empty folder can be removed
         for folder in self.folders:
             folder.pending[self] = None
@@ -202,13 +206,13 @@ class Move:
             if target[0].durable.get(target[1]) is not self.replaced:
                 return
             target[0].durable[target[1]] = node
-        elif isinstance(node, Folder) and node.durable:
+        elif isinstance(node, FolderInode) and node.durable:
             return
         if source is not None:
             del source[0].durable[source[1]]
 
 
-def power_cut(root: Folder, chance: RandomNumbers) -> None:
+def power_cut(root: FolderInode, chance: RandomNumbers) -> None:
     """Decide the fate of each pending change below `root`, separately. So a later one can survive when an earlier one is lost."""
     moves: dict[Move, None] = {}
     folders = [root]
@@ -216,7 +220,7 @@ def power_cut(root: Folder, chance: RandomNumbers) -> None:
     for folder in folders:  # with those that are removed, or whose creation may be lost
         moves.update(folder.pending)
         for node in (*folder.durable.values(), *(move.node for move in folder.pending)):
-            if isinstance(node, Folder) and node not in seen:
+            if isinstance(node, FolderInode) and node not in seen:
                 seen[node] = None
                 folders.append(node)
     for move in sorted(moves, key=lambda move: move.number):

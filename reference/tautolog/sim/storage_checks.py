@@ -19,7 +19,7 @@ from typing import Final, NamedTuple, NoReturn, Protocol
 from tautolog.sim.disk_faults import ROOT, path_of
 from tautolog.sim.file_system import FileSystem
 from tautolog.sim.guarantees import CheckFailed, Guarantee
-from tautolog.sim.inodes import File, Folder
+from tautolog.sim.inodes import File, FolderInode
 
 _ROOT: Final = str(ROOT)
 
@@ -27,7 +27,7 @@ _ROOT: Final = str(ROOT)
 class Find(Protocol):
     """Looks at the files without the storage."""
 
-    def __call__(self, path: str, *, durable: bool = False) -> File | Folder | None:
+    def __call__(self, path: str, *, durable: bool = False) -> File | FolderInode | None:
         """What a reader finds at a path of the core, or what is `durable` there."""
 
 
@@ -35,8 +35,8 @@ class Covered(NamedTuple):
     """A path that a sync must make durable, with its file (None after a removal) and its folder at the start of that sync."""
 
     path: str
-    node: File | Folder | None
-    folder: File | Folder | None
+    node: File | FolderInode | None
+    folder: File | FolderInode | None
 
 
 class StorageChecks:
@@ -47,7 +47,7 @@ class StorageChecks:
         self._find = find
         self._written: dict[str, dict[str, None]] = {}  # by top-level folder: the paths that no sync has begun to cover
         self._named: dict[str, File] = {}  # files whose names are durable, so that most calls need no search
-        self._too_long: dict[File | Folder | None, None] = {}
+        self._too_long: dict[File | FolderInode | None, None] = {}
         self.running: dict[object, Sequence[Covered]] = {}
         """What each running sync covers."""
         system.on_rename = self._renaming
@@ -132,7 +132,7 @@ class StorageChecks:
     def _written_again(self, path: str) -> bool:
         return any(path in paths for paths in self._written.values())
 
-    def _renaming(self, node: File | Folder) -> None:
+    def _renaming(self, node: File | FolderInode) -> None:
         if isinstance(node, File) and node.pending:
             _fail(f"{path_of(node)} is renamed before its bytes are durable")
 

@@ -10,12 +10,12 @@ import pytest
 
 from support.served import Program as Owner
 from support.served import is_alive, wait_for
-from tautolog.local.process import Fork, Program, StartError
+from tautolog.local.process import ChildProcess, Fork, StartError
 from tautolog.local.served import Served
 
 
 def script(tmp_path, text):
-    return Program("the script", ["sh", "-c", text], tmp_path / "log", piped=True)
+    return ChildProcess("the script", ["sh", "-c", text], tmp_path / "log", piped=True)
 
 
 def test_a_broker_that_does_not_start_says_why_and_nothing_of_earlier_starts(tmp_path):

@@ -144,7 +144,7 @@ def test_store_works_behind_pgbouncer_in_transaction_mode(postgresql, run, stack
     schema = Schema(postgresql, "public")
     schema.url = f"postgresql://postgres@127.0.0.1:{port}/pooled"
     command = [*unprivileged(folder), program, str(folder / "pgbouncer.ini")]
-    bouncer = process.Program("PgBouncer", command, folder / "pgbouncer.log")
+    bouncer = process.ChildProcess("PgBouncer", command, folder / "pgbouncer.log")
     stack.callback(bouncer.end, signal.SIGKILL)  # older releases ignore SIGQUIT
     bouncer.await_answer(lambda: psycopg.pq.PGconn.ping(schema.url.encode()) == psycopg.pq.Ping.OK)
     shop = Shop(schema, run, stack)
@@ -217,7 +217,7 @@ def test_each_effect_happens_once_while_workers_broker_and_database_are_killed(
     workers = []
 
     def start():
-        workers.append(process.Program("the worker", command, tmp_path / "workers.log", folder=tmp_path))
+        workers.append(process.ChildProcess("the worker", command, tmp_path / "workers.log", folder=tmp_path))
         stack.callback(workers[-1].end, signal.SIGKILL)
 
     def count():

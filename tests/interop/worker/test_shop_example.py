@@ -14,7 +14,7 @@ import pytest
 from support import postgresql_server
 from support.workers import Environment
 from tautolog.local.ports import free_port
-from tautolog.local.process import Program
+from tautolog.local.process import ChildProcess
 
 EXAMPLES = Path(__file__).parents[3] / "examples"
 ORDERS, STOCK = 60, 500
@@ -43,7 +43,7 @@ def test_each_order_is_booked_and_reminded_once(serve, tmp_path):
             if name in parts:
                 parts[name].end(signal.SIGKILL)
             command, log = [sys.executable, "-m", *commands[name]], tmp_path / f"{name}.log"
-            parts[name] = Program(name, command, log, environment=connection, folder=tmp_path)
+            parts[name] = ChildProcess(name, command, log, environment=connection, folder=tmp_path)
             stack.callback(parts[name].end, signal.SIGKILL)
 
         async def eventually(condition):

@@ -16,7 +16,7 @@ import psycopg
 import pytest
 
 from support.workers import QUICK, Environment, running, until
-from tautolog.local.process import Program
+from tautolog.local.process import ChildProcess
 from tautolog.worker import TestClient, Worker
 from tautolog.worker.handling.ids import key_of
 from tautolog.worker.store import IdsTaken, Partition, Progress, StoreError, open_store
@@ -64,7 +64,7 @@ def released_worker(commit, folder, env, store):
     (folder / "app.py").write_text(RELEASED_WORKER.format(store=store, kafka=QUICK, **vars(env)))
     path = {"PYTHONPATH": os.pathsep.join(map(str, code.iterdir()))}
     command = [sys.executable, "-m", "tautolog", "work", "app:worker"]
-    program = Program("release", command, folder / "release.log", environment=path, folder=folder)
+    program = ChildProcess("release", command, folder / "release.log", environment=path, folder=folder)
     try:
         yield program
     finally:

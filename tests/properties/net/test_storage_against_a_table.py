@@ -18,7 +18,7 @@ from tautolog.core.runtime.node import METADATA_FOLDER, Durable, Synced
 from tautolog.core.runtime.ports import SyncFailed
 from tautolog.net.server.durability import Durability
 from tautolog.sim.disk import ROOT
-from tautolog.sim.inodes import File, Folder
+from tautolog.sim.inodes import File, FolderInode
 
 DATA = ("a", "b")
 FOLDERS = (*DATA, METADATA_FOLDER)
@@ -275,7 +275,7 @@ class Files:
         disk = self.disk
         disk.close()
         folders = (disk.system.find(f"{ROOT}/{name[:-1]}") for name in disk.list(""))
-        unfinished = [one for one in folders if isinstance(one, Folder) and "~" in "".join(one.entries)]
+        unfinished = [one for one in folders if isinstance(one, FolderInode) and "~" in "".join(one.entries)]
         disk.open(self.draws.pick([8, 256]), self.limits)
         assert not any(folder.pending for folder in unfinished), (
             "a replacement of the last process is in use before it is durable"

@@ -9,7 +9,7 @@ from __future__ import annotations
 from typing import Any
 
 from tautolog_checkers.kafka.kafka_history import KafkaHistory
-from tautolog_checkers.kafka.logs import Log, smallest
+from tautolog_checkers.kafka.logs import PartitionLog, smallest
 from tautolog_checkers.verdict import Anomalies
 
 ANOMALY = "lost-write"
@@ -34,7 +34,7 @@ def check(history: KafkaHistory, anomalies: Anomalies) -> None:
                 anomalies.add(ANOMALY, key, (writer.index,), text, value, key, read, records=(value,))
 
 
-def furthest(log: Log) -> int:
+def furthest(log: PartitionLog) -> int:
     """The last place before which all records should have been read; -1 if no place is known."""
     first: dict[Any, int] = log.first
     return max((place for value, place in first.items() if value in log.polled), default=-1)

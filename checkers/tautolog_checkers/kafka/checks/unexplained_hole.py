@@ -11,7 +11,7 @@ from typing import Any
 
 from tautolog_checkers.history.events import FAIL
 from tautolog_checkers.kafka.kafka_history import KafkaHistory
-from tautolog_checkers.kafka.logs import Log
+from tautolog_checkers.kafka.logs import PartitionLog
 from tautolog_checkers.kafka.worker_events import NEVER
 from tautolog_checkers.verdict import Anomalies
 
@@ -53,7 +53,7 @@ def check(history: KafkaHistory, anomalies: Anomalies) -> None:
                 )  # fmt: skip
 
 
-def known_by(history: KafkaHistory, logs: dict[Any, Log]) -> dict[Any, list[int]]:
+def known_by(history: KafkaHistory, logs: dict[Any, PartitionLog]) -> dict[Any, list[int]]:
     """Key -> for each place, the position in the history at which this place or a later one was known to be taken."""
     known = {key: [NEVER] * len(log.values) for key, log in logs.items()}
     for operation in history.transactions:
@@ -79,7 +79,7 @@ def _note(known: list[int], places: Any, at: int) -> None:
             known[place] = at
 
 
-def _fillers(history: KafkaHistory, wide: dict[Any, Log]) -> dict[Any, list[int]]:
+def _fillers(history: KafkaHistory, wide: dict[Any, PartitionLog]) -> dict[Any, list[int]]:
     """Key -> the calls of all operations that can explain a missing offset."""
     transactional = history.rules.transactional or any(
         operation.f == "txn" and operation.writes for operation in history.transactions

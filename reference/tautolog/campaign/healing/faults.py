@@ -24,7 +24,7 @@ _HOUR_MS: Final = 3_600_000
 
 def draw_mistakes(stream: Stream, mix: Mix, brokers: Sequence[str], *, after_ms: int) -> list[Fault]:
     """Create the plan for the time with faults, which begins at `after_ms`."""
-    return _Drawing(stream, mix, brokers, after_ms).faults()
+    return _MistakeDrawing(stream, mix, brokers, after_ms).faults()
 
 
 def draw_lost_machine(stream: Stream, mix: Mix, brokers: Sequence[str], *, after_ms: int) -> list[Fault]:
@@ -38,7 +38,7 @@ def draw_lost_machine(stream: Stream, mix: Mix, brokers: Sequence[str], *, after
     return faults
 
 
-class _Drawing:
+class _MistakeDrawing:
     """Each scenario gets its time, and adds its faults."""
 
     def __init__(self, stream: Stream, mix: Mix, brokers: Sequence[str], after_ms: int) -> None:

@@ -58,7 +58,7 @@ class Unsent(NamedTuple):
     """Those of them that wait behind the first one, and not for a transaction. Its producer must be able to end it."""
 
 
-class _Topic:
+class _DueTopic:
     """A topic with segments that are due."""
 
     def __init__(self, now_ms: int) -> None:
@@ -102,7 +102,7 @@ class Backpressure:
         self._outages = outages
         self._changed = changed
         self._unsent: dict[TopicPartition, Unsent] = {}
-        self._topics: dict[str, _Topic] = {}
+        self._topics: dict[str, _DueTopic] = {}
         self._local = 0
         self._not_copied: dict[TopicPartition, None] = {}
         self._measured = self.space()
@@ -119,7 +119,7 @@ class Backpressure:
         self._local += now.local - before.local
         if before.due or now.due:
             name, index = key
-            topic = self._topics.get(name) or self._topics.setdefault(name, _Topic(self._runtime.now.monotonic_ms))
+            topic = self._topics.get(name) or self._topics.setdefault(name, _DueTopic(self._runtime.now.monotonic_ms))
             topic.due += now.due - before.due
             topic.backlog += now.backlog - before.backlog
             if now.due:
@@ -176,7 +176,7 @@ class Backpressure:
             self._local += size
         self._watch_disk()
 
-    def _throttles(self, name: str, topic: _Topic) -> bool:
+    def _throttles(self, name: str, topic: _DueTopic) -> bool:
         limit = 0 if self.disk_is_short else self._config.get_int(LIMIT)
         return topic.backlog > limit and not self._outages.stops_uploads_of(name)
 
@@ -216,13 +216,13 @@ class Backpressure:
             yield OwnProblem("remote-backlog", text, f"write less, or {advice}", _partitions(behind))
 
 
-def _names(topics: dict[str, _Topic]) -> str:
+def _names(topics: dict[str, _DueTopic]) -> str:
     return ", ".join(list(topics)[:_NAMED_TOPICS]) + (" and others" if len(topics) > _NAMED_TOPICS else "")
 
 
-def _size(topics: dict[str, _Topic]) -> str:
+def _size(topics: dict[str, _DueTopic]) -> str:
     return f"{sum(topic.due for topic in topics.values()) / 1e6:.1f} MB"
 
 
-def _partitions(topics: dict[str, _Topic]) -> list[TopicPartition]:
+def _partitions(topics: dict[str, _DueTopic]) -> list[TopicPartition]:
     return [(name, index) for name, topic in topics.items() for index in topic.partitions]

@@ -29,7 +29,7 @@ MOST_OBJECTS: Final = 32
 
 
 @attrs.define(eq=False)
-class _Case:
+class _DamagedObject:
     partition: TopicIdPartition
     segment: RemoteSegment
     entry: CachedRange[Any]
@@ -44,7 +44,7 @@ class RemoteDamage:
         self._runtime = runtime
         self._metadata = metadata
         self._store = store
-        self._cases: dict[str, _Case] = {}
+        self._cases: dict[str, _DamagedObject] = {}
         self.found = 0
         runtime.problems.watch(self._problems)
 
@@ -53,7 +53,7 @@ class RemoteDamage:
         if not why:
             self._intact(entry.range)
         elif entry.range.key not in self._cases and len(self._cases) < MOST_OBJECTS:
-            case = self._cases[entry.range.key] = _Case(partition, segment, entry, why)
+            case = self._cases[entry.range.key] = _DamagedObject(partition, segment, entry, why)
             self._runtime.after(AGAIN_MS[0], partial(self._read_again, case))
 
     def is_confirmed(self, key: str) -> bool:
@@ -67,7 +67,7 @@ class RemoteDamage:
             if case.confirmed:
                 self._runtime.report("info", f"the remote object {read.key} can be read again")
 
-    def _topic(self, case: _Case) -> str | None:
+    def _topic(self, case: _DamagedObject) -> str | None:
         """The name of the topic, if it still has the segment."""
         topic_id, index = case.partition
         topic = self._metadata.image.by_id.get(topic_id)
@@ -75,7 +75,7 @@ class RemoteDamage:
             return None
         return topic.name
 
-    def _is_open(self, case: _Case) -> bool:
+    def _is_open(self, case: _DamagedObject) -> bool:
         if self._cases.get(case.entry.range.key) is not case:
             return False
         if self._topic(case) is None:
@@ -83,11 +83,11 @@ class RemoteDamage:
             return False
         return True
 
-    def _read_again(self, case: _Case) -> None:
+    def _read_again(self, case: _DamagedObject) -> None:
         if self._is_open(case):
             self._store.get(*case.entry.range, partial(self._answered, case))
 
-    def _answered(self, case: _Case, outcome: bytes | NotFound | StoreFailure) -> None:
+    def _answered(self, case: _DamagedObject, outcome: bytes | NotFound | StoreFailure) -> None:
         if not self._is_open(case):
             return
         if not isinstance(outcome, (NotFound, StoreFailure)):
@@ -110,12 +110,12 @@ class RemoteDamage:
                 yield OwnProblem(KIND, _text(case), _advice(case, topic), ((topic, case.partition[1]),))
 
 
-def _text(case: _Case) -> str:
+def _text(case: _DamagedObject) -> str:
     offsets = f"{case.segment.base_offset} to {case.segment.end_offset - 1}"
     return f"cannot read the remote segment with the offsets {offsets}: {case.entry.range.key}: {case.why}"
 
 
-def _advice(case: _Case, topic: str) -> str:
+def _advice(case: _DamagedObject, topic: str) -> str:
     return (
         "Restore the object, for example from an earlier version in the bucket. "
         f"If that is not possible, move the consumers to offset {case.segment.end_offset}, or to give up all records before it, run: "

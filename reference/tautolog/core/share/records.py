@@ -31,7 +31,7 @@ class Key(NamedTuple):
     partition: int
 
 
-class _Value(NamedTuple):
+class _ShareValue(NamedTuple):
     snapshot_epoch: int
     state_epoch: int
     leader_epoch: int
@@ -49,7 +49,7 @@ def _write_batches(out: bytearray, batches: Sequence[Batch]) -> None:
 
 _BATCH: Final = Layout(Batch, {"first_offset": INT64, "last_offset": INT64, "state": INT8, "deliveries": INT16})
 _LAYOUT: Final = Layout(
-    _Value,
+    _ShareValue,
     {
         "snapshot_epoch": INT32,
         "state_epoch": INT32,
@@ -83,7 +83,7 @@ def decode_key(raw: Buffer) -> Key:
 
 def encode_state(state: Stored, wall_ms: int) -> bytes:
     """Encode the state of a share-partition."""
-    value = _Value(
+    value = _ShareValue(
         0,
         state.state_epoch,
         state.leader_epoch,

@@ -17,7 +17,7 @@ from typing import ClassVar, Self
 
 from tautolog.experiments.systems.client import Client
 from tautolog.local.ports import free_port
-from tautolog.local.process import Program
+from tautolog.local.process import ChildProcess
 
 
 class System(ABC):
@@ -41,7 +41,7 @@ class System(ABC):
         self.folder = folder
         self.fsync = fsync
         self.port = free_port()
-        self.process: Program | None = None
+        self.process: ChildProcess | None = None
 
     @property
     def bootstrap(self) -> str:
@@ -92,7 +92,9 @@ class System(ABC):
     def launch(self) -> None:
         """Start it without waiting."""
         self.folder.mkdir(parents=True, exist_ok=True)
-        self.process = Program(self.name, self._command(), self.folder / "server.log", environment=self._environment())
+        self.process = ChildProcess(
+            self.name, self._command(), self.folder / "server.log", environment=self._environment()
+        )
 
     def await_ready(self) -> float:
         """Wait for it after `launch`."""

@@ -133,7 +133,7 @@ class ConsumerGroupsTrace:
                 lanes.append((len(owners), happened))
         if not lanes:
             return []
-        writer = _Writer(max(lanes, key=lambda lane: lane[0])[1])
+        writer = _ConsumerGroupWriter(max(lanes, key=lambda lane: lane[0])[1])
         lines = list(writer.lines())
         bounds = {
             "Member": max(len(writer.members), 1),
@@ -154,7 +154,7 @@ class Client:
     answered: frozenset[TopicIdPartition] = frozenset()
 
 
-class _Writer:
+class _ConsumerGroupWriter:
     """Turns the events of a group into events of the model."""
 
     def __init__(self, events: list[GroupChanged | Commit]) -> None:

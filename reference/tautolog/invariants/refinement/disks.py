@@ -8,7 +8,7 @@ from __future__ import annotations
 
 import attrs
 
-from tautolog.invariants.refinement.stored_files import Stored
+from tautolog.invariants.refinement.stored_files import StoredPartition
 from tautolog.invariants.refinement.stored_records import (
     Cause,
     Confirmed,
@@ -24,11 +24,11 @@ from tautolog.invariants.refinement.stored_records import (
 
 
 @attrs.define
-class _Replica:
+class _ModelReplica:
     """The relations of the model for one replica, and its last files."""
 
     number: int
-    stored: Stored = attrs.field(factory=Stored)
+    stored: StoredPartition = attrs.field(factory=StoredPartition)
     opened: Opened | None = None
     is_wanted: bool = False
     """Whether its broker knows it as a member. A broker that starts knows nothing, so `member` follows only when a step needs that."""
@@ -51,7 +51,7 @@ class RecordOnDisks(Part):
 
     def __init__(self, story: Story, record: Record) -> None:
         super().__init__(story, record)
-        self._replicas = [_Replica(number) for number in range(len(story.node_ids))]
+        self._replicas = [_ModelReplica(number) for number in range(len(story.node_ids))]
         self._committed = False
 
     def follow(self, event: Event) -> None:
@@ -68,10 +68,10 @@ class RecordOnDisks(Part):
                 case Confirmed():
                     self._confirm(self._replicas[event.replica], replica, event.end_offset)
 
-    def _on(self, replica: _Replica, action: str) -> None:
+    def _on(self, replica: _ModelReplica, action: str) -> None:
         self.take(action, replica=replica.number, offset=0)
 
-    def _view(self, replica: _Replica, view: View) -> None:
+    def _view(self, replica: _ModelReplica, view: View) -> None:
         if replica.opened and (view.opened is None or view.opened.log is not replica.opened.log):
             self.take("close_log", replica=replica.number)
             replica.opened, replica.leader, replica.missing, replica.reported = None, False, False, False
@@ -89,7 +89,7 @@ class RecordOnDisks(Part):
 
     # files
 
-    def _gain(self, replica: _Replica, view: View) -> None:
+    def _gain(self, replica: _ModelReplica, view: View) -> None:
         stored, bit = view.stored, self.record.bit
         # An older copy of a directory can bring a record that is only set aside. It has been in that log.
         if not replica.log and (stored.log & bit or (stored.aside & ~replica.stored.aside & bit and not replica.aside)):
@@ -102,7 +102,7 @@ class RecordOnDisks(Part):
             self._on(replica, "set_aside")
             replica.aside = True
 
-    def _lower_note(self, replica: _Replica, view: View) -> None:
+    def _lower_note(self, replica: _ModelReplica, view: View) -> None:
         """An opening replaces the noted end by that of the loss."""
         stored, offset = view.stored, self.record.offset
         is_loss = offset < stored.former_end and not (replica.log and replica.opened)
@@ -121,7 +121,7 @@ class RecordOnDisks(Part):
             self._on(replica, "announce_removal")
         replica.noted = False
 
-    def _lose(self, replica: _Replica, view: View) -> None:
+    def _lose(self, replica: _ModelReplica, view: View) -> None:
         stored, bit = view.stored, self.record.bit
         is_gone = replica.log and not stored.log & bit
         # A write that is misdirected, or a repair that is torn, takes other records with it.
@@ -143,7 +143,7 @@ class RecordOnDisks(Part):
             self._on(replica, "remove_aside" if view.cause is Cause.STEP else "lose_aside")
             replica.aside = False
 
-    def _raise_note(self, replica: _Replica, stored: Stored) -> None:
+    def _raise_note(self, replica: _ModelReplica, stored: StoredPartition) -> None:
         """An end that has passed this offset earlier was about another record, or about one that was lost."""
         offset = self.record.offset
         is_new = replica.synced or replica.stored.noted_end <= offset
@@ -151,12 +151,12 @@ class RecordOnDisks(Part):
             self._on(replica, "note")
             replica.noted = True
 
-    def _observe_none(self, replica: _Replica, relation: str) -> None:
+    def _observe_none(self, replica: _ModelReplica, relation: str) -> None:
         self.lines[-1]["state"] = {relation: {"of": [replica.number], "rows": []}}
 
     # open logs
 
-    def _open(self, replica: _Replica, opened: Opened) -> None:
+    def _open(self, replica: _ModelReplica, opened: Opened) -> None:
         offset = self.record.offset
         if not replica.member:
             self.take("add_replica", replica=replica.number)
@@ -169,7 +169,7 @@ class RecordOnDisks(Part):
         if opened.note.former_end <= offset:
             self._observe_none(replica, "missing")
 
-    def _serve(self, replica: _Replica, opened: Opened) -> None:
+    def _serve(self, replica: _ModelReplica, opened: Opened) -> None:
         offset = self.record.offset
         is_named = opened.is_only_replica and offset < opened.note.set_aside_to
         if replica.missing and (is_named or opened.doubts.has_lost(self.story.node_ids[replica.number])):
@@ -183,23 +183,23 @@ class RecordOnDisks(Part):
             self._on(replica, "commit")
             self._committed = True
 
-    def _report(self, replica: _Replica) -> None:
+    def _report(self, replica: _ModelReplica) -> None:
         if replica.missing and not replica.reported:
             self.take("report", replica=replica.number)
             replica.reported = True
 
-    def _end_loss(self, replica: _Replica, action: str) -> None:
+    def _end_loss(self, replica: _ModelReplica, action: str) -> None:
         self._on(replica, action)
         replica.missing = replica.noted = False
 
     # moves
 
-    def _remove(self, replica: _Replica) -> None:
+    def _remove(self, replica: _ModelReplica) -> None:
         if replica.member:
             self.take("remove_replica", replica=replica.number)
             replica.member = False
 
-    def _confirm(self, source: _Replica, former: _Replica, end_offset: int) -> None:
+    def _confirm(self, source: _ModelReplica, former: _ModelReplica, end_offset: int) -> None:
         """A replica that is moved back ignores the response."""
         covers = self.record.offset < end_offset and source.opened is not None and source.opened.has(self.record)
         if covers and former.log and not former.is_wanted and not former.confirmed:

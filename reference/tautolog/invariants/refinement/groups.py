@@ -204,7 +204,7 @@ class GroupsTrace:
         if not lanes:
             return []
         _, at, happened = max(lanes, key=lambda lane: lane[0])
-        writer = _Writer(at, happened)
+        writer = _ClassicGroupWriter(at, happened)
         lines = list(writer.lines(happened))
         bounds = {
             "Member": max(writer.elements, 1),
@@ -230,7 +230,7 @@ def _selected(at: TopicPartition, events: list[GroupEvent]) -> list[int]:
     return sorted(needed.union(rest[:: len(rest) // SAMPLE + 1]))
 
 
-class _Writer:
+class _ClassicGroupWriter:
     """Turns the events of a group into events of the model, for one partition."""
 
     def __init__(self, at: TopicPartition, events: list[GroupEvent]) -> None:

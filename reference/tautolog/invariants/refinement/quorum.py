@@ -197,7 +197,7 @@ class QuorumTrace:
     def document(self) -> list[dict[str, Any]]:
         """Return the lines of the trace, as in `docs/reference/traces.md`."""
         changes = list(takewhile(lambda change: change.epoch < MOST_EPOCHS, self._changes))
-        written = _Writer(_selected(changes))
+        written = _QuorumWriter(_selected(changes))
         events = [
             {"action": action, "values": values, "node": f"broker-{change.voter}", "time": change.time_ns}
             for change in changes
@@ -231,7 +231,7 @@ def _selected(changes: Sequence[Change]) -> list[int]:
     return sorted(needed.union(rest[:: len(rest) // SAMPLE + 1]))
 
 
-class _Writer:
+class _QuorumWriter:
     """Turns changes into events of the model. `selected` has the offsets of the records in the trace."""
 
     def __init__(self, selected: list[int]) -> None:

@@ -20,7 +20,7 @@ from tautolog.sim.disk import SimDisk
 from tautolog.sim.inodes import File
 
 
-class Stored(NamedTuple):
+class StoredPartition(NamedTuple):
     """One partition on one disk. `aside` has only synced batches. A loss is noted below `former_end`."""
 
     log: int = 0
@@ -69,7 +69,7 @@ class StoredFiles:
         self._bit_of = bit_of
         self._scans: dict[File, tuple[_Scan, _Scan]] = {}
 
-    def read(self, note: Note) -> Stored:
+    def read(self, note: Note) -> StoredPartition:
         """What the files have now."""
         durable = {file for _, file in durable_files(self._disk, self._folder)}
         before, self._scans = self._scans, {}
@@ -85,4 +85,4 @@ class StoredFiles:
         with self._disk.without_faults():
             point = checkpoint_of(self._disk, self._folder)
         noted_end = max(note.synced_end_with(point), point.recovery_point)
-        return Stored(log, synced, aside, point.start_offset, noted_end, note.former_end)
+        return StoredPartition(log, synced, aside, point.start_offset, noted_end, note.former_end)

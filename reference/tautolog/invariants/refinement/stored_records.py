@@ -30,7 +30,7 @@ from tautolog.core.metadata.records import (
 from tautolog.core.partition.partition import Partition
 from tautolog.core.runtime.node import Reply
 from tautolog.invariants.refinement.lines import Line, in_parts
-from tautolog.invariants.refinement.stored_files import Stored, StoredFiles, notes_on
+from tautolog.invariants.refinement.stored_files import StoredFiles, StoredPartition, notes_on
 from tautolog.invariants.replicas.durable import PARTITION
 from tautolog.protocol.messages.discard_set_aside import DiscardSetAsideRequest
 from tautolog.protocol.messages.offset_for_leader_epoch import OffsetForLeaderEpochRequest, OffsetForLeaderEpochResponse
@@ -87,7 +87,7 @@ class View(NamedTuple):
 
     replica: int
     cause: Cause
-    stored: Stored
+    stored: StoredPartition
     opened: Opened | None
     is_member: bool
     is_unreliable: bool

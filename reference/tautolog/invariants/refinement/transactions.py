@@ -153,7 +153,7 @@ class TransactionsTrace:
             return []
         name = max(used, key=lambda name: used[name])
         own = [event for event in events if isinstance(event, Changed) and event.transaction.transactional_id == name]
-        writers = [_Writer(own, first, part) for first, part in _parts(own[0], events)]
+        writers = [_TransactionWriter(own, first, part) for first, part in _parts(own[0], events)]
         lines = list(in_parts(writer.lines() for writer in writers))
         bounds = {
             "Producer": 1,
@@ -194,7 +194,7 @@ def _added(old: Transaction, new: Transaction) -> list[TopicPartition]:
     return [partition for partition in new.partitions if partition not in known]
 
 
-class _Writer:
+class _TransactionWriter:
     """Turns one part of the events of a transactional id into events of the model. `own` has the states of all parts.
 
     In the model, each epoch has one transaction. Epoch 0 stands for all epochs before this part, which are fenced.

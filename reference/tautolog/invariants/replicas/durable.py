@@ -38,7 +38,7 @@ from tautolog.protocol.records.record import Record
 from tautolog.sim import probes
 from tautolog.sim.disk import ROOT, SimDisk
 from tautolog.sim.guarantees import Guarantee
-from tautolog.sim.inodes import File, Folder
+from tautolog.sim.inodes import File, FolderInode
 from tautolog.sim.object_store import Objects
 
 NAMED_MS: Final = 2000
@@ -223,8 +223,8 @@ def _has_batches(folder: str, name: str) -> bool:
 def batch_files(disk: SimDisk, partition: str, *, durable: bool) -> Iterator[tuple[str, File]]:
     """The files with batches of a partition, each with its folder: as a reader finds them, or by their `durable` names."""
     root = disk.system.find(str(ROOT), durable=durable)
-    for name, folder in (root.durable if durable else root.entries).items() if isinstance(root, Folder) else ():
-        if name.startswith(partition) and isinstance(folder, Folder):
+    for name, folder in (root.durable if durable else root.entries).items() if isinstance(root, FolderInode) else ():
+        if name.startswith(partition) and isinstance(folder, FolderInode):
             for file_name, file in (folder.durable if durable else folder.entries).items():
                 if isinstance(file, File) and _has_batches(name, file_name):
                     yield name, file

@@ -29,7 +29,7 @@ NO_LINGER: Final = struct.pack("ii", 1, 0)
 """With this option, closing a socket resets its connection."""
 
 
-class Connection:
+class DependencyConnection:
     """One connection to a dependency. If no `run` has opened it, its bytes only pass."""
 
     def __init__(self, dependency: str, striker: Striker, run: Run | None, *ends: asyncio.StreamWriter) -> None:
@@ -125,7 +125,7 @@ class Dependency:
                 say(f"{self.name} cannot be reached at {join(*self.target)}: {error}")
                 return
             with closing(server):
-                await Connection(self.name, striker, run, client, server).carry(requests, responses)
+                await DependencyConnection(self.name, striker, run, client, server).carry(requests, responses)
 
 
 def redirect(

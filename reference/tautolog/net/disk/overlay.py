@@ -19,7 +19,7 @@ from tautolog.protocol.messages._base import Buffer
 T = TypeVar("T")
 
 
-class _File(NamedTuple):
+class _OverlaidFile(NamedTuple):
     """The first `length` bytes of the real file `source`, and then `tail`."""
 
     source: Path | None = None
@@ -27,7 +27,7 @@ class _File(NamedTuple):
     tail: bytes = b""
 
 
-_Folder: TypeAlias = "dict[str, _File | _Folder]"
+_Folder: TypeAlias = "dict[str, _OverlaidFile | _Folder]"
 
 
 class Overlay:
@@ -38,7 +38,7 @@ class Overlay:
 
     def append(self, path: str, data: Buffer) -> int:
         """Append `data`, and create the file if necessary. Return the position of `data`."""
-        file = self._find(path) or _File()
+        file = self._find(path) or _OverlaidFile()
         self._put(path, file._replace(tail=file.tail + bytes(data)))
         return file.length + len(file.tail)
 
@@ -67,17 +67,17 @@ class Overlay:
 
     def size(self, path: str) -> int:
         """Return the length in bytes, or 0 if the file does not exist."""
-        file = self._find(path) or _File()
+        file = self._find(path) or _OverlaidFile()
         return file.length + len(file.tail)
 
     def truncate(self, path: str, length: int) -> None:
         """Cut the file to `length` bytes."""
         file = self._existing(path)
-        self._put(path, _File(file.source, min(file.length, length), file.tail[: max(length - file.length, 0)]))
+        self._put(path, _OverlaidFile(file.source, min(file.length, length), file.tail[: max(length - file.length, 0)]))
 
     def replace(self, path: str, data: Buffer) -> None:
         """Replace the content of a file."""
-        self._put(path, _File(tail=bytes(data)))
+        self._put(path, _OverlaidFile(tail=bytes(data)))
 
     def remove(self, path: str) -> None:
         """Delete a file, if it exists."""
@@ -95,7 +95,7 @@ class Overlay:
     def list(self, folder: str) -> list[str]:
         """Return the sorted names in `folder` (`""` is the root). Names of folders end with `/`."""
         entries = self._folder(folder).items()
-        return sorted(name if isinstance(entry, _File) else f"{name}/" for name, entry in entries if entry)
+        return sorted(name if isinstance(entry, _OverlaidFile) else f"{name}/" for name, entry in entries if entry)
 
     def mark_dirty(self, path: str) -> None:
         """Do nothing, because no change becomes durable."""
@@ -103,18 +103,18 @@ class Overlay:
     def sync_all(self) -> None:
         """Do nothing, because no change becomes durable."""
 
-    def _find(self, path: str) -> _File | None:
+    def _find(self, path: str) -> _OverlaidFile | None:
         folder, name = os.path.split(path)
         found = self._folder(folder).get(name)
-        return found if isinstance(found, _File) else None
+        return found if isinstance(found, _OverlaidFile) else None
 
-    def _existing(self, path: str) -> _File:
+    def _existing(self, path: str) -> _OverlaidFile:
         file = self._find(path)
         if file is None:
             raise StorageError(f"{path}: No such file or directory")
         return file
 
-    def _put(self, path: str, entry: _File | _Folder) -> None:
+    def _put(self, path: str, entry: _OverlaidFile | _Folder) -> None:
         folder, name = os.path.split(path)
         self._folder(folder)[name] = entry
 
@@ -123,14 +123,16 @@ class Overlay:
         folder = self._root
         for name in filter(None, path.split("/")):
             entry = folder.setdefault(name, {})
-            folder = {} if isinstance(entry, _File) else entry
+            folder = {} if isinstance(entry, _OverlaidFile) else entry
         return folder
 
 
 def _listed(folder: Path, hidden: frozenset[str] = frozenset()) -> _Folder:
     """Return the files as `FileStorage` sees them after its start."""
     paths = (path for path in folder.iterdir() if path.name not in hidden)
-    files: _Folder = {path.name: _listed(path) if path.is_dir() else _File(path, path.stat().st_size) for path in paths}
+    files: _Folder = {
+        path.name: _listed(path) if path.is_dir() else _OverlaidFile(path, path.stat().st_size) for path in paths
+    }
     for name, target in replacements(files, lambda name: (folder / name).read_bytes()):
         file = files.pop(name)
         if target is not None:

@@ -77,7 +77,7 @@ class Position:
         self.resetting = False
 
 
-class _Session:
+class _FetchSession:
     """One fetch session: its id, its epoch, and the partitions that the broker knows."""
 
     __slots__ = ("asked", "busy", "epoch", "number", "version")
@@ -125,7 +125,7 @@ class Fetcher:
         self._max_bytes = max_bytes
         self._use_sessions = sessions
         self._isolation_level = int(committed_only)
-        self._sessions: dict[Destination, _Session] = {}
+        self._sessions: dict[Destination, _FetchSession] = {}
         self._turn = 0
 
     # buffered records
@@ -170,11 +170,11 @@ class Fetcher:
             wanted.setdefault(leader, {})[topic, view.topic_id, partition] = (position.fetch_offset, epoch)
         for leader, partitions in wanted.items():
             if leader not in sessions:
-                sessions[leader] = _Session()
+                sessions[leader] = _FetchSession()
             self._fetch(leader, sessions[leader], partitions)
 
     def _fetch(
-        self, leader: Destination, session: _Session, wanted: dict[tuple[str, bytes, int], tuple[int, int]]
+        self, leader: Destination, session: _FetchSession, wanted: dict[tuple[str, bytes, int], tuple[int, int]]
     ) -> None:
         session.busy = True
         fresh = session.epoch == 0
@@ -228,7 +228,7 @@ class Fetcher:
     # answers
 
     def _fetched(
-        self, session: _Session, wanted: dict[tuple[str, bytes, int], tuple[int, int]], outcome: Outcome
+        self, session: _FetchSession, wanted: dict[tuple[str, bytes, int], tuple[int, int]], outcome: Outcome
     ) -> None:
         session.busy = False
         if not isinstance(outcome, FetchResponse):

@@ -58,7 +58,7 @@ class RequestEnded(NamedTuple):
 
 
 @attrs.define
-class _Session:
+class _ShareSession:
     broker: Destination
     epoch: int = INITIAL_EPOCH
     busy: bool = False
@@ -93,7 +93,7 @@ class ShareConsumer(ClusterClient):
         self._member_id = chance.uuid().hex()
         self._member_epoch = 0
         self._assigned: list[int] = []
-        self._sessions: dict[Destination, _Session] = {}
+        self._sessions: dict[Destination, _ShareSession] = {}
         self._events: list[Sent | RequestEnded] = []
 
     def take(self) -> list[Sent | RequestEnded]:
@@ -106,7 +106,7 @@ class ShareConsumer(ClusterClient):
         self.now = now
         leaders = {index: self.leader((self.topic, index)) for index in self._assigned}
         for leader in filter(None, leaders.values()):
-            self._sessions.setdefault(leader, _Session(leader))
+            self._sessions.setdefault(leader, _ShareSession(leader))
         for session in self._sessions.values():
             wanted = [index for index, leader in leaders.items() if leader == session.broker]
             if not wanted or (session.renews and session.epoch != INITIAL_EPOCH):
@@ -166,7 +166,7 @@ class ShareConsumer(ClusterClient):
 
     # share sessions
 
-    def _fetch(self, session: _Session, wanted: list[int]) -> None:
+    def _fetch(self, session: _ShareSession, wanted: list[int]) -> None:
         sent = self._open(session, wanted)
         topic_id = self.topics[self.topic].topic_id
         parts = [
@@ -191,7 +191,7 @@ class ShareConsumer(ClusterClient):
         )
         self.call(session.broker, SHARE_FETCH, lambda _: body, partial(self._ended, sent))
 
-    def _acknowledge(self, session: _Session, *, close: bool) -> None:
+    def _acknowledge(self, session: _ShareSession, *, close: bool) -> None:
         if session.busy or session.epoch == INITIAL_EPOCH:
             return
         renews = session.renews
@@ -208,7 +208,7 @@ class ShareConsumer(ClusterClient):
         body = acknowledging.ShareAcknowledgeRequest(self.group_id, self._member_id, session.epoch, renews, topics)
         self.call(session.broker, SHARE_ACKNOWLEDGE, lambda _: body, partial(self._ended, sent))
 
-    def _open(self, session: _Session, wanted: list[int]) -> Sent:
+    def _open(self, session: _ShareSession, wanted: list[int]) -> Sent:
         """Begin a request. The first one of a session must not have answers."""
         answers: Answers = {}
         if session.epoch != INITIAL_EPOCH:
@@ -238,7 +238,7 @@ class ShareConsumer(ClusterClient):
                 ended.records.extend(self._acquired(session, part))
         self._events.append(ended)
 
-    def _acquired(self, session: _Session, part: fetching.PartitionData) -> list[Acquired]:
+    def _acquired(self, session: _ShareSession, part: fetching.PartitionData) -> list[Acquired]:
         """The batches can have more records than the member has acquired."""
         return [
             Acquired(record, one.delivery_count, session.broker)

@@ -49,7 +49,7 @@ class Fencing:
 
     def announced(self, settings: Mapping[str, Any]) -> dict[str, Any]:
         """The settings for the consumer, with assignors that carry `MARK`."""
-        assignors = [_Assignor(one, self) for one in settings["partition_assignment_strategy"]]
+        assignors = [_FencingAssignor(one, self) for one in settings["partition_assignment_strategy"]]
         return {**settings, "partition_assignment_strategy": assignors}
 
     async def start(
@@ -88,7 +88,7 @@ class Fencing:
         return producer
 
 
-class _Assignor:
+class _FencingAssignor:
     """One of aiokafka's assignors, under its own name, so that old and new workers form one group."""
 
     def __init__(self, assignor: Any, fencing: Fencing) -> None:

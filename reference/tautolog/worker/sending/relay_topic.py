@@ -22,7 +22,7 @@ from aiokafka.errors import KafkaError
 
 from tautolog.worker.connections.refusals import NoAnswerError, RefusedError
 from tautolog.worker.sending.relay_holds import Hold, Holds
-from tautolog.worker.sending.relay_writer import Queue, RelayWriter, TopicRefused
+from tautolog.worker.sending.relay_writer import RelayWriter, RowQueue, TopicRefused
 from tautolog.worker.store import Store, StoreUnavailable
 from tautolog.worker.store.outbox import PAGE_RECORDS, Row, StoredOutbox
 
@@ -53,7 +53,7 @@ class TopicRelay:
         self._topic = writer.topic
         self._wake = wake
         self._now = asyncio.get_running_loop().time
-        self._lease = _Lease(store, f"outbox:{self._topic}", owner, self._cancel)
+        self._lease = _TopicLease(store, f"outbox:{self._topic}", owner, self._cancel)
         self._holds = Holds()
         self._partitions = 0
         self._tasks: dict[asyncio.Task[None], list[Hold]] = {}  # the writes, with the holds that end with each
@@ -179,7 +179,7 @@ class TopicRelay:
             return None
         free = list(filter(holds.is_free, leaders))
         alive = [number for number in free if leaders[number] >= 0] or free
-        by_leader = defaultdict[int, dict[int, Queue]](lambda: defaultdict(Queue))
+        by_leader = defaultdict[int, dict[int, RowQueue]](lambda: defaultdict(RowQueue))
         count = 0
         for row in rows:
             number = self._writer.partition_of(row)
@@ -224,7 +224,7 @@ class TopicRelay:
                 holds.end([hold])
             elif (row := await self._head(hold)) and self._writer.partition_of(row) == number:
                 holds.busy[number] = Hold()  # a newer failure may replace the other hold
-                self._probe({number: Queue([row])}, [hold, holds.busy[number]])
+                self._probe({number: RowQueue([row])}, [hold, holds.busy[number]])
             elif row:
                 holds.end([hold])
         if is_round:
@@ -244,7 +244,7 @@ class TopicRelay:
                 else:
                     holds.refuse(row)  # the next round begins with the others
         for number, its in tried.items():
-            self._probe({number: Queue([row for row, _ in its], most=1)}, [hold for _, hold in its])
+            self._probe({number: RowQueue([row for row, _ in its], most=1)}, [hold for _, hold in its])
 
     async def _head(self, hold: Hold) -> Row | None:
         """Read the row again, because an operator may have deleted it, or another relay has sent it."""
@@ -256,13 +256,13 @@ class TopicRelay:
         self._holds.end([hold])
         return None
 
-    def _probe(self, queues: dict[int, Queue], holds: Collection[Hold]) -> None:
+    def _probe(self, queues: dict[int, RowQueue], holds: Collection[Hold]) -> None:
         (number,) = queues
         task = self._start(self._writer.leaders.get(number, -1), queues, apart=True)
         self._tasks[task] += holds
         self._probes.add(task)
 
-    def _start(self, node: int, queues: dict[int, Queue], *, apart: bool = False) -> asyncio.Task[None]:
+    def _start(self, node: int, queues: dict[int, RowQueue], *, apart: bool = False) -> asyncio.Task[None]:
         self._taken.update(row.place for queue in queues.values() for row in queue.rows)
         task = asyncio.create_task(self._writer.write(node, queues, self, self._lease.is_valid, apart=apart))
         self._tasks[task] = []
@@ -272,7 +272,7 @@ class TopicRelay:
             self._renewing.add_done_callback(self._note_error)
         return task
 
-    def _ended(self, queues: dict[int, Queue], task: asyncio.Task[None]) -> None:
+    def _ended(self, queues: dict[int, RowQueue], task: asyncio.Task[None]) -> None:
         self._note_error(task)
         for queue in queues.values():  # the lease has ended
             self._give_back(queue.rows)
@@ -369,7 +369,7 @@ class TopicRelay:
         self._not_before = max(self._not_before, self._now() + seconds)
 
 
-class _Lease:
+class _TopicLease:
     """The lease on one topic. `ended` is called before it can end in the store. `tokens` is the result of the last renewal."""
 
     def __init__(self, store: Store, name: str, owner: str, ended: Callable[[], None]) -> None:

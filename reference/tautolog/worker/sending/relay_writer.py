@@ -75,7 +75,7 @@ class Outcomes(Protocol):
 
 
 @define
-class Queue:
+class RowQueue:
     """The rows for one partition without an outcome. `most` limits the rows of a batch: it is halved until a refused record is alone."""
 
     rows: list[Row] = Factory(list)
@@ -152,7 +152,7 @@ class RelayWriter:
         self.leaders = {number: leader.node for number, leader in cluster.topics[self.topic].leaders.items()}
 
     async def write(
-        self, node: int, queues: dict[int, Queue], outcomes: Outcomes, allowed: Callable[[], bool], *, apart: bool
+        self, node: int, queues: dict[int, RowQueue], outcomes: Outcomes, allowed: Callable[[], bool], *, apart: bool
     ) -> None:
         """Send batches to this broker while `allowed()`. `apart` uses a connection on which no other request waits."""
         while allowed() and (batches := self._next_batches(queues)):
@@ -163,7 +163,7 @@ class RelayWriter:
                     for number in [number for number, queue in queues.items() if queue.rows]:
                         queues[number].fail(number, error, outcomes)
 
-    def _next_batches(self, queues: dict[int, Queue]) -> dict[int, list[Row]]:
+    def _next_batches(self, queues: dict[int, RowQueue]) -> dict[int, list[Row]]:
         room = self._request_bytes if self._now() < self._limited_until else math.inf
         batches: dict[int, list[Row]] = {}
         for number, queue in queues.items():
@@ -175,7 +175,12 @@ class RelayWriter:
         return batches
 
     async def _was_too_large(
-        self, node: int, queues: dict[int, Queue], batches: dict[int, list[Row]], outcomes: Outcomes, error: KafkaError
+        self,
+        node: int,
+        queues: dict[int, RowQueue],
+        batches: dict[int, list[Row]],
+        outcomes: Outcomes,
+        error: KafkaError,
     ) -> bool:
         """A broker gives no reason when it closes the connection of a request above its limit. But it answers a small one at once."""
         size = sum(map(_total, batches.values()))
@@ -211,7 +216,7 @@ class RelayWriter:
             await asyncio.sleep(CREATE_SECONDS / 15)
 
     async def _request(
-        self, node: int, queues: dict[int, Queue], batches: dict[int, list[Row]], outcomes: Outcomes, *, apart: bool
+        self, node: int, queues: dict[int, RowQueue], batches: dict[int, list[Row]], outcomes: Outcomes, *, apart: bool
     ) -> None:
         data, codes = [], dict[int, int]()
         for number, rows in batches.items():
@@ -231,7 +236,7 @@ class RelayWriter:
         _, answer = await self._cluster.ask(node, PRODUCE, request, max(large, apart) or None)
         return {one.index: one.error_code for topic in answer.responses for one in topic.partition_responses}
 
-    def _settle(self, number: int, queue: Queue, rows: list[Row], code: int, outcomes: Outcomes) -> None:
+    def _settle(self, number: int, queue: RowQueue, rows: list[Row], code: int, outcomes: Outcomes) -> None:
         if not code:
             del queue.rows[: len(rows)]
             queue.most = max(queue.most, 2 * len(rows))

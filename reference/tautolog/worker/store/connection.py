@@ -28,7 +28,7 @@ MARKS = "CREATE TEMP TABLE tautolog_sent (one INTEGER PRIMARY KEY, total INTEGER
 """It has the number for the `Journal` of an attempt."""
 
 
-class Connection(sqlite3.Connection):
+class SqliteConnection(sqlite3.Connection):
     """The real connection, as handlers see it."""
 
     _proxy: Any
@@ -46,14 +46,14 @@ class Connection(sqlite3.Connection):
 class Direct:
     """The real connection, as the store sees it. `defined` has the calls with which handlers have defined functions."""
 
-    real: Connection
+    real: SqliteConnection
     row_factory: Any
     defined: dict[tuple[object, ...], tuple[tuple[Any, ...], dict[str, Any]]]
     _references: int
 
     def __init__(self, path: str, busy_seconds: float) -> None:
         vars(self).update(
-            real=Connection(path, timeout=busy_seconds, isolation_level=None, check_same_thread=False), defined={}
+            real=SqliteConnection(path, timeout=busy_seconds, isolation_level=None, check_same_thread=False), defined={}
         )
         vars(self)["_references"] = sys.getrefcount(self.real)
 
@@ -226,7 +226,7 @@ class Transaction(_Proxy, Revocable):
         super().__init__(access, access.connection)
         vars(self).update(_roll_back=roll_back, _in_thread=in_thread, journal=access.journal)
 
-    def for_message(self, index: int, *, awaited: bool = False) -> Connection:  # noqa: ARG002  # one for all
+    def for_message(self, index: int, *, awaited: bool = False) -> SqliteConnection:  # noqa: ARG002  # one for all
         """Return the real connection."""
         self._target._proxy = self  # noqa: SLF001  # a public name would lead to the proxy
         return self._access.connection.real

@@ -54,7 +54,7 @@ _GONE: Final = (ErrorCode.UNKNOWN_MEMBER_ID, ErrorCode.FENCED_INSTANCE_ID, Error
 
 
 @attrs.define(eq=False)
-class _Member:
+class _BadMember:
     """What a member knows. The `epoch` of a classic member is its generation."""
 
     member_id: str
@@ -84,7 +84,7 @@ class BadMembers(Zombies):
 
     def __init__(self, cluster: ClusterUnderTest, stream: Stream) -> None:
         super().__init__(cluster, stream)
-        self._members: list[_Member] = []
+        self._members: list[_BadMember] = []
         self._steps = self._joined_count = 0
         self._kinds: Sequence[str] = ()
         self._shortest_ms = int(cluster.settings.get("group.min.session.timeout.ms", 6000))
@@ -127,18 +127,18 @@ class BadMembers(Zombies):
         else:
             yield from self._leave(broker, member)
 
-    def _add(self, instance_id: str | None) -> _Member:
+    def _add(self, instance_id: str | None) -> _BadMember:
         kind = self.stream.pick(self._kinds)
         self._joined_count += 1
         member_id = "" if kind == _CLASSIC else f"member-{self._joined_count}"
-        member = _Member(member_id, instance_id, kind, self.stream.happens(150_000))
+        member = _BadMember(member_id, instance_id, kind, self.stream.happens(150_000))
         member.session_ms = self.stream.pick([self._shortest_ms, self._session_ms, self._session_ms])
         # a short time for a stubborn member, so that it runs out before the next phase
         member.rebalance_ms = self.stream.pick([1, 10] if member.stubborn else [30, 60, 60, 150, 150, self._session_ms])
         self._members.append(member)
         return member
 
-    def _act(self, broker: int, member: _Member) -> Script[None]:
+    def _act(self, broker: int, member: _BadMember) -> Script[None]:
         return {_CLASSIC: self._classic, _CONSUMER: self._heartbeat, _STREAMS: self._thread}[member.kind](
             broker, member
         )
@@ -158,7 +158,7 @@ class BadMembers(Zombies):
             if stream.happens(150_000):
                 yield from self.send(broker, DeleteGroupsRequest([self.name]))
             elif stream.happens(700_000):
-                yield from self._commit(broker, _Member("", None, _CLASSIC, stubborn=False, epoch=-1))
+                yield from self._commit(broker, _BadMember("", None, _CLASSIC, stubborn=False, epoch=-1))
 
     def _evict(self, broker: int) -> Script[None]:
         """Remove the members that have died, and the ids that nobody will use."""
@@ -205,7 +205,7 @@ class BadMembers(Zombies):
         deletes = count >= _MOST_PARTITIONS or (count and self.stream.happens(300_000))
         yield from self.ask(self.any_broker(), requests.delete_topic(self.name) if deletes else body)
 
-    def _pretend(self, broker: int, member: _Member) -> Script[None]:
+    def _pretend(self, broker: int, member: _BadMember) -> Script[None]:
         """Send a request with another epoch or instance id. The member does not learn the answer."""
         stream, other = self.stream, attrs.evolve(member)
         if stream.happens(700_000):
@@ -221,7 +221,7 @@ class BadMembers(Zombies):
         counts = {**self.cluster.topics, self.name: len(own.partitions) if own else 0}
         return [(topic, index) for topic, count in counts.items() for index in range(count)]
 
-    def _commit(self, broker: int, member: _Member) -> Script[None]:
+    def _commit(self, broker: int, member: _BadMember) -> Script[None]:
         stream = self.stream
         topic, index = stream.pick([*member.owned, stream.pick(self._partitions())])
         part = committing.OffsetCommitRequestPartition(index, self._steps)
@@ -240,7 +240,7 @@ class BadMembers(Zombies):
             deleted = deleting.OffsetDeleteRequestTopic(topic, [deleting.OffsetDeleteRequestPartition(index)])
             yield from self.send(broker, deleting.OffsetDeleteRequest(self.name, [deleted]))
 
-    def _leave(self, broker: int, member: _Member) -> Script[None]:
+    def _leave(self, broker: int, member: _BadMember) -> Script[None]:
         """Leave, leave for a moment, or die."""
         self._forget(member)
         if self.stream.happens(250_000):
@@ -253,20 +253,20 @@ class BadMembers(Zombies):
             epoch = self.stream.pick([LEFT, LEFT_FOR_A_MOMENT]) if member.instance_id else LEFT
             yield from self.send(broker, self._request(member, epoch))
 
-    def _forget(self, member: _Member) -> None:
+    def _forget(self, member: _BadMember) -> None:
         self._members = [other for other in self._members if other is not member]
 
-    def _subscribe(self, member: _Member) -> None:
+    def _subscribe(self, member: _BadMember) -> None:
         topics = [*self.cluster.topics, self.name]
         member.topics = self.stream.some(topics, 750_000) or topics
 
     # KIP-848 and KIP-1071
 
-    def _request(self, member: _Member, epoch: int) -> Any:
+    def _request(self, member: _BadMember, epoch: int) -> Any:
         kind = streams.StreamsGroupHeartbeatRequest if member.kind == _STREAMS else ConsumerGroupHeartbeatRequest
         return kind(self.name, member.member_id, epoch, instance_id=member.instance_id)
 
-    def _beat(self, broker: int, member: _Member, body: Any) -> Script[Any]:
+    def _beat(self, broker: int, member: _BadMember, body: Any) -> Script[Any]:
         """Return the answer to a heartbeat, unless it has an error or is lost."""
         answer = yield from self.send(broker, body, int(bool(getattr(body, "subscribed_topic_regex", ""))))
         error = error_of(answer)
@@ -279,7 +279,7 @@ class BadMembers(Zombies):
             return answer
         return None
 
-    def _thread(self, broker: int, member: _Member) -> Script[None]:
+    def _thread(self, broker: int, member: _BadMember) -> Script[None]:
         stream, body = self.stream, self._request(member, member.epoch)
         if not member.epoch:
             if self.name not in dict(self._partitions()):  # without it, there are no tasks
@@ -298,7 +298,7 @@ class BadMembers(Zombies):
             sources = {part.subtopology_id: part.source_topics[0] for part in self._topology.subtopologies}
             member.owned = [(sources[one.subtopology_id], at) for one in answer.active_tasks for at in one.partitions]
 
-    def _heartbeat(self, broker: int, member: _Member) -> Script[None]:
+    def _heartbeat(self, broker: int, member: _BadMember) -> Script[None]:
         stream, image = self.stream, self.image()
         if image is None:
             return
@@ -326,7 +326,7 @@ class BadMembers(Zombies):
 
     # the classic protocol
 
-    def _classic(self, broker: int, member: _Member) -> Script[None]:
+    def _classic(self, broker: int, member: _BadMember) -> Script[None]:
         stream, sender = self.stream, (self.name, member.epoch, member.member_id, member.instance_id)
         if member.shares is not None and not (member.stubborn and stream.happens(700_000)):
             member.waits_until_ms, shares, member.shares = self.now_ms + self._session_ms, member.shares, None
@@ -348,7 +348,7 @@ class BadMembers(Zombies):
         else:
             self._refused(member, (yield from self.send(broker, HeartbeatRequest(*sender), 3)))
 
-    def _refused(self, member: _Member, answer: Any) -> bool:
+    def _refused(self, member: _BadMember, answer: Any) -> bool:
         error, member.waits_until_ms = error_of(answer), 0
         member.joins = bool(error)
         if error in _GONE:
@@ -357,7 +357,7 @@ class BadMembers(Zombies):
             member.protocols = []
         return bool(error)
 
-    def _joined(self, member: _Member, answer: Any) -> None:
+    def _joined(self, member: _BadMember, answer: Any) -> None:
         if not self._refused(member, answer):
             count, partitions = len(answer.members), self._partitions()
             if self._cooperative and self.stream.happens(700_000):  # the first half of a cooperative rebalance
@@ -372,6 +372,6 @@ class BadMembers(Zombies):
             if self.stream.happens(150_000):  # the group waits for it in vain
                 self._forget(member)
 
-    def _synced(self, member: _Member, answer: Any) -> None:
+    def _synced(self, member: _BadMember, answer: Any) -> None:
         if not self._refused(member, answer):
             member.owned = read_assignment(bytes(answer.assignment))

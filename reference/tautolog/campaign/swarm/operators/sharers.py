@@ -56,7 +56,7 @@ _NO_SESSION: Final = (ErrorCode.SHARE_SESSION_NOT_FOUND, ErrorCode.INVALID_SHARE
 
 
 @attrs.define
-class _Member:
+class _ShareMember:
     member_id: str
     epoch: int = 0
     session_epoch: int = INITIAL_EPOCH
@@ -70,7 +70,7 @@ class Sharers(Zombies):
 
     def __init__(self, cluster: ClusterUnderTest, stream: Stream) -> None:
         super().__init__(cluster, stream)
-        self._members = [_Member(f"member-{number}") for number in range(3)]
+        self._members = [_ShareMember(f"member-{number}") for number in range(3)]
         self._assigned = False
         self._configs = {"errors.deadletterqueue.topic.name": f"dlq.{self.name}"} if stream.happens(600_000) else {}
         if stream.happens(700_000):
@@ -162,7 +162,7 @@ class Sharers(Zombies):
         bodies.append(reading.ReadShareGroupStateRequest(self.name, [read]))
         yield from self.ask(broker, self.stream.pick(bodies))
 
-    def _heartbeat(self, member: _Member) -> Script[None]:
+    def _heartbeat(self, member: _ShareMember) -> Script[None]:
         broker = yield from self.locate(self.name)
         if broker is None:
             return
@@ -175,14 +175,14 @@ class Sharers(Zombies):
         if member.epoch and answer.assignment is not None and answer.assignment.topic_partitions:
             self._assigned = True
 
-    def _next_epoch(self, member: _Member) -> int:
+    def _next_epoch(self, member: _ShareMember) -> int:
         epoch = member.session_epoch
         if epoch != INITIAL_EPOCH and self.stream.happens(100_000):
             epoch = self.stream.pick([FINAL_EPOCH, FINAL_EPOCH, INITIAL_EPOCH, epoch + 1])
         member.session_epoch = epoch + 1
         return epoch
 
-    def _fetch(self, leader: int, topic_id: bytes, member: _Member) -> Script[None]:
+    def _fetch(self, leader: int, topic_id: bytes, member: _ShareMember) -> Script[None]:
         stream, topics = self.stream, [fetching.FetchTopic(topic_id, [fetching.FetchPartition(0)])]
         image = self.image()
         if image is not None and (other := image.topics.get(Transactors.name)) is not None and stream.happens(200_000):
@@ -197,7 +197,7 @@ class Sharers(Zombies):
         body.share_acquire_mode = stream.below(2)
         yield from self.post(leader, body, partial(self._answered, member, topic_id), 2)
 
-    def _acknowledge(self, leader: int, topic_id: bytes, member: _Member) -> Script[None]:
+    def _acknowledge(self, leader: int, topic_id: bytes, member: _ShareMember) -> Script[None]:
         stream = self.stream
         offsets = sorted(set(stream.some(member.held, 600_000) or member.held[-1:]))
         if stream.happens(150_000):
@@ -217,7 +217,7 @@ class Sharers(Zombies):
         yield from self.post(leader, body, partial(self._answered, member, topic_id), 2)
 
     @staticmethod
-    def _answered(member: _Member, topic_id: bytes, answer: Any) -> None:
+    def _answered(member: _ShareMember, topic_id: bytes, answer: Any) -> None:
         if error_of(answer) in _NO_SESSION:
             member.session_epoch, member.held = INITIAL_EPOCH, member.held[-1:]
         elif isinstance(answer, fetching.ShareFetchResponse):
