@@ -1,4 +1,4 @@
-"""One run of a broker on the user's clock, network and disk. The server's `Driver` runs it, so it waits for syncs as a server does."""
+"""One incarnation of a broker on the user's clock, network and disk. The server's `Driver` runs it, so it waits for syncs as a server does."""
 
 from __future__ import annotations
 
@@ -275,7 +275,7 @@ class _TimedCalls:
         self._network.send(call)
 
     def end(self, call: Call) -> bool:
-        """Whether the call was open. An earlier run of this node has used the same numbers."""
+        """Whether the call was open. An earlier incarnation of this node has used the same numbers."""
         return self._open.get(call.number) is call and self._open.pop(call.number) is call
 
 

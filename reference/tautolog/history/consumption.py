@@ -1,6 +1,6 @@
 """What happened to the consumers of a test: which records they got, what they produced and committed, and when their processes ended.
 
-An *actor* is one run of a program, or else a client. `tautolog.client.traffic` finds its events in the protocol.
+An *actor* is one incarnation of a program, or else a client. `tautolog.client.traffic` finds its events in the protocol.
 """
 
 from __future__ import annotations

@@ -1,7 +1,7 @@
 """Records the history of a simulated run as JSON Lines, with simulated time. The format is that of the checkers.
 
 Clients are numbered processes with one open operation at a time: `invoke` begins it, `complete` ends it. When a client crashes,
-its open operations end with `info` (unknown), and its next run gets new numbers. Events of `nemesis`, `cluster` and `broker-N`
+its open operations end with `info` (unknown), and its next incarnation gets new numbers. Events of `nemesis`, `cluster` and `broker-N`
 describe the system.
 """
 

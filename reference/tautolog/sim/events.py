@@ -152,7 +152,7 @@ class _Reached(set[Situation]):
 
 
 class _Observer:
-    """Observes one run of one broker."""
+    """Observes one incarnation of one broker."""
 
     def __init__(self, broker: Broker, host: str, wanted: Collection[str], notify: Notify) -> None:
         self._broker = broker

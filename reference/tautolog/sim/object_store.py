@@ -155,7 +155,7 @@ class SimStore(Objects):
 
 
 class SimBackend:
-    """The store as one run of a process sees it (`tautolog.net.server.store_calls.Backend`)."""
+    """The store as one incarnation of a process sees it (`tautolog.net.server.store_calls.Backend`)."""
 
     def __init__(self, store: SimStore, loop: SimLoop) -> None:
         self._store = store

@@ -1,7 +1,7 @@
 """A process of the simulated world: one program with its own event loop, on a machine.
 
 A killed process loses its memory. The disk keeps all writes, and the kernel closes the connections. A paused process loses nothing, and
-continues later. Each run of a process has a new loop and shares no memory with earlier runs.
+continues later. Each incarnation of a process has a new loop and shares no memory with earlier ones.
 """
 
 from __future__ import annotations
@@ -47,14 +47,14 @@ class Process:
         self.stays_down = False
         """Whether `start` has no effect, because of a lasting fault."""
         self.runs = 0
-        """How often the process was started. This is also the number of the current run."""
+        """How often the process was started. This is also the number of the current incarnation."""
         self.loop: SimLoop = None  # type: ignore[assignment]  # there is one while it runs
         self.main: asyncio.Task[Any] | None = None
-        """The task of the current or the last run's coroutine."""
+        """The task of the current or the last incarnation's coroutine."""
         self.exited: SystemExit | None = None
-        """The call of `sys.exit` in that run."""
+        """The call of `sys.exit` in that incarnation."""
         self.killed: list[SimLoop] = []
-        """The loops of killed runs with unfinished tasks. They are kept because Python would run each `finally` when it frees a task."""
+        """The loops of killed incarnations with unfinished tasks. They are kept because Python would run each `finally` when it frees a task."""
         self._main = main
 
     @property
@@ -152,14 +152,14 @@ class Process:
             self.kill()
 
     def _begin(self, _: None) -> None:
-        """The first step of a run, on its loop."""
+        """The first step of an incarnation, on its loop."""
         self.main = self.loop.create_task(self._main(self))
-        run = self.runs
-        self.main.add_done_callback(lambda _: self.site.scheduler.after(0, self._returned, run))
+        incarnation = self.runs
+        self.main.add_done_callback(lambda _: self.site.scheduler.after(0, self._returned, incarnation))
 
-    def _returned(self, run: int) -> None:
-        """The coroutine of this run has ended, and with it the process."""
-        if run == self.runs and self.state is not State.DOWN:
+    def _returned(self, incarnation: int) -> None:
+        """The coroutine of this incarnation has ended, and with it the process."""
+        if incarnation == self.runs and self.state is not State.DOWN:
             assert self.main is not None
             self.kill()
             self._ended(self.main)
@@ -180,7 +180,7 @@ class Process:
         return None if main.cancelled() else main.exception()
 
     def _end(self) -> list[Any]:
-        """End the run, and return the connections that the kernel still has."""
+        """End the incarnation, and return the connections that the kernel still has."""
         self.state = State.DOWN
         self.site.on_end(self.name)
         self.loop.close()

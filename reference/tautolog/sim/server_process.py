@@ -42,13 +42,13 @@ from tautolog.sim.scheduler import MILLISECOND
 RESTART_MS: Final = 1000
 """The delay before the restart of a process that ended because of its disk."""
 DESCRIPTORS: Final = (256, 16, 8)
-"""Each run draws the number of descriptors for its files. With few, the storage closes and opens files all the time."""
+"""Each incarnation draws the number of descriptors for its files. With few, the storage closes and opens files all the time."""
 SHORT_CALLS: Final = (0, 0, 7)
-"""Each run draws `FileSystem.short_every`."""
+"""Each incarnation draws `FileSystem.short_every`."""
 
 
 class ServerProcess(Process):
-    """A process that serves one node. `make(disk, process)` builds the node, once a run."""
+    """A process that serves one node. `make(disk, process)` builds the node, at each start."""
 
     def __init__(
         self,
@@ -65,13 +65,13 @@ class ServerProcess(Process):
         """Names of listeners and their ports."""
         self.fsync = fsync
         self.node: Any = None
-        """The node of the current run; None while the process is down."""
+        """The node of the current incarnation; None while the process is down."""
         self.server: Server | None = None
         """The server around this node."""
         self.kept_data = False
-        """Whether the disk has all writes of the last run: it stopped cleanly, or the machine has not lost power since."""
+        """Whether the disk has all writes of the last incarnation: it stopped cleanly, or the machine has not lost power since."""
         self.adapt: Callable[[Any, Endpoint, Say], Endpoint] = lambda _node, endpoint, _say: endpoint
-        """Changes each listener of each run, for example with `tautolog.sim.listeners.as_configured`."""
+        """Changes each listener of each incarnation, for example with `tautolog.sim.listeners.as_configured`."""
         self.discovery: Callable[[Storage], Discovery] | None = None
         """If it is set, a process with an empty disk first searches for its cluster. Meanwhile `node` is None."""
         self.refuses_empty = False
@@ -79,13 +79,13 @@ class ServerProcess(Process):
         self.found_voters: dict[int, Address] = {}
         """The result of that search, from the data directory."""
         self.refusal: BaseException | None = None
-        """Why the last run has refused to start or to go on. This is no failure if a directory of the world was exchanged."""
+        """Why the last incarnation has refused to start or to go on. This is no failure if a directory of the world was exchanged."""
         self._make = make
         self._store = store
         self._limits = self.site.choices.stream(f"disk/{self.host}/limits")
         self._complete_in: str | None = None  # the boot in which the cluster last knew this broker's data
         self._stopped_cleanly = False
-        self._joined_run = 0
+        self._joined_incarnation = 0
         self._stopping = False
         self._start_again = False
         self.disk.check_storage()
@@ -98,7 +98,7 @@ class ServerProcess(Process):
     @property
     def is_serving(self) -> bool:
         """Whether the node has joined its cluster since its last start, and is not paused or stopping."""
-        return self.state is State.RUNNING and self._joined_run == self.runs and not self._stopping
+        return self.state is State.RUNNING and self._joined_incarnation == self.runs and not self._stopping
 
     def clone(self, machine: Machine) -> ServerProcess:
         """Return a process with the same configs and the same node id on another machine."""
@@ -191,7 +191,7 @@ class ServerProcess(Process):
             raise CheckFailed(0, text, Guarantee.RECORDS_SURVIVE)
 
     def _joined(self) -> None:
-        self._joined_run, self.refusal = self.runs, None
+        self._joined_incarnation, self.refusal = self.runs, None
         self._complete_in = self.disk.system.boot_id()
         joined(ROOT, self.disk.system)
 
@@ -208,10 +208,10 @@ class ServerProcess(Process):
         elif error is not None and not isinstance(error, (SyncFailed, StorageError, DiskTooSlow)):
             raise NodeFailed(self.name, error)
         if self._start_again or not self._stopping:
-            run = self.runs
+            incarnation = self.runs
 
             def again(_: None) -> None:
-                if self.runs == run and self.machine.has_power:
+                if self.runs == incarnation and self.machine.has_power:
                     self.start()
 
             self.site.scheduler.after(RESTART_MS * MILLISECOND, again)

@@ -47,7 +47,7 @@ class Tolerance:
         self._mix = mix
         self._brokers = {name: one for name, one in world.processes.items() if isinstance(one, ServerProcess)}
         self._unclean: dict[str, int] = {}
-        """The brokers that are not in sync again after an unclean shutdown, each with the run that it has ended."""
+        """The brokers that are not in sync again after an unclean shutdown, each with the incarnation that it has ended."""
         self._lossy: set[str] = set()
         """Those of them that may lack acknowledged records."""
         self._not_voting: str | None = None
@@ -95,7 +95,7 @@ class Tolerance:
         joining = fault.kind in {"kill", "stop"} and process.is_alive and not process.is_serving
         if not (lossy or joining or fault.kind in _CRASH + _NO_EPOCH):
             return True
-        for name in [name for name, run in self._unclean.items() if _in_sync_again(self._brokers[name], run)]:
+        for name in [name for name, ended in self._unclean.items() if _in_sync_again(self._brokers[name], ended)]:
             del self._unclean[name]
             self._lossy.discard(name)
         if lossy and int(self._mix.settings.get("min.insync.replicas", "1")) < 2:
@@ -118,8 +118,8 @@ def has_vote(process: ServerProcess, brokers: Iterable[ServerProcess]) -> bool:
     return bool(voters.complete and voters.has(own.node_id, own.directory_id))
 
 
-def _in_sync_again(process: ServerProcess, ended_run: int) -> bool:
-    if process.runs <= ended_run or not process.is_serving:
+def _in_sync_again(process: ServerProcess, ended_incarnation: int) -> bool:
+    if process.runs <= ended_incarnation or not process.is_serving:
         return False
     node_id = process.node.node_id
     states = (state for topic in process.node.image.topics.values() for state in topic.partitions)

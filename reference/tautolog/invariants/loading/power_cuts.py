@@ -1,6 +1,6 @@
 """Each log would survive a power cut at the begin of a sync, whichever of its unsynced changes are lost.
 
-A real power cut ends the run of a broker, so a seed has only one or two, and they seldom meet a file that was replaced or removed too
+A real power cut ends the process of a broker, so a seed has only one or two, and they seldom meet a file that was replaced or removed too
 early. This check cuts the power of a copy instead. The recovery of the copy must find all that was synced, and must build the same state
 as a recovery from the batches that it has found.
 """

@@ -52,7 +52,7 @@ class Change:
 class Voter:
     """The last observed state of one voter. -1 means never."""
 
-    run: Quorum | None = None
+    incarnation: Quorum | None = None
     """Each start of the voter creates a new object."""
     election: ElectionState = attrs.field(factory=ElectionState)
     log: list[int] = attrs.field(factory=list)
@@ -82,14 +82,14 @@ class QuorumTrace:
     def observe(self, quorum: Quorum, time_ns: int) -> None:
         """Note what a step of this voter has changed."""
         known = self._voters.setdefault(quorum.node_id, Voter())
-        if known.run is not None and known.run.directory_id != quorum.directory_id:
+        if known.incarnation is not None and known.incarnation.directory_id != quorum.directory_id:
             self._ended = self._ended or f"the disk of broker {quorum.node_id} is replaced"
         if quorum.voters.removed:
             self._ended = self._ended or "the voters change"
         if self._ended:
             return
-        if known.run is not quorum:
-            known.run = quorum
+        if known.incarnation is not quorum:
+            known.incarnation = quorum
             self._forget_election(quorum, known)
             self._forget_records(quorum, known)
 

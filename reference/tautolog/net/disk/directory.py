@@ -185,12 +185,12 @@ def _text(raw: bytes) -> str:
 
 
 def kept_data(root: Path, system: System = REAL, say: Callable[[str, str], None] | None = None) -> bool:
-    """Whether the directory has all writes of the last run: the run stopped cleanly, or the machine has not restarted since.
+    """Whether the directory has all writes of the last incarnation: it stopped cleanly, or the machine has not restarted since.
 
     In both cases, a damaged file system may have shortened or removed a log. `say` gets a level and a line about that.
 
-    This also records the start of a new run. The record is durable before the broker writes anything else, so after a power cut the
-    next start cannot mistake an earlier run for the last one. If data may be lost, the record says so until the cluster knows it.
+    This also records the start of a new incarnation. The record is durable before the broker writes anything else, so after a power cut the
+    next start cannot mistake an earlier incarnation for the last one. If data may be lost, the record says so until the cluster knows it.
     """
     up_since = system.boot_id()
     kept = _has_all_writes(_last_run(root, system), up_since)
@@ -225,14 +225,14 @@ def joined(root: Path, system: System = REAL) -> None:
 
 
 def stopped_cleanly(root: Path, system: System = REAL) -> None:
-    """Record that all writes of this run are durable. If that fails, the next start assumes a crash."""
+    """Record that all writes of this incarnation are durable. If that fails, the next start assumes a crash."""
     if _last_run(root, system) != LOST:
         with contextlib.suppress(OSError):
             _replace(root, LAST_RUN, CLEAN, system)
 
 
 def _last_run(root: Path, system: System) -> str:
-    """The record of the last run. One that cannot be read may say that data is lost, so a clean stop must not overwrite it."""
+    """The record of the last incarnation. One that cannot be read may say that data is lost, so a clean stop must not overwrite it."""
     try:
         return read_file(system, f"{root}/{LAST_RUN}").decode("ascii", errors="replace")
     except OSError:
