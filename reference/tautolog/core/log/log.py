@@ -69,6 +69,8 @@ from tautolog.protocol.records.batch import Batch
 from tautolog.protocol.records.errors import RecordsError
 from tautolog.protocol.records.record import Record, batch_records
 
+_LONG_AGO: Final = -2
+"""A period of the scrubber that is neither the current one nor the one before it, even at a start."""
 _SCANNED_MUCH: Final = 1 << 20
 """If a start has scanned more than this, the log gets a new checkpoint at once."""
 _COLD_BYTES: Final = 4 * PIECE
@@ -142,7 +144,7 @@ class Log:
         self.repairing = False
         """Whether a repair uses the files, so that the cleaner must wait."""
         self.overwritten = 0
-        self._period = -2  # of the last append
+        self._period = _LONG_AGO  # of the last append
         self._period_start = self._recent_start = 0  # the first offsets of that period, and of the one before it
         self._rounds = Rounds(when_durable)
 
@@ -818,7 +820,7 @@ class Log:
         The batches that stay must keep their epochs, because the next fetch compares the logs by them.
         """
         end = self.end_offset
-        self._period = -2  # an older segment may be the active one again
+        self._period = _LONG_AGO  # an older segment may be the active one again
         self.grows = False  # the new end may be in a gap, which no file shows
         self.epochs.truncate_from_end(end)
         self.lower_high_watermark(end)

@@ -299,7 +299,7 @@ class Replicas:
             state = self._metadata.image.by_id[topic.topic_id].partitions[index]
             if repeats := _would_repeat_offsets(log, state):
                 # Only the first, because the others need not have been committed.
-                self.watch.manifest.note_loss(folder, log.end_offset + 1)
+                self.watch.manifest.note_loss_from(folder, log.end_offset)
         except Exception as error:  # a failure stays in its partition
             why = str(error)
             if OPENING not in self.failures.get(key, ()) and not isinstance(error, StorageError):
