@@ -1,11 +1,14 @@
 """The extra `testing` installs what `tautolog.testing` imports."""
 
 import ast
+import re
 import sys
 import tomllib
 from pathlib import Path
 
 from packaging.requirements import Requirement
+
+from tautolog.sim.programs.libraries import is_common
 
 ROOT = Path(__file__).parents[2]
 OF_OTHERS = {"confluent_kafka", "redis"}
@@ -26,3 +29,13 @@ def test_each_imported_library_is_a_dependency():
     libraries = {name.partition(".")[0] for name in imported if not name.startswith("tautolog")}
     libraries = {"kafka-python" if name == "kafka" else name for name in libraries - sys.stdlib_module_names}
     assert libraries - OF_OTHERS - installed == set()
+
+
+def test_parts_of_the_worker_for_a_library_start_afresh_with_it():
+    """One that all simulated hosts had in common would work with another copy of the library than the application."""
+    found = set()
+    for path in (ROOT / "reference/tautolog/worker").rglob("*.py"):
+        if re.search(r"^(from|import) (django|sqlalchemy)\b", path.read_text(encoding="utf-8"), re.MULTILINE):
+            found.add(".".join(path.relative_to(ROOT / "reference").with_suffix("").parts))
+    assert "tautolog.worker.sqlalchemy" in found
+    assert list(filter(is_common, found)) == []

@@ -80,26 +80,31 @@ class _Variable:
     def __init__(self, holder: Any, key: Any, of_test: Any, of_host: Any = MISSING) -> None:
         self.holder, self.key, self.of_test, self.of_host = holder, key, of_test, of_host
 
+    def read(self) -> Any:
+        return self.holder.get(self.key, MISSING)
+
     def replace(self, old: Any, new: Any) -> None:
         """A value that somebody has assigned meanwhile stays."""
-        if self.holder.get(self.key, MISSING) is old:
+        if self.read() is old:
             self.holder[self.key] = new
 
 
 class _Cell(_Variable):
     __slots__ = ()
 
+    def read(self) -> Any:
+        return _content(self.holder)
+
     def replace(self, old: Any, new: Any) -> None:
-        if _content(self.holder) is old:
+        if self.read() is old:
             self.holder.cell_contents = new
 
 
 class _Item(_Variable):
     __slots__ = ()
 
-    def replace(self, old: Any, new: Any) -> None:
-        if self.key < len(self.holder) and self.holder[self.key] is old:
-            self.holder[self.key] = new
+    def read(self) -> Any:
+        return self.holder[self.key] if self.key < len(self.holder) else MISSING
 
 
 class _Class(_Variable):
@@ -170,7 +175,11 @@ def received(result: Any, modules: Modules) -> Any:
 class Crossing:
     """The objects that the test and one start of a host both use. Its methods are called while that start's modules are in place."""
 
-    def __init__(self, modules: Modules, sharing: Sharing, is_patch: Callable[[Any], bool]) -> None:
+    def __init__(
+        self, modules: Modules, sharing: Sharing, is_patch: Callable[[Any], bool], given: dict[int, Any]
+    ) -> None:
+        self._given = given
+        """The objects that any start has given to the test, by their ids. They are results, and no state of a program."""
         self._modules = modules
         self._sharing = sharing
         self._is_patch = is_patch
@@ -182,36 +191,66 @@ class Crossing:
         """The names in the functions that the search has found."""
         self._waiting: list[_Variable] = []
         self._variables: list[_Variable] = []
-        self._lists: list[list[Any]] = []
-        """The lists of the test, in which it collects results, each with the number of items that are known."""
+        self._growing: list[list[Any]] = []
+        """The lists and dicts of the test, each with the number of items that are known."""
+        self._changing: list[_Variable] = []
+        """The variables of the test that were None or had an own object, as in `bank.error = Declined()`, with their last values."""
         self._places: dict[str, dict[int, Path]] = {}
         self._is_in_library = False
         """Whether the search is in an object of a common library, which keeps the copy of another library that it has imported."""
 
     # the exchange
 
-    def enter(self) -> None:
-        """Give the variables the values of this start."""
+    def enter(self, *, has_imports: bool) -> None:
+        """Give the variables the values of this start. One without own modules need not look for new values."""
+        new = list(self._new_values()) if has_imports else []
         for variable in self._variables:
             variable.replace(variable.of_test, variable.of_host)
-        for entry in self._lists:
-            entry[1] = len(entry[0])
+        if new:
+            for variable in new:
+                self._waiting.append(variable)
+                self.adopt(variable.of_test, DEEPEST - 2)
+            self.resolve()
 
-    def leave(self) -> None:
+    def leave(self, *, has_imports: bool) -> None:
         """Give them the values of the test."""
-        for items, known in self._lists:
-            for at in range(known, len(items)):
-                one = items[at]
-                if type(one) not in ATOMS:
-                    if (other := _member_in(self._modules.of_test, one, self._modules)) is not one:
-                        self._variables.append(_Item(items, at, other, one))
-                    self.give(one)
         for variable in self._variables:
             variable.replace(variable.of_host, variable.of_test)
+        if has_imports:
+            known = len(self._variables)
+            for variable in self._new_values():
+                value = variable.of_host = variable.of_test
+                variable.of_test = _member_in(self._modules.of_test, value, self._modules)
+                if variable.of_test is not value:
+                    self._variables.append(variable)
+                self.give(value)
+            for variable in self._variables[known:]:
+                variable.replace(variable.of_host, variable.of_test)
+
+    def _new_values(self) -> Iterator[_Variable]:
+        """What a process has assigned or added since the last exchange."""
+        for variable in self._changing:
+            if (value := variable.read()) is not variable.of_test:
+                variable.of_test = value
+                if type(value) not in ATOMS and value is not MISSING:
+                    yield type(variable)(variable.holder, variable.key, value)
+        for entry in self._growing:
+            items, known = entry
+            if len(items) != known:
+                entry[1] = len(items)
+                if type(items) is list:
+                    new: Iterator[_Variable] = (_Item(items, at, items[at]) for at in range(known, len(items)))
+                else:
+                    new = (
+                        _Variable(items, *pair) for pair in islice(reversed(items.items()), max(0, len(items) - known))
+                    )
+                yield from [one for one in new if type(one.of_test) not in ATOMS]
 
     def give(self, value: Any) -> None:
         """The test can reach this object of the host from now on."""
-        self._variables += _for_process(value, self._modules.of_test, self._modules, self._seen)
+        new = list(_for_process(value, self._modules.of_test, self._modules, self._seen))
+        self._variables += new
+        self._given |= {id(one.holder): one.holder for one in new}
 
     def take(self, value: Any) -> Any:
         """This start's version of an object of the test, which it is about to use."""
@@ -354,8 +393,12 @@ class Crossing:
 
     def _adopt_variable(self, variable: _Variable, depth: int) -> None:
         value, key = variable.of_test, (id(variable.holder), variable.key)
-        if type(value) not in ATOMS and value is not MISSING and key not in self._seen:
-            self._seen[key] = variable
+        if value is MISSING or key in self._seen:
+            return
+        self._seen[key] = variable
+        if depth >= DEEPEST - 1 and (value is None or named_path(type(value), self._modules)):
+            self._changing.append(type(variable)(variable.holder, variable.key, value))
+        if type(value) not in ATOMS:
             self._waiting.append(variable)
             self.adopt(value, depth)
 
@@ -366,13 +409,13 @@ class Crossing:
             before, self._is_in_library = self._is_in_library, False
             for name in dict.fromkeys(names_in(function.__code__)):
                 self._wanted.add(name)
-                self._adopt_variable(_Variable(names, name, names.get(name)), DEEPEST)
+                self._adopt_variable(_Variable(names, name, names.get(name, MISSING)), DEEPEST)
             for cell in cells:
                 self._adopt_variable(_Cell(cell, None, _content(cell)), DEEPEST)
             self._adopt_all(function.__defaults__ or (), DEEPEST)
             self._is_in_library = before
             return
-        if self._modules.is_own(module):
+        if self._modules.is_own(module) and names is names_of(self._modules.of_test.get(module)):
             self._sharing.gets_code(module, f"the function {function.__qualname__}")
         inner = (one for one in (*map(_content, cells), *vars(function).values()) if not self._is_of_library(one))
         self._adopt_all(inner, depth - 1)  # it may wrap a function of the test
@@ -383,7 +426,7 @@ class Crossing:
             module = str(base.__module__)
             if self._modules.kind(module) is ModuleKind.TEST:
                 self._adopt_all((one for name, one in vars(base).items() if name != "_abc_impl"), DEEPEST)
-            elif self._modules.is_own(module):
+            elif self._modules.is_own(module) and self._is_of_test(base):
                 self._sharing.gets_code(module, f"the class {kind.__qualname__}")
 
     def _adopt_object(self, value: Any, depth: int) -> None:
@@ -399,8 +442,8 @@ class Crossing:
             self._adopt_own_object(value)
             if modules.kind(module) is ModuleKind.LIBRARY:
                 return
-        if kind is list and depth >= DEEPEST - 1:
-            self._lists.append([value, len(value)])
+        if kind in (list, dict) and depth >= DEEPEST - 1:
+            self._growing.append([value, len(value)])
         is_of_test = modules.kind(module) is ModuleKind.TEST or module == "unittest.mock"
         before = self._is_in_library
         if kind not in _CONTAINERS:
@@ -419,14 +462,20 @@ class Crossing:
     def _adopt_own_object(self, value: Any) -> None:
         kind = type(value)
         what = f"an object of the class {kind.__qualname__}"
-        if _is_on_library(kind, self._modules):
+        is_of_test = id(value) not in self._given and self._is_of_test(kind)
+        if not _is_on_library(kind, self._modules):
+            self._waiting.append(_Class(value, None, kind))
+            if is_of_test and _has_behaviour(kind):
+                self._sharing.gets_object(kind.__module__, what)
+        elif is_of_test:
             for base in kind.__mro__:
                 if self._modules.kind(str(base.__module__)) is ModuleKind.LIBRARY:
                     self._sharing.gets_code(base.__module__, what)
-            return
-        self._waiting.append(_Class(value, None, kind))
-        if _has_behaviour(kind):
-            self._sharing.gets_object(kind.__module__, what)
+
+    def _is_of_test(self, kind: type) -> bool:
+        """Whether a class is from the test's copy of its module, and not from that of another start."""
+        loaded = self._modules.of_test
+        return kind.__module__ in loaded and _class_in(loaded, kind) is kind
 
 
 def _has_behaviour(kind: type) -> bool:

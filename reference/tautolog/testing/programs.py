@@ -46,8 +46,10 @@ def prepare(test: Callable[..., object]) -> Prepared:
 class _Guest:
     """The functions, objects and patches of the test in one start of a host."""
 
-    def __init__(self, modules: Modules, sharing: Sharing, patches: Patches, start: Start) -> None:
-        self.crossing = Crossing(modules, sharing, patches.is_value)
+    def __init__(
+        self, modules: Modules, sharing: Sharing, patches: Patches, start: Start, given: dict[int, Any]
+    ) -> None:
+        self.crossing = Crossing(modules, sharing, patches.is_value, given)
         self.applied = Applied(patches, start, self.crossing, sharing)
         self._modules = modules
         self._start = start
@@ -65,14 +67,14 @@ class _Guest:
         self.crossing.resolve()
 
     def enter(self) -> None:
-        self.crossing.enter()
+        self.crossing.enter(has_imports=self._start.imported > 0)
         self.applied.enter()
         if self.applied.is_behind:
             self.follow()
 
     def leave(self) -> None:
         self.applied.leave()
-        self.crossing.leave()
+        self.crossing.leave(has_imports=self._start.imported > 0)
 
 
 class _MainName(str):
@@ -101,6 +103,7 @@ class Launcher:
         self._patches = Patches(self.modules, prepared.source, self._sharing, prepared.patchers)
         self._on_effect = on_effect
         self._guests: dict[Start | None, _Guest] = {}
+        self._given: dict[int, Any] = {}
 
     def install(self) -> None:
         """Watch the imports, the patches and the mocks, for the rest of this process."""
@@ -160,7 +163,7 @@ class Launcher:
         )
 
     def _new_guest(self, start: Start) -> _Guest:
-        guest = self._guests[start] = _Guest(self.modules, self._sharing, self._patches, start)
+        guest = self._guests[start] = _Guest(self.modules, self._sharing, self._patches, start, self._given)
         return guest
 
     def _call(self, function: Callable[..., Any], arguments: tuple[Any, ...]) -> Any:

@@ -142,6 +142,40 @@ def test_objects_have_the_classes_of_the_process_that_looks_at_them(project):
     assert (report.failure, report.warnings) == ("", [])
 
 
+def test_object_that_a_process_assigns_later_gets_the_class_of_the_other(project):
+    body = """
+        class Bank:
+            def __init__(self):
+                self.error, self.last, self.orders = None, None, {}
+
+            def charge(self, order):
+                self.last = self.orders[order.id] = order
+                time.sleep(2)
+                raise self.error
+
+        patch.setattr(billing, "charge", (bank := Bank()).charge)
+        host = world.host("billing").run(billing.main)
+        time.sleep(1)
+        assert (bank.last, bank.orders) == (billing.Order(1), {1: billing.Order(1)})
+        bank.error = billing.Declined(code=7)
+        assert host.result() == (7, 11, 2) and world.now < 3
+    """
+    report = explore(project, body, limit_seconds=10)
+    assert (report.failure, report.warnings) == ("", [])
+
+
+def test_objects_that_an_earlier_start_has_left_in_a_list_cause_no_warning(project):
+    body = """
+        import blinker
+        found = []
+        for name in "ab":
+            world.host(name).run(lambda: found.extend([billing.Bank(), blinker.Signal()])).result()
+        assert [type(one) for one in found] == [billing.Bank, blinker.Signal] * 2
+    """
+    report = explore(project, body)
+    assert (report.failure, report.warnings) == ("", [])
+
+
 def test_method_of_the_test_has_the_libraries_of_the_host(project):
     report = project.explore("""
         import blinker

@@ -29,9 +29,12 @@ _WITHOUT_STATE: Final = (
     "redis hiredis httpx httpcore h11 anyio sniffio requests urllib3 certifi idna charset_normalizer "
     "aiohttp aiohappyeyeballs aiosignal frozenlist multidict propcache yarl async_timeout "
     "attr attrs typing_extensions typing_inspection annotated_types pydantic_core packaging sortedcontainers "
-    "cramjam crc32c google_crc32c lz4 snappy zstandard re2 authlib joserfc"
+    "cramjam crc32c google_crc32c lz4 snappy zstandard re2 authlib joserfc fastapi.openapi.models"
 )
-"""An application keeps its state in their objects, and their own variables are constants and caches."""
+"""An application keeps its state in their objects, and their own variables are constants and caches.
+
+The last one only describes OpenAPI, and is the slowest part of FastAPI's import.
+"""
 _SINCE: Final = {"pydantic": (2, 0), "faststream": (0, 6), "fast_depends": (3, 0)}
 """The same, from these versions on. Pydantic 1 has a global set of validators, and FastStream 0.5 a global context."""
 _COMMON: Final = frozenset(f"{_OF_THE_TEST} {_CHANGED} {_ONCE_IN_A_PROCESS} {_WITHOUT_STATE}".split())
