@@ -4,6 +4,7 @@ from __future__ import annotations
 
 import difflib
 import random
+import threading
 import time
 
 import pytest
@@ -11,6 +12,7 @@ from confluent_kafka import Consumer, Message, Producer
 from confluent_kafka.aio import AIOConsumer, AIOProducer
 
 from support.confluent import consuming, producing  # noqa: F401  # they register their scenarios
+from support.confluent.comparison import KEPT, simulate
 from support.confluent.consuming import MANUAL
 from support.confluent.observer import BROKER_CONFIG, SCENARIOS, Observer, recorded
 from support.sizes import seeds
@@ -27,6 +29,12 @@ def test_scenarios_see_what_they_see_with_librdkafka(world):
         world.host(name.replace("_", "-")).run(lambda run=scenario, it=observer: it.call("end", run, it)).result()
         differences += difflib.unified_diff([*expected[name], "end: None"], observer.lines, name, lineterm="", n=1)
     assert not differences, "\n".join(differences)
+
+
+@pytest.mark.slow
+def test_kept_sequences_see_what_they_see_with_librdkafka():
+    expected = recorded(KEPT)
+    assert {one: seen["lines"] for one, seen in zip(expected, simulate(list(expected)), strict=True)} == expected
 
 
 class OrderProducer(Producer):
@@ -56,6 +64,20 @@ async def test_subclasses_and_the_asyncio_clients_work_and_are_recorded(world):
         messages = await consumer.consume(2, 30)
     assert [message.value() for message in messages] == [b"apples", b"pears"]
     assert isinstance(messages[0], Message)
+
+
+@pytest.mark.slow
+@simulated(seeds=1, faults=())
+def test_loop_around_poll_keeps_another_thread_out_for_long_but_not_for_ever(world):
+    consumer = Consumer({"bootstrap.servers": world.kafka().bootstrap, "group.id": "g"})
+    polls = 0
+    for _ in range(10):
+        worker = threading.Timer(0.01, consumer.assignment)
+        worker.start()
+        while worker.is_alive():
+            consumer.poll(0.02)
+            polls += 1
+    assert polls > 200
 
 
 def copy_in_transactions(bootstrap, name, protocol):

@@ -1,5 +1,8 @@
-"""Scenarios that show what an application sees of confluent-kafka. They run with librdkafka, and with its simulated form.
+"""Compares what an application sees of confluent-kafka with librdkafka on a real broker, and with its simulated form.
 
-`seen.txt` has what they see with librdkafka on real brokers. One test checks that this is still so, and another one that they see the
-same in the simulator. After a change of a scenario, record it again: `cd tests && python -m support.confluent.real`.
+Hypothesis draws `sequences` of calls, callbacks, signals, second threads and rebalances, and `comparison` runs them with both. `kept.txt`
+has what librdkafka shows in those that have differed once.
+
+Scenarios in `consuming` and `producing` have what the sequences lack: faults of brokers, wrong arguments, topics, timers. `seen.txt` has
+what they see with librdkafka. After a change of a scenario, record it again: `cd tests && python -m support.confluent.real NAME`.
 """

@@ -6,7 +6,7 @@ import time
 
 from confluent_kafka import OFFSET_BEGINNING, OFFSET_END, TopicPartition
 
-from support.confluent.observer import PATIENCE_S, fail, scenario, with_faults
+from support.confluent.observer import PATIENCE_S, scenario, with_faults
 
 MANUAL = {"enable.auto.commit": False}
 
@@ -25,21 +25,6 @@ def automatic_commit(o):
     consumer.close()
     o.call("after close", consumer.poll, 0)
     o.call("close again", consumer.close)
-
-
-@scenario
-def commit_at_close(o):
-    topic = o.topic(records=9)
-    for settings in ({}, MANUAL, {"enable.auto.offset.store": False}):
-        consumer = o.consumer({"auto.commit.interval.ms": 60_000, "on_commit": o.callback("on_commit")} | settings)
-        consumer.subscribe([topic], **o.rebalances())
-        o.see("consume", consumer.consume(2, PATIENCE_S))
-        consumer.close()
-        o.committed()
-    with o.consumer({"auto.commit.interval.ms": 60_000}) as consumer:
-        consumer.assign([o.at()])
-        o.see("assigned", consumer.poll(PATIENCE_S))
-    o.committed()
 
 
 @scenario
@@ -128,33 +113,6 @@ def seek_and_pause(o):
 
 
 @scenario
-def where_to_begin(o):
-    topic = o.topic(records=2)
-    consumer = o.consumer({"auto.offset.reset": "latest", "enable.partition.eof": True})
-    consumer.subscribe([topic])
-    o.see("latest", consumer.poll(PATIENCE_S), consumer.position([o.at()]))
-    o.call("commit", consumer.commit, asynchronous=False)
-    o.write(topic, b"new")
-    o.see("new", consumer.poll(PATIENCE_S), consumer.poll(PATIENCE_S), consumer.poll(0.3))
-    consumer.close()
-    for policy in ("earliest", "error"):
-        for label, offset in (("out of range", o.at(99)), ("no offset", o.at())):
-            consumer = o.consumer(MANUAL | {"auto.offset.reset": policy, "group.id": f"{o.name}-2"})
-            consumer.assign([offset])
-            o.see(f"{policy}, {label}", consumer.poll(PATIENCE_S))
-            consumer.close()
-
-    def rewind(consumer, partitions):
-        partitions[0].offset = 1
-        consumer.assign(partitions)
-
-    consumer = o.consumer()
-    consumer.subscribe([topic], on_assign=rewind)
-    o.see("assign in the callback", consumer.poll(PATIENCE_S))
-    consumer.close()
-
-
-@scenario
 def subscriptions(o):
     consumer = o.consumer({"topic.metadata.refresh.interval.ms": 500})
     consumer.subscribe([o.name], **o.rebalances())
@@ -168,51 +126,6 @@ def subscriptions(o):
     o.until(o.has_seen("on_revoke", 2), consumer)
     consumer.close()
     o.committed()
-
-
-@scenario
-def callback_raises(o):
-    consumer = o.consumer()
-    consumer.subscribe([o.topic()], on_assign=fail)
-    o.call("poll", o.until, bool, consumer)
-    o.see("has", consumer.assignment())
-    consumer.close()
-
-
-def rebalance(o, protocol, *, is_eager=False):
-    """A second member comes and goes. Which partitions it gets is chance, so only their number is noted."""
-    settings = protocol | {"auto.commit.interval.ms": 60_000}
-    first, second = o.consumer(settings), o.consumer(settings)
-
-    def count(name):
-        return lambda consumer, partitions: o.see(name, len(partitions), "has", len(consumer.assignment()))
-
-    first.subscribe([o.topic(2, records=2)], **{name: count(name) for name in ("on_assign", "on_revoke", "on_lost")})
-    o.see("poll", first.poll(PATIENCE_S), first.poll(PATIENCE_S))
-    second.subscribe([o.name])
-    o.until(lambda: len(first.assignment()) == len(second.assignment()) == 1, first, second)
-    first.poll(0.5)
-    if is_eager:
-        o.committed()
-    second.close()
-    o.until(lambda: len(first.assignment()) == 2, first)
-    first.close()
-    o.committed()
-
-
-@scenario
-def eager_rebalance(o):
-    rebalance(o, {}, is_eager=True)
-
-
-@scenario
-def cooperative_rebalance(o):
-    rebalance(o, {"partition.assignment.strategy": "cooperative-sticky"})
-
-
-@scenario
-def rebalance_with_the_consumer_protocol(o):
-    rebalance(o, {"group.protocol": "consumer"})
 
 
 @scenario
@@ -230,53 +143,6 @@ def wrong_kind_of_assign(o):
     o.call("remove", consumer.incremental_unassign, [o.at()])
     o.call("remove again", consumer.incremental_unassign, [o.at()])
     consumer.close()
-
-
-@scenario
-def rebalance_waits_for_poll(o):
-    """The revocation drops the fetched records. A commit before it, or in its callback, is still accepted."""
-    first, second = o.consumer(MANUAL), o.consumer(MANUAL)
-
-    def revoked(consumer, _):
-        o.call("commit in on_revoke", consumer.commit, asynchronous=False)
-
-    first.subscribe([o.topic(records=4)], on_revoke=revoked)
-    message = first.poll(PATIENCE_S)
-    first.poll(PATIENCE_S)
-    second.subscribe([o.topic(suffix="-other")])
-    o.see("second", second.poll(3))
-    o.call("commit", first.commit, message, asynchronous=False)
-    o.see("poll", first.poll(PATIENCE_S))
-    first.close()
-    second.close()
-
-
-def too_slow(o, settings, *, lost):
-    limits = {"max.poll.interval.ms": 2000, "auto.commit.interval.ms": 60_000}
-    consumer = o.consumer(limits | settings)
-    consumer.subscribe([o.topic(records=3)], **o.rebalances(lost=lost))
-    message = consumer.poll(PATIENCE_S)
-    time.sleep(4)
-    o.call("commit", consumer.commit, asynchronous=False)
-    o.call("commit the message", consumer.commit, message, asynchronous=False)
-    o.see("poll", consumer.poll(PATIENCE_S))
-    o.see("poll", consumer.poll(PATIENCE_S))
-    consumer.close()
-
-
-@scenario
-def max_poll_interval(o):
-    too_slow(o, {"session.timeout.ms": 2000}, lost=True)
-
-
-@scenario
-def max_poll_interval_with_the_consumer_protocol(o):
-    too_slow(o, {"group.protocol": "consumer"}, lost=True)
-
-
-@scenario
-def max_poll_interval_without_on_lost(o):
-    too_slow(o, {"session.timeout.ms": 2000, "partition.assignment.strategy": "cooperative-sticky"}, lost=False)
 
 
 @scenario

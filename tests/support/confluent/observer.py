@@ -37,8 +37,8 @@ def fail(*_: Any) -> None:
     raise ValueError("the callback fails")
 
 
-def recorded() -> dict[str, list[str]]:
-    parts = [part.splitlines() for part in RECORDED.read_text(encoding="utf-8").split("\n\n")]
+def recorded(path: Path = RECORDED) -> dict[str, list[str]]:
+    parts = [part.splitlines() for part in path.read_text(encoding="utf-8").split("\n\n") if part]
     return {lines[0].removeprefix("# "): lines[1:] for lines in parts}
 
 

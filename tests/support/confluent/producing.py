@@ -307,36 +307,6 @@ def transactions(o):
 
 
 @scenario
-def fenced_at_commit(o):
-    topic = o.topic()
-    old = transactional(o)
-    old.begin_transaction()
-    old.produce(topic, b"old")
-    old.flush(PATIENCE_S)
-    transactional(o)
-    o.call("commit", old.commit_transaction, PATIENCE_S)
-    o.call("abort", old.abort_transaction, PATIENCE_S)
-    o.call("begin", old.begin_transaction)
-    o.call("produce", old.produce, topic, b"x")
-    o.call("poll", old.poll, 0)
-    o.call("poll again", old.poll, 0)
-    read_all(o, "topic")
-
-
-@scenario
-def fenced_between_transactions(o):
-    topic = o.topic()
-    old = transactional(o, {"on_delivery": lambda error, _: o.see("report", error)})
-    transactional(o)
-    old.begin_transaction()
-    old.produce(topic, b"old")
-    time.sleep(1.5)
-    o.call("commit", old.commit_transaction, PATIENCE_S)
-    o.call("poll", old.poll, 0)
-    old.flush(1)
-
-
-@scenario
 def offsets_in_transactions(o):
     topic = o.topic(records=3)
     consumer, producer = o.consumer({"enable.auto.commit": False}), transactional(o)

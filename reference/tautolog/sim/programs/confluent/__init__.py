@@ -8,5 +8,5 @@ Each client has two halves, as in librdkafka. The application calls `producer`, 
 The work of librdkafka's threads is done by a client node in `background`: `sending`, `transactions`, and `reading` with `group`
 and `commits`. A node never calls the application: it puts events into a queue, which `poll` serves.
 
-librdkafka decides what is right. `tests/support/confluent/` has scenarios that must show the same with both.
+librdkafka decides what is right. `tests/support/confluent/` has sequences and scenarios that must show the same with both.
 """

@@ -21,8 +21,11 @@ from tautolog.sim.programs.threads import Waiters, current_thread, effect, runni
 CHUNK_S: Final = 0.2
 RETRY_S: Final = 0.001
 """How often a thread tries to enter a consumer that another thread uses."""
-HANDOVER_PER_MILLION: Final = 125_000
-"""How often such an attempt falls between two calls that follow each other at once. In the simulator no time passes between them."""
+HANDOVERS_PER_MILLION: Final = {True: 250_000, False: 10_000}
+"""How often such an attempt falls between two calls, after one that has returned messages, and after any other.
+
+In the simulator, code takes no time, so it never would. In reality it does whenever that code releases the GIL.
+"""
 
 
 @contextmanager
@@ -123,6 +126,8 @@ class Gate:
         self._owner: object = None
         self._waiters = Waiters()
         self._exits = 0
+        self.has_messages = False
+        """Whether the running call returns messages."""
 
     @contextmanager
     def entered(self) -> Iterator[None]:
@@ -134,14 +139,14 @@ class Gate:
         while self._owner is not None:
             with signals(allowed=True):
                 self._await_exit()
-        self._owner = identity
+        self._owner, self.has_messages = identity, False
         try:
             yield
         finally:
             self._owner = None
             self._exits += 1
             self._waiters.wake()
-            if self._waiters.threads and self._chance.happens(HANDOVER_PER_MILLION):
+            if self._waiters.threads and self._chance.happens(HANDOVERS_PER_MILLION[self.has_messages]):
                 sleep(2 * RETRY_S)
 
     def _await_exit(self) -> None:

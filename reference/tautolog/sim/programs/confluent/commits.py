@@ -38,7 +38,6 @@ RETRIABLE: Final = (
     *MOVED,
     ErrorCode.COORDINATOR_LOAD_IN_PROGRESS,
     ErrorCode.REQUEST_TIMED_OUT,
-    ErrorCode.STALE_MEMBER_EPOCH,
 )
 
 
@@ -48,6 +47,7 @@ class Commit(Urgent):
 
     offsets: dict[TopicPartition, Offset]
     is_reported: bool
+    is_automatic: bool = False
     error: int | None = None
     """None until the commit has ended. As in librdkafka, it is the last error of a partition, even if the others were stored."""
     errors: dict[TopicPartition, int] = attrs.field(factory=dict)
@@ -103,7 +103,8 @@ class Commits:
             error = self._take_answer(commit, outcome)
             if error in MOVED and member.coordinator == coordinator:
                 member.coordinator_lost()
-            if error in RETRIABLE and commit.attempts < ATTEMPTS:
+            is_retriable = error in RETRIABLE or (error == ErrorCode.STALE_MEMBER_EPOCH and commit.is_automatic)
+            if is_retriable and commit.attempts < ATTEMPTS:
                 self._node.after(self._node.backoff_ms(commit.attempts), lambda: self._queue(commit))
                 return
             if error in {ErrorCode.UNKNOWN_MEMBER_ID, ErrorCode.ILLEGAL_GENERATION, ErrorCode.FENCED_INSTANCE_ID}:
@@ -148,7 +149,7 @@ class Commits:
             if answer.error_code or any(one.error_code == ErrorCode.UNSTABLE_OFFSET_COMMIT for one in found.values()):
                 return False
             known = {
-                name: Offset(one.committed_offset, one.metadata, one.committed_leader_epoch)
+                name: Offset(one.committed_offset, one.metadata or None, one.committed_leader_epoch)
                 for name, one in found.items()
                 if one.committed_offset >= 0
             }

@@ -41,7 +41,7 @@ class Consumer(Client):
         self._callbacks: dict[str, Callback] = {}
         self._has_assigned = False
         """Whether the running rebalance callback has changed the assignment."""
-        self._is_rebalancing = self._is_closing = False
+        self._is_closing = False
         self._gate = Gate(chance)
         return Reading(self.settings, chance)
 
@@ -64,32 +64,38 @@ class Consumer(Client):
                     node.hand_over(event)
                     event = event.message
                 if isinstance(event, Message):
+                    self._gate.has_messages = True
                     return event
                 if not self._serve(call, event) and not call.next_chunk():
                     break
         return None
 
     def consume(self, num_messages: int = 1, timeout: float = -1) -> list[Message]:
-        """Return so many records or errors, or fewer after the timeout. Neither a callback nor an error ends the batch."""
+        """Return so many records or errors, or fewer after the timeout. Neither a rebalance nor an error ends the batch."""
         if not 0 <= operator.index(num_messages) <= MOST_MESSAGES:
             raise ValueError("num_messages must be between 0 and 1000000 (1M)")
-        node, batch, count = self.node, list[Any](), 0
+        node, batch, count, goes_on = self.node, list[Any](), 0, True
         with self._polling(timeout, in_chunks=library.CONSUMES_IN_CHUNKS) as call:
             while count < num_messages and self._await_event(call):
                 event = node.events.popleft()
                 if isinstance(event, Barrier):
                     batch = [one for one in batch if not isinstance(one, Fetched) or one.partition != event.partition]
                     count = len(_messages(batch))
-                elif isinstance(event, (Fetched, Message)):
+                elif not isinstance(event, (Fetched, Message)):
+                    goes_on = self._serve(call, event) and (goes_on or isinstance(event, Rebalance))
+                elif goes_on:
                     batch.append(event)
                     count += len(_messages([event]))
-                else:
-                    self._serve(call, event)
+                else:  # only here librdkafka notices that a callback has raised, and it drops this record
+                    goes_on = not count and call.next_chunk()
+                    if not goes_on:
+                        break
                 if count:
                     call.make_last_chunk()
             for event in batch:  # only now, so that no commit passes a record that waits here
                 if isinstance(event, Fetched):
                     node.hand_over(event, only_forward=True)
+        self._gate.has_messages = count > 0
         return _messages(batch)
 
     @contextmanager
@@ -118,16 +124,17 @@ class Consumer(Client):
         node, offsets = self.node, dict.fromkeys(event.partitions, NO_OFFSET)
 
         def finish() -> None:
-            if not self._has_assigned:
+            if self._is_closing and not self._has_assigned:
+                node.remove(list(node.assigned))
+            elif not self._has_assigned:
                 is_cooperative = node.group.member.cooperative
                 node.remove([one for one in node.assigned if one in offsets or not is_cooperative])
                 if event.callback == "on_assign":
                     node.add(offsets)
             node.group.served()
 
-        self._has_assigned, self._is_rebalancing = False, True
+        self._has_assigned = False
         has_returned = call.run(callback, self.outer(), [TopicPartition(*partition) for partition in event.partitions])
-        self._is_rebalancing = False
         call.background.run(finish)
         return has_returned or not self._has_assigned  # in the library's own `assign`, librdkafka forgets to stop
 
@@ -139,7 +146,7 @@ class Consumer(Client):
         node, group = self.node, self.node.group
         try:
             with self._polling(-1, in_chunks=False) as call:
-                self.unsubscribe()
+                self.background.run(node.begin_close)
                 self._serve_until(call, lambda: not group.awaited and not group.is_leaving)
                 self.background.run(lambda: node.remove(list(node.assigned)))
                 self._serve_until(call, lambda: not node.commits.open)
@@ -207,9 +214,12 @@ class Consumer(Client):
         self._change(lambda: self.node.remove(offsets_of(partitions)), incremental=True)
 
     def _change(self, action: Callable[[], object], *, incremental: bool) -> None:
-        group = self.node.group
+        node, group = self.node, self.node.group
         self._has_assigned = True
-        if (self._is_rebalancing or group.member.generation > 0) and group.member.cooperative != incremental:
+        if self._is_closing:  # each change then removes all partitions
+            self.background.run(lambda: node.remove(list(node.assigned)))
+            return
+        if group.has_protocol and group.member.cooperative != incremental:
             right = "assign()" if incremental else "incremental_assign() or incremental_unassign()"
             raise failure(KafkaError._STATE, f"With this rebalance protocol, changes must be made using {right}")
         self.background.run(action)
@@ -280,8 +290,8 @@ class Consumer(Client):
             raise TypeError(f"{next(iter(old_name))!r} is an invalid keyword argument for this function")
         node, given = self.node, _given(message, offsets)
         before_effect("a commit of offsets")
-        commit = Commit(node.uncommitted() if given is None else given, is_reported=asynchronous)
         error = KafkaError._ASSIGNMENT_LOST if given is None and node.group.is_lost and node.assigned else 0
+        commit = Commit({} if error else node.uncommitted() if given is None else given, is_reported=asynchronous)
         self.background.run(lambda: node.commits.begin(commit, error))
         if not asynchronous:
             self.background.wait(lambda: commit.error is not None, math.inf)

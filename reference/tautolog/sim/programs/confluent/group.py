@@ -56,6 +56,7 @@ class Group:
         )
         if isinstance(self.member, ConsumerMember):
             self.member.wishes = self.member.wishes._replace(assignor=settings["group.remote.assignor"])
+            self.member.member_id = node.chance.uuid().hex()  # it has its id before it joins
         self.subscription: list[str] = []
         self.awaited = 0
         """How many rebalance events the application has not served."""
@@ -67,7 +68,11 @@ class Group:
         self._node, self._assigned, self._interrupt = node, assigned, interrupt
         self._owned: list[TopicPartition] | None = None
         """The partitions that the member has after these events. None: it has no assignment, not even an empty one."""
+        self._added_next: list[TopicPartition] | None = None
+        """The partitions of the `on_assign` that follows an incremental revocation and its commits."""
         self._last_callback = ""
+        self._is_last_event = False
+        """Whether the last event has announced the loss of the partitions, or the end of the subscription."""
         self._must_report_loss = False
         self._missing: list[str] = []
         self._polling = 0
@@ -87,6 +92,29 @@ class Group:
         else:
             self.member.topics = []
 
+    def close(self) -> bool:
+        """Leave the group for good. Return whether the consumer keeps its partitions until a callback has run.
+
+        librdkafka does not wait for a rebalance that the application has not served, unless this already takes all partitions.
+        """
+        self.subscribe([])
+        added, self._added_next = self._added_next or [], None
+        if self._owned is not None:
+            self._owned = [partition for partition in self._owned if partition not in added]
+        if not self.awaited or self._is_last_event:
+            return True
+        owned, self._owned = self._owned, None
+        member, generation = self.member, self.member.generation
+        if not member.cooperative:  # it leaves before its last commit, which the group then refuses
+            member.leave_once(self._has_left)
+            member.generation = generation
+        elif owned:
+            self._announce("on_revoke", owned)
+        return member.cooperative
+
+    def _has_left(self) -> None:
+        self.is_leaving = False
+
     def count_poll(self, change: int) -> None:
         """Note that a thread begins or ends a poll."""
         self._polling += change
@@ -103,9 +131,15 @@ class Group:
         return any(topic.startswith("^") for topic in self.subscription)
 
     @property
+    def has_protocol(self) -> bool:
+        """Whether it is known if rebalances are incremental. From then on, the application must use the matching methods."""
+        return bool(self.announced or (self.subscription and isinstance(self.member, ConsumerMember)))
+
+    @property
     def is_steady(self) -> bool:
         """Whether no rebalance goes on."""
-        return not self.awaited and (not self.subscription or self.member.phase is Phase.STABLE)
+        is_stable = not self.subscription or self.member.phase is Phase.STABLE
+        return is_stable and not self.awaited and self._added_next is None
 
     @property
     def join_state(self) -> str:
@@ -161,6 +195,11 @@ class Group:
             node.events.append(error_message(KafkaError._FATAL, f"Fatal error: {node.fatal.str()}"))
         if self.awaited or node.fatal:
             return
+        if self._added_next is not None:
+            if not open_commits:
+                added, self._added_next = self._added_next, None
+                self._announce("on_assign", added)
+            return
         is_lost, self._must_report_loss = self._must_report_loss, False
         gives_up_all = is_lost or not member.topics or (member.must_join and not member.cooperative)
         if gives_up_all and self._owned is not None:
@@ -172,7 +211,7 @@ class Group:
         if open_commits and (self._owned is None or member.has_revoked):
             return
         if self.is_leaving:
-            member.leave_once(lambda: setattr(self, "is_leaving", False))
+            member.leave_once(self._has_left)
         elif not self._is_too_slow:
             member.poll()
 
@@ -181,7 +220,7 @@ class Group:
         self._node.events.append(Rebalance(callback, sorted(partitions)))
         self.awaited += 1
         self.announced += 1
-        self._last_callback = callback
+        self._last_callback, self._is_last_event = callback, self.is_lost or not self.member.topics
 
     # the `Owner` of the membership
 
@@ -193,9 +232,10 @@ class Group:
         """Announce an assignment. Return the partitions that it takes away."""
         before, self._owned = self._owned or [], partitions
         revoked = [partition for partition in before if partition not in partitions]
+        added = [partition for partition in partitions if partition not in before]
         if revoked:
-            self._announce("on_revoke", revoked)
-        self._announce("on_assign", [partition for partition in partitions if partition not in before])
+            self._added_next = added
+        self._announce("on_revoke" if revoked else "on_assign", revoked or added)
         return revoked
 
     def on_lost(self) -> None:

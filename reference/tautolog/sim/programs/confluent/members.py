@@ -98,6 +98,9 @@ class ConsumerMember(ClassicMember, ConsumerMembership):
     def check_session(self) -> None:
         """Only the broker ends the session."""
 
+    def commit_refused(self, error: int, member_id: str, generation: int) -> None:
+        """Only a heartbeat ends the membership."""
+
     def drop_out(self) -> None:
         """Leave the group, because the application does not poll. As with librdkafka, an empty group accepts later commits."""
         self.leave()

@@ -120,6 +120,11 @@ class Reading(Node):
         if self.settings["enable.auto.commit"] and not self.group.is_lost:
             self._commit_automatically(stored)
 
+    def begin_close(self) -> None:
+        """Begin to leave the group for good."""
+        if not self.group.close():
+            self.remove(list(self.assigned))
+
     def interrupt(self, partitions: Iterable[TopicPartition]) -> None:
         """Stop fetching, and drop the fetched records. Fetching continues after the last record that the application got."""
         stopped = dict.fromkeys(partitions)
@@ -134,13 +139,19 @@ class Reading(Node):
         self.events.extend([*kept, *map(Barrier, stopped)])
 
     def seek(self, partition: TopicPartition, offset: int) -> None:
-        """Continue at this offset."""
-        if partition not in self.assigned:
-            code = KafkaError._STATE if partition in self.partitions else KafkaError._UNKNOWN_PARTITION
-            raise failure(code, f"Failed to seek to offset {offset}: {KafkaError(code).str()}")
-        self.interrupt([partition])
-        state = self.partitions[partition]
-        state.start, state.position = _checked(offset), NO_OFFSET
+        """Continue at this offset. A partition that still waits for its committed offset refuses this."""
+        state = self.partitions.get(partition)
+        if state is None:
+            code = KafkaError._UNKNOWN_PARTITION
+        elif partition not in self.assigned or state.start in {None, OFFSET_STORED}:
+            code = KafkaError._STATE
+        elif offset == OFFSET_STORED:
+            code = KafkaError._INVALID_ARG
+        else:
+            self.interrupt([partition])
+            state.start, state.position = _checked(offset), NO_OFFSET
+            return
+        raise failure(code, f"Failed to seek to offset {offset}: {KafkaError(code).str()}")
 
     def hand_over(self, fetched: Fetched, *, only_forward: bool = False) -> None:
         """Note that the application gets this event."""
@@ -163,7 +174,8 @@ class Reading(Node):
         }
 
     def _confirmed(self, partition: TopicPartition, offset: Offset) -> None:
-        self.partition(partition).committed = offset
+        if partition in self.partitions:
+            self.partitions[partition].committed = offset
 
     def _commit_later(self) -> None:
         def commit() -> None:
@@ -176,7 +188,7 @@ class Reading(Node):
 
     def _commit_automatically(self, offsets: dict[TopicPartition, Offset]) -> None:
         if any(one.offset >= 0 for one in offsets.values()):
-            self.commits.begin(Commit(offsets, is_reported=True))
+            self.commits.begin(Commit(offsets, is_reported=True, is_automatic=True))
 
     # fetching
 

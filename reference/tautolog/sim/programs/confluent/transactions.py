@@ -23,7 +23,7 @@ from tautolog.protocol.messages.txn_offset_commit import (
     TxnOffsetCommitRequestTopic,
 )
 from tautolog.protocol.topic_partition import TopicPartition, by_topic_name
-from tautolog.sim.clients.batches import Batch, Lane
+from tautolog.sim.clients.batches import Batch, Lane, Pending
 from tautolog.sim.clients.transactions import TransactionalProducer
 from tautolog.sim.programs.confluent.message import Offset
 from tautolog.sim.programs.confluent.sending import Reports, Sending
@@ -39,6 +39,8 @@ NEEDS_EPOCH: Final = (
     KafkaError._TIMED_OUT,
 )
 """Abortable errors after which the producer asks for its next epoch."""
+NOTICED_AT_COMMIT: Final = (KafkaError._PURGE_QUEUE, KafkaError._UNKNOWN_PARTITION)
+"""A record with such an error was never sent. The transaction goes on, but it cannot be committed."""
 
 
 class GroupMetadata(NamedTuple):
@@ -62,7 +64,7 @@ class Transacting(Sending, TransactionalProducer):
         self.is_done = False
         self._next: Callable[[], None] | None = None
         """The next request of the operation. It waits for the announcement of partitions."""
-        self._needs_epoch = False
+        self._needs_epoch = self._has_lost_records = False
 
     # for the application
 
@@ -124,6 +126,8 @@ class Transacting(Sending, TransactionalProducer):
 
     def finish_transaction(self) -> None:
         """Send the decision to the coordinator, unless this was done before."""
+        if self.state == "BeginCommit" and self._has_lost_records:
+            self._note(KafkaError._INCONSISTENT)
         if self.state in {"BeginCommit", "BeginAbort"}:
             commit = self.state == "BeginCommit"
             self.state = "CommittingTransaction" if commit else "AbortingTransaction"
@@ -133,6 +137,13 @@ class Transacting(Sending, TransactionalProducer):
 
     def _takes_records(self) -> bool:
         return self.state == "InTransaction"
+
+    def _place(self, record: Pending) -> bool:
+        """The partition is announced at once, also while its batch lingers."""
+        is_placed = super()._place(record)
+        if record.partition is not None and (record.topic, record.partition) in self._lanes and not self._failure:
+            self._partitions.setdefault((record.topic, record.partition), False)
+        return is_placed
 
     def _continue(self) -> None:
         new = [partition for partition, is_known in self._partitions.items() if not is_known]
@@ -183,6 +194,7 @@ class Transacting(Sending, TransactionalProducer):
         self._close("", "")
         self.take_ended()
         self.state, self._failure, self.is_done = "Ready", "", True
+        self._has_lost_records = False
 
     # errors
 
@@ -191,16 +203,21 @@ class Transacting(Sending, TransactionalProducer):
             self._again(lane, batch, error, "an earlier batch is missing")
         else:
             self._note(error)
-            self._give_up(lane, batch, KafkaError._PURGE_QUEUE, "purged")
+            self._give_up(lane, batch, error if error in FENCED else KafkaError._PURGE_QUEUE, "purged")
 
     def _give_up(self, lane: Lane, batch: Batch, error: int, reason: str) -> None:
         self._needs_epoch |= batch.sequence >= 0 and (batch.maybe_written or error == KafkaError._PURGE_QUEUE)
+        before = self._failure
         super()._give_up(lane, batch, error, reason)
+        if error in NOTICED_AT_COMMIT and batch.sequence < 0:  # it leaves no gap, so later records are still sent
+            self._failure = before
 
     def _report(self, reports: Reports) -> None:
         super()._report(reports)
         error = reports.deliveries[0].error
-        self._note(KafkaError._TIMED_OUT if error == KafkaError._MSG_TIMED_OUT else error)
+        self._has_lost_records |= bool(error)
+        if error not in NOTICED_AT_COMMIT:
+            self._note(KafkaError._TIMED_OUT if error == KafkaError._MSG_TIMED_OUT else error)
 
     def _note(self, error: int) -> None:
         if error in FENCED or error in FATAL:
