@@ -335,17 +335,18 @@ class Partition:
 
     def advance_high_watermark(self) -> None:
         """Commit what `InSync.committed` allows, and respond to those who wait for it. `flushes` and `holds_commits` only delay that."""
-        offset = self.log.end_offset if self.flushes is None else self.flushed_offset
+        log = self.log
+        offset = log.end_offset if self.flushes is None else self.flushed_offset
         if self.in_sync is not None:
-            offset = self.in_sync.committed(offset, self.log.config.min_insync_replicas)
-        elif not self.leads:
+            offset = self.in_sync.committed(offset, log.config.min_insync_replicas)
+        elif self.leader != self.node_id:
             return
-        elif self.flushes is None:
-            self.log.set_high_watermark(offset)
+        elif self.flushes is None:  # an only replica has nobody to wait for
+            log.set_high_watermark(offset)
             return
-        if offset <= self.high_watermark or self.holds_commits:
+        if offset <= log.high_watermark or self.holds_commits:
             return
-        self.log.set_high_watermark(offset)
+        log.set_high_watermark(offset)
         if self.on_commit is not None:
             self.on_commit(self)
         uncommitted, awaited = self._uncommitted, self._awaited

@@ -155,30 +155,29 @@ def _check_position(
     committed: bool,
 ) -> PartitionData | None:
     """Return the answer if this broker does not read at the position, or else None. The first reason decides the error."""
-    index, offset = partition.index, wanted.fetch_offset
+    offset = wanted.fetch_offset
     if 0 <= wanted.current_leader_epoch != partition.leader_epoch:
-        return failed(index, partition.check_epoch(wanted.current_leader_epoch))
+        return failed(partition.index, partition.check_epoch(wanted.current_leader_epoch))
     may_read_here = partition.leader == partition.node_id or (
         from_follower and replica_id < 0 and _may_serve(partition, offset)
     )
     if not may_read_here:
-        return failed(index, ErrorCode.NOT_LEADER_OR_FOLLOWER)
+        return failed(partition.index, ErrorCode.NOT_LEADER_OR_FOLLOWER)
     if replica_id >= 0 and (replica_id == partition.leader or replica_id not in partition.replicas):
         known = wanted.current_leader_epoch >= 0
-        return failed(index, ErrorCode.UNKNOWN_LEADER_EPOCH if known else ErrorCode.NOT_LEADER_OR_FOLLOWER)
+        return failed(partition.index, ErrorCode.UNKNOWN_LEADER_EPOCH if known else ErrorCode.NOT_LEADER_OR_FOLLOWER)
     if offset < start_offset:
-        return failed(index, ErrorCode.OFFSET_OUT_OF_RANGE)
+        return failed(partition.index, ErrorCode.OFFSET_OUT_OF_RANGE)
     if wanted.last_fetched_epoch >= 0:  # the reader asks whether this log has its last record (KIP-320)
         epoch, end = partition.end_offset_for_epoch(wanted.last_fetched_epoch)
         if end < 0:
-            return failed(index, ErrorCode.OFFSET_OUT_OF_RANGE)
+            return failed(partition.index, ErrorCode.OFFSET_OUT_OF_RANGE)
         if epoch < wanted.last_fetched_epoch or end < offset:
             offsets = partition.high_watermark, partition.last_stable_offset, start_offset
             diverging = EpochEndOffset(epoch, end)
-            return PartitionData(
-                index, 0, *offsets, diverging, NO_LEADER, NO_SNAPSHOT, [] if committed else None, -1, b""
-            )
-    return failed(index, ErrorCode.OFFSET_OUT_OF_RANGE) if offset > partition.log.end_offset else None
+            aborted: list[AbortedTransaction] | None = [] if committed else None
+            return PartitionData(partition.index, 0, *offsets, diverging, NO_LEADER, NO_SNAPSHOT, aborted, -1, b"")
+    return failed(partition.index, ErrorCode.OFFSET_OUT_OF_RANGE) if offset > partition.log.end_offset else None
 
 
 def _next_records(
