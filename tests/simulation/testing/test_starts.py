@@ -92,6 +92,8 @@ STATE = {
     "umask": ("os.umask(0o22) == 0o77", "os.umask(0o77)"),
     "signal": ("signal.getsignal(15) is print", "signal.signal(15, print)"),
     "warnings": ("warnings.filters[0][2] is BytesWarning", "warnings.simplefilter('error', BytesWarning)"),
+    "csv": ("'a' in csv.list_dialects()", "csv.register_dialect('a')"),
+    "gc": ("max in gc.callbacks", "gc.callbacks.append(max)"),
     "copyreg": ("range in copyreg.dispatch_table", "copyreg.pickle(range, print)"),
     "sqlite3": ("'A' in sqlite3.converters", "sqlite3.register_converter('a', print)"),
     "mimetypes": ("mimetypes.guess_type('a.a1')[0]", "mimetypes.add_type('a/a', '.a1')"),
@@ -108,7 +110,7 @@ STATE = {
 def test_state_of_python_belongs_to_one_start(project):
     checks = ", ".join(f"{name!r}: {check}" for name, (check, _) in STATE.items())
     text = f"""
-import builtins, codecs, copyreg, decimal, logging, mimetypes, os, signal, socket, sqlite3, sys, warnings, redis
+import builtins, codecs, copyreg, csv, decimal, gc, logging, mimetypes, os, signal, socket, sqlite3, sys, warnings, redis
 def has_codec():
     try:
         return sys.argv[0].endswith("changing.py") and codecs.lookup("a1")

@@ -6,6 +6,7 @@ It begins with the state of the test. `logs`, `signals` and `threads` do the sam
 from __future__ import annotations
 
 import codecs
+import csv
 import gc
 import os
 import socket
@@ -25,6 +26,8 @@ from tautolog.sim.programs.threads import current_thread, own_state
 _REGISTRIES: Final = {
     "sys": ("path", "meta_path", "path_hooks"),
     "warnings": ("filters",),
+    "gc": ("callbacks",),
+    csv.register_dialect.__module__: ("_dialects",),
     "copyreg": ("dispatch_table",),
     "sqlite3": ("adapters", "converters"),
 }
