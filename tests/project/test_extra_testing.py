@@ -11,8 +11,8 @@ from packaging.requirements import Requirement
 from tautolog.sim.programs.libraries import is_common
 
 ROOT = Path(__file__).parents[2]
-OF_OTHERS = {"confluent_kafka", "redis"}
-"""Only an application that has confluent-kafka needs its simulated form, and fakeredis brings redis."""
+OF_OTHERS = {"confluent_kafka", "coverage", "redis"}
+"""Only an application that has confluent-kafka needs its simulated form, only a project that measures has coverage, and fakeredis brings redis."""
 
 
 def test_each_imported_library_is_a_dependency():

@@ -27,7 +27,7 @@ from typing import Any, Final, NoReturn, TypeVar
 
 from tautolog.net.disk.cold_reads import ColdRead
 from tautolog.sim.disk import Sync
-from tautolog.sim.machine import Machine, Tenant
+from tautolog.sim.machine import LOCAL, LOCAL_NAMES, Machine, Tenant
 from tautolog.sim.scheduler import MICROSECOND, SECOND
 from tautolog.sim.transport import Port, SimServer, SimTransport, SocketLoop
 
@@ -463,9 +463,9 @@ class SimLoop(SocketLoop):
     def find(self, host: str | bytes | None) -> str:
         """The address of a host. Raises `socket.gaierror` if there is none."""
         name = host.decode() if isinstance(host, bytes) else host or ""
-        if name in {"", "localhost", "127.0.0.1", "::1", "0.0.0.0", "::"}:  # noqa: S104  # compared, not bound
+        if name in LOCAL_NAMES:
             return self.machine.host
-        if name not in self.machine.site.machines:
+        if name not in self.machine.site.machines and name not in self.machine.site.aliases:
             raise socket.gaierror(socket.EAI_NONAME, "Name or service not known")
         return name
 
@@ -527,9 +527,13 @@ class SimLoop(SocketLoop):
 
     def connect(self, host: Any, port: int, opened: asyncio.Future[None]) -> SimTransport:
         """Begin a connection. `opened` is done when it is usable or refused. Then call `SimTransport.begin` with the protocol."""
-        name = self.find(host)
+        name, site = self.find(host), self.machine.site
+        if site.aliases:
+            alias = LOCAL if name == self.machine.host and port not in self.machine.ports else name
+            name, port = site.aliases.get(alias, {}).get(port) or site.aliases.get(name, {}).get(port) or (name, port)
+            if name not in site.machines:  # another port of an alias: the machine refuses the connection
+                name, port = next(iter(site.aliases[name].values()))[0], 0
         transport = SimTransport(self, (self.machine.host, self.machine.free_port(0)), (name, port))
         transport.opening = opened
-        site = self.machine.site
         transport.attach(site.network.connect(transport, Port(site.machines[name], port)))
         return transport

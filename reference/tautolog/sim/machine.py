@@ -18,6 +18,8 @@ from tautolog.sim.disk import Directory, SimDisk, Sync
 from tautolog.sim.network import Connection, Network
 from tautolog.sim.scheduler import MICROSECOND, MILLISECOND, Clock, Scheduler
 
+LOCAL: Final = "localhost"
+LOCAL_NAMES: Final = frozenset({"", LOCAL, "127.0.0.1", "::1", "0.0.0.0", "::"})  # noqa: S104  # compared, not bound
 FIRST_FREE_PORT: Final = 32_768
 WHOLE_WRITES: Final = 10
 """How many writes arrive whole between two that are cut, on average."""
@@ -37,6 +39,8 @@ class Site:
         self.scheduler = Scheduler()
         self.network = Network(self.scheduler, choices)
         self.machines: dict[str, Machine] = {}
+        self.aliases: dict[str, dict[int, tuple[str, int]]] = {}
+        """More addresses of servers: by a name and a port, the machine and its port. The name `LOCAL` is each machine itself."""
         self.on_report: Callable[[str, str, str], None] = lambda _process, _level, _text: None
         """Called with each line that a process writes to its operator's log: process, level, text."""
         self.on_end: Callable[[str], None] = lambda _process: None

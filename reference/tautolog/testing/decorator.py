@@ -8,8 +8,8 @@ from __future__ import annotations
 
 import functools
 import inspect
-import json
 import os
+import sys
 import warnings
 from collections.abc import Callable
 from pathlib import Path
@@ -17,7 +17,8 @@ from typing import Any, Final, TypeVar
 
 import attrs
 
-from tautolog.testing import fresh, sim_options
+from tautolog.testing import sim_options
+from tautolog.testing.django_database import with_test_databases
 from tautolog.testing.exploring import Explorer, Report, read_plan
 from tautolog.testing.run import Settings, Test
 
@@ -35,7 +36,7 @@ def simulated(seeds: int | range = 100, **settings: Any) -> Callable[[Function],
     """Run a test in the simulator, as a plain function or as an `async def`. Its argument `world` starts Kafka, Redis and programs.
 
     Each of the `seeds`, a number or a range, draws other faults, delays and orders of events. `tautolog.testing.run.Settings` has
-    all settings. Fixtures and `parametrize` work as usual.
+    all settings. Fixtures, options and `parametrize` work as usual.
     """
     chosen = Settings(seeds, **settings)
 
@@ -58,6 +59,7 @@ def simulated(seeds: int | range = 100, **settings: Any) -> Callable[[Function],
             finally:  # with `-W error`, a warning must not hide the failure
                 if report.failure:
                     pytest.fail(report.failure, pytrace=False)
+            sys.stdout.write(report.output)
             if report.skipped is not None:
                 pytest.skip(report.skipped)
             if chosen.faults and len(report.digests) >= ENOUGH_SEEDS and not report.faults:
@@ -65,26 +67,32 @@ def simulated(seeds: int | range = 100, **settings: Any) -> Callable[[Function],
 
         rest = [parameter for name, parameter in signature.parameters.items() if name != "world"]
         test.__signature__ = signature.replace(parameters=rest)  # type: ignore[attr-defined]  # `inspect` reads it
+        setattr(test, sim_options.MARK, test)  # decorators around this one copy it
         return test
 
     return decorate
 
 
 def _check(test: Test, settings: Settings) -> Report:
-    config = sim_options.config
+    __tracebackhide__ = True
+    config, request = sim_options.config, sim_options.request
     if config is None:
         return Explorer(test, settings, "test", Path.cwd()).explore()
-    place = os.environ["PYTEST_CURRENT_TEST"].rpartition(" ")[0]
-    if config.option.sim_plan and sim_options.test_of(config.option.sim_plan) != place:
-        import pytest  # noqa: PLC0415  # as above
+    import pytest  # noqa: PLC0415  # as above
 
+    from tautolog.testing import fresh, inner  # noqa: PLC0415  # they need pytest
+
+    place = os.environ["PYTEST_CURRENT_TEST"].rpartition(" ")[0]
+    if request is not None:  # pytest-xdist may have added the name of a group to the node id
+        place = f"{request.node.parent.nodeid}::{request.node.name}"
+    if config.option.sim_plan and sim_options.test_of(config.option.sim_plan) != place:
         pytest.skip("--sim-plan has the plan of another test")
-    if not config.option.sim_report:
-        return fresh.check(config, place)
+    plugin = config.pluginmanager.get_plugin(inner.NAME)
+    if not isinstance(plugin, inner.Inner):
+        return fresh.check(config, place, request)
     if config.option.sim_seeds is not None:
         settings = attrs.evolve(settings, seeds=config.option.sim_seeds)
-    explorer = Explorer(test, settings, place, config.rootpath)
+    explorer = Explorer(with_test_databases(test), settings, place, config.rootpath)
     plan = config.option.sim_plan
-    report = explorer.replay(read_plan(plan)) if plan else explorer.explore()
-    Path(config.option.sim_report).write_text(json.dumps(attrs.asdict(report)), encoding="utf-8")
+    plugin.outcome.report = explorer.replay(read_plan(plan)) if plan else explorer.explore()
     return Report()

@@ -24,10 +24,10 @@ from tautolog.sim.programs.loading import preload
 from tautolog.sim.programs.unsupported import CannotSimulate, MissingExtra, load_compiled
 from tautolog.sim.shrinking import shrink
 from tautolog.sim.world import World
-from tautolog.testing import recording
+from tautolog.testing import measuring, recording
 from tautolog.testing.forks import RunDied, run_all
 from tautolog.testing.programs import prepare
-from tautolog.testing.run import Result, Settings, Test, run
+from tautolog.testing.run import Result, Settings, Test, processors_of, run
 
 FOLDER: Final = ".tautolog"
 
@@ -46,9 +46,13 @@ class Report:
     """The number of faults in all runs."""
     warnings: list[str] = attrs.field(factory=list)
     """Those of all runs, each once."""
+    output: str = ""
+    """What the runs that have passed printed."""
 
-    def add(self, result: Result) -> None:
+    def add(self, result: Result, output: str) -> None:
         """Count one run."""
+        if output and not result.error:
+            self.output += f"Seed {result.seed}:\n{output.rstrip()}\n"
         if not self.digests or result.skipped is None:
             self.skipped = result.skipped
         self.digests[str(result.seed)] = result.digest
@@ -81,7 +85,7 @@ class Explorer:
         seeds = self._settings.seeds
         runs = self.runs((seed, None) for seed in (seeds if isinstance(seeds, range) else range(seeds)))
         for result, output in runs:
-            report.add(result)
+            report.add(result, output)
             if result.error:
                 runs.close()
                 report.failure = self._failed(result, output)
@@ -89,10 +93,13 @@ class Explorer:
         return report
 
     def replay(self, plan: Plan) -> Report:
-        """Run one plan."""
+        """Run one plan. One of version 0.4 has no number of processors, so it gets that of its seed."""
+        self._settings = attrs.evolve(
+            self._settings, processors=plan.settings.get("processors", self._settings.processors)
+        )
         [(result, output)] = self.runs([(plan.seed, plan.faults)])
         report = Report()
-        report.add(result)
+        report.add(result, output)
         if result.error.startswith(MissingExtra.__name__):
             report.failure = result.text
         elif result.error:
@@ -111,7 +118,9 @@ class Explorer:
         started: list[tuple[int, Path]] = []
 
         def job(seed: int, faults: Sequence[Fault] | None, place: Path) -> Any:
-            return attrs.asdict(run(self._test, self._settings, seed, faults, place, drawn=drawn))
+            result = run(self._test, self._settings, seed, faults, place, drawn=drawn)
+            measuring.save()
+            return attrs.asdict(result)
 
         def jobs() -> Iterable[Callable[[], Any]]:
             for seed, faults in wanted:
@@ -140,7 +149,8 @@ class Explorer:
             return first.text
         last = (first, output)
         faults = tuple(Fault(**{**fault, "target": tuple(fault["target"])}) for fault in first.faults)
-        plan = Plan(first.seed, faults, workload={"test": self._place})
+        settings = {"processors": processors_of(self._settings, first.seed)}
+        plan = Plan(first.seed, faults, settings, workload={"test": self._place})
 
         def first_failing(plans: Sequence[Plan]) -> int | None:
             nonlocal last

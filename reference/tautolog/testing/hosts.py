@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 import asyncio
+import os
 import signal
 from collections.abc import Callable, Mapping
 from functools import partial
@@ -56,7 +57,8 @@ class Host:
         if self.name in self._world.processes:
             raise RuntimeError(f"host {self.name} already runs a program: use another host for this one")
         if self._launcher is not None:
-            launch = self._launcher.launch(self.name, main, arguments, env or {})
+            own = {"HOSTNAME": os.environ.get("HOSTNAME", self.name), **(env or {})}  # as in a container
+            launch = self._launcher.launch(self.name, main, arguments, own)
         elif callable(main) and not env:
             launch = Launch(partial(main, *arguments))
         else:

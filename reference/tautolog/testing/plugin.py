@@ -14,8 +14,8 @@ import pytest
 if TYPE_CHECKING:
     from tautolog.testing.brokers import Kafka
 
-pytest_plugins = ["tautolog.testing.sim_options", "tautolog.testing.application.options"]
-"""The options for simulated tests, and for programs under faults."""
+pytest_plugins = ["tautolog.testing.sim_options", "tautolog.testing.sim_hooks", "tautolog.testing.application.options"]
+"""The options and hooks for simulated tests, and the options for programs under faults."""
 USED = "_tautolog_used"
 """The attribute of a test with the Kafkas that it uses. pytest's `stash` is the better place, but pytest 6 does not have it."""
 BEGUN = "_tautolog_begun"

@@ -4,6 +4,7 @@ from __future__ import annotations
 
 import asyncio
 import gc
+import inspect
 import logging
 import os
 import sys
@@ -28,7 +29,18 @@ from tautolog.sim.programs.application import Application, Launch
 from tautolog.sim.programs.folder import Folder
 from tautolog.sim.programs.injector import DEFAULT, KILLED, Injector
 from tautolog.sim.programs.pinning import pinned, replace_everywhere, running_loop
-from tautolog.sim.programs.stdlib import files, locks, logs, selecting, signals, sockets, sqlite, state, threads
+from tautolog.sim.programs.stdlib import (
+    files,
+    locks,
+    logs,
+    machine,
+    selecting,
+    signals,
+    sockets,
+    sqlite,
+    state,
+    threads,
+)
 from tautolog.sim.programs.threads import leave_process
 from tautolog.sim.programs.unsupported import CannotSimulate, missing_extra, place_of, refuse, refuse_library
 from tautolog.sim.scheduler import SECOND
@@ -65,9 +77,11 @@ class Settings:
     """The simulated time after which a test fails."""
     shared: Sequence[str] = ()
     """Modules of the application, and libraries, that the test and all hosts have in common. They keep their variables when a host is killed."""
+    processors: int | None = None
+    """The number of processors of each host. Without it, each seed draws one."""
 
     def __attrs_post_init__(self) -> None:
-        for name in ("seeds", "most_faults"):
+        for name in ("seeds", "most_faults", *(() if self.processors is None else ["processors"])):
             value = getattr(self, name)
             count = len(value) if name == "seeds" and isinstance(value, range) else value
             if not isinstance(count, int) or count < 1:
@@ -133,7 +147,13 @@ class _Log(logging.Handler):
             self._kills.append(self.lines[-1])
 
 
-def _simulate_python(world: World, launcher: Launcher, folder: Folder, log: _Log) -> None:
+def processors_of(settings: Settings, seed: int) -> int:
+    """The number of processors in a run. A test can also choose it with a patch of `os.cpu_count`."""
+    patched = None if inspect.isbuiltin(os.cpu_count) else os.cpu_count()
+    return settings.processors or patched or Seeded(seed).stream("processors").pick(machine.PROCESSORS)
+
+
+def _simulate_python(world: World, launcher: Launcher, folder: Folder, log: _Log, processors: int) -> None:
     """Connect Python and its libraries to this world, for the rest of this process."""
     sys.path[:] = map(os.path.abspath, sys.path)
     folder.enter()
@@ -143,6 +163,7 @@ def _simulate_python(world: World, launcher: Launcher, folder: Folder, log: _Log
     locks.install()
     logs.install(log)
     signals.install()
+    machine.install(folder.path.parent, processors)
     files.install(folder)
     sqlite.install(folder)
     replace_everywhere(
@@ -172,7 +193,7 @@ def run(
     main = Application(world.machine(TEST), TEST, Launch(lambda: test.function(simulated)))
     world.add(main)
     error: BaseException | None = None
-    _simulate_python(world, launcher, folder, log)
+    _simulate_python(world, launcher, folder, log, processors_of(settings, seed))
     main.start()
     assert main.main is not None
     try:

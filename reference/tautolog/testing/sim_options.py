@@ -4,13 +4,17 @@ from __future__ import annotations
 
 import argparse
 from pathlib import Path
-from typing import TYPE_CHECKING, NoReturn
+from typing import TYPE_CHECKING, Final, NoReturn
 
 if TYPE_CHECKING:
     import pytest
 
+MARK: Final = "_tautolog_simulated"
+"""The attribute of a simulated test. Its value runs the test, and needs no fixtures in the session's own process."""
 config: pytest.Config | None = None
 """The configuration of the running session."""
+request: pytest.FixtureRequest | None = None
+"""That of the running simulated test, in the session's own process."""
 
 
 def pytest_addoption(parser: pytest.Parser) -> None:
@@ -24,6 +28,8 @@ def pytest_addoption(parser: pytest.Parser) -> None:
 
 def pytest_configure(config: pytest.Config) -> None:
     """Keep the configuration. With `--sim-plan` and no named test, run the test of the plan."""
+    outer = globals()["config"]  # a test can run pytest in its own process
+    config.add_cleanup(lambda: globals().update(config=outer))
     globals()["config"] = config
     option = config.option
     if option.sim_seeds is not None and option.sim_seeds < 1:
@@ -39,12 +45,15 @@ def test_of(path: str) -> str:
     from tautolog.sim.plan import PlanError, read  # noqa: PLC0415  # see the docstring of the module
 
     try:
-        workload = read(Path(path)).workload
+        plan = read(Path(path))
     except PlanError as error:
         _refuse(str(error))
-    if "test" not in workload:
+    processors = plan.settings.get("processors", 1)
+    if type(processors) is not int or processors < 1:
+        _refuse(f"plan {path}: has a wrong number of processors: {processors!r}")
+    if "test" not in plan.workload:
         _refuse(f"plan {path}: does not belong to a simulated test; run it with `tautolog replay`")
-    return str(workload["test"])
+    return str(plan.workload["test"])
 
 
 def _refuse(sentence: str) -> NoReturn:

@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+import itertools
 import math
 from collections.abc import Callable, Iterable, Mapping, Sequence
 from pathlib import Path
@@ -14,8 +15,9 @@ from tautolog.history.clients import History, Received
 from tautolog.protocol.records.record import batch_records
 from tautolog.protocol.topic_partition import TopicPartition
 from tautolog.sim.clients.admin import Admin
-from tautolog.sim.cluster import Cluster
+from tautolog.sim.cluster import PORT, Cluster
 from tautolog.sim.faults import Fault
+from tautolog.sim.machine import LOCAL, LOCAL_NAMES
 from tautolog.sim.process import State
 from tautolog.sim.programs.injector import Injector
 from tautolog.sim.programs.program import Program
@@ -154,8 +156,13 @@ class SimulatedWorld:
         brokers: int = 1,
         topics: Mapping[str, int] | None = None,
         settings: Mapping[str, object] | None = None,
+        *,
+        aliases: str | Iterable[str] = (),
     ) -> Kafka:
-        """Start a cluster, and create topics: `{"orders": 3}` has three partitions. `settings` are Kafka's broker configs."""
+        """Start a cluster, and create topics: `{"orders": 3}` has three partitions. `settings` are Kafka's broker configs.
+
+        `aliases` are addresses that the application has in its code, such as `"localhost:9092"`. They lead to the brokers in turn.
+        """
         if self._kafka is not None:
             raise RuntimeError("a world has one Kafka cluster: call world.kafka() once")
         configs = as_text(settings or {})
@@ -172,6 +179,7 @@ class SimulatedWorld:
         }
         recording.prepare()
         names = [f"kafka-{number}" for number in range(1, brokers + 1)]
+        self._add_aliases(aliases, [(name, PORT) for name in names])
         cluster = Cluster(self._world, names, defaults | configs, make_broker=self._make_broker)
         for process in cluster.brokers:
             process.start_soon()
@@ -183,14 +191,16 @@ class SimulatedWorld:
         return kafka
 
     @blocks_plain_callers
-    async def redis(self, *, keeps_data: bool = True) -> Redis:
-        """Start a Redis server. With `keeps_data=False` it starts empty after each crash."""
+    async def redis(self, *, keeps_data: bool = True, aliases: str | Iterable[str] = ()) -> Redis:
+        """Start a Redis server. With `keeps_data=False` it starts empty after each crash. `aliases` are as for `kafka`."""
         try:
-            from tautolog.testing.redis import Redis  # noqa: PLC0415  # it needs fakeredis
+            from tautolog.sim.programs.redis import PORT  # noqa: PLC0415  # it needs fakeredis
+            from tautolog.testing.redis import Redis  # noqa: PLC0415  # same
         except ImportError as error:  # also if its version is too old
             advice = "run pip install lupa" if error.name == "lupa" else how_to_install("testing")
             raise MissingExtra(f"world.redis() needs fakeredis with Lua ({error}): {advice}.") from None
 
+        self._add_aliases(aliases, [("redis", PORT)])
         server = Redis(self._world, "redis", keeps_data=keeps_data)
         server.restart()
         self._hosts[server.name] = server
@@ -198,16 +208,31 @@ class SimulatedWorld:
         return server
 
     @blocks_plain_callers
-    async def schema_registry(self, *, compatibility: str | None = None) -> SimulatedRegistry:
-        """Start a schema registry. It is a host, and a `SchemaRegistry` like that of `Kafka.schema_registry`."""
-        from tautolog.testing.schema_registry.simulated import NAME, SimulatedRegistry  # noqa: PLC0415  # few tests need it
+    async def schema_registry(
+        self, *, compatibility: str | None = None, aliases: str | Iterable[str] = ()
+    ) -> SimulatedRegistry:
+        """Start a schema registry. It is a host, and a `SchemaRegistry` like that of `Kafka.schema_registry`. `aliases` are as for `kafka`."""
+        from tautolog.testing.schema_registry.simulated import NAME, PORT, SimulatedRegistry  # noqa: PLC0415  # few tests need it
 
         if NAME in self._hosts:
             raise RuntimeError("a world has one schema registry: call world.schema_registry() once")
+        self._add_aliases(aliases, [(NAME, PORT)])
         server = self._hosts[NAME] = SimulatedRegistry(self._world, compatibility)
         server.restart()
         await pause(POLL_SECONDS)
         return server
+
+    def _add_aliases(self, aliases: str | Iterable[str], servers: Sequence[tuple[str, int]]) -> None:
+        """Let addresses lead to servers. A text can have several, with commas, as `bootstrap.servers` has."""
+        addresses = aliases.split(",") if isinstance(aliases, str) else aliases
+        for address, server in zip(addresses, itertools.cycle(servers)):
+            name, _, port = str(address).strip().rpartition(":")
+            if not name or "/" in name or not port.isdecimal() or not 0 < int(port) < 65536:
+                raise ValueError(f"the alias {address!r} is no address: expected HOST:PORT, as in 'localhost:9092'")
+            name = name.strip("[]")
+            ports = self._world.aliases.setdefault(LOCAL if name in LOCAL_NAMES else name, {})
+            if ports.setdefault(int(port), server) not in servers:
+                raise ValueError(f"the alias {address!r} already leads to {ports[int(port)][0]}")
 
     @blocks_plain_callers
     async def until(self, condition: Callable[[], object], seconds: float = 300) -> bool:

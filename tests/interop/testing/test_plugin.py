@@ -220,7 +220,7 @@ import sys
 
 def test_modules():
     used = {name for name in sys.modules if name.startswith("tautolog")}
-    own = {"tautolog", "tautolog.testing", "tautolog.testing.plugin", "tautolog.testing.sim_options"}
+    own = {"tautolog", "tautolog.testing", "tautolog.testing.plugin", "tautolog.testing.sim_options", "tautolog.testing.sim_hooks"}
     assert used == own | {"tautolog.testing.application", "tautolog.testing.application.options"}
 """)
     result.assert_outcomes(passed=1)

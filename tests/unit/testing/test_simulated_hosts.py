@@ -79,8 +79,8 @@ def test_each_run_of_a_program_has_its_own_name():
     with pinned(world):
         Host(world, "service").run(main)
         world.run_for(1500)
-    assert names == [("service", 1), ("service", 2)]
-    assert os.getpid() > 2
+    assert names == [("service", 5_000_001), ("service", 5_000_002)]
+    assert os.getpid() < 5_000_000
 
 
 def test_closed_connections_are_forgotten(world):

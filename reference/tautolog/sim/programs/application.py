@@ -26,6 +26,7 @@ from tautolog.sim.programs.program import RESTART_MS, Program
 from tautolog.sim.programs.stdlib.files import OpenFiles
 from tautolog.sim.programs.stdlib.locks import release_at_end
 from tautolog.sim.programs.stdlib.logs import keep_handlers
+from tautolog.sim.programs.stdlib.machine import follow_time_zone
 from tautolog.sim.programs.stdlib.signals import Handlers
 from tautolog.sim.programs.stdlib.state import Methods, keep_standard_state
 from tautolog.sim.programs.stdlib.threads import Exit
@@ -33,8 +34,6 @@ from tautolog.sim.programs.threads import Threads, running, without_running_loop
 from tautolog.sim.programs.unsupported import place_of_error
 from tautolog.sim.scheduler import SECOND
 
-EXECUTOR_THREADS: Final = 8
-"""The threads of `asyncio.to_thread`. Python's own number depends on the processors of the real machine."""
 STOP_SECONDS: Final = 30
 """A program that must start again is killed if it has not stopped after this time, as in Kubernetes."""
 QUICK_IMPORTS: Final = 2000
@@ -105,7 +104,7 @@ class ThreadedLoop(SimLoop):
     def run_in_executor(self, executor: Any, func: Callable[..., Any], *args: Any) -> asyncio.Future[Any]:  # type: ignore[override]  # any arguments
         """Call a function in a thread."""
         if executor is None:
-            executor = self._executor = self._executor or ThreadPoolExecutor(EXECUTOR_THREADS, "asyncio")
+            executor = self._executor = self._executor or ThreadPoolExecutor(thread_name_prefix="asyncio")
         return asyncio.wrap_future(executor.submit(func, *args), loop=self)
 
     def set_default_executor(self, executor: Any) -> None:
@@ -163,6 +162,7 @@ class _Globals:
         else:
             self._private.exchange()
             self._modules.current = self._start
+        follow_time_zone()
         if self._guest is not None:
             self._guest.enter()
 
@@ -172,6 +172,7 @@ class _Globals:
         self._methods.keep_changes()
         self._private.exchange()
         self._modules.current = None
+        follow_time_zone()
 
     def _begin(self) -> None:
         launch, private = self._launch, self._private

@@ -225,7 +225,7 @@ class Modules:
         finally:
             importing.remove(name)
         self._imported[id(module)] = module
-        if self.kind(name) is ModuleKind.LIBRARY:
+        if self.kind(name) is ModuleKind.LIBRARY or name.partition(".")[0] in self._packages:  # as in `-m bytewax.run`
             self.on_library(name)
         if start is None:
             self._hide_from_starts(name)

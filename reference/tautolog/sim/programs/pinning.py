@@ -11,7 +11,7 @@ real ones. The programs end with the block.
 | `os.urandom`, modules that use it (`uuid`, `secrets`), unseeded `random.Random` | numbers that follow from the seed |
 | the functions of `random` | a generator seeded by the world |
 | `socket.gethostname` | the name of the machine |
-| `os.getpid` | a number from 1 on, which no other run of any process has |
+| `os.getpid` | a number that no other run of any process has, and no real process |
 | `threading.Thread.start` | an error, because a seed cannot repeat the order of real threads; `stdlib` has simulated ones |
 
 The garbage collector runs before and after the block, not in it. Otherwise a library's `__del__` could run at any time. Set
@@ -46,6 +46,8 @@ from tautolog.sim.world import World
 
 _SECOND_NS: Final = 1_000_000_000
 _MAC_ADDRESS: Final = 0x02_00_00_00_00_01
+PARENT_PID: Final = 5_000_000
+"""The ids of programs follow this one. Linux gives out none above 4,194,304, so no call with such an id can reach a real process."""
 
 
 def running_loop() -> SimLoop | None:
@@ -86,7 +88,7 @@ def pinned(world: World) -> Iterator[None]:
 
     def pid(loop: SimLoop) -> int:
         """Libraries that all hosts share keep threads and connections by this number, as they do for forks."""
-        return pids.setdefault((loop.process.name, loop.process.runs), len(pids) + 1)
+        return pids.setdefault((loop.process.name, loop.process.runs), PARENT_PID + len(pids) + 1)
 
     def seed(self: random.Random, a: Any = None, version: int = 2) -> None:
         real_seed(self, chance.below(1 << 62) if a is None and running_loop() else a, version)

@@ -38,7 +38,8 @@ FOREVER_SECONDS: Final = 1e9
 
 _get_running_loop: Final = asyncio._get_running_loop  # noqa: SLF001  # documented for those who write event loops
 _set_running_loop: Final = asyncio._set_running_loop  # noqa: SLF001  # same
-_idents: Final = itertools.count(1001)
+_idents: Final = itertools.count(6_000_001)
+"""Threads have their ids from the numbers of processes, and these must not name a real one (`pinning.PARENT_PID`)."""
 _idle: Final[list[greenlet]] = []
 """Greenlets without a job. A new one needs a system call for its stack."""
 

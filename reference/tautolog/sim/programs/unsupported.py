@@ -13,7 +13,7 @@ import subprocess
 import sys
 import traceback
 from collections.abc import Callable, Iterable
-from functools import reduce
+from functools import partial, reduce
 from importlib.util import find_spec
 from pathlib import Path
 from types import FrameType
@@ -29,8 +29,8 @@ from tautolog.sim.world import World
 INSTEAD: Final = "test it with the fixture `kafka` or `kafka_cluster`, which runs real brokers over TCP"
 """The second half of each sentence."""
 _CONFLUENT: Final = "tautolog.sim.programs.confluent.installation"
-_LIBRARIES: Final = ("aiokafka", "tautolog.sim.programs.redis", _CONFLUENT)
-"""Modules that `pinned` must find. The runs also start faster if they are loaded."""
+_LIBRARIES: Final = ("aiokafka", "psutil", "tautolog.sim.programs.redis", _CONFLUENT)
+"""Modules that `pinned` and `stdlib.machine` must find. The runs also start faster if they are loaded."""
 _COMPILED: Final = {
     "uvloop": ("new_event_loop", "install", "run", "Loop", "EventLoopPolicy"),
 }
@@ -55,6 +55,8 @@ _REFUSED_WHEN_IMPORTED: Final = {
 """More of them. Their sockets are compiled code, or they replace the threads themselves."""
 _UVICORN: Final = "uvicorn.config"
 """By default it takes uvloop if that is installed. The application has not asked for it, so it gets asyncio's loop."""
+_BYTEWAX: Final = "bytewax._bytewax"
+"""One worker runs in the calling thread. More of them are threads of Rust."""
 _NEW_PROCESSES: Final = ("fork", "forkpty", "system", "posix_spawn", "posix_spawnp", "execv", "execve")
 _ASK_THE_SYSTEM: Final = frozenset({"platform", "uuid", "ctypes.util"})
 """Modules that start a command to learn a fact about the machine."""
@@ -194,7 +196,7 @@ def refuse(project: Path) -> dict[int, Any]:
     for name in ("acquire", "__enter__"):
         put(_multiprocessing.SemLock, name, acquire)
     substitutes = {id(value): _substitute(name, value, stop) for name, value in _found()}
-    for name in {*_REFUSED_WHEN_IMPORTED, _UVICORN} & sys.modules.keys():
+    for name in {*_REFUSED_WHEN_IMPORTED, _UVICORN, _BYTEWAX} & sys.modules.keys():
         substitutes |= refuse_library(name)
     return substitutes
 
@@ -205,6 +207,8 @@ def refuse_library(name: str) -> dict[int, Any]:
         names = vars(sys.modules[name])
         loops = names.get("LOOP_FACTORIES") or names.get("LOOP_SETUPS") or {}  # the second is older
         loops["auto"] = loops.get("asyncio")
+    if name == _BYTEWAX:
+        return _limit_bytewax(sys.modules[name])
     substitutes = {}
     for dotted in _REFUSED_WHEN_IMPORTED.get(name, ()):
         *path, last = dotted.split(".")
@@ -215,6 +219,29 @@ def refuse_library(name: str) -> dict[int, Any]:
                 substitutes[id(getattr(owner, last))] = refusal
                 _replaced.append(getattr(owner, last))
             put(owner, last, refusal)
+    return substitutes
+
+
+def _limit_bytewax(engine: Any) -> dict[int, Any]:
+    """Refuse what needs threads or sockets of Rust. Return the substitutes, as `refuse_library` does."""
+    threads = "Bytewax with several workers, which are native threads,"
+
+    def with_one_worker(real: Callable[..., Any], *arguments: Any, **options: Any) -> Any:
+        if (options.get("workers_per_process") or 1) > 1 or options.get("addresses"):
+            stop(threads)
+        if "BYTEWAX_DATAFLOW_API_ENABLED" in os.environ:
+            stop("the web server of Bytewax, which has native threads,")
+        if loop := running_loop():
+            loop.process.report("warning", "Bytewax times its work by the real clock, so a plan may not repeat a run")
+        return real(*arguments, **options)
+
+    substitutes = {}
+    for name in ("run_main", "cli_main", "cluster_main"):
+        real = getattr(engine, name)
+        if inspect.isbuiltin(real):
+            _replaced.append(real)
+            substitutes[id(real)] = _refusal(threads) if name == "cluster_main" else partial(with_one_worker, real)
+            put(engine, name, substitutes[id(real)])
     return substitutes
 
 

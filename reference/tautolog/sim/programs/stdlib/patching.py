@@ -43,7 +43,7 @@ def redirect(function: Any, substitute: Callable[..., Any]) -> Callable[[], None
         ctypes.addressof(_CALL_SELF), lambda *args, **options: substitute(original, *args, **options), None
     )
     one, other = (_FunctionFields.from_address(id(each) + object.__basicsize__) for each in (function, original))
-    if one[1] != id(function.__self__):
+    if (one[1] or id(None)) != id(function.__self__):
         raise RuntimeError("the simulator cannot run programs in this implementation of Python")
 
     def exchange() -> None:

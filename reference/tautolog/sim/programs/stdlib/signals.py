@@ -2,11 +2,13 @@
 
 from __future__ import annotations
 
+import errno
 import os
 import signal
 from functools import partial
 from typing import Any
 
+from tautolog.sim.programs.pinning import PARENT_PID
 from tautolog.sim.programs.stdlib.patching import put, replaces
 from tautolog.sim.programs.stdlib.sockets import endpoints
 from tautolog.sim.programs.threads import Threads, current_thread, running, sleep, wait_until
@@ -80,7 +82,9 @@ def install() -> None:
 
     @replaces(os)
     def kill(pid: int, number: int) -> None:
-        if pid != os.getpid():
+        if pid > 0 and pid not in {os.getpid(), PARENT_PID}:  # such as an earlier run, whose id is in a lock file
+            raise ProcessLookupError(errno.ESRCH, os.strerror(errno.ESRCH))
+        if number and pid != os.getpid():
             stop("a signal to another process")
         if number:
             raise_signal(number)
