@@ -653,10 +653,12 @@ class Log:
 
     # the high watermark
 
-    def set_high_watermark(self, offset: int, *, may_fall: bool = False) -> None:
-        """The records below `offset` are committed. It `may_fall` only if the log loses its records from there on, or is opened."""
-        # While a log begins again at a later offset, its start is already there, and its end is not.
-        is_beyond = offset > self.end_offset and offset > self.start_offset
+    def set_high_watermark(self, offset: int, *, may_fall: bool = False, restarts: bool = False) -> None:
+        """The records below `offset` are committed.
+
+        It `may_fall` only if the log loses its records from there on, or is opened. If the log `restarts`, its end is about to follow.
+        """
+        is_beyond = offset > self.end_offset and not restarts
         if is_beyond or (offset < self.high_watermark and not may_fall):
             how = "beyond the end of the log" if is_beyond else "back"
             text = f"{self.folder}: the high watermark goes {how} from {self.high_watermark} to {offset}"
@@ -872,7 +874,7 @@ class Log:
             if then is not None:
                 self._cut_mark.set(syncs=2)
             self.start_offset = self._cleaned_to = offset
-            self.set_high_watermark(offset, may_fall=True)
+            self.set_high_watermark(offset, may_fall=True, restarts=True)
             self._write_shortening(self._written.scanning_from(offset, snapshot=max(kept, default=-1)), offset)
         except StorageError:
             self.start_offset, self._cleaned_to = before

@@ -106,7 +106,7 @@ class IsrChanges:
 
     def _propose(self, partition: Partition, members: list[int]) -> None:
         assert partition.in_sync is not None
-        membership.propose(partition.in_sync, members)
+        membership.propose(partition.in_sync, members, f"{partition.topic}-{partition.index}")
         self._send_soon(partition)
 
     def _send_soon(self, partition: Partition) -> None:

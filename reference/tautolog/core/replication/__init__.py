@@ -24,7 +24,10 @@ Read the modules in this order. `docs/explanation/replication.md` shows each of 
 2. `membership`: who joins and leaves the in-sync replicas.
 3. `elections`: who may lead.
 4. `truncation`: where a follower truncates its log.
-5. `elections_by_logs`: who leads if no in-sync replica is left. The first four are Kafka's protocol, and this one goes beyond it.
+5. `elections_by_logs`: who leads if no in-sync replica is left.
+
+The last one goes beyond Kafka's protocol, and so do `elections.needs_logs` and the second half of `truncation`. They serve a replica
+that has lost records and does not know it, and use the `Doubts` that the metadata keeps for that (`core/metadata/doubts.py`).
 
 A line that begins with "Model:" names a model in `spec/tautolog_spec/models/`, and the actions that the code implements. An `assert` or
 an `IllegalChange` states what a rule relies on. Skip each `if Protection.NAME in without:` at first. It lets the simulator take the

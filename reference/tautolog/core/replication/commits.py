@@ -24,8 +24,9 @@ from tautolog.protocol.errors import ErrorCode
 def fence(own_epoch: int, fetch_epoch: int, without: frozenset[Protection] = frozenset()) -> ErrorCode:
     """Return the error for a fetch that names another leader epoch than that of this broker (KIP-320).
 
-    This also stops a leader that was replaced and does not know it. Its successor has left the old epoch before it begins to lead, so it
-    sends no more fetches that count. The old leader waits for them, unless its successor was only eligible: but then the old leader has
+    This also stops a leader that was replaced and does not know it. Its successor has left the old epoch before it begins to lead: it
+    fetches no more, and ignores a late response (`Fetcher._taking`). So each position that the old leader gets from it, however late,
+    covers only records that it still has. The old leader waits for that position, unless its successor was only eligible: but then it has
     too few in-sync replicas for any commit. So it commits nothing that its successor lacks.
 
     Model: `replication-elr`, `advance_high_watermark` and `become_follower`.
@@ -47,6 +48,8 @@ def has_min_isr(isr: Sequence[int], replicas: Sequence[int], min_isr: int) -> bo
     """Whether `min.insync.replicas` are in sync. A partition with fewer replicas than that needs all of them.
 
     The leader and the controller must agree on this: while it is false, the leader commits nothing, and the controller relies on that.
+
+    Model: `replication-elr`, `advance_high_watermark` and `alter_partition`. There, `min.insync.replicas` never changes.
     """
     return len(isr) >= min(min_isr, len(replicas))
 
@@ -116,6 +119,8 @@ class InSync:
 
         The leader cannot know whether the controller has accepted its proposal yet. So a new member may already be elected, and one that
         should leave may still be. The controller can elect any of them, so a commit needs them all.
+
+        Model: `replication-elr`, `request_isr_expansion` and `advance_high_watermark`.
         """
         proposal = self.proposal
         if Protection.ISR_MAXIMALITY in self.without:

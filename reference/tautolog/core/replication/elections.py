@@ -137,6 +137,9 @@ def needs_logs(partition: PartitionImage, rules: Rules, replicas: Sequence[int] 
     """Whether only `elections_by_logs` may choose a leader that is not in sync.
 
     Kafka elects an eligible replica without a look at its log. But a broker that was restored from a backup has shut down cleanly, too.
+    So after a restart, a place in the ELR is only a presumption.
+
+    Model: `replication-healing`, `restart` and `return_shorter`.
     """
     targets, doubts = replicas or partition.replicas, partition.doubts
     compares = len(targets) > 1
@@ -158,7 +161,6 @@ def _by_metadata(
 
     Model: `replication-elr`, `elect_leader_from_elr`. The model has only the first choice, because the others may lose records.
     """
-    assert leaderless.leader == NO_LEADER
     alive = [node for node in targets if rules.active(node)]
     for node in alive:
         if node in leaderless.elr:  # it has all committed records, and the other eligible replicas stay so
@@ -175,6 +177,8 @@ def with_leader(partition: PartitionImage, rules: Rules, leader: int, *, lost: C
     """Return the roles in which `leader` is the only in-sync replica, or with NO_LEADER those in which none is.
 
     The others join again when they have compared their logs with that of the leader, and have caught up.
+
+    Model: `replication-elr`, `elect_leader_from_elr` and `fence_leader`.
     """
     if leader == NO_LEADER:
         # A replica that has reported a loss stays in `elr` for now, so that the next election can name that loss.

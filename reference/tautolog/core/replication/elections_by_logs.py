@@ -1,8 +1,8 @@
 """Who leads if no in-sync replica is left: the one with the most complete log (after the unclean recovery of KIP-966).
 
-This happens when all brokers restart. The metadata says which replicas should have all committed records. But each of them may
-have lost the end of its log in a power cut, or may run with an older copy of its directory, and cannot know that. Usually they have not all
-lost the same. So each replica of a partition without a leader reports its log, and the controller asks in this order:
+This happens when the last member of the ISR fails, or when all brokers restart. The metadata says which replicas should have all committed
+records. But one that has restarted may have lost the end of its log in a power cut, or may run with an older copy of its directory, and
+cannot know that. Usually they have not all lost the same. So each replica reports its log, and the controller asks in this order:
 
 1. `candidates`: which of these logs say anything about the partition?
 2. `proven`: has an eligible replica run ever since it was in sync? Then it has lost nothing, and leads at once.
@@ -111,7 +111,11 @@ def proven(partition: PartitionImage, logs: Logs) -> int | None:
 
 
 def wait(partition: PartitionImage, rules: Rules, logs: Logs, reported: Collection[int]) -> Wait:
-    """Return how long the election waits. A wait costs availability, so the more it can save, the longer it is."""
+    """Return how long the election waits. A wait costs availability, so the more it can save, the longer it is.
+
+    The end of a wait can lose committed records, if the only replica that has kept them is still away. No model has these times: in
+    `replication-healing`, an election may come at any moment.
+    """
     if not logs or _waits_for_only_replica(partition, rules, logs):
         return Wait.FOR_EVER
     away = [node for node in partition.replicas if node not in reported]
@@ -151,6 +155,7 @@ def choose(partition: PartitionImage, rules: Rules, logs: Logs) -> Choice:
     short = [node for node, log in logs.items() if not _has(log, commit)]
     eligible = [node for node in logs if node in _eligible(partition)]
     leader = _most_complete(logs, eligible or _trusted(partition), short)
+    assert leader not in short or len(short) == len(logs), "the winner has the newest known commit, if any log has it"
     roles = elections.with_leader(partition, rules, leader, lost=short)
     if not eligible:
         # The winner may lack committed records, and commit others in their place. Then those that are away no longer have them all.

@@ -67,15 +67,18 @@ def may_join(state: InSync, node_id: int, high_watermark: int, brokers: Mapping[
     return broker is not None and broker.active and broker.epoch == known.broker_epoch
 
 
-def propose(state: InSync, members: Sequence[int]) -> None:
+def propose(state: InSync, members: Sequence[int], partition_name: str) -> None:
     """Note that the leader asks for these in-sync replicas. Each is named with the broker epoch of its last fetch (KIP-903).
 
     The leader never changes or withdraws a proposal, not even after an error, because a copy of the request may still reach the
     controller. Only the next state of the partition ends it (`commits.InSync.update`).
+
+    Model: `replication-elr`, `request_isr_expansion` and `request_isr_shrink`.
     """
     assert state.leader_id in members, "only an election takes a leader out"
+    assert all(node in state.isr or node in state.progress for node in members), "a new member has a broker epoch"
     if state.proposal is not None:
-        text = f"the leader proposes {members}, but {list(state.proposal)} may still be accepted"
+        text = f"{partition_name}: the leader proposes {members}, but {list(state.proposal)} may still be accepted"
         raise IllegalChange(text, "a leader has one proposal of in-sync replicas at a time")
     state.proposal = {
         node: state.progress[node].broker_epoch if node in state.progress else UNKNOWN_BROKER_EPOCH for node in members
@@ -142,6 +145,6 @@ def move_can_end(target: Sequence[int], adding: Sequence[int], removing: Sequenc
     ones go only when all new ones are in sync, so that the move takes no copy of a committed record without giving one. If it removes
     more replicas than it adds, all that stay must be in sync.
 
-    Model: `replication-disks`, `add_replica` and `remove_replica`.
+    No model has this rule. The simulator checks it.
     """
     return set(target if len(adding) < len(removing) else adding) <= set(isr)

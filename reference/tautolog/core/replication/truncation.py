@@ -11,12 +11,15 @@ in order. Thus **two logs that have a record with the same offset and epoch are 
 Each fetch names the follower's last record in this way. If the leader lacks it (`divergence`), the follower truncates (`common_end`), and
 fetches again. It removes only records that the leader lacks, and the leader has all committed ones, so it removes none of those.
 
-That is Kafka's rule. It fails if a leader has lost records and does not know it, for example because an operator has restored its disk
-from a backup. Then the follower may have the last copy. So here a follower first looks at its own evidence:
+That is Kafka's rule, with the comparison inside of Fetch (KIP-595). It fails if a leader has lost records and does not know it, for
+example because an operator has restored its disk from a backup. Then the follower may have the last copy. So here it first looks at its
+own evidence:
 
     not `may_be_committed`                     it truncates, as after each clean election
     `may_be_committed`, and `why_leader_wins`  it sets the records aside in files for an operator, and then truncates
     `may_be_committed`, and no such reason     it keeps them and disputes the leader: the controller compares the logs, and elects again
+
+A replica that a move brings back sets its old records aside in the first case, too (`core/partition/shortening.py`).
 """
 
 from __future__ import annotations
@@ -41,8 +44,8 @@ def divergence(epochs: EpochCache, log_end: int, last_epoch: int, fetch_offset: 
 
     Model: `replication-elr`, `become_follower`.
     """
-    assert last_epoch >= 0, "a follower without records has nothing to compare"
     epoch, end_offset = epochs.end_offset_for(last_epoch, log_end)
+    assert epoch <= last_epoch, "each round goes back in the follower's log"
     # The follower has more records of that epoch than the leader (KIP-101), or the leader has none of it and names an older one (KIP-279).
     if end_offset < fetch_offset or epoch != last_epoch:
         return EpochEndOffset(epoch, end_offset)
@@ -57,7 +60,6 @@ def common_end(epochs: EpochCache, log_end: int, leader: EpochEndOffset, without
 
     Model: `replication-elr`, `become_follower`.
     """
-    assert leader.epoch >= 0, "the leader has named an epoch"
     # The epoch may end earlier here than on the leader. The records behind it are from later epochs, which the leader has just said
     # it lacks. With only the leader's offset, they would stay in place of other records for ever (KIP-279).
     _, own_end = epochs.end_offset_for(leader.epoch, log_end)
