@@ -22,6 +22,7 @@ elif mode == "no-flush":
 consumer.subscribe(["orders"])
 signal.signal(signal.SIGTERM, lambda *_: globals().update(stopping=True))
 stopping = False
+uncommitted = 100 * (mode == "late" and not os.path.exists("charged"))  # noqa: PTH110  # pathlib needs time
 
 while not stopping:
     order = consumer.poll(0.05)
@@ -41,7 +42,8 @@ while not stopping:
     else:
         with open("charged", "ab") as charged:  # noqa: PTH123  # it starts often, and pathlib needs time
             charged.write(order.value() + b"\n")
-    if mode not in {"commit-first", "timer"}:
+    uncommitted -= 1
+    if mode != "commit-first" and uncommitted < 0:
         consumer.commit(order, asynchronous=False)
     time.sleep(0.005)
 consumer.close()

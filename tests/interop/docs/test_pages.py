@@ -11,6 +11,7 @@ from pathlib import Path
 import pytest
 
 from support import hosts, reader, redis_server
+from support.inner_pytest import AS_A_USER
 
 ROOT = Path(__file__).parents[3]
 PAGES = [ROOT / "README.md", *sorted(ROOT.glob("docs/tutorial/*.md")), *sorted(ROOT.glob("docs/how-to/*.md"))]
@@ -38,6 +39,8 @@ def follow(page, folder, *, other_ports=False, variables=()):
             pytest.skip(f"{tool} is not installed")
     ours = ("PYTEST_", "PYTHONUNBUFFERED", "TAUTOLOG_BOOTSTRAP", "TAUTOLOG_COMMAND_CONFIG")
     environment = {name: value for name, value in os.environ.items() if not name.startswith(ours)} | {"PATH": path}
+    if "hypothesis" not in page.read_text(encoding="utf-8"):
+        environment["PYTEST_ADDOPTS"] = " ".join(AS_A_USER)
     environment.update(variables)
     command = [sys.executable, "-P", reader.__file__, str(page)]
     command = [*command, "--other-ports"] if other_ports or not has_namespaces() else [*ALONE, *command]

@@ -12,6 +12,7 @@ from urllib.request import urlopen
 import pytest
 
 from tautolog.testing.application.check import Circling, Different, Unfinished
+from tautolog.testing.application.equality.experiment import Experiment
 
 pytestmark = pytest.mark.slow
 
@@ -46,7 +47,7 @@ def test_record_that_circles_in_each_run_is_a_finding(kafka, tmp_path):
 
 
 @pytest.mark.parametrize("mode", ["web", "web!"])
-def test_web_service_needs_an_outbox(kafka, tmp_path, mode):
+def test_web_service_needs_an_outbox(kafka, tmp_path, monkeypatch, mode):
     with socket.create_server(("127.0.0.1", 0)) as free:
         port = free.getsockname()[1]
 
@@ -65,11 +66,12 @@ def test_web_service_needs_an_outbox(kafka, tmp_path, mode):
             moments="before_produce",
             seeds=1,
             records=10,
-            timeout=10,
         )
 
     if mode == "web":
         check()
     else:
+        attempt = Experiment._try  # the record never comes, and a short timeout would also limit the start
+        monkeypatch.setattr(Experiment, "_try", lambda self, task, _patience_s: attempt(self, task, 0))
         with pytest.raises(Different, match=r'(?s)is not accepted.*missing in events: {"order": 1002}'):
             check()

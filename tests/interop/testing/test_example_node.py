@@ -10,6 +10,7 @@ from pathlib import Path
 
 import pytest
 
+from support.inner_pytest import AS_A_USER
 from support.sizes import needs_minutes, size
 
 EXAMPLE = Path(__file__).parents[3] / "examples" / "node_kafkajs"
@@ -23,7 +24,16 @@ pytestmark = [
 
 
 def run(folder, bug, *options):
-    command = [sys.executable, "-m", "pytest", "test_shipping.py", f"--basetemp={folder}", "--timeout=0", *options]
+    command = [
+        sys.executable,
+        "-m",
+        "pytest",
+        *AS_A_USER,
+        "test_shipping.py",
+        f"--basetemp={folder}",
+        "--timeout=0",
+        *options,
+    ]
     return subprocess.run(
         command, cwd=EXAMPLE, env=os.environ | {"BUG": bug}, capture_output=True, text=True, check=False
     )

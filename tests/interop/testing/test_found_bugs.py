@@ -11,6 +11,7 @@ from pathlib import Path
 
 import pytest
 
+from support.inner_pytest import AS_A_USER
 from support.sizes import size
 
 EXAMPLES = Path(__file__).parents[3] / "examples" / "found_bugs"
@@ -24,12 +25,11 @@ BUGS = {
 def run(example, libraries, folder):
     """Run a test with other versions of libraries. Return pytest's exit code and its output."""
     place = folder / libraries
-    subprocess.run(
-        [sys.executable, "-m", "pip", "install", "--quiet", "--target", place, *libraries.split()], check=True
-    )
+    install = [sys.executable, "-m", "pip", "install", "--quiet", "--no-compile", "--disable-pip-version-check"]
+    subprocess.run([*install, "--target", place, *libraries.split()], check=True)
     shutil.copy(EXAMPLES / example, folder)
     done = subprocess.run(
-        [sys.executable, "-m", "pytest", example],
+        [sys.executable, "-m", "pytest", *AS_A_USER, example],
         cwd=folder,
         env={**os.environ, "PYTHONPATH": str(place)},
         stdout=subprocess.PIPE,

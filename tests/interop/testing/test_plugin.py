@@ -10,6 +10,7 @@ from pathlib import Path
 
 import pytest
 
+from support.inner_pytest import AS_A_USER
 from support.served import TIMEOUT_S, Program, wait_for
 
 pytest_plugins = ["pytester"]
@@ -29,7 +30,9 @@ def run(pytester):
 
     def run(code, *options):
         pytester.makepyfile(f"import os, pytest\n{SEND}\n{code}")
-        return pytester.runpytest_subprocess(*options, "-p", "no:cacheprovider", "-W", "ignore", timeout=TIMEOUT_S)
+        return pytester.runpytest_subprocess(
+            *options, *AS_A_USER, "-p", "no:cacheprovider", "-W", "ignore", timeout=TIMEOUT_S
+        )
 
     return run
 

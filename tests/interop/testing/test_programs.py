@@ -14,6 +14,7 @@ import psutil
 import pytest
 from confluent_kafka import Producer
 
+from support.inner_pytest import AS_A_USER
 from support.served import is_alive, wait_for
 from tautolog.local.programs.process_tree import ProcessTree
 from tautolog.testing import Kafka
@@ -68,7 +69,8 @@ def test_produce_without_a_flush_loses_a_record(billing, kafka):
 
 
 def test_group_that_begins_at_the_end_loses_what_comes_before_its_first_commit(billing, tmp_path):
-    program = billing("timer", "auto.offset.reset=latest", "enable.auto.commit=true", "auto.commit.interval.ms=1500")
+    """Its first commit comes after 100 records, and not after a time, so the fault is always armed before it."""
+    program = billing("late", "auto.offset.reset=latest")
     with pytest.raises(Lost, match=r"never got it.*auto\.offset\.reset"):
         program.assert_survives(
             "orders", tmp_path / "charged", faults="kill", moments="before_commit", allow="duplicates"
@@ -204,7 +206,7 @@ def test_failed_test_shows_the_output_of_a_program_that_ends_at_each_start(pytes
         def test_it(kafka):
             kafka.run("echo no database at $URL; exit 3", env={"URL": 5432}).assert_survives("orders", list, timeout=600)
     """)
-    result = pytester.runpytest_subprocess("-p", "no:cacheprovider")
+    result = pytester.runpytest_subprocess(*AS_A_USER, "-p", "no:cacheprovider")
     result.stdout.fnmatch_lines(
         ["*ended 5 times in a row*", "*Output of echo*", "no database at 5432", "*(exit code 3)"]
     )

@@ -2,6 +2,8 @@
 
 import pytest
 
+from support.inner_pytest import AS_A_USER
+
 pytest_plugins = ["pytester"]
 
 TIMEOUT_S = 300.0
@@ -194,5 +196,5 @@ def test_test_is_told_of_batches(kafka):
 @pytest.mark.slow
 def test_what_three_libraries_send_and_get_is_recorded(pytester):
     pytester.makepyfile(TESTS)
-    result = pytester.runpytest_subprocess("-p", "no:cacheprovider", "-W", "ignore", timeout=TIMEOUT_S)
+    result = pytester.runpytest_subprocess(*AS_A_USER, "-p", "no:cacheprovider", "-W", "ignore", timeout=TIMEOUT_S)
     result.assert_outcomes(passed=10)

@@ -7,6 +7,7 @@ import socket
 import pytest
 from confluent_kafka import Producer
 
+from support.inner_pytest import AS_A_USER
 from support.served import TIMEOUT_S
 from tautolog.local.ports import free_port
 from tautolog.testing import Kafka
@@ -25,7 +26,7 @@ SASL = {
 
 def run(pytester, code, *options):
     pytester.makepyfile(code)
-    return pytester.runpytest_subprocess(*options, "-p", "no:cacheprovider", timeout=TIMEOUT_S)
+    return pytester.runpytest_subprocess(*options, *AS_A_USER, "-p", "no:cacheprovider", timeout=TIMEOUT_S)
 
 
 def test_clients_that_a_test_leaves_open_do_not_block_the_next_one(pytester):
