@@ -224,6 +224,17 @@ class Cluster:
             found.append(answer.topics[0].partitions[0].offset)
         return found
 
+    async def ends(self, topic: str) -> list[int | None]:
+        """Return the end of the log of each partition, or None where its leader does not say it. One request serves all."""
+        ends: list[int | None] = [None] * await self.partitions(topic)
+        wanted = ListOffsetsTopic(topic, [ListOffsetsPartition(number, -1, LATEST) for number in range(len(ends))])
+        if ends and len(self.brokers) == 1:  # with several, a follower would answer too
+            for part in (
+                (await self._ask(LIST_OFFSETS, ListOffsetsRequest(ANY_REPLICA, 0, [wanted]))).topics[0].partitions
+            ):
+                ends[part.partition_index] = None if part.error_code else part.offset
+        return ends
+
     async def backlog(self, topics: list[str], actors: list[str]) -> list[Standing]:
         """Say how far the consumers are in `topics`, and in those of their groups. `actors` are the beginnings of their names."""
         traffic = self.programs.traffic
@@ -292,6 +303,8 @@ class Cluster:
 
     async def _ask_leader(self, topic: str, partition: int, api: tuple[int, tuple[int, int]], body: Message) -> Any:
         """Return the answer of the leader of a partition, or None if no broker that runs is known to lead it."""
+        if len(self.brokers) == 1:
+            return await self._ask(api, body)
         (found,) = await self._topics(topic, create=False)
         leader = next((one.leader_id for one in found.partitions if one.partition_index == partition), None)
         return await self._ask(api, body, leader) if leader in self._answering() else None

@@ -43,9 +43,15 @@ class Record(NamedTuple):
 
 
 def read_all(
-    ask: Callable[..., Any], partitions: Iterable[tuple[str, int]], *, committed: bool = False
+    ask: Callable[..., Any],
+    partitions: Iterable[tuple[str, int]],
+    *,
+    committed: bool = False,
+    positions: dict[tuple[str, int], int] | None = None,
 ) -> list[Record]:
     """Read these partitions, one after the other. `ask` calls a method of the supervisor's `Cluster`.
+
+    With `positions`, it begins there, and notes in them where it has ended.
 
     Raises:
         TimeoutError: the brokers did not answer in time.
@@ -61,10 +67,37 @@ def read_all(
             start, end, _ = _answer(ask, "offsets", topic, partition, committed)
         if committed and end < written:
             _hidden.get({})[topic, partition] = written
+        if positions is not None:
+            start = max(start, positions.get((topic, partition), 0))
+            positions[topic, partition] = max(start, end)
         while start < end:
             start, rows = _answer(ask, "fetch", topic, partition, start, end, committed)
             found += [_record(topic, partition, row) for row in rows]
     return found
+
+
+class Reader:
+    """Reads topics again and again with `read_committed`, and fetches only their new records."""
+
+    def __init__(self, ask: Callable[..., Any]) -> None:
+        self._ask = ask
+        self._known: dict[str, tuple[list[Record], dict[tuple[str, int], int]]] = {}
+
+    def read(self, topic: str) -> list[Record]:
+        """Return all records of a topic. One that does not exist has none."""
+        ends = {(topic, number): end for number, end in enumerate(self._ask("ends", topic))}
+        records, positions = self._known.pop(topic, ([], {}))  # a read that fails leaves nothing half done
+        if any((ends.get(place) or 0) < position for place, position in positions.items()):  # the log may have been cut
+            records, positions = [], {}
+        if grown := [place for place, end in ends.items() if end != positions.get(place, 0)]:
+            records += read_all(self._ask, grown, committed=True, positions=positions)
+            records.sort(key=lambda record: record.partition)
+        self._known[topic] = records, positions
+        return list(records)
+
+    def forget(self) -> None:
+        """Note that the topics may have been deleted."""
+        self._known.clear()
 
 
 @contextmanager

@@ -9,8 +9,10 @@ from kafka import KafkaConsumer, KafkaProducer, TopicPartition
 from kafka.errors import KafkaStorageError, KafkaTimeoutError
 
 from support.raw_client import RawClient
+from support.served import wait_for
 from tautolog.protocol.messages.metadata import MetadataRequest
 from tautolog.testing import Kafka
+from tautolog.testing.last_read import Reader
 
 METADATA = 3, 9, MetadataRequest(None)
 SHORT_S, LONG_S = 0.2, 60.0
@@ -153,3 +155,20 @@ def test_records_has_an_isolation_level_and_the_fields_of_a_consumer(broker):
     consumer.close()
     with pytest.raises(ValueError, match="choose 'read_uncommitted' or 'read_committed'"):
         broker.records(topic, "committed")
+
+
+def test_reader_fetches_only_new_records_and_misses_none_behind_a_transaction(broker):
+    topic, asked = broker.topic("parcels", partitions=2), []
+    reader = Reader(lambda *command: asked.append(command[0]) or broker._ask(*command))
+    producer = KafkaProducer(bootstrap_servers=broker.bootstrap, transactional_id=topic)
+    producer.init_transactions()
+    producer.begin_transaction()
+    producer.send(topic, b"late", partition=0).get(LONG_S)
+    send(broker, topic)
+    assert b"late" not in [one.value for one in reader.read(topic)]
+    producer.commit_transaction()
+    producer.close()
+    wait_for(lambda: len(reader.read(topic)) == 2)
+    asked.clear()
+    assert reader.read(topic) == broker.records(topic, "read_committed")
+    assert asked == ["ends"]

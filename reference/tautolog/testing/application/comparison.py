@@ -10,6 +10,7 @@ import json
 from collections import Counter
 from collections.abc import Callable, Iterable, Mapping, Sequence
 from collections.abc import Set as AbstractSet
+from functools import lru_cache
 from typing import Any, NamedTuple
 
 from tautolog.testing.last_read import Record
@@ -40,7 +41,7 @@ def id_of(record: Record, how: Id) -> str | None:
         found: object = record.value
     elif isinstance(how, str):
         try:
-            found = json.loads(record.value or b"")[how]
+            return _field(record.value, how)
         except (ValueError, KeyError, TypeError):
             value = f"{record.value!r:.80}"
             raise ValueError(
@@ -48,6 +49,13 @@ def id_of(record: Record, how: Id) -> str | None:
             ) from None
     else:
         found = how(record)
+    return None if found is None else as_text(found)
+
+
+@lru_cache(1 << 14)
+def _field(value: bytes, name: str) -> str | None:
+    """Each look of a check asks for all records again."""
+    found = json.loads(value)[name]
     return None if found is None else as_text(found)
 
 
