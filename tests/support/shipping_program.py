@@ -52,9 +52,10 @@ def in_transaction(order):
 
 def forward(order):
     errors = []
-    producer.produce("parcels", order.value(), order.key(), on_delivery=lambda error, _: errors.append(error))
+    topic = "rare" if mode == "drops-rare" and order.value().endswith(b"2") else "parcels"
+    producer.produce(topic, order.value(), order.key(), on_delivery=lambda error, _: errors.append(error))
     producer.flush()
-    if errors[0] is None:
+    if errors[0] is None or topic == "rare":
         return
     if mode == "dead-topic":
         producer.produce("dead", order.value())

@@ -74,14 +74,32 @@ def test_default_faults_find_an_error_of_a_produce_that_is_only_logged(shipping)
 
 
 @pytest.mark.usefixtures("only_errors")
-def test_dead_letter_in_a_file_is_not_called_a_loss(shipping):
-    with pytest.warns(UserWarning, match=r"unless they are dead letters in \S+/dead\."):
+def test_correct_test_of_0_4_passes_and_says_that_the_errors_have_no_verdict(shipping, kafka):
+    with pytest.warns(UserWarning, match=r"have no verdict.*unless there are dead letters in \S+/dead\."):
         struck = shipping("dead-file")
     assert {kind for kind, _ in struck} == {"refuse_produce", "reject_produce", "fail_commit", "restart_broker"}
+    assert "whether the errors of Kafka lose records: --dead-letters" in kafka.programs[0].not_tried
+
+
+@pytest.mark.parametrize(
+    ("dead_letters", "failure", "words"),
+    [((), Unfinished, r"no result after an error.*/dead\..*--dead-letters none"), ("none", Lost, "is lost")],
+)
+def test_record_that_a_file_may_have_is_unknown_until_the_test_decides(shipping, dead_letters, failure, words):
+    with pytest.raises(failure, match=f"(?s){words}"):
+        shipping("dead-file", faults="reject_produce", dead_letters=dead_letters)
+
+
+def test_topic_that_is_seldom_written_gets_errors_of_its_own(shipping, kafka):
+    def results():
+        return sorted(kafka.records("parcels") + kafka.records("rare"), key=lambda record: int(record.value))
+
+    with pytest.raises(Lost, match=r"(?s)record '\d*2' is lost.*tries to produce to rare, but"):
+        shipping("drops-rare", results=results, faults="reject_produce")
 
 
 def test_dead_letter_in_a_topic_is_not_called_a_loss(shipping):
-    with pytest.warns(UserWarning, match="unless they are dead letters in the topic dead"):
+    with pytest.warns(UserWarning, match="taken for dead letters, because the topic dead has them"):
         shipping("dead-topic", faults="reject_produce")
 
 

@@ -23,7 +23,7 @@ from tautolog.testing.application.load import Load
 from tautolog.testing.last_read import as_record
 
 MOMENTS = ["after_fetch", "before_commit", "after_commit"]
-STATE = {"seen": MOMENTS, "moments": {}, "requests": {}, "instances": 1, "commits_offsets": True}
+STATE = {"seen": MOMENTS, "moments": {}, "requests": {}, "instances": 1, "commits_offsets": True, "usual_topics": []}
 
 
 def record(key, value, topic="out"):
@@ -99,6 +99,13 @@ def test_first_seed_strikes_each_request_and_each_run_has_few_faults():
     wanted = {Fault(kind, "before_response", "db", number) for kind in ("kill", "reset") for number in range(1, 10)}
     assert wanted < {fault for run in runs for fault in run}
     assert sum(map(len, runs_of(1, *arguments, is_first=False))) < sum(map(len, runs))
+
+
+def test_errors_strike_each_topic_and_come_before_the_kills():
+    state = STATE | {"seen": ["before_produce"], "usual_topics": ["invoices", "rare"]}
+    errors, kills = runs_of(0, ["kill", "reject_produce"], ["before_produce"], state, is_first=True)
+    assert [(one.kind, one.topic) for one in errors] == [("reject_produce", "invoices"), ("reject_produce", "rare")]
+    assert [one.topic for one in kills if one.number == 1] == ["invoices", "rare"]
 
 
 # verdicts
@@ -213,6 +220,16 @@ def test_place_with_results_only_after_an_error_may_have_dead_letters():
     program.run = with_letters
     with pytest.raises(Unfinished, match="failed has results only after an error"):
         program.check(kind="fail_commit")
+
+
+@pytest.mark.parametrize(("kind", "failure"), [("fail_commit", Unfinished), ("kill", Different)])
+def test_server_without_a_proxy_may_have_dead_letters_only_after_an_error(kind, failure):
+    def results(numbers, outcome):
+        outcome.elsewhere = ["127.0.0.1:5432"]
+        return numbers
+
+    with pytest.raises(failure, match="missing in out"):
+        Imitated(results, lambda _: 0).check(kind=kind)
 
 
 @pytest.mark.parametrize("loses", [False, True])

@@ -16,7 +16,8 @@ STATE = {"requests": {"db": 2}, "moments": {"after_fetch": 9, "before_commit": 1
 
 def test_each_possible_fault_can_be_printed_and_given_again():
     faults = possible(*choose(None, None), STATE)
-    assert [Fault.parse(str(one)) for one in faults] == faults
+    with_topic = [*faults, Fault("kill", "before_produce", share=0.5, topic="orders.dlq-2")]
+    assert [Fault.parse(str(one)) for one in with_topic] == with_topic
     assert {one.kind for one in faults} == {*FAULTS, "reset", "fail_commit", "restart_broker"}
     assert list(map(str, faults[:2])) == ["kill@before_response:db#1", "kill@before_response:db#2"]
 
@@ -27,6 +28,7 @@ def test_each_possible_fault_can_be_printed_and_given_again():
         (lambda: Fault.parse("kill"), "is no fault"),
         (lambda: Fault.parse("reset@after_commit"), "no 'after_commit'"),
         (lambda: Fault.parse("kill@before_request"), "need a dependency"),
+        (lambda: Fault.parse("kill@after_commit>orders"), "only before_produce has a topic"),
         (lambda: choose(["kill", "fail_commit"], "after_fetch"), "fail_commit needs one of the moments before_commit"),
         (lambda: choose("reset", None, has_dependencies=False), "the program has none"),
         (lambda: choose([], None), "at least one"),

@@ -28,6 +28,7 @@ class Member:
             "armed": 0,
             "revived": 0,
             "requests": {},
+            "usual_topics": [],
             "topics_after_error": [],
             "instances": 1,
             "commit_interval_s": commit_s,

@@ -40,6 +40,10 @@ def test_log_and_the_dead_letter_of_another_record_excuse_nothing(entry):
     assert not Unnamed([entry]).may_have(ORDER, ["921"])
 
 
+def test_bytes_that_are_no_text_show_only_the_record_that_they_have():
+    assert [Unnamed([b"\0\0\0\0\x07" + value]).has(ORDER, ["921"]) for value in (VALUE, b"921")] == [True, False]
+
+
 def test_server_and_long_file_may_have_anything(tmp_path, monkeypatch):
     (log := tmp_path / "log").write_bytes(b"one\ntwo\n")
     assert lines_in(str(log)) == [b"one", b"two"]

@@ -83,7 +83,7 @@ def _named(_context: click.Context, option: click.Parameter, texts: tuple[str, .
     metavar="TOPIC",
     multiple=True,
     callback=_names,
-    help="A topic for the records that the program gives up. Repeatable.",
+    help="A topic for the records that the program gives up, or `none` if it gives up none. Repeatable.",
 )
 @click.option(
     "--dead-letters-command",

@@ -2,9 +2,11 @@
 
 So a program ends with its test, even if the process of the test is killed, and a fault does not wait for that process.
 
-* `process_tree` is a command with all processes that it has started. `elsewhere` finds where they write, apart from the proxies.
+* `process_tree` is a command with all processes that it has started. `sockets` finds their connections, and `elsewhere` finds where
+  they write, apart from the proxies.
 * `run` is one start of a program, and its faults. `sessions` takes an absent run out of its groups.
 * `program` starts a command again and again. Its `striker` causes `faults` at their `moments`, and keeps to its `pace`.
+  Its `freezer` stops a run at the first byte of a commit.
 * `taps` finds the run of each connection to Kafka, and shows it the bytes. `refusals` answers in the place of the broker.
 * `dependencies` has the proxy for each other server of a program.
 """

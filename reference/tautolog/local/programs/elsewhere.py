@@ -17,11 +17,13 @@ MOST_FILES: Final = 5000
 
 
 def servers(processes: Iterable[psutil.Process], known_ports: Collection[int]) -> set[str]:
-    """Return the addresses to which the processes have a connection."""
+    """Return the addresses to which the processes have opened a connection."""
     found = set()
     for process in processes:
         with suppress(psutil.Error):
-            ends = [one.raddr for one in process.net_connections("tcp") if one.raddr]
+            sockets = process.net_connections("tcp")
+            listening = {one.laddr.port for one in sockets if one.status == psutil.CONN_LISTEN}
+            ends = [one.raddr for one in sockets if one.raddr and one.laddr.port not in listening]
             found |= {join(end.ip, end.port) for end in ends if end.port not in known_ports}
     return found
 

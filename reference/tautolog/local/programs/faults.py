@@ -21,13 +21,14 @@ MOST_REQUESTS: Final = 20
 """How many requests to one dependency get their own faults."""
 MOST_REPEATS: Final = 3
 """The same for one moment in the traffic with Kafka."""
-_TEXT: Final = re.compile(rf"(\w+)@(\w+)(?::({DEPENDENCY}))?(?:#([1-9]\d*))?(?:~(0\.\d+))?")
+_TEXT: Final = re.compile(rf"(\w+)@(\w+)(?::({DEPENDENCY}))?(?:#([1-9]\d*))?(?:~(0\.\d+))?(?:>([\w.-]+))?")
 
 
 class Fault(NamedTuple):
     """`kind` strikes when `moment` comes for the `number`-th time after the fault was armed.
 
-    `share` is from 0 to below 1. It chooses the time after a fetch, and the instance that causes a rebalance.
+    `share` is from 0 to below 1. It chooses the time after a fetch, and the instance that causes a rebalance. With a
+    `topic`, only the produces to it count.
 
     >>> fault = Fault("reset", "before_response", "db", 3)
     >>> str(fault), Fault.parse(str(fault)) == fault
@@ -41,12 +42,14 @@ class Fault(NamedTuple):
     dependency: str = ""
     number: int = 1
     share: float = 0.0
+    topic: str = ""
 
     def __str__(self) -> str:
         dependency = f":{self.dependency}" if self.dependency else ""
         number = f"#{self.number}" if self.dependency or self.number > 1 else ""
         share = f"~{min(self.share, 0.99):.2f}" if self.share else ""
-        return f"{self.kind}@{self.moment}{dependency}{number}{share}"
+        topic = f">{self.topic}" if self.topic else ""
+        return f"{self.kind}@{self.moment}{dependency}{number}{share}{topic}"
 
     @classmethod
     def parse(cls, text: str) -> Fault:
@@ -54,12 +57,14 @@ class Fault(NamedTuple):
         found = _TEXT.fullmatch(text)
         if found is None:
             raise ValueError(f"{text!r} is no fault: write it like kill@after_commit or reset@before_request:db#2")
-        kind, moment, dependency, number, share = found.groups("")
+        kind, moment, dependency, number, share, topic = found.groups("")
         _chosen(kind, KINDS, text)
         _chosen(moment, moments_of(kind), text)
         if bool(dependency) != (moment in DEPENDENCY_MOMENTS):
             raise ValueError(f"{text}: {', '.join(DEPENDENCY_MOMENTS)} need a dependency, and no other moment has one")
-        return cls(kind, moment, dependency, int(number or 1), float(share or 0))
+        if topic and moment != "before_produce":
+            raise ValueError(f"{text}: only before_produce has a topic")
+        return cls(kind, moment, dependency, int(number or 1), float(share or 0), topic)
 
     @property
     def when(self) -> str:

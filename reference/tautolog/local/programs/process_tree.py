@@ -19,6 +19,8 @@ from typing import IO, Final
 
 import psutil
 
+from tautolog.local.programs.sockets import End, owner_test
+
 MARK: Final = "TAUTOLOG_RUN"
 PR_SET_CHILD_SUBREAPER: Final = 36
 POLL_S: Final = 0.02
@@ -53,6 +55,11 @@ class ProcessTree:
         """The exit code of the first process, or None while it runs."""
         return self._first.poll()
 
+    @property
+    def group(self) -> int:
+        """The id of the process group."""
+        return self._first.pid
+
     def _has_its_id(self) -> bool:
         """Whether the id of the first process still names this session and group. Once all of them have ended, it can be given anew."""
         return self._first.returncode is None or not psutil.pid_exists(self._first.pid)
@@ -79,16 +86,9 @@ class ProcessTree:
                 os.waitpid(process.pid, os.WNOHANG)
         return bool(process.is_running())
 
-    def has_connection(self, port: int, peer_port: int) -> bool:
+    def has_connection(self, local: End, remote: End) -> bool:
         """Whether one of the processes has this TCP connection."""
-
-        def has(process: psutil.Process) -> bool:
-            with suppress(psutil.Error):
-                ends = [(one.laddr.port, one.raddr.port) for one in process.net_connections("tcp") if one.raddr]
-                return (port, peer_port) in ends
-            return False
-
-        asked = set(self._known)
+        has, asked = owner_test(local, remote), set(self._known)
         return any(map(has, asked)) or any(has(one) for one in self.members() if one not in asked)
 
     def send(self, number: signal.Signals) -> None:
@@ -112,6 +112,11 @@ class ProcessTree:
         """Stop the process group at once, without the search of `send`."""
         if not self._is_gone:
             self._send_to_group(signal.SIGSTOP)
+
+    def thaw(self) -> None:
+        """End `freeze`."""
+        if not self._is_gone:
+            self._send_to_group(signal.SIGCONT)
 
     def _send_to_group(self, number: signal.Signals) -> None:
         if self._has_its_id():

@@ -93,7 +93,7 @@ class Program:
         if is_own and len(self.runs) == 1:  # asking the system needs milliseconds
             return self.runs[1]
         peer, own = client.get_extra_info("peername"), client.get_extra_info("sockname")
-        return next((run for run in runs if peer and run.tree.has_connection(peer[1], own[1])), None)
+        return next((run for run in runs if peer and run.tree.has_connection(peer, own)), None)
 
     def spawn(self, work: Coroutine[Any, Any, None]) -> asyncio.Task[None]:
         """Start a task that ends with the program."""

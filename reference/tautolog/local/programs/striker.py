@@ -4,7 +4,7 @@ It makes the bad moment, and does not race for it. The proxies ask before they p
 has moved:
 
 * A produce, or a request to a dependency, is held until Kafka has stored a commit, or until it is clear that the program waits.
-* A program is frozen when its commit arrives, and stays so until Kafka has stored it. So its handler cannot finish meanwhile.
+* A program is frozen at the first byte of its commit, and stays so until Kafka has stored it. So its handler cannot finish meanwhile.
 """
 
 from __future__ import annotations
@@ -21,6 +21,7 @@ from typing import TYPE_CHECKING, Any, Final, Protocol
 from tautolog.client.traffic import FETCHES, Exchange, Place
 from tautolog.local.programs import moments
 from tautolog.local.programs.faults import Fault
+from tautolog.local.programs.freezer import Freezer
 from tautolog.local.programs.names import ERRORS
 from tautolog.local.programs.pace import Pace
 from tautolog.local.programs.process_tree import POLL_S
@@ -33,6 +34,8 @@ if TYPE_CHECKING:
 
 UNDER_WAY_S: Final = 0.25
 """A commit that is stored so soon after the begin of a hold may be an earlier one, so the hold goes on until this time."""
+THAW_S: Final = 0.5
+"""The end of a connection freezes its run too, and brings no request after which it could continue."""
 RESPONSE_S: Final = 2.0
 """How long a fault waits for a response. A request such as a long poll may have none."""
 REFUSE_S: Final = 3.0
@@ -110,6 +113,9 @@ class Striker:
         self._unreachable: tuple[Run, str] | None = None
         """The dependency that resets each request of a run."""
         self._brokers_are_away = False
+        self._freezer = Freezer()
+        self._thawing: asyncio.Task[None] | None = None
+        """It runs while the first waiting fault needs the freezer."""
         self._watches: list[asyncio.Task[None]] = []
         self._most_delay_s, self._chance = 0.0, random.Random(0)  # noqa: S311  # no secret
 
@@ -122,6 +128,7 @@ class Striker:
             "revived": self._revived,
             "moments": self._moments,
             "requests": {name: self._requests[name] for name in self._dependencies},
+            "usual_topics": sorted(self._usual_topics),
             "topics_after_error": sorted(self._topics_after_error),
             "seen": sorted(self._seen),
             "commit_interval_s": self._pace.interval_s(may_commit=self._may_commit),
@@ -138,6 +145,7 @@ class Striker:
     def disarm(self) -> None:
         """Begin no more faults. One that has begun goes on to its end."""
         self._waiting.clear()
+        self._end_freezing()
         while self._watches:
             self._watches.pop().cancel()
 
@@ -150,6 +158,12 @@ class Striker:
         """Wait before a message passes."""
         if self._most_delay_s:
             await asyncio.sleep(self._chance.uniform(0, self._most_delay_s))
+
+    def thaw(self, run: Run) -> None:
+        """Let a run continue whose last bytes were not the commit that a fault waits for. It may have a new connection."""
+        if self._thawing is not None:
+            self._freezer.watch(run)
+            self._freezer.thaw(run)
 
     # The proxies hold a message until these methods return.
 
@@ -168,6 +182,7 @@ class Striker:
                 return REFUSALS[fault.kind][1]
             if fault.moment == "after_commit":
                 run.tree.freeze()
+                self._end_freezing(run)
                 self._launch(run, fault, self._expect(exchange))
             else:
                 holds = fault.moment == "before_produce" and fault.kind not in ERRORS
@@ -260,9 +275,24 @@ class Striker:
     def _prepare(self) -> None:
         """A stable group has no rebalance, so for that moment a first fault causes one."""
         self._passed = 0
+        self._end_freezing()
         if self._waiting and self._waiting[0].moment == "in_rebalance":
             self._striking += 1
             self._program.spawn(self._cause_rebalance(self._waiting[0]))
+        elif self._waiting and _may_freeze(self._waiting[0]) and not self._striking:
+            self._thawing = self._program.spawn(self._keep_thawing())
+
+    async def _keep_thawing(self) -> None:
+        while True:
+            for run in self._program.runs.values():
+                self.thaw(run)
+            await asyncio.sleep(THAW_S)
+
+    def _end_freezing(self, frozen: Run | None = None) -> None:
+        if self._thawing is not None:
+            self._thawing.cancel()
+            self._thawing = None
+            self._freezer.end(frozen)
 
     async def _cause_rebalance(self, fault: Fault) -> None:
         run = self._program.runs[1 + int(fault.share * len(self._program.runs))]
@@ -289,6 +319,7 @@ class Striker:
         """Let a fault strike after the step `first`. The event says that it has begun."""
         self._striking += 1
         self._begun = asyncio.Event()
+        self._end_freezing()
         if fault.kind in ERRORS:
             self._note_error()
         if exchange is not None and exchange.key == api_keys.PRODUCE:
@@ -381,11 +412,17 @@ def _topics(exchange: Exchange) -> set[str]:
     return {topic for topic, _ in exchange.places}
 
 
+def _may_freeze(fault: Fault) -> bool:
+    return fault.moment == "after_commit" and fault.kind in {"kill", "pause"}
+
+
 def _freezes(fault: Fault, exchange: Exchange) -> bool:
-    return fault.moment == "after_commit" and fault.kind in {"kill", "pause"} and exchange.key == api_keys.OFFSET_COMMIT
+    return _may_freeze(fault) and exchange.key == api_keys.OFFSET_COMMIT
 
 
 def _begins_at_request(exchange: Exchange, moment: str | None, fault: Fault) -> bool:
+    if fault.topic and fault.topic not in _topics(exchange):
+        return False
     if fault.kind in REFUSALS:
         is_new = moment is not None or exchange.key == api_keys.TXN_OFFSET_COMMIT
         return is_new and exchange.key == REFUSALS[fault.kind][0]

@@ -69,6 +69,7 @@ class RunTap(Tap):
                 self._run.sessions.note(exchange)
                 if error := await self._striker.meet_kafka_request(self._run, exchange):
                     frames[index] = self._refusals.replace_request(exchange, error)
+        self._striker.thaw(self._run)
         await self._pass()
         return b"".join(frames) if self._requests.is_kafka else data
 

@@ -39,6 +39,8 @@ class NotProcessed(AssertionError):  # noqa: N818  # named after what happened
     def __init__(self, text: str, story: Story | None = None) -> None:
         super().__init__(text)
         self.story = story
+        self.record_id = ""
+        """The id that it is about, if there is one."""
 
 
 class Lost(NotProcessed):
@@ -347,7 +349,14 @@ class Check:
             elif self.hint:
                 advice += f"\nNo fault had struck yet. {self.hint}"
         story = tell(f"record {name!r:.80} {what}", records, self._events)
-        return kind(f"{story}\n{advice}{self._of_earlier_runs() * (kind is not Reordered)}", story)
+        failure = kind(f"{story}\n{advice}{self._of_earlier_runs() * (kind is not Reordered)}", story)
+        failure.record_id = name
+        return failure
+
+    def undecided(self, name: str, why: str) -> Unfinished:
+        """Return the failure for a record that only seems to be lost."""
+        story = tell(f"record {name!r:.80} has no result after an error", self.comparison.records[name], self._events)
+        return Unfinished(f"{story}\n{why}", story)
 
     def _is_before_faults(self, record: Record) -> bool:
         """A fault just after a commit can lose the committed record. So the application must have gone on, or have had time."""

@@ -9,9 +9,9 @@ from contextlib import suppress
 from functools import partial
 from pathlib import Path
 from typing import Any, Final, NamedTuple, Protocol
+from urllib.parse import urlsplit
 
 from tautolog.client.errors import InvalidInput
-from tautolog.local.programs.names import KINDS
 from tautolog.testing.application.check import Unfinished
 from tautolog.testing.application.comparison import Several, id_of, ids_of
 from tautolog.testing.application.equality import inputs
@@ -23,7 +23,7 @@ from tautolog.testing.application.places import CommandFailed, Places, reader, r
 from tautolog.testing.application.real import Deadline, Watcher
 from tautolog.testing.application.survival import Survival
 from tautolog.testing.application.wishes import Wishes
-from tautolog.testing.last_read import Record, as_record
+from tautolog.testing.last_read import Reader, Record, as_record
 
 OTHER_SHAPE: Final = "If the program filters, splits, joins or sums its records on purpose, use --compare."
 
@@ -78,6 +78,9 @@ class Seeds(Protocol):
     def warnings(self) -> list[str]:
         """Say in which ways the seeds prove less than the user expects."""
 
+    def undecided(self) -> list[str]:
+        """Say what has got no verdict although the seeds have passed, and how to get one."""
+
 
 class Setting(NamedTuple):
     """A program, and the Kafka around it. `registry` is the address of the test's schema registry."""
@@ -89,6 +92,7 @@ class Setting(NamedTuple):
     registry: str | None
     wishes: Wishes
     deadline: Deadline
+    reader: Reader
 
     @property
     def actors(self) -> list[str]:
@@ -102,7 +106,12 @@ class Setting(NamedTuple):
 
     def read(self, topic: str) -> list[Record]:
         """Return what a consumer of the results gets."""
-        return self.kafka.records(topic, "read_committed")
+        return self.reader.read(self.kafka.real_name(topic))
+
+    def other_places(self) -> list[str]:
+        """Return the files and the servers that may have dead letters. A schema registry takes no records."""
+        registry = f":{urlsplit(self.registry or '').port}"
+        return [one for one in self.control("other_places") if not one.endswith(registry)]
 
     def places(self) -> Places:
         """Return all places of results."""
@@ -137,6 +146,7 @@ class Setting(NamedTuple):
         programs, reset = [one for one in self.kafka.programs if one.is_open], self.wishes.reset
         for program in programs:
             program.close()
+        self.reader.forget()
         clean()
         if callable(reset):
             reset()
@@ -166,7 +176,8 @@ def by_ids(setting: Setting) -> Survival:
     if wishes.reset is not None:
         setting.restart()
     survival = Survival(setting.control, watcher, load, wishes.timeout_s)
-    survival.knows_dead_letters = bool(wishes.dead_letters)
+    survival.other_places = None if wishes.dead_letters else setting.other_places
+    survival.has_chosen_faults = wishes.faults is not None
     survival.begin(setting.partitions(topic), lambda: kafka.records(topic))
     watcher.check.earlier_results = len(
         watcher.check.ignored - {id_of(one, wishes.how) for one in kafka.records(topic)}
@@ -174,7 +185,7 @@ def by_ids(setting: Setting) -> Survival:
     return survival
 
 
-def by_equality(setting: Setting, kinds: Sequence[str]) -> Experiment:
+def by_equality(setting: Setting) -> Experiment:
     """Return the check without ids, after its first runs without faults."""
     __tracebackhide__ = True
     wishes = setting.wishes
@@ -191,7 +202,7 @@ def by_equality(setting: Setting, kinds: Sequence[str]) -> Experiment:
         places=places,
         read=setting.read,
         dead_letters=setting.dead_letters if wishes.dead_letters else None,
-        looks_elsewhere=not wishes.dead_letters and set(kinds) == set(KINDS),
+        other_places=list if wishes.dead_letters else setting.other_places,
         view=view,
         timeout_s=wishes.timeout_s,
         deadline=setting.deadline,

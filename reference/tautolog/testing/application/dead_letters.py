@@ -3,7 +3,8 @@
 A dead letter has the value of its record: as it is, or inside of a JSON document, as an object, a text or base64.
 
 A test may not name the place of the dead letters. Then each place that the program writes after an error could have them, but most
-such places are logs. So a place that can be read excuses only the records that it has.
+such places are logs. So only a topic that has the record shows that it is not lost. A file that has it, and a place that cannot be read,
+show nothing either way, and the verdict is unknown.
 """
 
 from __future__ import annotations
@@ -66,6 +67,14 @@ def given_up(letters: Iterable[Record], values: Sequence[bytes | None]) -> tuple
     return found, strangers
 
 
+def doubt_about(places: Sequence[str]) -> str:
+    """Say why missing results are no verdict, and which option gives one."""
+    return (
+        f"That is a loss, unless there are dead letters in {' or '.join(places[:3])}. To get a verdict, name them with "
+        "--dead-letters or --dead-letters-command, or give --dead-letters none."
+    )
+
+
 def lines_in(place: str) -> list[bytes] | None:
     """Return the lines of a file, or None if the place is a server or cannot be read."""
     with suppress(OSError), Path(place).open("rb") as file:
@@ -84,17 +93,21 @@ class Unnamed:
     def __init__(self, entries: Iterable[bytes] | None) -> None:
         self._text = b"\n".join(known := list(entries or ()))
         self._is_opaque = entries is None or b"\0" in self._text or not _is_text(self._text)
-        self._fields: set[bytes] = set()
+        self._fields = set(known)
         for entry in () if self._is_opaque else known:
             self._fields.update(_parts(entry), (one.strip(b' "') for one in _SEPARATORS.split(entry)))
 
     def may_have(self, record: Record, ids: Iterable[str]) -> bool:
         """Whether a record with one of these ids may have a dead letter here."""
+        return self._is_opaque or self.has(record, ids)
+
+    def has(self, record: Record, ids: Iterable[str]) -> bool:
+        """Whether an entry stands for a record with one of these ids."""
         value = record.value or b""
         names = {_plain(value), *(one.encode(errors="replace") for one in ids)}
         if record.topic.encode() in self._fields:
             names.add(b"%d" % record.offset)
-        return self._is_opaque or bool(names & self._fields) or (not value.isalnum() and value in self._text)
+        return bool(names & self._fields) or (not value.isalnum() and value in self._text)
 
 
 def _is_text(content: bytes) -> bool:

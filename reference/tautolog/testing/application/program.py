@@ -19,6 +19,7 @@ from tautolog.testing.application.check import NotProcessed
 from tautolog.testing.application.comparison import Id
 from tautolog.testing.application.places import Results, named
 from tautolog.testing.application.real import Deadline, add_lines
+from tautolog.testing.last_read import Reader
 
 if TYPE_CHECKING:
     from tautolog.testing.application.checks import Topics
@@ -204,6 +205,7 @@ class Program:
             deadline: how many seconds a seed may need, or with `compare` one of its runs.
             results_topics: topics whose records are results.
             dead_letters: where the program has the records that it gives up: topics, or files and functions with their values.
+                `"none"` says that it gives up none.
             reset: a function, or a line for the shell, that deletes the results and all other state of the program. It runs
                 while the program is stopped.
             compare: whether to compare with a run without faults, which needs no ids. The next four arguments imply it.
@@ -247,10 +249,12 @@ class Program:
             ignore=ignore,
         )
         limit = Deadline(deadline, self._progress or _logging())
-        setting = checks.Setting(self._kafka, self._ask, self._control, self._cwd, self._registry, wishes, limit)
+        setting = checks.Setting(
+            self._kafka, self._ask, self._control, self._cwd, self._registry, wishes, limit, Reader(self._ask)
+        )
         again: list[str] = []
         try:
-            check: checks.Seeds = checks.by_equality(setting, kinds) if wishes.compares else checks.by_ids(setting)
+            check: checks.Seeds = checks.by_equality(setting) if wishes.compares else checks.by_ids(setting)
             for seed in options.seeds(numbers):
                 again = [self._repeat(seed)]
                 limit.begin(f"seed {seed}")
@@ -266,6 +270,7 @@ class Program:
         for text in check.warnings():
             warnings.warn(text, stacklevel=2)
         self.not_tried = wishes.not_tried(check.struck, self._instances, self._dependencies)
+        self.not_tried += check.undecided()
         options.note_not_tried(self.not_tried)
         return dict(check.struck)
 

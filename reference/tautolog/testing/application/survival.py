@@ -16,10 +16,10 @@ from collections.abc import Callable, Sequence
 from typing import Any, Final
 
 from tautolog.local.programs.faults import MOST_REQUESTS, Fault, fits, moments_of, variable_of
-from tautolog.local.programs.names import ERRORS, FAULTS, KINDS, MOMENTS
+from tautolog.local.programs.names import ERRORS, FAULTS, MOMENTS
 from tautolog.testing.application.check import Lost, Unfinished
 from tautolog.testing.application.comparison import id_of, ids_of
-from tautolog.testing.application.dead_letters import Unnamed, lines_in
+from tautolog.testing.application.dead_letters import Unnamed, doubt_about, lines_in
 from tautolog.testing.application.load import Load
 from tautolog.testing.application.real import POLL_S, SETTLE_S, Watcher
 from tautolog.testing.last_read import Record
@@ -39,6 +39,8 @@ MOMENT_S: Final = 7.0
 """How long a fault waits for its moment while the program makes progress, unless the timeout is longer. Most clients commit every 5 s."""
 LAST_REQUEST_S: Final = 0.3
 """How long after the result of a record a request may still belong to it."""
+MOST_TOPICS: Final = 4
+"""How many of the topics that a program writes get faults of their own in one seed."""
 COMMITS: Final = frozenset({"before_commit", "after_commit"})
 FAILURES: Final = 5
 """After so many ends in a row that no fault has caused, waiting for a program makes no sense."""
@@ -71,6 +73,20 @@ def plan_errors(seed: int, errors: Sequence[str], moments: Sequence[str]) -> lis
     return faults
 
 
+def for_each_topic(seed: int, faults: Sequence[Fault], topics: Sequence[str]) -> list[Fault]:
+    """Repeat the faults before a produce for each topic. The next produce is nearly always one to the busiest topic.
+
+    >>> [str(one) for one in for_each_topic(0, [Fault("kill", "before_produce"), Fault("kill", "after_commit")], ["a", "b"])]
+    ['kill@before_produce>a', 'kill@before_produce>b', 'kill@after_commit']
+    """
+    chosen = sorted(random.Random(seed).sample(topics, min(len(topics), MOST_TOPICS)))  # noqa: S311  # no secret
+    found = []
+    for fault in faults:
+        has_topic = fault.moment == "before_produce" and fault.kind != "restart_broker" and fault.number == 1
+        found += [fault._replace(topic=one) for one in chosen] if has_topic and len(topics) > 1 else [fault]
+    return found
+
+
 def needs_a_batch(fault: Fault) -> bool:
     """Whether a fault must meet many records that are fetched and not yet done.
 
@@ -86,6 +102,10 @@ def require_working(state: dict[str, Any]) -> None:
         raise Unfinished(f"the program has ended {FAILURES} times in a row without a fault: its output may say why")
 
 
+def _may_have(places: dict[str, Unnamed], record: Record, name: str) -> list[str]:
+    return [place for place, content in places.items() if content.may_have(record, [name])]
+
+
 class Survival:
     """The seeds of one program. `control` sends a command for this program to the supervisor."""
 
@@ -93,8 +113,9 @@ class Survival:
         self.struck: Counter[tuple[str, str]] = Counter()
         """How often each fault has struck at each moment."""
         self.records = 0
-        self.knows_dead_letters = False
-        """Whether the test has named the places of the dead letters. Otherwise a record may be in a place that the check does not read."""
+        self.other_places: Callable[[], list[str]] | None = None
+        """Returns the files and the servers that may have dead letters. None if the test has named their places."""
+        self.has_chosen_faults = False
         self._control = control
         self._watcher = watcher
         self._check = watcher.check
@@ -107,6 +128,7 @@ class Survival:
         self._moment_s = max(MOMENT_S, timeout_s)
         self._missed: set[str] = set()
         """The moments for which a fault has waited in vain. No other fault waits for them."""
+        self._missed_topics: set[str] = set()
         self._requests: dict[tuple[str, str, str], int] = {}
         """How many requests of a record each kind of fault has struck at each moment of each dependency."""
         self._used: set[str] = set()
@@ -118,11 +140,13 @@ class Survival:
         """The most new results in one look."""
         self._is_too_fast = False
         self._is_unordered = False
-        self._find_places: Callable[[], dict[str, Unnamed]] = dict
-        """Returns where the program may have put a dead letter in this part of the seed."""
+        self._may_give_up = False
+        """Whether this part of the seed has errors, and the test does not know where the program puts its dead letters."""
         self._new_topics: set[str] = set()
-        self._excused: dict[str, list[str]] = {}
-        """The records without a result that may be dead letters, and their possible places."""
+        self._given_up: dict[str, list[str]] = {}
+        """The records without a result that are in topics which the test has not named, and these topics."""
+        self._undecided: dict[str, list[str]] = {}
+        """The same for the records that may be in other places."""
 
     def begin(self, partitions: int, earlier: Callable[[], list[Record]]) -> None:
         """Wait until the program reads the topic, since a new group may begin at its end. Note which ids are from earlier."""
@@ -178,12 +202,16 @@ class Survival:
             self._strike_dependencies(seed, faults, moments)
             self._strike_with_errors(seed, faults, moments)
             if others:
-                self._next_part(dict)
+                self._next_part(has_errors=False)
                 self._strike_each(others)
             self._finish()
         except Lost as error:
-            if self._find_places is not dict:
-                error.args = (f"{error}\nThe test names no dead letters, so a record that is one counts as lost.",)
+            if not self._may_give_up:
+                raise
+            record = self._check.comparison.records[error.record_id][-1]
+            if places := _may_have(self._topics() | self._elsewhere(), record, error.record_id):
+                raise self._check.undecided(error.record_id, doubt_about(places)) from None
+            error.args = (f"{error}\nThe test names no dead letters, so a record that is one counts as lost.",)
             raise
         finally:
             self._control("disarm")
@@ -206,7 +234,7 @@ class Survival:
                 self._go_through(seed, kind, "before_response")
         planned = plan(seed, faults, self._coming(moments))
         first = [one for one in planned if one.kind == faults[0]]
-        self._strike_each(first)
+        self._strike_each(for_each_topic(seed, first, self._state["usual_topics"]))
         if self._state["commit_interval_s"] >= TIMER_S:
             self._strike_each([one for one in first if one.moment == "after_commit"] * TIMER_REPEATS)
         return [one for one in planned if one not in first]
@@ -219,28 +247,27 @@ class Survival:
         pairs = [pair for pair in pairs if pair[1] in moments]
         pairs.sort(key=lambda pair: pair[1] == "from_request")  # it needs the most time
         if pairs and self._state["requests"]:
-            self._next_part(self._topics)
+            self._next_part(has_errors=True)
             for kind, moment in pairs:
                 self._go_through(seed, kind, moment)
 
     def _strike_with_errors(self, seed: int, faults: Sequence[str], moments: Sequence[str]) -> None:
-        """A test with the default faults may be older than its program's first error, so a dead letter may be anywhere."""
         __tracebackhide__ = True
         errors = [kind for kind in faults if kind in ERRORS and fits(kind, self._state)]
         if planned := plan_errors(seed, errors, self._coming(moments)):
-            self._next_part(self._anywhere if set(faults) == set(KINDS) else self._topics)
+            self._next_part(has_errors=True)
             self._is_unordered = True  # a client sends the records behind a failed one, before its program hears of it
-            self._strike_each(planned)
+            self._strike_each(for_each_topic(seed, planned, self._state["usual_topics"]))
 
     def _at_dependencies(self, faults: Sequence[str]) -> list[str]:
         """The first kind, and a pause if another instance can do the same work meanwhile."""
         kinds = [one for one in faults if one in FAULTS]
         return kinds[:1] + ["pause"] * ("pause" in kinds[1:] and self._state["instances"] > 1)
 
-    def _next_part(self, find_places: Callable[[], dict[str, Unnamed]]) -> None:
+    def _next_part(self, *, has_errors: bool) -> None:
         __tracebackhide__ = True
         self._finish()
-        self._find_places = dict if self.knows_dead_letters else find_places
+        self._may_give_up = has_errors and self.other_places is not None
 
     def _topics(self) -> dict[str, Unnamed]:
         def entries(topic: str) -> list[bytes]:
@@ -249,8 +276,8 @@ class Survival:
 
         return {f"the topic {topic}": Unnamed(entries(topic)) for topic in sorted(self._new_topics)}
 
-    def _anywhere(self) -> dict[str, Unnamed]:
-        return self._topics() | {place: Unnamed(lines_in(place)) for place in self._control("other_places")}
+    def _elsewhere(self) -> dict[str, Unnamed]:
+        return {place: Unnamed(lines_in(place)) for place in (self.other_places or list)()}
 
     def _finish(self) -> None:
         """Wait for the verdict on all records until now."""
@@ -260,12 +287,13 @@ class Survival:
         self._send(self._load.round)  # a later record of each key shows a loss at once
         while not self._look():
             self._watcher.wait()
-        if self._excused:
-            for name in ids_of(self._watcher.results(), self._check.how):
-                self._excused.pop(name, None)  # it was only late
+        if self._given_up or self._undecided:
+            for name in ids_of(self._watcher.results(), self._check.how):  # it was only late
+                self._given_up.pop(name, None)
+                self._undecided.pop(name, None)
         self._check.ignored |= self._check.comparison.records.keys()
         self._sent, self._compared = [], 0
-        self._find_places, self._is_unordered = dict, False
+        self._may_give_up = self._is_unordered = False
         self._new_topics.clear()
 
     def _coming(self, moments: Sequence[str]) -> list[str]:
@@ -284,11 +312,17 @@ class Survival:
                 f"{', '.join(missed)} did not come within {self._moment_s:g} s, so no fault has struck there. If that is rare "
                 "in this program, choose a longer timeout. If it never happens, choose the other moments."
             )
-        if self._excused:
-            name, places = next(iter(self._excused.items()))
+        if missed := sorted(self._missed_topics):
+            found.append(f"a fault has waited in vain for a produce to {', '.join(missed)}")
+        if topics := sorted({one for places in self._given_up.values() for one in places}):
             found.append(
-                f"{len(self._excused)} of the records, such as {name!r:.40}, have no result after an error. They are lost, "
-                f"unless they are dead letters in {' or '.join(places[:3])}. Name the dead letters, or the faults, to check that."
+                f"records without a result were taken for dead letters, because {' or '.join(topics)} has them"
+            )
+        if self._undecided:
+            name, places = next(iter(self._undecided.items()))
+            found.append(
+                f"the errors of Kafka have no verdict: {len(self._undecided)} of the records, such as {name!r:.40}, have no result "
+                f"after them. {doubt_about(places)}"
             )
         for dependency in self._state["requests"]:
             counts = [count for (*_, name), count in self._requests.items() if name == dependency]
@@ -302,6 +336,10 @@ class Survival:
                 "Do the instances need the same port or file?"
             )
         return found
+
+    def undecided(self) -> list[str]:
+        """Say what has got no verdict although the seeds have passed, and how to get one."""
+        return ["whether the errors of Kafka lose records: --dead-letters"] * bool(self._undecided)
 
     def _go_through(self, seed: int, kind: str, moment: str) -> None:
         """Strike each request of a record to each dependency. Later seeds strike one request, among those of several records."""
@@ -344,7 +382,7 @@ class Survival:
     def _strike_each(self, faults: Sequence[Fault]) -> None:
         __tracebackhide__ = True
         for fault in faults:
-            if fault.dependency or self._may_come(fault.moment):
+            if fault.dependency or (self._may_come(fault.moment) and fault.topic not in self._missed_topics):
                 self._strike(fault)
 
     def _strike(self, fault: Fault) -> None:
@@ -364,7 +402,11 @@ class Survival:
                 break
             else:
                 self._work(keep_busy=fault.moment == "after_commit")
-        if not self._conclude(fault) and not fault.dependency:
+        if self._conclude(fault) or fault.dependency:
+            return
+        if fault.topic:
+            self._missed_topics.add(fault.topic)
+        else:
             self._missed |= COMMITS if fault.moment in COMMITS else {fault.moment}
 
     def _arm(self, fault: Fault) -> None:
@@ -451,14 +493,24 @@ class Survival:
         return is_done
 
     def _excuse_dead_letters(self) -> None:
-        """A program may write a dead letter after an error. If a place that the test has not named may have it, nothing proves a loss."""
+        """Go on without the records that a topic has as dead letters.
+
+        If only another place may have one, `run` calls its loss unknown. But a test that has neither chosen faults nor dependencies may
+        have been written for 0.4, which had no errors. It must still pass for a correct program, so its errors stay undecided.
+        """
         found = self._check.comparison
         last = {name: found.records[name][-1] for name in found.missing if name not in self._check.ignored}
         passed = [name for name, one in last.items() if self._check.is_committed(one) and found.later_of_partition(one)]
-        places = self._find_places() if passed else {}
+        if not passed or not self._may_give_up:
+            return
+        topics = self._topics()
+        others = {} if self.has_chosen_faults or self._state["requests"] else topics | self._elsewhere()
         for name in passed:
-            if found_in := [place for place, content in places.items() if content.may_have(last[name], [name])]:
-                self._excused[name] = found_in
+            if places := [place for place, content in topics.items() if content.has(last[name], [name])]:
+                self._given_up[name] = places
+            elif places := _may_have(others, last[name], name):
+                self._undecided[name] = places
+            if places:
                 self._check.ignored.add(name)
 
     def _hand_over(self) -> list[Record]:

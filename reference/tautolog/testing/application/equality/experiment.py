@@ -19,6 +19,7 @@ from tautolog.common.text import count
 from tautolog.local.programs.faults import Fault
 from tautolog.local.programs.names import ERRORS
 from tautolog.testing.application.check import Different, NotProcessed, Unfinished
+from tautolog.testing.application.dead_letters import doubt_about
 from tautolog.testing.application.equality.difference import (
     Difference,
     between,
@@ -109,6 +110,10 @@ class Experiment:
         missed = dict.fromkeys(f"{one.kind}@{one.moment}" for one in self._missed if one[:2] not in self.struck)
         never = f"{', '.join(missed)} did not come in a whole run, so no fault has struck there. More records may help."
         return list(self._warnings) + [never] * bool(missed)
+
+    def undecided(self) -> list[str]:
+        """Return nothing, because a comparison that cannot decide does not pass."""
+        return []
 
     def run(self, seed: int, kinds: Sequence[str], moments: Sequence[str]) -> None:
         """Run one seed, or raise `NotProcessed`."""
@@ -278,13 +283,9 @@ class Experiment:
                 f"results are missing, and the dead letter {letter.value!r:.80} in {letter.topic} has the value of no record. "
                 "So it is not known which records were given up."
             )
-        errors = [one for one in outcome.struck if one.kind in ERRORS and one.kind != "reset"]
         names = {line.place for line in outcome.lines}
-        if errors and (places := [one for one in outcome.elsewhere if one.rpartition("/")[2] not in names]):
-            return (
-                f"results are missing after an error of Kafka. They are lost, unless they are dead letters in {' or '.join(places[:3])}. "
-                "Name the dead letters, or the faults, to get a verdict."
-            )
+        if has_errors and (places := [one for one in outcome.elsewhere if one.rpartition("/")[2] not in names]):
+            return f"results are missing after {', '.join(map(str, outcome.struck))}. {doubt_about(places)}"
         return ""
 
     # shrinking
@@ -315,13 +316,15 @@ class Experiment:
 
     def _smaller(self, found: Found) -> Iterator[tuple[Sequence[Item], Sequence[Fault]]]:
         items, faults = found.task.items, found.outcome.struck
+        sizes = (2, 6) if self._source.topics else (RESERVE + 2,)
+        can_be_few = not self._habits.batch and found.task.chunk == CHUNK
+        few = [items[:size] for size in sizes if can_be_few and size < len(items)]
         if len(faults) > 1:
             likely = [found.outcome.fed[one.number] for one in self._suspects(found) if one.number in found.outcome.fed]
-            yield from ((items, [one]) for one in likely[:1] if one in faults)
+            yield from ((some, [one]) for one in likely[:1] if one in faults for some in [*few[:1], items])
             yield from ((items, half) for half in _halves(faults))
-        elif not self._habits.batch and found.task.chunk == CHUNK:
-            sizes = (2, 6) if self._source.topics else (RESERVE + 2,)
-            yield from ((items[:size], faults) for size in sizes if size < len(items))
+        else:
+            yield from ((some, faults) for some in few)
 
     def _failure(self, found: Found) -> Different:
         task, outcome, difference = found

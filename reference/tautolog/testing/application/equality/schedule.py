@@ -1,7 +1,8 @@
 """Divides the faults of a seed into runs.
 
 A run has several faults, because a program may need seconds to start. It has only a few, because only its end gives a verdict, and
-because the guilty one must be found afterwards. The faults that find most come first.
+because the guilty one must be found afterwards. The faults that find most in the least time come first: those at the
+requests of a record, and then the errors of Kafka, which are few and need no new start of most programs.
 """
 
 from __future__ import annotations
@@ -12,7 +13,7 @@ from typing import Any, Final
 
 from tautolog.local.programs.faults import Fault, fits, moments_of, possible
 from tautolog.local.programs.names import ERRORS, FAULTS, MOMENTS
-from tautolog.testing.application.survival import plan, plan_errors
+from tautolog.testing.application.survival import for_each_topic, plan, plan_errors
 
 MOST_IN_A_RUN: Final = 8
 PRODUCES: Final = frozenset({"before_produce", "after_produce"})
@@ -41,11 +42,12 @@ def runs_of(
     reset = ["reset"] * ("reset" in kinds)
     groups = [
         at_requests(first, "before_response"),
-        [one for one in planned if one.kind in first],
+        at_requests(pause, "before_response"),
+        for_each_topic(seed, errors, state["usual_topics"]),
+        for_each_topic(seed, [one for one in planned if one.kind in first], state["usual_topics"]),
         [one for moment in moments_of("reset") for one in at_requests(reset, moment)],
-        errors,
         [one for one in planned if one.kind not in first],
-        at_requests(first, "before_request") + at_requests(pause, "before_response"),
+        at_requests(first, "before_request"),
     ]
     return [part for group in groups for part in _divided(group)]
 

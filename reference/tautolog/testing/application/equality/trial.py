@@ -114,8 +114,8 @@ class Stage(NamedTuple):
     places: Places
     read: Callable[[str], list[Record]]
     dead_letters: Callable[[], list[Record]] | None
-    looks_elsewhere: bool
-    """Whether a file or a server that the test does not read may have dead letters."""
+    other_places: Callable[[], list[str]]
+    """Returns the files and the servers that may have dead letters, although the test does not name them."""
     view: View
     timeout_s: float
     deadline: Deadline
@@ -166,7 +166,7 @@ class Trial:
         self._settle()
         if task.faults:
             self._stage.control("disarm")
-            outcome.elsewhere = self._other_places() if self._stage.looks_elsewhere else []
+            outcome.elsewhere = self._other_places()
             self._collect_events()
         return outcome
 
@@ -523,7 +523,7 @@ class Trial:
     def _other_places(self) -> list[str]:
         """Return the files and the servers that may have a dead letter of this run."""
         words, sent = marks(self._task.items), self._outcome.sent
-        places = {place: Unnamed(lines_in(place)) for place in self._stage.control("other_places")}
+        places = {place: Unnamed(lines_in(place)) for place in self._stage.other_places()}
         return [
             place
             for place, content in places.items()
