@@ -164,7 +164,13 @@ class IsrChanges:
             self._send()
 
     def _take(self, partition: Partition, data: AlterPartitionResponsePartitionData) -> None:
-        """The controller has accepted a proposal. Use the new state before it arrives in the metadata."""
+        """The controller has accepted a proposal. Use a larger ISR before it arrives in the metadata.
+
+        A smaller one must come with the metadata, behind each config that the controller has used for it. If that has raised
+        `min.insync.replicas`, the former member is eligible, and a commit by the old value would leave it behind.
+        """
+        if any(node not in data.isr for node in partition.isr):
+            return
         state = image.PartitionImage(
             list(partition.replicas),
             data.isr,

@@ -146,6 +146,9 @@ class Replicas:
         """Called after each change of the metadata."""
         if not self._started:
             self._start()
+        of_brokers = any(kind == Resource.BROKER for kind, _ in changes.configs)
+        if of_brokers:
+            self._log_configs.clear()
         for topic in changes.deleted:
             for index in range(len(topic.partitions)):
                 self._delete(topic, index)
@@ -159,7 +162,8 @@ class Replicas:
                 self._opener = self._runtime.slices.urgent.start("the opening of logs", self._opening_all())
             finally:
                 self._changing = False
-        self._configure(changes)
+        of_topics = [name for kind, name in changes.configs if kind == Resource.TOPIC]
+        self._configure_topics(list(self._metadata.image.topics) if of_brokers else of_topics)
         for node_id in changes.brokers:
             self.replication.broker_changed(node_id)
         own = self._metadata.image.brokers.get(self._node_id)
@@ -190,6 +194,8 @@ class Replicas:
         if self._node_id not in state.replicas:
             self._delete(topic, index)
         elif (partition := self.partitions.get(key)) is not None:
+            if state.elr:  # they rely on today's `min.insync.replicas`, whose change may still wait for its slice
+                self._configure(partition, topic)
             self._place(partition, state)
         else:
             self._unopened.setdefault(key)
@@ -380,15 +386,6 @@ class Replicas:
             found = self._log_configs[key] = convert(self._config, topic.configs)
         return found
 
-    def _configure(self, changes: Changes) -> None:
-        """Apply changed configs of topics or brokers to the logs."""
-        if any(kind == Resource.BROKER for kind, _ in changes.configs):
-            self._log_configs.clear()
-            changed = list(self._metadata.image.topics)
-        else:
-            changed = [name for kind, name in changes.configs if kind == Resource.TOPIC]
-        self._configure_topics(changed)
-
     def _configure_topics(self, names: list[str]) -> None:
         if names:
             self._runtime.slices.urgent.start("a change of configs", self._configuring(names))
@@ -400,16 +397,20 @@ class Replicas:
                 topic = self._metadata.image.by_id.get(partition.topic_id)
                 if topic is None or self.partitions.get((name, partition.index)) is not partition:
                     continue
-                config = self.log_config(topic)
-                if config != partition.log.config:
-                    partition.log.config = config
-                    self.failures.pop((name, partition.index), None)  # the old value may have caused the failure
-                    partition.log.uncleanable = False
-                    self._flush_as_configured(partition)
-                    if partition.leads:  # fewer replicas may be enough now
-                        partition.advance_high_watermark()
-                        partition.announce()
+                self._configure(partition, topic)
                 yield 5 * ENTRY
+
+    def _configure(self, partition: Partition, topic: Topic) -> None:
+        """Give a log the current configs of its topic and of this broker."""
+        config = self.log_config(topic)
+        if config != partition.log.config:
+            partition.log.config = config
+            self.failures.pop((topic.name, partition.index), None)  # the old value may have caused the failure
+            partition.log.uncleanable = False
+            self._flush_as_configured(partition)
+            if partition.leads:  # fewer replicas may be enough now
+                partition.advance_high_watermark()
+                partition.announce()
 
     def _flush_as_configured(self, partition: Partition) -> None:
         log = partition.log
