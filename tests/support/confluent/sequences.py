@@ -371,6 +371,8 @@ PRODUCER_OPTIONS = {
 class Producing(Player):
     """A producer. With the option `transactional`, it has transactions."""
 
+    is_fenced = False
+
     def begin(self):
         self.create_topics(self.name, config={"max.message.bytes": "500"})
         settings = self.common | {"message.max.bytes": 20_000, "on_delivery": self.report("default")}
@@ -427,7 +429,8 @@ class Producing(Player):
         self.call("poll", lambda: self.producer.poll(0) > 0)
 
     def flush(self):
-        self.call("flush", self.producer.flush, PATIENCE_S)
+        if not self.is_fenced:  # after a fatal error in `flush`, the next callback fails with a `SystemError`
+            self.call("flush", self.producer.flush, PATIENCE_S)
 
     def purge(self):
         self.call("purge", self.producer.purge)
@@ -451,6 +454,7 @@ class Producing(Player):
 
     def fence(self):
         if self.identity:
+            self.is_fenced = True
             confluent_kafka.Producer(self.common | self.identity).init_transactions(PATIENCE_S)
 
 

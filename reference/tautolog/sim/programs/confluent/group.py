@@ -104,10 +104,9 @@ class Group:
         if not self.awaited or self._is_last_event:
             return True
         owned, self._owned = self._owned, None
-        member, generation = self.member, self.member.generation
+        member = self.member
         if not member.cooperative:  # it leaves before its last commit, which the group then refuses
             member.leave_once(self._has_left)
-            member.generation = generation
         elif owned:
             self._announce("on_revoke", owned)
         return member.cooperative

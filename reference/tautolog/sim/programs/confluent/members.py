@@ -11,6 +11,7 @@ from typing import Any
 from tautolog.protocol.topic_partition import TopicPartition
 from tautolog.sim.clients.consumer_membership import ConsumerMembership
 from tautolog.sim.clients.group import Membership, Phase
+from tautolog.sim.clients.link import Outcome
 
 
 class ClassicMember(Membership):
@@ -44,11 +45,15 @@ class ClassicMember(Membership):
             self.coordinator_lost()
 
     def drop_out(self) -> None:
-        """Leave the group, because the application does not poll. The generation stays, so the group refuses later commits."""
-        generation = self.generation
+        """Leave the group, because the application does not poll."""
         self.leave()
-        self.generation = generation
         self.owner.on_lost()
+
+    def leave(self, finish: Callable[[Outcome], None] = lambda _: None) -> None:
+        """Leave the group. It keeps a generation, so even an empty group refuses later commits."""
+        generation = self.generation
+        super().leave(finish)
+        self.generation = generation if self.numbered else min(generation, 0)
 
     def leave_once(self, finish: Callable[[], None]) -> None:
         """Leave the group, and call `finish` after the answer. While it waits for that, this has no effect."""
@@ -103,8 +108,8 @@ class ConsumerMember(ClassicMember, ConsumerMembership):
 
     def drop_out(self) -> None:
         """Leave the group, because the application does not poll. As with librdkafka, an empty group accepts later commits."""
-        self.leave()
-        self.owner.on_lost()
+        super().drop_out()
+        self.generation = -1
 
     def poll(self) -> None:
         """Confirm an assignment, join the group, or announce a new assignment."""
