@@ -328,6 +328,8 @@ class Consuming(Player):
         if what == "joins" and self.rival_may_join():
             self.start_rival()
         elif what == "leaves" and self.rival_thread and not self.is_rebalancing:
+            if self.protocol == "sticky" and len(self.topics) == 1:  # without partitions, it closes but does not leave
+                return False
             self.stop_rival()
         else:
             return False
