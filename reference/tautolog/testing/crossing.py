@@ -12,6 +12,7 @@ from __future__ import annotations
 import importlib
 import importlib.util
 import sys
+from collections import deque
 from collections.abc import Callable, Iterable, Iterator, Mapping
 from contextlib import suppress
 from enum import Enum
@@ -47,13 +48,19 @@ def named_path(value: Any, modules: Modules) -> Path | None:
     if issubclass(kind, ModuleType):
         name = str(names_of(value).get("__name__"))
         return (name,) if modules.is_own(name) and modules.was_imported(name, value) else None
-    if kind is FunctionType and modules.kind(str(value.__globals__.get("__name__"))) is ModuleKind.TEST:
+    if kind is FunctionType and _is_made_by_test(value, modules):
         return None  # `functools.wraps` may have given it the name of another one
     if kind is FunctionType or issubclass(kind, type):
         name = str(getattr(value, "__module__", None))
         if modules.is_own(name) and "<" not in value.__qualname__:
             return name, *value.__qualname__.split(".")
     return None
+
+
+def _is_made_by_test(function: FunctionType, modules: Modules) -> bool:
+    """Whether its code is in the tests or in a plugin, as that of a spy is, or `autospec` has made it."""
+    module = str(function.__globals__.get("__name__"))
+    return modules.kind(module) is ModuleKind.TEST or module.startswith("pytest_") or "mock" in vars(function)
 
 
 def _class_in(loaded: Mapping[str, Any], kind: type) -> Any:
@@ -98,6 +105,17 @@ class _Cell(_Variable):
     def replace(self, old: Any, new: Any) -> None:
         if self.read() is old:
             self.holder.cell_contents = new
+
+
+class _Defaults(_Variable):
+    __slots__ = ()
+
+    def read(self) -> Any:
+        return self.holder.__defaults__
+
+    def replace(self, old: Any, new: Any) -> None:
+        if self.read() is old:
+            self.holder.__defaults__ = new
 
 
 class _Item(_Variable):
@@ -195,6 +213,10 @@ class Crossing:
         """The lists and dicts of the test, each with the number of items that are known."""
         self._changing: list[_Variable] = []
         """The variables of the test that were None or had an own object, as in `bank.error = Declined()`, with their last values."""
+        self._states: list[tuple[type, Any]] = []
+        """The containers in the test's objects of the application, each with the class of its object."""
+        self._lengths: list[int] = []
+        """Their lengths when this turn began."""
         self._places: dict[str, dict[int, Path]] = {}
         self._is_in_library = False
         """Whether the search is in an object of a common library, which keeps the copy of another library that it has imported."""
@@ -203,6 +225,7 @@ class Crossing:
 
     def enter(self, *, has_imports: bool) -> None:
         """Give the variables the values of this start. One without own modules need not look for new values."""
+        self._lengths = [len(items) for _, items in self._states]
         new = list(self._new_values()) if has_imports else []
         for variable in self._variables:
             variable.replace(variable.of_test, variable.of_host)
@@ -214,6 +237,9 @@ class Crossing:
 
     def leave(self, *, has_imports: bool) -> None:
         """Give them the values of the test."""
+        for (kind, items), length in zip(self._states, self._lengths, strict=True):
+            if len(items) != length:
+                self._sharing.gets_object(kind.__module__, f"an object of the class {kind.__qualname__}")
         for variable in self._variables:
             variable.replace(variable.of_host, variable.of_test)
         if has_imports:
@@ -287,7 +313,8 @@ class Crossing:
         if kind is MethodType:
             owner, function = self.own(value.__self__), self.own(value.__func__)
             if owner is not value.__self__:
-                return getattr(owner, value.__name__)
+                before = self.originals.get((id(owner), value.__name__), MISSING)
+                return getattr(owner, value.__name__) if before is MISSING else before
             return value if function is value.__func__ else MethodType(function, owner)
         if kind is partial:
             old = (value.func, *value.args, *value.keywords.values())
@@ -412,8 +439,14 @@ class Crossing:
                 self._adopt_variable(_Variable(names, name, names.get(name, MISSING)), DEEPEST)
             for cell in cells:
                 self._adopt_variable(_Cell(cell, None, _content(cell)), DEEPEST)
-            self._adopt_all(function.__defaults__ or (), DEEPEST)
+            if function.__defaults__:
+                self._adopt_variable(_Defaults(function, None, function.__defaults__), DEEPEST + 1)
+            self.adopt(function.__kwdefaults__, DEEPEST + 1)
             self._is_in_library = before
+            return
+        if _is_made_by_test(function, self._modules):
+            for variable in (*(_Cell(cell, None, _content(cell)) for cell in cells), *_parts(function)):
+                self._adopt_variable(variable, DEEPEST - 1)
             return
         if self._modules.is_own(module) and names is names_of(self._modules.of_test.get(module)):
             self._sharing.gets_code(module, f"the function {function.__qualname__}")
@@ -467,6 +500,10 @@ class Crossing:
             self._waiting.append(_Class(value, None, kind))
             if is_of_test and _has_behaviour(kind):
                 self._sharing.gets_object(kind.__module__, what)
+            elif is_of_test:  # it is only data, unless the host keeps its state there
+                found = [one for one in names_of(value).values() if issubclass(type(one), list | dict | set | deque)]
+                self._states += [(kind, one) for one in found]
+                self._lengths += map(len, found)
         elif is_of_test:
             for base in kind.__mro__:
                 if self._modules.kind(str(base.__module__)) is ModuleKind.LIBRARY:

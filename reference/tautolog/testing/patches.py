@@ -204,10 +204,7 @@ class Patches:
 
     def is_value(self, value: Any) -> bool:
         """Whether the test has put this object of its own into a module."""
-        if not any(one.value is value for one in self.active.values()):
-            return False
-        is_autospec = type(value) is FunctionType and "mock" in vars(value)  # it has the name of the original
-        return is_autospec or not named_path(value, self._modules)
+        return any(one.value is value for one in self.active.values()) and not named_path(value, self._modules)
 
     def _place_of(self, owner: Any) -> tuple[str, tuple[Step, ...]] | None:
         if id(owner) not in self._places:

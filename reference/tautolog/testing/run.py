@@ -119,10 +119,11 @@ class Result:
 
 
 class _Log(logging.Handler):
-    """Keeps the last lines that the programs logged, with the simulated time and the host."""
+    """Keeps the last lines that the programs logged, with the simulated time and the host. `captures` get all records."""
 
-    def __init__(self, world: World) -> None:
-        super().__init__(logging.WARNING)
+    def __init__(self, world: World, captures: Sequence[logging.Handler]) -> None:
+        super().__init__(logging.NOTSET if captures else logging.WARNING)
+        self._captures = captures
         self.lines: deque[str] = deque(maxlen=LOG_LINES)
         self._kills: list[str] = []
         self._world = world
@@ -133,18 +134,30 @@ class _Log(logging.Handler):
 
     def emit(self, record: logging.LogRecord) -> None:
         """Keep one line of a program."""
-        loop = running_loop()
-        self.add(
-            TEST if loop is None else loop.process.name,
-            record.levelname.lower(),
-            f"{record.name}: {record.getMessage()}",
-        )
+        try:
+            text = f"{record.name}: {record.getMessage()}"
+        except Exception:  # noqa: BLE001  # as in Python's own handlers, a wrong format does not end the program
+            self.handleError(record)
+            return
+        for handler in self._captures:
+            if record.levelno >= handler.level:
+                handler.emit(record)
+        if record.levelno >= logging.WARNING:
+            loop = running_loop()
+            self.add(TEST if loop is None else loop.process.name, record.levelname.lower(), text)
 
     def add(self, process: str, level: str, text: str) -> None:
         """Keep one line."""
         self.lines.append(f"{self._world.now_ns / SECOND:9.3f} s  {process} {level}: {text}")
         if text.startswith(KILLED):
             self._kills.append(self.lines[-1])
+
+
+def _captures(test: Prepared) -> list[logging.Handler]:
+    """The handlers of pytest, if the test has the fixture `caplog`."""
+    if "caplog" not in inspect.signature(test.function).parameters:
+        return []
+    return [one for one in logging.root.handlers if type(one).__name__ == "LogCaptureHandler"]
 
 
 def processors_of(settings: Settings, seed: int) -> int:
@@ -180,7 +193,7 @@ def run(
     """Run a test once, in the empty folder `place`. This process cannot be used for anything else afterwards."""
     world = World(Seeded(seed))
     world.observers.add(TEST)
-    log = _Log(world)
+    log = _Log(world, _captures(test))
     logging.root.handlers[:] = [log]
     world.on_report = lambda process, level, text: log.add(process, level, text) if level != "info" else None
     injector = Injector(world, settings.faults, settings.fault_seconds, settings.most_faults, plan)

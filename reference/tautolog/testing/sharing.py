@@ -4,7 +4,8 @@ A module that is shared survives each kill, so the test may miss a bug. It is sh
 
 * the test reads a variable of it that collects results: an empty list, set or dict, or a 0;
 * the test's files change it, and the test reads or fills a variable that changes, itself or through a function;
-* it is a library whose classes are in an object that the test gives to a host, or that a shared module uses.
+* it is a library whose classes are in an object that the test gives to a host, or that a shared module uses;
+* it is a library in which the test captures what the hosts log or trace.
 """
 
 from __future__ import annotations
@@ -25,6 +26,13 @@ from tautolog.testing.source import Usage
 
 NEVER_GUESSED: Final = frozenset({"django", "asgiref", "prometheus_client"})
 """An application cannot start twice in one copy of these."""
+_CAPTURING: Final = (
+    "structlog.testing.",
+    "loguru.logger.add",
+    "opentelemetry.trace.set_tracer_provider",
+    "opentelemetry.metrics.set_meter_provider",
+)
+"""With these, a test listens to its own copy of a library. It would hear nothing, and "no error was logged" would always hold."""
 _CHANGING: Final = frozenset(
     "append appendleft extend insert add update setdefault pop popleft popitem remove discard clear put put_nowait".split()  # noqa: SIM905  # shorter
 )
@@ -58,13 +66,14 @@ def _collects_results(value: Any) -> bool:
     return issubclass(type(value), list | set | dict | deque | int) and value is not False and not value
 
 
-def _changed_names(module: ModuleType) -> set[str]:
-    """The variables and attributes that the functions of a module change, after their objects are created."""
+def _changed_names(module: ModuleType, among: set[str] | None = None) -> set[str]:
+    """The variables and attributes that the functions of a module, or those `among`, change after their objects are created."""
     found: set[str] = set()
     with suppress(OSError, SyntaxError, KeyError, ValueError):
         functions = (ast.FunctionDef, ast.AsyncFunctionDef, ast.Lambda)
         for function in ast.walk(ast.parse(Path(vars(module)["__file__"]).read_bytes())):
-            if isinstance(function, functions) and getattr(function, "name", "") != "__init__":
+            name = getattr(function, "name", "")
+            if isinstance(function, functions) and name != "__init__" and (among is None or name in among):
                 for node in ast.walk(function):
                     found.update(_changed_by(node))
     return found
@@ -129,6 +138,8 @@ class Sharing:
             module, parts, values = look_up(name, self._modules.of_test)
             if at := next((at for at, one in enumerate(values) if _collects_results(one)), 0):
                 self.share(module, f"the test reads {'.'.join([module, *parts[:at]])}")
+            elif name.startswith(_CAPTURING) and self._modules.kind(module) is ModuleKind.LIBRARY:
+                self._share_library(library_of(module), f"the test uses {name}", self._modules.of_test)
         for module in self._changed():
             self._share_if_observed(module)
 
@@ -144,7 +155,11 @@ class Sharing:
             module, parts, values = look_up(name, self._modules.of_test)
             if module == wanted:
                 changed = _changed_names(values[0]) if changed is None else changed
-                if changed & _names_behind(values[0], parts, values[-1]) or (parts[1:] and parts[-1] in _CHANGING):
+                behind = _names_behind(values[0], parts, values[-1])
+                is_passed_on = type(values[-1]) is FunctionType and name not in self._source.called
+                if is_passed_on and behind & _changed_names(values[0], behind):
+                    continue  # it does the work, so it is for a host: a program, or the original behind a patch
+                if changed & behind or (parts[1:] and parts[-1] in _CHANGING):
                     return name
         return ""
 

@@ -18,6 +18,8 @@ import attrs
 
 _PATCHING: Final = frozenset({"setattr", "delattr", "setitem", "delitem", "patch", "object", "dict", "multiple"})
 """The last names of `setattr`, and of the functions of `monkeypatch` and `mock`."""
+_CALLING: Final = frozenset({"until", "assert_processed"})
+"""The methods that call their argument in the test."""
 _HOOKS: Final = ("setup", "setUp", "pytest_")
 _Function: Final = ast.FunctionDef | ast.AsyncFunctionDef
 
@@ -45,6 +47,8 @@ class Usage:
     """The names that it reads."""
     observed: tuple[str, ...]
     """Those of them that it reads outside of its programs, and whose value it uses or that it calls with arguments."""
+    called: tuple[str, ...]
+    """Those of `observed` that it calls, or lets `world.until` or a check call."""
     changed: tuple[str, ...]
     """The objects that any code of the files changes, also that of other tests."""
 
@@ -191,6 +195,11 @@ class _Reader:
         call = self._parents[node]
         return isinstance(call, ast.Call) and call.func is node and bool(call.args or call.keywords)
 
+    def _is_called(self, node: ast.AST) -> bool:
+        call = self._parents[node]
+        call = self._parents[call] if isinstance(call, ast.keyword) else call
+        return isinstance(call, ast.Call) and (call.func is node or _last_name(call.func) in _CALLING)
+
     def _is_used(self, node: ast.AST) -> bool:
         """Whether its value or its result is used, unlike that of `billing.reset()`."""
         user = self._parents[node]
@@ -203,11 +212,13 @@ class _Reader:
         during = self._reach(self._test)
         early = dict.fromkeys(self._assignments(self._early(), is_early=True))
         late = (one for one in self._assignments(during, is_early=False))
+        observed = list(self._observed())
         return Usage(
             files,
             tuple(early | dict.fromkeys(one for one in late if attrs.evolve(one, is_early=True) not in early)),
             tuple(dict.fromkeys(self._names[node] for node in self._read(during))),
-            tuple(dict.fromkeys(self._names[node] for node in self._observed())),
+            tuple(dict.fromkeys(self._names[node] for node in observed)),
+            tuple(dict.fromkeys(self._names[node] for node in observed if self._is_called(node))),
             tuple(dict.fromkeys(filter(None, self._changed()))),
         )
 

@@ -25,6 +25,7 @@ BILLING = """
     class Order:
         id: int
         state: State = State.PAID
+        notes: list = dataclasses.field(default_factory=list)
 
     class Bank:
         def ask(self, order):
@@ -93,6 +94,66 @@ def explore(project, body, **settings):
 @pytest.mark.parametrize("change", PATCHES)
 def test_patch_applies_to_each_start_and_keeps_nothing_alive(project, change):
     report = explore(project, f"{change}\nassert twice(world) == ((7, 11, 2), (7, 11, 2))")
+    assert (report.failure, report.warnings) == ("", [])
+
+
+SPY = """
+    import functools
+    from unittest import mock
+
+    def spy(owner, name):  # as in pytest-mock
+        method = getattr(owner, name)
+
+        @functools.wraps(method)
+        def wrapper(*arguments):
+            found.last = method(*arguments)
+            return found.last
+
+        found = mock.patch.object(owner, name, side_effect=wrapper, autospec=True).start()
+        return found
+"""
+WRAPPERS = {
+    "spy": "spy = pytest_spy.spy(billing, 'main')",
+    "spy of a method": "spy = pytest_spy.spy(billing.bank, 'count')",
+    "closure": "real = billing.main; patch.setattr(billing, 'main', lambda: real())",
+    "default": "patch.setattr(billing, 'main', lambda real=billing.main: real())",
+    "side effect": "mock.patch('billing.main', autospec=True, side_effect=billing.main).start()",
+    "helper": "billing.price = 1; start = lambda main: world.host('b').run(main).result(); start(billing.main)",
+}
+
+
+@pytest.mark.parametrize("how", WRAPPERS)
+def test_original_behind_a_patch_is_that_of_the_start(project, how):
+    billing = """
+        price, runs = 1, 10
+
+        class Bank:
+            def count(self):
+                global runs
+                runs += 1
+                return runs
+
+        bank = Bank()
+
+        def main():
+            return bank.count()
+    """
+    project.write(billing=billing)
+    (project.root / "site-packages").mkdir()
+    (project.root / "site-packages" / "pytest_spy.py").write_text(textwrap.dedent(SPY))
+    with pytest.MonkeyPatch.context() as patch:
+        patch.syspath_prepend(project.root / "site-packages")
+        report = project.explore(f"""
+            import billing, pytest
+            from unittest import mock
+
+            def test(world):
+                import pytest_spy
+                patch, spy = pytest.MonkeyPatch(), None
+                {WRAPPERS[how]}
+                assert [world.host(name).run(lambda: billing.main()).result() for name in "cd"] == [11, 11]
+                assert spy is None or (spy.call_count, spy.last) == (2, 11)
+        """)
     assert (report.failure, report.warnings) == ("", [])
 
 
@@ -208,6 +269,9 @@ SURVIVING = {
         "seen = {0}\npatch.setattr(billing, 'seen', seen)\ntwice(world)\nassert len(seen) == 3"
     ),
     "an object of the class Bank of billing": "assert world.host('a').run(billing.Bank().ask, 1).result() == 1",
+    "an object of the class Order of billing": (
+        "world.host('a').run(lambda order: order.notes.append(1), billing.Order(1)).result()"
+    ),
     "the module blinker: the hosts share it with the test, because the test gives a host an object of the class Signal": (
         "import blinker\nown = blinker.Signal()\nassert world.host('a').run(lambda: own.ANY is blinker.ANY).result()"
     ),
@@ -221,6 +285,29 @@ def test_what_survives_without_being_named_works_and_is_warned_of(project, what)
     assert [one[: len(what) + 15] for one in report.warnings] == [f"No kill resets {what}"]
     named = project.explore(import_module("test_project").test, shared=["billing", "blinker"])
     assert (named.failure, named.warnings) == ("", [])
+
+
+def test_test_that_captures_the_traces_of_a_library_gets_those_of_the_hosts(project):
+    project.write(billing="from opentelemetry import trace\ndef main(): return trace.get_tracer_provider().name")
+    report = project.explore("""
+        import types
+        from opentelemetry import trace
+
+        def test(world):
+            trace.set_tracer_provider(types.SimpleNamespace(name="of the test"))
+            assert world.host("a").run("billing:main").result() == "of the test"
+    """)
+    assert not report.failure
+    assert report.warnings[0].startswith("No kill resets the module opentelemetry")
+
+
+def test_module_of_the_application_may_be_named_like_a_test(project):
+    project.write(ab_test="seen = [0]\ndef main():\n    seen.append(1)\n    return len(seen)")
+    report = project.explore("""
+        def test(world):
+            assert [world.host(name).run("ab_test:main").result() for name in "ab"] == [2, 2]
+    """)
+    assert (report.failure, report.warnings) == ("", [])
 
 
 def test_fixtures_and_decorators_patch_and_only_a_test_that_needs_sharing_warns(pytester):

@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+import logging
 import sys
 import time
 from pathlib import Path
@@ -102,6 +103,7 @@ STATE = {
     "level": ("logging.getLogger('a').isEnabledFor(10)", "logging.getLogger('a').setLevel(10)"),
     "filter": ("logging.getLogger('a').filters", "logging.getLogger('a').addFilter(print)"),
     "propagate": ("not logging.getLogger('a').propagate", "logging.getLogger('a').propagate = False"),
+    "attribute of a logger": ("hasattr(logging.root, 'is_set_up')", "logging.root.is_set_up = True"),
     "factory": ("logging.getLogRecordFactory() is dict", "logging.setLogRecordFactory(dict)"),
     "disable": ("not logging.getLogger('b').isEnabledFor(50)", "logging.disable()"),
 }
@@ -146,6 +148,25 @@ logging.getLogger("billing").info("done")
 note(open("%s.log").read().split())
 """
     assert outputs(project, a=text % ("a", "a"), b=text % ("b", "b")) == {name: ["['done']"] * 2 for name in "ab"}
+
+
+def test_caplog_has_the_lines_of_the_hosts_and_a_wrong_format_ends_no_program(project, caplog):
+    def program():
+        logging.getLogger("billing").info("charged")
+        logging.getLogger("billing").error("%d is declined", "an order")  # Python only prints the error
+
+    def test(world, caplog=caplog):
+        caplog.set_level(logging.INFO, "billing")
+        world.host("billing").run(program).result()
+        assert caplog.messages == ["charged"]
+
+    assert not project.failure(test, limit_seconds=5)
+
+
+def test_time_machine_is_refused_because_it_replaces_the_same_clocks(project):
+    project.write(time_machine="class travel:\n    def start(self): ...")
+    failure = project.failure("import time_machine\ndef test(world):\n    time_machine.travel().start()")
+    assert "time_machine.travel.start cannot run in the simulator" in failure
 
 
 def test_name_in_an_annotation_is_the_class_of_this_start(project):

@@ -7,6 +7,7 @@ the test shares are *common*: they are imported once, and belong to all processe
 from __future__ import annotations
 
 import importlib
+import re
 import sys
 import sysconfig
 import typing
@@ -24,7 +25,9 @@ from tautolog.sim.programs.libraries import is_common, library_of
 from tautolog.sim.programs.private import Private
 from tautolog.sim.programs.threads import SimThread, interruptions, running
 
-_TEST_FILES: Final = ("test_*.py", "*_test.py", "conftest.py")
+_TEST_FILES: Final = ("test_*.py", "conftest.py")
+_A_TEST: Final = re.compile(rb"^\s*(async )?def test", re.MULTILINE)
+"""A file `*_test.py` must have one, because an application may have an `ab_test.py`."""
 _bootstrap: Final[Any] = importlib._bootstrap  # noqa: SLF001  # no hook surrounds an import
 
 
@@ -71,7 +74,9 @@ def names_of(value: object) -> dict[str, Any]:
 def _is_of_tests(file: str, root: Path) -> bool:
     path = Path(file)
     parts = path.relative_to(root).parts if path.is_relative_to(root) else path.parts[-4:]
-    return not {"tests", "test"}.isdisjoint(parts) or any(fnmatch(path.name, one) for one in _TEST_FILES)
+    if not {"tests", "test"}.isdisjoint(parts) or any(fnmatch(path.name, one) for one in _TEST_FILES):
+        return True
+    return path.name.endswith("_test.py") and path.is_file() and bool(_A_TEST.search(path.read_bytes()))
 
 
 class Modules:

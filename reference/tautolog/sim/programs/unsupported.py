@@ -51,8 +51,9 @@ _REFUSED_WHEN_IMPORTED: Final = {
     "zmq": ("Context.socket",),
     "gevent.monkey": ("patch_all",),
     "eventlet": ("monkey_patch",),
+    "time_machine": ("travel.start",),
 }
-"""More of them. Their sockets are compiled code, or they replace the threads themselves."""
+"""More of them. Their sockets are compiled code, or they replace the threads or the compiled clocks themselves."""
 _UVICORN: Final = "uvicorn.config"
 """By default it takes uvloop if that is installed. The application has not asked for it, so it gets asyncio's loop."""
 _BYTEWAX: Final = "bytewax._bytewax"

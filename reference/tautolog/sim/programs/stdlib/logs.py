@@ -16,6 +16,8 @@ from tautolog.sim.programs.threads import Threads, current_thread, own_state
 
 _SETTINGS: Final = frozenset({"level", "disabled", "propagate", "_disable", "loggerClass", "logRecordFactory"})
 """The attributes of the loggers and of their manager that a configuration sets."""
+_STANDARD: Final = frozenset({*vars(logging.Logger("")), "manager", "__class__"})  # noqa: LOG001  # only its names count
+"""The attributes of each logger. An application may add others, as in `logger.is_configured = True`."""
 
 
 def _of_process(_: Threads) -> dict[tuple[logging.Logger, str], tuple[list[Any], list[Any]]]:
@@ -46,7 +48,8 @@ def _set_items(name: str, logger: logging.Logger, items: list[Any]) -> None:
 
 
 def _assign(owner: Any, name: str, value: Any) -> None:
-    if name in _SETTINGS and name in vars(owner) and (private := own_state()) is not None:
+    is_added = name not in _STANDARD and type(owner) in (logging.Logger, logging.RootLogger)
+    if (is_added or (name in _SETTINGS and name in vars(owner))) and (private := own_state()) is not None:
         private.keep(vars(owner), name)
         private.on_exchange(_forget_levels)
     object.__setattr__(owner, name, value)
