@@ -18,6 +18,7 @@ from typing import Any, Final
 
 import attrs
 
+from tautolog.common.descriptors import raise_limit
 from tautolog.core.broker import Broker
 from tautolog.drawing.watching import Watch
 from tautolog.protocol.codec import compiled
@@ -173,6 +174,7 @@ def _simulate_python(world: World, launcher: Launcher, folder: Folder, log: _Log
     _pins.append(pinned(world))
     _pins[0].__enter__()
     gc.disable()
+    raise_limit()  # all hosts have their files in this process, and those of a killed one keep their numbers
     locks.install()
     logs.install(log)
     signals.install()

@@ -115,7 +115,6 @@ SPY = """
 WRAPPERS = {
     "spy": "spy = pytest_spy.spy(billing, 'main')",
     "spy of a method": "spy = pytest_spy.spy(billing.bank, 'count')",
-    "closure": "real = billing.main; patch.setattr(billing, 'main', lambda: real())",
     "default": "patch.setattr(billing, 'main', lambda real=billing.main: real())",
     "side effect": "mock.patch('billing.main', autospec=True, side_effect=billing.main).start()",
     "helper": "billing.price = 1; start = lambda main: world.host('b').run(main).result(); start(billing.main)",

@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 import logging
+import resource
 import sys
 import time
 from pathlib import Path
@@ -167,6 +168,15 @@ def test_time_machine_is_refused_because_it_replaces_the_same_clocks(project):
     project.write(time_machine="class travel:\n    def start(self): ...")
     failure = project.failure("import time_machine\ndef test(world):\n    time_machine.travel().start()")
     assert "time_machine.travel.start cannot run in the simulator" in failure
+
+
+def test_files_of_killed_starts_do_not_use_up_the_descriptors(project):
+    limits = resource.getrlimit(resource.RLIMIT_NOFILE)
+    resource.setrlimit(resource.RLIMIT_NOFILE, (256, limits[1]))  # the default of macOS
+    try:
+        assert outputs(project, a="note(len(files := [open(__file__) for _ in range(150)]))") == {"a": ["150"] * 2}
+    finally:
+        resource.setrlimit(resource.RLIMIT_NOFILE, limits)
 
 
 def test_name_in_an_annotation_is_the_class_of_this_start(project):
