@@ -11,7 +11,6 @@ from tautolog.core.api import describe_client_quotas, describe_log_dirs, produce
 from tautolog.core.broker import Broker
 from tautolog.core.controller import config_changes, creation
 from tautolog.core.controller.controller import Controller
-from tautolog.core.controller.partitions import Partitions
 from tautolog.core.groups.exclusive_steps import ExclusiveSteps
 from tautolog.core.groups.offsets import Offsets
 from tautolog.core.groups.share.offsets import ShareOffsets
@@ -19,6 +18,7 @@ from tautolog.core.metadata.acls import EVERYTHING
 from tautolog.core.partition.results import Appended
 from tautolog.core.permissions.authorizer import Authorizer
 from tautolog.core.quotas import Quotas
+from tautolog.core.replication import membership
 from tautolog.invariants import loading, steps
 from tautolog.protocol import scram
 from tautolog.protocol.errors import ErrorCode
@@ -116,7 +116,7 @@ BUGS = [
     ("own-transactions", Offsets, "end_transaction", always_commits, Guarantee.ATOMIC_TRANSACTIONS),
     ("inspection", describe_log_dirs, "DescribeLogDirsResult", forgets_a_topic, DESCRIPTIONS),
     ("mistakes", config_changes, "_resource_problem", returns(None), CHANGES),
-    ("stragglers", Partitions, "_refusal", returns(ErrorCode.NONE), Guarantee.FENCED_BROKER),
+    ("stragglers", membership, "refusal", returns(ErrorCode.NONE), Guarantee.FENCED_BROKER),
     ("acls", Authorizer, "operations", returns(EVERYTHING), PERMISSIONS),
     ("users", scram.Mechanism, "server", takes_any_proof, PERMISSIONS),
     ("quotas", Quotas, "count", returns(0), DESCRIPTIONS),
