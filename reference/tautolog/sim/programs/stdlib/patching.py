@@ -7,6 +7,7 @@ thread-local objects, and have kept functions, as in `def append(now=time.time)`
 from __future__ import annotations
 
 import ctypes
+import gc
 from collections.abc import Callable
 from types import BuiltinFunctionType
 from typing import Any, Final, TypeVar
@@ -65,9 +66,13 @@ def put(owner: Any, name: str, value: Any) -> None:
     flags = ctypes.c_ulong.from_address(id(owner) + _FLAGS_AT)
     if flags.value != owner.__flags__:
         raise RuntimeError("the simulator cannot run programs in this implementation of Python")
+    # From Python 3.12 on, the attributes of a built-in class are where `setattr` does not write. It still updates the slots and the caches.
+    (attributes,) = gc.get_referents(vars(owner))
+    before, attributes[name] = attributes.get(name), value
     flags.value &= ~_IMMUTABLE
     setattr(owner, name, value)
     flags.value |= _IMMUTABLE
+    del before  # a cache could point to it until now
 
 
 def replaces(owner: Any, *names: str) -> Callable[[Function], Function]:
