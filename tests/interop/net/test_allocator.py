@@ -16,6 +16,13 @@ PARTITIONS = 24
 PAGES = PARTITIONS * 900_000 // 4096
 
 
+@pytest.fixture(autouse=True)
+def without_settings_of_glibc(monkeypatch):
+    """A broker leaves such settings as they are. A local cluster of Dask puts one into the environment of the tests."""
+    for name in ("MALLOC_TRIM_THRESHOLD_", "MALLOC_MMAP_THRESHOLD_", "MALLOC_ARENA_MAX", "GLIBC_TUNABLES"):
+        monkeypatch.delenv(name, raising=False)
+
+
 def page_faults(pid):
     return int(Path(f"/proc/{pid}/stat").read_text(encoding="utf-8").rpartition(")")[2].split()[7])
 
