@@ -42,6 +42,10 @@ class Connection:
     def close(self) -> None:
         self._socket.close()
 
+    def detach(self) -> socket.socket:
+        """Hand over the socket, which is logged in. The caller closes it."""
+        return self._socket
+
     def version(self, api: Api) -> int | None:
         """Return the highest version that the caller and the broker know, or None."""
         return self._session.version(api)

@@ -30,7 +30,7 @@ def test_brokers_of_the_fixtures_keep_the_guarantees_of_the_model(brokers):
         phases=[Phase.generate],
         suppress_health_check=list(HealthCheck),
     )
-    with pytest.warns(UserWarning, match="left out: .*isolate, isolate_one_way, lose_responses, power_off, stop$"):
+    with pytest.warns(UserWarning, match="left out: .*isolate, isolate_one_way, power_off, stop$"):
         run_state_machine_as_test(lambda: KafkaMachine(brokers), settings=options)
 
 
@@ -65,7 +65,7 @@ def test_external_kafka_is_struck_through_the_functions_of_the_user_and_keeps_wh
         brokers.brokers[broker - 1].restart()
 
     with Cluster(ExternalKafka(brokers.bootstrap, stop=stop, start=start)) as cluster:
-        assert (cluster.brokers, cluster.faults) == ((1, 2, 3), ("stop",))
+        assert (cluster.brokers, cluster.faults) == ((1, 2, 3), ("stop", "cut-off", "lose-responses"))
         cluster.create_topic("orders")
         cluster.start_producer("shop")
         cluster.start_consumer("member", "billing", ["orders"], timeout_ms=60_000)
@@ -88,7 +88,7 @@ def test_failure_on_real_brokers_has_its_steps_and_says_that_no_replay_is_exact(
 
     def fail():
         with Cluster(ExternalKafka(brokers.bootstrap)) as cluster:
-            assert cluster.faults == ()
+            assert cluster.faults == ("cut-off", "lose-responses")
             cluster.create_topic("orders")
             cluster.start_producer("shop")
             cluster.send("shop", "orders", timeout_ms=60_000)

@@ -7,17 +7,34 @@ with exponential backoff. Subclasses get each change through `_metadata_changed`
 from __future__ import annotations
 
 from collections.abc import Mapping, Sequence
+from functools import partial
 from typing import ClassVar, Final
 
 from tautolog.core.runtime.ports import Chance
 from tautolog.protocol.messages._base import ZERO_UUID, Message
-from tautolog.protocol.messages.api_keys import METADATA
+from tautolog.protocol.messages.api_keys import FIND_COORDINATOR, METADATA
+from tautolog.protocol.messages.find_coordinator import Coordinator, FindCoordinatorRequest, FindCoordinatorResponse
 from tautolog.protocol.messages.metadata import MetadataRequest, MetadataRequestTopic, MetadataResponse
 from tautolog.protocol.topic_partition import TopicPartition
-from tautolog.sim.clients.link import ClientNode, Destination, Outcome
+from tautolog.sim.clients.link import ClientNode, Destination, Finish, Outcome
 
 MAX_AGE_MS: Final = 300_000
 """The client renews metadata that is older, as with Kafka's metadata.max.age.ms."""
+
+
+def find_coordinator(key_type: int, key: str, version: int) -> FindCoordinatorRequest:
+    """The request for the coordinator of one group or transactional id."""
+    if version >= 4:
+        return FindCoordinatorRequest(key_type=key_type, coordinator_keys=[key])
+    return FindCoordinatorRequest(key=key, key_type=key_type)
+
+
+def coordinator_in(outcome: Outcome | None) -> Coordinator | FindCoordinatorResponse | None:
+    """The part of a response in any version that has the node id, the host and the port. None after an error."""
+    if not isinstance(outcome, FindCoordinatorResponse):
+        return None
+    found = outcome.coordinators[0] if outcome.coordinators else outcome
+    return None if found.error_code else found
 
 
 class TopicView:
@@ -88,6 +105,10 @@ class ClusterClient(ClientNode):
         if self._attempt > 5:  # two searches that fail together would skip the same live broker for ever
             return known[self.chance.below(len(known))]
         return known[self._turn % len(known)]
+
+    def ask_for_coordinator(self, key_type: int, key: str, finish: Finish) -> None:
+        """Send FindCoordinator to any broker. `coordinator_in` reads the outcome."""
+        self.call(self.any_broker(), FIND_COORDINATOR, partial(find_coordinator, key_type, key), finish)
 
     def refresh_soon(self) -> None:
         """Request metadata after a backoff, unless a request is already planned or sent."""

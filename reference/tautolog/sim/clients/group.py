@@ -19,16 +19,15 @@ from tautolog.core.groups.classic.subscription import read_assignment, write_ass
 from tautolog.core.runtime.timers import Timer
 from tautolog.protocol.errors import ErrorCode
 from tautolog.protocol.messages._base import Message
-from tautolog.protocol.messages.api_keys import FIND_COORDINATOR, HEARTBEAT, JOIN_GROUP, LEAVE_GROUP, SYNC_GROUP
-from tautolog.protocol.messages.find_coordinator import FindCoordinatorRequest, FindCoordinatorResponse
+from tautolog.protocol.messages.api_keys import HEARTBEAT, JOIN_GROUP, LEAVE_GROUP, SYNC_GROUP
 from tautolog.protocol.messages.heartbeat import HeartbeatRequest, HeartbeatResponse
 from tautolog.protocol.messages.join_group import JoinGroupRequest, JoinGroupRequestProtocol, JoinGroupResponse
 from tautolog.protocol.messages.leave_group import LeaveGroupRequest, MemberIdentity
 from tautolog.protocol.messages.sync_group import SyncGroupRequest, SyncGroupRequestAssignment, SyncGroupResponse
 from tautolog.protocol.topic_partition import TopicPartition
 from tautolog.sim.clients.assignors import ASSIGNORS, COOPERATIVE
-from tautolog.sim.clients.cluster import ClusterClient
-from tautolog.sim.clients.link import Destination, Outcome
+from tautolog.sim.clients.cluster import ClusterClient, coordinator_in
+from tautolog.sim.clients.link import Destination, Failure, Outcome
 from tautolog.sim.clients.protocol import VERSION, Subscription, read_subscription, write_subscription
 
 JOIN_GRACE_MS: Final = 5000
@@ -139,22 +138,16 @@ class Membership:
         if self._finding or self.coordinator is not None:
             return
         self._finding = True
-        self.client.call(self.client.any_broker(), FIND_COORDINATOR, self._find_request, self._found)
-
-    def _find_request(self, version: int) -> Message:
-        if version >= 4:
-            return FindCoordinatorRequest(key_type=0, coordinator_keys=[self.group_id])
-        return FindCoordinatorRequest(key=self.group_id)
+        self.client.ask_for_coordinator(0, self.group_id, self._found)
 
     def _found(self, outcome: Outcome) -> None:
         self._finding = False
-        if isinstance(outcome, FindCoordinatorResponse):
-            told = outcome.coordinators[0] if outcome.coordinators else outcome
-            if told.error_code == ErrorCode.NONE:
-                self.coordinator = Destination(told.host, told.port, "group")
-                self._attempt = 0
-                return
-        elif self._attempt > 2:  # this broker may never answer again, and the search for metadata finds another one
+        if (found := coordinator_in(outcome)) is not None:
+            self.coordinator = Destination(found.host, found.port, "group")
+            self._attempt = 0
+            return
+        if isinstance(outcome, Failure) and self._attempt > 2:
+            # this broker may never answer again, and the search for metadata finds another one
             self.client.refresh_soon()
         self._pause()
 

@@ -9,6 +9,7 @@ ends exactly once: with an answer, or with a `Failure` that says whether the req
 from __future__ import annotations
 
 from collections.abc import Callable, Mapping
+from functools import partial
 from typing import Final, NamedTuple, TypeAlias, cast
 
 from tautolog.core.runtime.node import Reply, Request, Send
@@ -124,6 +125,8 @@ class ClientNode:
         self.outbox: list[ClientEffect] = []
         self.timed_out = 0
         """The number of requests without an answer in time. It excludes requests that waited for other members of a group."""
+        self.unsupported: set[tuple[Destination, int]] = set()
+        """The brokers and API keys of the calls that have failed for lack of a common version."""
         self._speaks = {**SPOKEN, **(speaks or {})}
         self._lines: dict[Destination, _Line] = {}
         self._calls: dict[int, Call] = {}
@@ -222,21 +225,21 @@ class ClientNode:
         body = ApiVersionsRequest(client_software_name="tautolog", client_software_version="1")
         self._correlation += 1
         number = self._correlation
-        call = Call(address, API_VERSIONS, lambda _: body, lambda outcome: self._learned(address, line, outcome))
+        call = Call(address, API_VERSIONS, lambda _: body, partial(self._learned, address, line, version))
         call.sent = True
         call.timer = self.after(min(self.request_timeout_ms, SETUP_TIMEOUT_MS), lambda: self._expired(number))
         self._calls[number] = call
         line.pending.append(number)
         self.outbox.append(Send(address, Request(API_VERSIONS, version, self.client_id, body, number)))
 
-    def _learned(self, address: Destination, line: _Line, outcome: Outcome) -> None:
+    def _learned(self, address: Destination, line: _Line, version: int, outcome: Outcome) -> None:
         if not isinstance(outcome, ApiVersionsResponse):
             return  # the connection has ended, and `_drop` ends its requests
         offered = {api.api_key: (api.min_version, api.max_version) for api in outcome.api_keys}
-        if outcome.error_code == ErrorCode.UNSUPPORTED_VERSION:
-            self._ask_versions(address, line, self._agreed(offered, API_VERSIONS) or 0)
+        if outcome.error_code == ErrorCode.UNSUPPORTED_VERSION and version > 0:
+            self._ask_versions(address, line, self._agreed(offered, API_VERSIONS, version - 1) or 0)
             return
-        line.versions = offered
+        line.versions = offered | {API_VERSIONS: offered.get(API_VERSIONS, (version, version))}
         waiting, line.waiting = line.waiting, []
         for number in waiting:
             if number in self._calls:
@@ -246,6 +249,7 @@ class ClientNode:
         call = self._calls[number]
         version = self._agreed(line.versions or {}, call.key, call.highest)
         if version is None:
+            self.unsupported.add((call.address, call.key))
             self._finish(number, Failure("unsupported version", sent=False))
             return
         call.sent = True

@@ -17,6 +17,7 @@ from typing import Any, ClassVar, Final, NamedTuple, TypeAlias
 
 import attrs
 
+from tautolog.client.protocol import name_of_code
 from tautolog.core.runtime.ports import Chance, Instant
 from tautolog.protocol.errors import ErrorCode
 from tautolog.protocol.messages._base import Message
@@ -30,12 +31,10 @@ from tautolog.protocol.messages.api_keys import (
     ADD_OFFSETS_TO_TXN,
     ADD_PARTITIONS_TO_TXN,
     END_TXN,
-    FIND_COORDINATOR,
     INIT_PRODUCER_ID,
     TXN_OFFSET_COMMIT,
 )
 from tautolog.protocol.messages.end_txn import EndTxnRequest
-from tautolog.protocol.messages.find_coordinator import FindCoordinatorRequest, FindCoordinatorResponse
 from tautolog.protocol.messages.init_producer_id import InitProducerIdRequest
 from tautolog.protocol.messages.txn_offset_commit import (
     TxnOffsetCommitRequest,
@@ -45,6 +44,7 @@ from tautolog.protocol.messages.txn_offset_commit import (
 )
 from tautolog.protocol.topic_partition import TopicPartition, by_topic_name
 from tautolog.sim.clients.batches import Batch, Lane
+from tautolog.sim.clients.cluster import coordinator_in
 from tautolog.sim.clients.link import Destination, Failure, Outcome
 from tautolog.sim.clients.producer import Producer
 
@@ -201,7 +201,7 @@ class TransactionalProducer(Producer):
         return not self._failure and super()._may_number(lane)
 
     def _forgotten(self, lane: Lane, batch: Batch, error: int) -> None:
-        self._give_up(lane, batch, error, ErrorCode(error).name)
+        self._give_up(lane, batch, error, name_of_code(error))
 
     def _settle(self, lane: Lane, batch: Batch, outcome: str, error: int, reason: str, base_offset: int = -1) -> None:
         super()._settle(lane, batch, outcome, error, reason, base_offset)
@@ -315,7 +315,7 @@ class TransactionalProducer(Producer):
             if result.error:
                 self._known_as, self.producer_id, self.epoch = _UNKNOWN, -1, -1
                 self._close(
-                    "info" if commit and result.perhaps_done else "fail", self._failure or ErrorCode(result.error).name
+                    "info" if commit and result.perhaps_done else "fail", self._failure or name_of_code(result.error)
                 )
                 return
             before = self.producer_id, self.epoch
@@ -337,7 +337,7 @@ class TransactionalProducer(Producer):
 
     def _note(self, error: int) -> None:
         if error:
-            self._failure = self._failure or ErrorCode(error).name
+            self._failure = self._failure or name_of_code(error)
 
     def _ask(self, coordinator: tuple[int, str], key: int, body: Message, highest: int, finish: Finish) -> None:
         """Send a request, and call `finish` with its final answer. There is one such request at a time."""
@@ -347,11 +347,7 @@ class TransactionalProducer(Producer):
     def _send_question(self, question: _Question) -> None:
         address = self._coordinators.get(question.coordinator)
         if address is None:
-            kind, name = question.coordinator
-            body = FindCoordinatorRequest(key_type=kind, coordinator_keys=[name])
-            self.call(
-                self.any_broker(), FIND_COORDINATOR, lambda _: body, lambda outcome: self._found(question, outcome)
-            )
+            self.ask_for_coordinator(*question.coordinator, lambda outcome: self._found(question, outcome))
         else:
             self.call(
                 address,
@@ -362,8 +358,7 @@ class TransactionalProducer(Producer):
             )
 
     def _found(self, question: _Question, outcome: Outcome) -> None:
-        if isinstance(outcome, FindCoordinatorResponse) and not outcome.coordinators[0].error_code:
-            found = outcome.coordinators[0]
+        if (found := coordinator_in(outcome)) is not None:
             self._coordinators[question.coordinator] = Destination(found.host, found.port, self.lane)
             self._send_question(question)
         else:

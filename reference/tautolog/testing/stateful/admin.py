@@ -1,29 +1,42 @@
-"""The admin client of a `Cluster`. Each method sends its requests once, to the broker that the caller chooses, and waits for them.
+"""The admin client of a `Cluster`. Each method sends its requests once, to the broker that must get them, and waits for them.
 
 It uses the real names of topics and groups only inside of its requests.
 """
 
 from __future__ import annotations
 
-from collections.abc import Callable, Iterable, Mapping
-from typing import Any, Final
+from collections.abc import Callable, Container, Iterable, Mapping, Sequence
+from functools import partial
+from typing import Any, Final, Literal
 
 from tautolog.core.metadata.names import OFFSETS_TOPIC, TRANSACTIONS_TOPIC
 from tautolog.core.runtime.ports import Instant
 from tautolog.protocol.errors import ErrorCode
+from tautolog.protocol.messages import api_keys as keys
 from tautolog.protocol.messages._base import ZERO_UUID, Message
 from tautolog.protocol.messages.api_versions import ApiVersionsRequest
 from tautolog.protocol.messages.delete_groups import DeleteGroupsRequest
 from tautolog.protocol.messages.delete_topics import DeleteTopicsRequest, DeleteTopicState
-from tautolog.protocol.messages.find_coordinator import FindCoordinatorRequest
+from tautolog.protocol.messages.describe_quorum import DescribeQuorumRequest
+from tautolog.protocol.messages.describe_quorum import DescribeQuorumRequestPartitionData as QuorumPartition
+from tautolog.protocol.messages.describe_quorum import DescribeQuorumRequestTopicData as QuorumTopic
 from tautolog.protocol.messages.metadata import MetadataRequest, MetadataRequestTopic, MetadataResponseTopic
-from tautolog.protocol.messages.offset_fetch import OffsetFetchRequest, OffsetFetchRequestTopic
+from tautolog.protocol.messages.offset_fetch import (
+    OffsetFetchRequest,
+    OffsetFetchRequestGroup,
+    OffsetFetchRequestTopic,
+    OffsetFetchRequestTopics,
+)
 from tautolog.protocol.topic_partition import TopicPartition
 from tautolog.sim import requests
-from tautolog.sim.clients.link import ClientNode, Destination, Failure, Outcome
+from tautolog.sim.clients.cluster import coordinator_in, find_coordinator
+from tautolog.sim.clients.link import Build, ClientNode, Destination, Failure, Outcome
 from tautolog.sim.clients.scripts import key_of
 from tautolog.testing.stateful.clients import REQUEST_MS, Surroundings
+from tautolog.testing.stateful.features import ESSENTIAL, Features
+from tautolog.testing.stateful.real.health import too_slow
 from tautolog.testing.stateful.results import CallResult, error_name
+from tautolog.testing.stateful.unusable import DeadBrokerError, MissingApiError
 
 NAME: Final = "admin"
 NO_RESPONSE: Final = "no response"
@@ -37,61 +50,169 @@ _MAY_BE_DONE: Final = (
 
 
 class ClusterAdmin:
-    """`wait(ms, done)` lets time pass. Raises `ConnectionError` if no broker of the bootstrap addresses responds."""
+    """`wait(ms, done)` lets time pass, and `faulty` has the brokers with a fault. Raises `UnusableKafkaError`.
 
-    def __init__(self, around: Surroundings, wait: Callable[[int, Callable[[], bool]], object]) -> None:
+    Attributes:
+        lacks: the names in `features.NEEDS` that some broker does not offer.
+
+    """
+
+    def __init__(
+        self, around: Surroundings, wait: Callable[[int, Callable[[], bool]], object], faulty: Container[int]
+    ) -> None:
         self.timeout_ms = 15 * REQUEST_MS
-        self._wait = wait
-        self._prefix = around.transport.prefix
+        self._wait, self._faulty = wait, faulty
+        self._transport, self._prefix = around.transport, around.transport.prefix
         self._node = ClientNode(around.choices.stream(f"client/{NAME}"), client_id=NAME)
         self._host = around.transport.start_client(NAME, self._node)
-        self.brokers: dict[int, Destination] = {}
-        for host, port in around.transport.bootstrap:  # all of them, because one may not have heard of a new broker yet
-            if (found := self._ask(Destination(host, port), MetadataRequest([]))) is not None:
-                self.brokers |= {broker.node_id: Destination(broker.host, broker.port) for broker in found.brokers}
-        self.brokers = dict(sorted(self.brokers.items()))
-        if not self.brokers:
-            addresses = ",".join(f"{host}:{port}" for host, port in around.transport.bootstrap)
-            raise ConnectionError(f"no Kafka responds at {addresses}; it must need neither TLS nor SASL")
-        versions = self._ask(self.brokers[min(self.brokers)], ApiVersionsRequest("tautolog", "1"), 4)
-        features = {feature.name: feature.max_version_level for feature in getattr(versions, "finalized_features", ())}
-        self.transaction_version = 2 if features.get("transaction.version", 0) >= 2 else 1
+        self.brokers = self._find_brokers()
+        self._features = Features([self._versions(broker) for broker in self.brokers])
+        if missing := self._features.missing(ESSENTIAL):
+            raise MissingApiError(f"this Kafka lacks {missing}, without which nothing can be tested")
+        self.lacks = frozenset(self._features.lacks)
+        self.transaction_version = self._features.transaction_version
+
+    def _find_brokers(self) -> dict[int, Destination]:
+        """Ask at all bootstrap addresses, because one broker may not have heard of a new one yet."""
+        bootstrap = [Destination(host, port) for host, port in self._transport.bootstrap]
+        responses = self._ask_all(bootstrap, keys.METADATA, lambda _: MetadataRequest([]))
+        brokers = {
+            broker.node_id: Destination(broker.host, broker.port)
+            for response in responses
+            for broker in (response.brokers if response else ())
+        }
+        if not brokers:
+            addresses = ",".join(f"{address.host}:{address.port}" for address in bootstrap)
+            if any(responses):
+                raise DeadBrokerError(f"the Kafka at {addresses} lists no live broker")
+            hint = "if it runs, check the settings for TLS and SASL in client_config"
+            raise DeadBrokerError(f"no Kafka responds at {addresses} ({self._why_silent()}); {hint}")
+        return dict(sorted(brokers.items()))
+
+    def _versions(self, broker: int) -> Any:
+        """Ask for the APIs of a broker. A client needs two round trips within one timeout, since it begins with ApiVersions."""
+        address, latencies_ms = self.brokers[broker], []
+        name = f"broker {broker} at {address.host}:{address.port}"
+        for _ in range(3):
+            began_ns = self._transport.now_ns()
+            if (response := self._ask(address, ApiVersionsRequest("tautolog", "1"))) is None:
+                raise DeadBrokerError(
+                    f"{name} is dead, or unreachable at this advertised address ({self._why_silent()})"
+                )
+            latencies_ms.append((self._transport.now_ns() - began_ns) // 1_000_000)
+            if 2 * latencies_ms[-1] < REQUEST_MS:
+                return response
+        raise too_slow(name, "ApiVersions", min(latencies_ms), self._transport.time_scale)
+
+    def _why_silent(self) -> str:
+        return self._transport.why_unreachable() or "requests time out"
+
+    def require(self, feature: str) -> None:
+        """Raise `MissingApiError` if the brokers lack a feature."""
+        if feature in self.lacks:
+            raise MissingApiError(f"this Kafka lacks {feature}: it does not offer {self._features.lacks[feature]}")
 
     def _ask(self, to: Destination, body: Message, highest: int = 32767) -> Any:
         """The response, or None."""
+        return self._ask_all([to], key_of(type(body)), lambda _: body, highest)[0]
+
+    def _ask_all(self, addresses: Sequence[Destination], key: int, build: Build, highest: int = 32767) -> list[Any]:
         outcomes: list[Outcome] = []
 
         def ask(now: Instant) -> None:
             self._node.now, self._node.request_timeout_ms = now, self.timeout_ms
-            self._node.call(to, key_of(type(body)), lambda _: body, outcomes.append, highest=highest)
+            for address in addresses:
+                self._node.call(address, key, build, outcomes.append, highest=highest)
 
         self._host.act(ask)
-        while not outcomes:  # the node ends the call at its timeout
-            self._wait(self.timeout_ms, lambda: bool(outcomes))
-        return None if isinstance(outcomes[0], Failure) else outcomes[0]
+        while len(outcomes) < len(addresses):  # the node ends each call at its timeout
+            self._wait(self.timeout_ms, lambda: len(outcomes) == len(addresses))
+        return [None if isinstance(outcome, Failure) else outcome for outcome in outcomes]
+
+    # roles
+
+    @property
+    def any_broker(self) -> int:
+        """The broker for a request that each one can serve: if possible, one without a fault."""
+        return min(self.brokers, key=lambda broker: broker in self._faulty)
+
+    def controller(self) -> int | None:
+        """The broker that is the active controller. With KRaft, Metadata names a random broker, so the quorum is asked first."""
+        if not self._features.missing({keys.DESCRIBE_QUORUM: 0}):
+            body = DescribeQuorumRequest([QuorumTopic("__cluster_metadata", [QuorumPartition(0)])])
+            response = self._ask(self.brokers[self.any_broker], body)
+            for partition in (part for topic in (response.topics if response else ()) for part in topic.partitions):
+                if not partition.error_code:
+                    return partition.leader_id if partition.leader_id in self.brokers else None
+        return self._named_controller()
+
+    def _named_controller(self) -> int | None:
+        response = self._metadata(self.any_broker, [])
+        return response.controller_id if response and response.controller_id in self.brokers else None
+
+    def _for_changes(self) -> Destination:
+        """Not every broker forwards a change to the controller. If the controller has a fault, another broker is the best chance."""
+        named = self._named_controller() if len(self.brokers) > 1 else None
+        return self.brokers[self.any_broker if named is None or named in self._faulty else named]
+
+    def coordinator(self, kind: Literal["group", "transaction"], name: str) -> int | None:
+        """The coordinator of a group or of a transactional id, or None if it is not known."""
+        found = self._find_coordinator(kind, name)
+        return found.node_id if found and found.node_id in self.brokers else None
+
+    def _find_coordinator(self, kind: Literal["group", "transaction"], name: str) -> Any:
+        build = partial(find_coordinator, int(kind == "transaction"), self._prefix + name)
+        return coordinator_in(self._ask_all([self.brokers[self.any_broker]], keys.FIND_COORDINATOR, build)[0])
+
+    def _ask_coordinator(self, group: str, key: int, build: Build, highest: int = 32767) -> Any:
+        found = self._find_coordinator("group", group)
+        return found and self._ask_all([Destination(found.host, found.port)], key, build, highest)[0]
 
     # topics
 
-    def create_topic(
-        self, broker: int, name: str, partitions: int, replicas: int, config: Mapping[str, str]
-    ) -> CallResult:
-        """The value of the result is the id of the topic."""
+    def create_topic(self, name: str, partitions: int, replicas: int, config: Mapping[str, str]) -> CallResult:
+        """The value of the result is the id of the topic, which is `ZERO_UUID` if the broker does not say it."""
+        if "create topics" in self.lacks:
+            return self._create_automatically(name, partitions)
         body = requests.create_topic(self._prefix + name, partitions, config, replication_factor=replicas)
-        response = self._ask(self.brokers[broker], body)
+        response = self._ask(self._for_changes(), body)
         result = _result(response and response.topics[0])
         result.value = response.topics[0].topic_id if result.ok else None
         return result
 
-    def configure_topic(self, broker: int, name: str, config: Mapping[str, str]) -> CallResult:
+    def _create_automatically(self, name: str, partitions: int) -> CallResult:
+        """A topic that Metadata creates has the broker's defaults, which must give it enough partitions."""
+        body = MetadataRequest([MetadataRequestTopic(ZERO_UUID, self._prefix + name)], allow_auto_topic_creation=True)
+        for _ in range(10):
+            if (response := self._ask(self.brokers[self.any_broker], body)) is None:
+                return CallResult(error=NO_RESPONSE)
+            if any(len(topic.partitions) >= partitions for topic in response.topics):
+                return CallResult("ok", ZERO_UUID)
+            self._wait(REQUEST_MS // 4, lambda: False)
+        raise MissingApiError(
+            f"this Kafka lacks CreateTopics, and creates no topic with {partitions} partitions by itself"
+        )
+
+    def configure_topic(self, name: str, config: Mapping[str, str]) -> CallResult:
         """Set configs of a topic."""
-        response = self._ask(self.brokers[broker], requests.alter_configs(self._prefix + name, config))
+        response = self._ask(self._for_changes(), requests.alter_configs(self._prefix + name, config))
         return _result(response and response.responses[0])
 
-    def delete_topic(self, broker: int, topic_id: bytes) -> CallResult:
-        """Delete a topic by its id, so that a request that arrives late cannot delete the next topic of its name."""
-        response = self._ask(
-            self.brokers[broker], DeleteTopicsRequest([DeleteTopicState(None, topic_id)], [], self.timeout_ms)
-        )
+    def deletes_by_id(self, topic_id: bytes) -> bool:
+        """Otherwise a request that arrives late can delete the next topic of the same name."""
+        return "topic ids" not in self.lacks and topic_id != ZERO_UUID
+
+    def delete_topic(self, name: str, topic_id: bytes) -> CallResult:
+        """Delete a topic, by its id if possible."""
+
+        def build(version: int) -> Message:
+            if version < 6:
+                return DeleteTopicsRequest([], [self._prefix + name], self.timeout_ms)
+            by_id = self.deletes_by_id(topic_id)
+            topic = DeleteTopicState(None, topic_id) if by_id else DeleteTopicState(self._prefix + name, ZERO_UUID)
+            return DeleteTopicsRequest([topic], [], self.timeout_ms)
+
+        (response,) = self._ask_all([self._for_changes()], keys.DELETE_TOPICS, build)
         return _result(response and response.responses[0])
 
     def topics(self, broker: int, names: Iterable[str]) -> dict[str, MetadataResponseTopic] | None:
@@ -99,7 +220,9 @@ class ClusterAdmin:
         response = self._metadata(broker, [self._prefix + name for name in names])
         if response is None:
             return None
-        return {topic.name.removeprefix(self._prefix): topic for topic in response.topics if topic.partitions}
+        return {
+            topic.name.removeprefix(self._prefix): topic for topic in response.topics if topic.name and topic.partitions
+        }
 
     def _metadata(self, broker: int, real_names: Iterable[str]) -> Any:
         wanted = [MetadataRequestTopic(ZERO_UUID, name) for name in real_names]
@@ -120,7 +243,9 @@ class ClusterAdmin:
                 if partition.leader_id < 0 or len(partition.isr_nodes) < len(partition.replica_nodes):
                     name = f"{topic.name.removeprefix(self._prefix)}-{partition.partition_index}"
                     return f"{name} has the leader {partition.leader_id} and the in-sync replicas {partition.isr_nodes}"
-            views.append({(topic.topic_id, part.partition_index, part.leader_epoch) for topic, part in partitions})
+            views.append(
+                {(topic.name, topic.topic_id, part.partition_index, part.leader_epoch) for topic, part in partitions}
+            )
         return "" if all(view == views[0] for view in views) else "the brokers disagree about topics or leaders"
 
     # offsets
@@ -133,27 +258,30 @@ class ClusterAdmin:
         found = response and response.topics[0].partitions[0]
         return None if not found or found.error_code else int(found.offset)
 
-    def committed(self, broker: int, group: str, place: TopicPartition) -> CallResult:
+    def committed(self, group: str, place: TopicPartition) -> CallResult:
         """The value of the result is the committed offset, or None."""
-        coordinator = self._coordinator(broker, group)
-        body = OffsetFetchRequest(self._prefix + group, [OffsetFetchRequestTopic(self._prefix + place[0], [place[1]])])
-        response = coordinator and self._ask(coordinator, body, 7)
-        if not response or response.error_code:
-            return CallResult(error=error_name(response.error_code) if response else NO_RESPONSE)
-        found = response.topics[0].partitions[0]
-        if found.error_code:
-            return CallResult(error=error_name(found.error_code))
-        return CallResult("ok", None if found.committed_offset < 0 else found.committed_offset)
+        group_id, topic = self._prefix + group, self._prefix + place[0]
 
-    def delete_group(self, broker: int, group: str) -> bool:
+        def build(version: int) -> Message:
+            if version < 8:
+                return OffsetFetchRequest(group_id, [OffsetFetchRequestTopic(topic, [place[1]])])
+            topics = [OffsetFetchRequestTopics(topic, ZERO_UUID, [place[1]])]
+            return OffsetFetchRequest(groups=[OffsetFetchRequestGroup(group_id, topics=topics)])
+
+        if not (response := self._ask_coordinator(group, keys.OFFSET_FETCH, build, 9)):
+            return CallResult(error=NO_RESPONSE)
+        of_group = response.groups[0] if response.groups else response
+        found = [partition for entry in of_group.topics for partition in entry.partitions]
+        if errors := [part.error_code for part in (of_group, *found) if part.error_code]:
+            return CallResult(error=error_name(errors[0]))
+        return CallResult("ok", next((part.committed_offset for part in found if part.committed_offset >= 0), None))
+
+    def delete_group(self, group: str) -> bool:
         """Return whether the group is gone. A member that was killed keeps it until its session ends."""
-        coordinator = self._coordinator(broker, group)
-        response = coordinator and self._ask(coordinator, DeleteGroupsRequest([self._prefix + group]))
+        response = self._ask_coordinator(
+            group, keys.DELETE_GROUPS, lambda _: DeleteGroupsRequest([self._prefix + group])
+        )
         return response is not None and response.results[0].error_code in {ErrorCode.NONE, ErrorCode.GROUP_ID_NOT_FOUND}
-
-    def _coordinator(self, broker: int, group: str) -> Destination | None:
-        found = self._ask(self.brokers[broker], FindCoordinatorRequest(key=self._prefix + group), 3)
-        return None if found is None or found.error_code else Destination(found.host, found.port)
 
 
 def _result(part: Any) -> CallResult:

@@ -20,7 +20,7 @@ from tautolog.sim.clients.transactions import TransactionalProducer
 from tautolog.testing.stateful.history import ClusterHistory, Operation
 from tautolog.testing.stateful.model import Commit, Model, Ownership, Sent, Transaction
 from tautolog.testing.stateful.results import STATUS_OF, CallResult, NumberedRecord, error_name
-from tautolog.testing.stateful.targets import Transport
+from tautolog.testing.stateful.transport import Transport
 
 REQUEST_MS: Final = 2000
 RETRY_MS: Final = 10_000

@@ -19,11 +19,12 @@ from tautolog.drawing.watching import Watch
 from tautolog.testing.fixtures.brokers import Kafka, as_text
 from tautolog.testing.stateful import admin, failures
 from tautolog.testing.stateful.clients import REQUEST_MS, RecordedConsumer, RecordedProducer, RecordedTransactions
+from tautolog.testing.stateful.real.transport import SocketTransport
 from tautolog.testing.stateful.results import CallResult, NumberedRecord
 from tautolog.testing.stateful.session import LAST_PRODUCER, READER, Session
 from tautolog.testing.stateful.simulator import SimulatorTransport
-from tautolog.testing.stateful.sockets import SocketTransport
-from tautolog.testing.stateful.targets import ExternalKafka, SimulatedKafka, Transport
+from tautolog.testing.stateful.targets import ExternalKafka, SimulatedKafka
+from tautolog.testing.stateful.transport import Transport
 
 P = ParamSpec("P")
 STEPS: Final[set[str]] = set()

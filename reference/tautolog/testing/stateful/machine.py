@@ -14,9 +14,9 @@ from hypothesis.stateful import RuleBasedStateMachine, initialize, precondition,
 
 from tautolog.testing.fixtures.brokers import Kafka
 from tautolog.testing.stateful.cluster import Cluster
+from tautolog.testing.stateful.real.transport import faults_of
 from tautolog.testing.stateful.results import CallResult
 from tautolog.testing.stateful.simulator import EFFECTS
-from tautolog.testing.stateful.sockets import faults_of
 from tautolog.testing.stateful.targets import ExternalKafka, SimulatedKafka
 
 PARTITIONS: Final = st.sampled_from([("orders", 0), ("orders", 1), ("events", 0)])

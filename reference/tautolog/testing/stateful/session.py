@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 from collections.abc import Callable, Iterable, Mapping, Sequence
+from contextlib import suppress
 from functools import partial
 from itertools import count
 from math import inf
@@ -10,6 +11,7 @@ from typing import Final
 
 import attrs
 
+from tautolog.protocol.messages._base import ZERO_UUID
 from tautolog.protocol.topic_partition import TopicPartition
 from tautolog.sim.choices import Seeded
 from tautolog.testing.stateful.admin import NO_RESPONSE, ClusterAdmin
@@ -24,12 +26,15 @@ from tautolog.testing.stateful.clients import (
 from tautolog.testing.stateful.history import ClusterHistory, key_of
 from tautolog.testing.stateful.model import Model, Sent
 from tautolog.testing.stateful.results import CallResult, NumberedRecord
-from tautolog.testing.stateful.targets import Transport
+from tautolog.testing.stateful.transport import Transport
+from tautolog.testing.stateful.unusable import UnusableKafkaError
 
 RECOVERY_MS: Final = 90_000
 """How long each wait may last when there are no faults."""
 REPLICATION_MS: Final = 5000
 """How long a read waits for a record to reach the followers, which `acks=1` acknowledges before."""
+LAST_ATTEMPT_MS: Final = 4000
+"""How long the run tries to delete its topics and groups on a Kafka that is unusable."""
 READER, LAST_PRODUCER = "reader", "last-producer"
 _DOWN: Final = frozenset({"stop", "kill", "power-off", "wipe"})
 _OUT_OF_THE_QUORUM: Final = _DOWN | {"pause", "fill-disk"}
@@ -42,7 +47,7 @@ class Session:
 
     def __init__(self, transport: Transport, seed: int) -> None:
         self.transport = transport
-        self.model = Model(self.now_ms)
+        self.model = Model(lambda: self.now_ms() * transport.time_scale)
         self.history = ClusterHistory(transport.now_ns)
         self.around = Surroundings(transport, Seeded(seed), self.model, self.history)
         self.producers: dict[str, RecordedProducer] = {}
@@ -53,7 +58,11 @@ class Session:
         self._faults: dict[int, list[str]] = {}
         self._ends_ms: dict[int, float] = {}
         self._settled = True
-        self.admin = ClusterAdmin(self.around, self.wait)
+        self._late_deletions: set[str] = set()
+        """The topics whose deletion by name has had no result. It may still delete a later topic of that name."""
+        self.unusable: UnusableKafkaError | None = None
+        """Why this Kafka cannot be tested any further. Each later wait raises it again."""
+        self.admin = ClusterAdmin(self.around, self.wait, self._faults)
 
     # time
 
@@ -64,11 +73,15 @@ class Session:
     def wait(self, duration_ms: int, done: Callable[[], bool] = lambda: False) -> bool:
         """Let time pass until `done()`, and return whether it holds. Faults end when their time is over."""
         end_ms = self.now_ms() + duration_ms
-        while True:
+        while self.unusable is None:
             self._repair([broker for broker, due_ms in self._ends_ms.items() if due_ms <= self.now_ms()])
             if done() or self.now_ms() >= end_ms:
                 return done()
-            self.transport.run(int(min([end_ms, *self._ends_ms.values()])) - self.now_ms(), done)
+            try:
+                self.transport.run(int(min([end_ms, *self._ends_ms.values()])) - self.now_ms(), done)
+            except UnusableKafkaError as error:
+                self.unusable = error
+        raise self.unusable
 
     def outcome(self, result: CallResult, timeout_ms: int) -> CallResult:
         """Wait until a client has ended a call."""
@@ -122,11 +135,6 @@ class Session:
             result.status, self.admin.timeout_ms = "ok", 15 * REQUEST_MS
         return result
 
-    @property
-    def _broker(self) -> int:
-        """The broker for admin requests: if possible, one without a fault."""
-        return min(self.admin.brokers, key=lambda broker: broker in self._faults)
-
     # topics
 
     def create_topic(self, name: str, partitions: int, replicas: int, config: Mapping[str, str]) -> CallResult:
@@ -134,7 +142,7 @@ class Session:
         config = _KEEP_ALL | {"min.insync.replicas": str(min(2, replicas)), **config}
         self.partitions[name] = max(partitions, self.partitions.get(name, 0))
         earlier = self.model.acknowledged_records(name)
-        ask = partial(self.admin.create_topic, self._broker, name, partitions, replicas, config)
+        ask = partial(self.admin.create_topic, name, partitions, replicas, config)
         result = self._configure(name, config, ask)
         topic_id, result.value = result.value, None
 
@@ -143,15 +151,17 @@ class Session:
                 # A broker that is down catches up before it serves clients again.
                 return True
             found = (self.admin.topics(broker, [name]) or {}).get(name)
-            return found is not None and found.topic_id == topic_id
+            return found is not None and (found.topic_id == topic_id or ZERO_UUID in {found.topic_id, topic_id})
 
-        if result.ok and self._repeat(lambda: all(map(is_known, self.admin.brokers)), self.admin.timeout_ms):
+        known = result.ok and self._repeat(lambda: all(map(is_known, self.admin.brokers)), self.admin.timeout_ms)
+        if known and name not in self._late_deletions:
             self.model.created(name, earlier)
         return result
 
     def configure_topic(self, name: str, config: Mapping[str, str]) -> CallResult:
         """Set configs of a topic."""
-        return self._configure(name, config, partial(self.admin.configure_topic, self._broker, name, config))
+        self.admin.require("alter configs")
+        return self._configure(name, config, partial(self.admin.configure_topic, name, config))
 
     def _configure(self, name: str, config: Mapping[str, str], ask: Callable[[], CallResult]) -> CallResult:
         """The model hears of the configs first, because a consumer can see their effect before the response arrives."""
@@ -161,15 +171,19 @@ class Session:
         return result
 
     def delete_topic(self, name: str) -> CallResult:
-        topics = self.admin.topics(self._broker, [name])
+        self.admin.require("delete topics")
+        topics = self.admin.topics(self.admin.any_broker, [name])
         if not topics:
             return CallResult("refused", error=NO_RESPONSE if topics is None else "UNKNOWN_TOPIC_OR_PARTITION")
         self.model.delete(name)
-        return self.admin.delete_topic(self._broker, topics[name].topic_id)
+        result = self.admin.delete_topic(name, topics[name].topic_id)
+        if result.status == "unknown" and not self.admin.deletes_by_id(topics[name].topic_id):
+            self._late_deletions.add(name)
+        return result
 
     def leaders(self, names: Iterable[str]) -> dict[TopicPartition, int] | None:
         """The leader of each partition that exists, or -1. None if the broker does not respond."""
-        topics = self.admin.topics(self._broker, names)
+        topics = self.admin.topics(self.admin.any_broker, names)
         if topics is None:
             return None
         leaders = {(name, part.partition_index): part.leader_id for name in topics for part in topics[name].partitions}
@@ -188,7 +202,7 @@ class Session:
         asked, results = self.model.moment(), []
 
         def answered() -> bool:
-            results.append(self.admin.committed(self._broker, group, place))
+            results.append(self.admin.committed(group, place))
             return results[-1].ok
 
         if self._repeat(answered, timeout_ms) and self._settled:
@@ -288,7 +302,8 @@ class Session:
     def _write_once_more(self) -> str:
         """Brokers that refuse everything would break no other guarantee. The history has ended with the last read, so it lacks this."""
         unrecorded = attrs.evolve(self.around, history=ClusterHistory(self.transport.now_ns))
-        producer = self.producers[LAST_PRODUCER] = RecordedProducer(unrecorded, LAST_PRODUCER)
+        idempotent = "idempotence" not in self.admin.lacks
+        producer = self.producers[LAST_PRODUCER] = RecordedProducer(unrecorded, LAST_PRODUCER, idempotent=idempotent)
         results: dict[TopicPartition, CallResult] = {}
 
         def all_written() -> bool:
@@ -321,17 +336,28 @@ class Session:
 
     def clean(self) -> list[str]:
         """End the faults, and delete the topics and groups of this run. Return the real names of those that are left."""
-        self._end_clients()
-        if not self._settled:
-            self.heal()
-
-        def topic_is_gone(name: str) -> bool:
-            topics = self.admin.topics(self._broker, [name])
-            return topics == {} or (
-                topics is not None and self.admin.delete_topic(self._broker, topics[name].topic_id).ok
-            )
-
         groups = dict.fromkeys(str(consumer.group) for consumer in self.consumers.values())
-        left = [group for group in groups if not self._repeat(partial(self.admin.delete_group, self._broker, group))]
-        left += [name for name in self.partitions if not self._repeat(partial(topic_is_gone, name))]
-        return [self.transport.prefix + name for name in left]
+        left = [(name, self._topic_is_gone, "delete topics") for name in self.partitions]
+        left += [(group, self.admin.delete_group, "delete groups") for group in groups]
+        is_usable, self.unusable = self.unusable is None, None
+        self._end_clients()
+        self._repair(list(self._faults))
+        with suppress(UnusableKafkaError):
+            if not is_usable:
+                self.admin.timeout_ms = LAST_ATTEMPT_MS
+            elif not self._settled:
+                self.heal()
+            end_ms = self.now_ms() + (RECOVERY_MS if is_usable else LAST_ATTEMPT_MS)
+
+            def all_gone() -> bool:
+                for name, delete, feature in list(left):
+                    if feature not in self.admin.lacks and self.now_ms() < end_ms and delete(name):
+                        left.remove((name, delete, feature))
+                return all(feature in self.admin.lacks for _, _, feature in left)
+
+            self._repeat(all_gone, end_ms - self.now_ms())
+        return [self.transport.prefix + name for name, _, _ in left]
+
+    def _topic_is_gone(self, name: str) -> bool:
+        topics = self.admin.topics(self.admin.any_broker, [name])
+        return topics == {} or (topics is not None and self.admin.delete_topic(name, topics[name].topic_id).ok)

@@ -73,6 +73,7 @@ class SimulatorTransport:
     prefix = ""
     faults: Collection[str] = tuple(EFFECTS)
     starts_need_majority = False
+    time_scale = 1
 
     def __init__(self, target: SimulatedKafka, seed: int, watch: Watch | None = None) -> None:
         self.world = World(Seeded(seed))
@@ -146,6 +147,9 @@ class SimulatorTransport:
         for fault in self._active:
             if fault.kind in {"cut", "cut-one-way"}:  # two isolated brokers share a link, which was just healed
                 FAULTS[fault.kind].begin(self.world, fault)
+
+    def why_unreachable(self) -> str:
+        return ""
 
     def disks(self) -> str:
         """A digest of the disks of all brokers."""

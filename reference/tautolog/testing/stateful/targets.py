@@ -2,20 +2,25 @@
 
 from __future__ import annotations
 
-from collections.abc import Callable, Collection, Mapping, Sequence
-from typing import Any, Protocol
+import os
+from collections.abc import Callable, Mapping, Sequence
+from pathlib import Path
 
 import attrs
 
+from tautolog.client import configs
+from tautolog.client.errors import InvalidInput
 from tautolog.core.configs.broker import BrokerConfig
 from tautolog.core.runtime.protections import Protection
 from tautolog.net.addresses import read_address
 from tautolog.net.refused import Refused
+from tautolog.net.security.client import ClientSecurity
 from tautolog.net.server.node import Fsync
-from tautolog.sim.clients.link import ClientNode
 from tautolog.testing.fixtures.brokers import as_text
 
 MOST_BROKERS = 99
+LARGEST_TIME_SCALE = 40
+"""With a larger one, the timeout of a transaction would exceed Kafka's limit of 15 minutes."""
 
 
 def _names(names: str | Sequence[str]) -> tuple[str, ...]:
@@ -53,26 +58,54 @@ class SimulatedKafka:
 
 @attrs.frozen
 class ExternalKafka:
-    """Any Kafka that runs already, and that needs neither TLS nor SASL. All its brokers must run when a `Cluster` begins.
+    """Any Kafka that runs already. All its brokers must run when a `Cluster` begins.
 
     The names of the topics, groups and transactional ids begin with `tautolog-` and a random text. The cluster deletes its topics
-    and groups at its end, and touches no others.
+    and groups at its end, and touches no others. The faults `cut-off` and `lose-responses` need only the address.
 
     Attributes:
         bootstrap: the value of `bootstrap.servers`.
-        stop: ends the broker with this node id in any way, and returns when it has ended. Without it, there are no faults.
+        stop: ends the broker with this node id in any way, and returns when it has ended. It adds the fault `stop`.
         start: starts that broker again. It may wait until the broker is ready, because each call has its own thread.
+        pause, resume: freeze a broker, and let it go on. They add the fault `pause`.
+        client_config: the client configs for TLS and SASL, as for `-X`; or the path of a file, as for `--command-config`,
+            from which only those configs are taken.
+        time_scale: makes all timeouts, waits and faults this many times as long, for brokers with a high latency.
 
     """
 
     bootstrap: str
     stop: Callable[[int], object] | None = attrs.field(default=None, kw_only=True)
     start: Callable[[int], object] | None = attrs.field(default=None, kw_only=True)
+    pause: Callable[[int], object] | None = attrs.field(default=None, kw_only=True)
+    resume: Callable[[int], object] | None = attrs.field(default=None, kw_only=True)
+    client_config: Mapping[str, object] | str | os.PathLike[str] | None = attrs.field(
+        default=None, kw_only=True, repr=False, hash=False
+    )
+    time_scale: int = attrs.field(default=1, kw_only=True)
 
     def __attrs_post_init__(self) -> None:
         addresses(self.bootstrap)
         if (self.stop is None) != (self.start is None):
             raise ValueError("give both stop and start, or neither: each stopped broker must start again")
+        if (self.pause is None) != (self.resume is None):
+            raise ValueError("give both pause and resume, or neither: each paused broker must go on")
+        if type(self.time_scale) is not int or not 1 <= self.time_scale <= LARGEST_TIME_SCALE:
+            raise ValueError(f"time_scale={self.time_scale!r}: expected a whole number from 1 to {LARGEST_TIME_SCALE}")
+        security_of(self.client_config)
+
+
+def security_of(client_config: Mapping[str, object] | str | os.PathLike[str] | None) -> ClientSecurity | None:
+    """The TLS context and the login in a `client_config`. Raises `ValueError`."""
+    try:
+        if isinstance(client_config, str | os.PathLike):
+            return configs.split(configs.read(Path(client_config)))[0]
+        security, others = configs.split(as_text(client_config or {}))
+    except InvalidInput as error:
+        raise ValueError(f"client_config: {error.message.removeprefix('--command-config ')}") from None
+    if others:
+        raise ValueError(f"client_config takes only configs for TLS and SASL, and not {', '.join(others)}")
+    return security
 
 
 def addresses(bootstrap: str) -> list[tuple[str, int]]:
@@ -81,50 +114,3 @@ def addresses(bootstrap: str) -> list[tuple[str, int]]:
         return [read_address("bootstrap", address.strip()) for address in bootstrap.split(",")]
     except Refused as refusal:
         raise ValueError(str(refusal)) from None
-
-
-class ClientHost(Protocol):
-    """Runs one client node, as `tautolog.sim.clients.process.ClientProcess` does."""
-
-    on_step: Callable[[Any], None]
-
-    def act(self, action: Callable[..., Any], *arguments: Any) -> None:
-        """Call `action(now, *arguments)` soon, and then send the requests of the node."""
-
-    def pause(self) -> None:
-        """Let the node hear nothing, and stop its timers."""
-
-    def resume(self) -> None:
-        """End a pause."""
-
-    def kill(self) -> None:
-        """Close its connections, and never call the node again."""
-
-
-class Transport(Protocol):
-    """The time, the connections and the faults of one run."""
-
-    bootstrap: Sequence[tuple[str, int]]
-    prefix: str
-    """The beginning of the names of topics, groups and transactional ids."""
-    faults: Collection[str]
-    starts_need_majority: bool
-    """Whether `repair` waits for a broker that can become ready only beside a majority."""
-
-    def now_ns(self) -> int:
-        """The time since the run began."""
-
-    def start_client(self, name: str, node: ClientNode) -> ClientHost:
-        """Start a client. An earlier one of this name has been killed."""
-
-    def run(self, duration_ms: int, done: Callable[[], bool]) -> None:
-        """Let this time pass, but return as soon as `done()` is true after an event."""
-
-    def strike(self, fault: str, broker: int) -> None:
-        """Begin a fault."""
-
-    def repair(self, faults: Mapping[int, Collection[str]]) -> None:
-        """End the faults of these brokers."""
-
-    def close(self) -> None:
-        """End all clients."""

@@ -1,0 +1,10 @@
+"""Runs the clients of a `Cluster` against real brokers.
+
+| module | job |
+|---|---|
+| `transport.py` | the event loop of the clients, and the faults of their connections |
+| `connection.py` | one socket, with TLS and SASL, and the messages that wait on it |
+| `responses.py` | decodes a response, and refuses a malformed one |
+| `health.py` | tells a slow or dead broker from one that breaks a guarantee |
+| `processes.py` | the faults of the brokers' processes |
+"""

@@ -1,0 +1,141 @@
+"""Tells a broker that cannot be tested from one that breaks a guarantee.
+
+Clients retry, so a broker that is slow or dead looks like one that makes no progress, and only after minutes. The connections know
+more. One failure proves nothing, because a broker may be collecting garbage; a diagnosis needs an unbroken series of them.
+"""
+
+from __future__ import annotations
+
+from math import ceil
+from typing import Final
+
+from tautolog.core.runtime.node import Request
+from tautolog.protocol.errors import ErrorCode
+from tautolog.protocol.messages import api_keys as keys
+from tautolog.sim.clients.link import WAIT_FOR_MEMBERS, Destination
+from tautolog.testing.stateful.features import api_name
+from tautolog.testing.stateful.real.connection import BrokerConnection, Exchange
+from tautolog.testing.stateful.real.responses import entries
+from tautolog.testing.stateful.unusable import (
+    DeadBrokerError,
+    MalformedResponseError,
+    MissingApiError,
+    SlowBrokerError,
+    UnusableKafkaError,
+)
+
+DEAD_MS: Final = 40_000
+"""How long a broker may be silent. It includes the start of a JVM, if the function `start` does not wait for it."""
+FAILING_MS: Final = 20_000
+"""How long a broker that is alive may fail each request of one API and one client."""
+LEAST_FAILURES: Final = 3
+COMFORTABLE_MS: Final = 500
+"""The latency at which the timeouts of the clients leave room for a new connection and a retry."""
+
+
+def too_slow(broker: str, api: str, latency_ms: int, time_scale: int) -> SlowBrokerError:
+    """The error for a latency, which is in the time of the test."""
+    real_ms = latency_ms * time_scale
+    advised = max(2 * time_scale, ceil(real_ms / COMFORTABLE_MS))
+    return SlowBrokerError(
+        f"{broker} is too slow for the timeouts of the clients: without a fault, {api} takes {real_ms / 1000:.1f} s or more. "
+        f"ExternalKafka(..., time_scale={advised}) gives it more time"
+    )
+
+
+class Health:
+    """Follows all connections of a run. `diagnosis` is the first reason why the run cannot go on."""
+
+    def __init__(self, time_scale: int) -> None:
+        self.diagnosis: UnusableKafkaError | None = None
+        self.node_ids: dict[tuple[str, int], int] = {}
+        self.last_failure = ""
+        self._time_scale = time_scale
+        self._faultless_since_ms: int | None = 0
+        self._silences: dict[tuple[str, int], list[int]] = {}
+        self._failures: dict[tuple[str, Destination, int], list[int]] = {}
+        """By client, address and API key: the times of the requests that have failed since the last success."""
+
+    def expect_responses(self, since_ms: int | None) -> None:
+        """None means that a process has a fault. That excuses all brokers, because the others may wait for it."""
+        self._faultless_since_ms = since_ms
+        self._silences.clear()
+        self._failures.clear()
+
+    def name(self, address: Destination) -> str:
+        """How a message calls the broker at an address."""
+        node_id = self.node_ids.get(address[:2])
+        return ("the broker" if node_id is None else f"broker {node_id}") + f" at {address.host}:{address.port}"
+
+    def report(self, diagnosis: UnusableKafkaError) -> None:
+        self.diagnosis = self.diagnosis or diagnosis
+
+    def malformed(self, address: Destination, request: Request | None, problem: object) -> None:
+        asked = "" if request is None else f" to {_api(request)}"
+        hint = "" if self.node_ids else "; if it needs TLS, give ExternalKafka a client_config"
+        self.report(
+            MalformedResponseError(f"{self.name(address)} has sent a malformed response{asked}: {problem}{hint}")
+        )
+
+    def responded(self, connection: BrokerConnection, exchange: Exchange, now_ms: int, *, late: bool) -> None:
+        """Note a response. It is `late` if its client has given up."""
+        address, request, response = connection.address, exchange.request, exchange.response
+        self._silences.pop(address[:2], None)
+        if request.key == keys.METADATA:
+            self.node_ids |= {(broker.host, broker.port): broker.node_id for broker in response.brokers}
+        if request.key != keys.API_VERSIONS and getattr(response, "error_code", 0) == ErrorCode.UNSUPPORTED_VERSION:
+            self._lacks(address, request, "responds with UNSUPPORTED_VERSION")
+        elif not late or _has_waited_for_others(exchange):
+            self._failures.pop((connection.client, address, request.key), None)
+        elif self._keeps_failing(connection, exchange, now_ms):
+            self.report(too_slow(self.name(address), _api(request), now_ms - exchange.sent_ms, self._time_scale))
+
+    def failed(self, connection: BrokerConnection, error: Exception, now_ms: int) -> None:
+        """Note a connection that was refused, that the broker has closed, or on which a response is long overdue."""
+        address, exchange = connection.address, next(iter(connection.in_flight), None)
+        self.last_failure = (getattr(error, "strerror", None) or str(error)).lower()
+        if self._faultless_since_ms is None or address[:2] not in self.node_ids:
+            return
+        if exchange is None and connection.socket is not None:  # a broker may close an idle connection
+            return
+        silence = self._silences.setdefault(address[:2], [])
+        silence.append(max(self._faultless_since_ms, now_ms if exchange is None else exchange.sent_ms))
+        if len(silence) > 1 and (silent_ms := now_ms - min(silence)) >= DEAD_MS:
+            seconds = silent_ms * self._time_scale // 1000
+            problem = f"it has no fault, and has not responded for {seconds} s ({self.last_failure})"
+            self.report(DeadBrokerError(f"{self.name(address)} is dead or unreachable: {problem}"))
+        # Each connection begins with ApiVersions, so a broker that gets another request has been alive just before.
+        if exchange is None or exchange.request.key == keys.API_VERSIONS:
+            return
+        if not self._keeps_failing(connection, exchange, now_ms):
+            return
+        if connection.incoming:
+            self.malformed(address, exchange.request, "it is shorter than its size says")
+        elif not isinstance(error, TimeoutError):
+            self._lacks(address, exchange.request, "closes the connection at each such request")
+        elif exchange.request.key not in WAIT_FOR_MEMBERS:
+            self.report(
+                too_slow(self.name(address), _api(exchange.request), now_ms - exchange.sent_ms, self._time_scale)
+            )
+
+    def _keeps_failing(self, connection: BrokerConnection, exchange: Exchange, now_ms: int) -> bool:
+        if self._faultless_since_ms is None or exchange.sent_ms < self._faultless_since_ms or connection.is_disturbed:
+            return False
+        failures = self._failures.setdefault((connection.client, connection.address, exchange.request.key), [])
+        failures.append(exchange.sent_ms)
+        return len(failures) >= LEAST_FAILURES and now_ms - failures[0] >= FAILING_MS
+
+    def _lacks(self, address: Destination, request: Request, evidence: str) -> None:
+        self.report(MissingApiError(f"{self.name(address)} lacks {_api(request)}: it advertises it, but {evidence}"))
+
+
+def _api(request: Request) -> str:
+    return f"{api_name(request.key)} v{request.version}"
+
+
+def _has_waited_for_others(exchange: Exchange) -> bool:
+    """A rebalance or a replication that never ends is a lack of progress, which the end of the run reports."""
+    if exchange.request.key != keys.PRODUCE:
+        return exchange.request.key in WAIT_FOR_MEMBERS
+    results = entries(exchange.response, "responses.partition_responses")
+    return any(result.error_code == ErrorCode.REQUEST_TIMED_OUT for result in results)

@@ -1,0 +1,58 @@
+"""Decodes the response of a broker that may be unfinished. The clients rely on its shape, and would crash or retry for ever."""
+
+from __future__ import annotations
+
+from collections import deque
+from typing import Any, Final
+
+from tautolog.core.runtime.node import Request
+from tautolog.protocol.codec import decode_response
+from tautolog.protocol.errors import ErrorCode, ProtocolError
+from tautolog.protocol.messages import api_keys as keys
+from tautolog.protocol.messages.api_versions import ApiVersionsResponse
+from tautolog.protocol.records.errors import RecordsError
+from tautolog.sim.clients.fetching import unpack
+
+_RESULTS: Final[dict[int, list[tuple[str, str]]]] = {
+    keys.PRODUCE: [("topic_data.partition_data", "responses.partition_responses")],
+    keys.LIST_OFFSETS: [("topics.partitions", "topics.partitions")],
+    keys.OFFSET_COMMIT: [("topics.partitions", "topics.partitions")],
+    keys.TXN_OFFSET_COMMIT: [("topics.partitions", "topics.partitions")],
+    keys.OFFSET_FETCH: [("groups", "groups")],
+    keys.FIND_COORDINATOR: [("coordinator_keys", "coordinators")],
+    keys.CREATE_TOPICS: [("topics", "topics")],
+    keys.DELETE_TOPICS: [("topics", "responses"), ("topic_names", "responses")],
+    keys.DELETE_GROUPS: [("groups_names", "results")],
+    keys.INCREMENTAL_ALTER_CONFIGS: [("resources", "responses")],
+}
+"""The entries of a request, and the entries of the response that must have a result for each."""
+
+
+def entries(message: Any, path: str) -> list[Any]:
+    """The entries of nested lists, such as `topics.partitions`."""
+    found = [message]
+    for name in path.split("."):
+        found = [entry for parent in found for entry in getattr(parent, name) or ()]
+    return found
+
+
+def decode(request: Request, frame: bytes) -> Any:
+    """Return the response to a request. Raises `ProtocolError`."""
+    if (correlation_id := int.from_bytes(frame[:4])) != request.token:
+        raise ProtocolError(f"its correlation id is {correlation_id}, and that of the request is {request.token}")
+    if request.key == keys.API_VERSIONS and int.from_bytes(frame[4:6]) == ErrorCode.UNSUPPORTED_VERSION:
+        try:
+            return decode_response(request.key, 0, frame)[1]
+        except ProtocolError:  # librdkafka also accepts this error in any format
+            return ApiVersionsResponse(ErrorCode.UNSUPPORTED_VERSION)
+    response = decode_response(request.key, request.version, frame)[1]
+    for asked, results in _RESULTS.get(request.key, ()):
+        expected, found = len(entries(request.body, asked)), len(entries(response, results))
+        if found < expected:
+            raise ProtocolError(f"it has {found} entries in {results}, and the request has {expected}")
+    for partition in entries(response, "responses.partitions") if request.key == keys.FETCH else ():
+        try:
+            deque(unpack("", 0, partition.records or b"", []), maxlen=0)
+        except RecordsError as error:
+            raise ProtocolError(str(error)) from None
+    return response

@@ -1,0 +1,353 @@
+"""The transport to real brokers: the clients of the simulator, on TCP sockets and the real clock.
+
+The clients run only while the cluster waits. They own their connections, so the faults of the network need no access to a broker.
+The other faults are injected in threads, so that the clients go on while a broker stops or starts.
+"""
+
+from __future__ import annotations
+
+import secrets
+import selectors
+import socket
+import ssl
+import time
+from collections.abc import Callable, Collection, Iterable, Mapping, Sequence
+from concurrent.futures import ThreadPoolExecutor
+from contextlib import suppress
+from functools import partial
+from typing import Any, Final
+
+import attrs
+
+from tautolog.core.runtime.node import Reply, Request, Send
+from tautolog.core.runtime.ports import Instant
+from tautolog.net.security import tls
+from tautolog.net.security.settings import SettingsError
+from tautolog.protocol.errors import ProtocolError
+from tautolog.protocol.records.errors import RecordsError
+from tautolog.protocol.scram import LoginError
+from tautolog.sim.clients.link import ClientEffect, ClientNode, Destination, Lost
+from tautolog.testing.fixtures.brokers import Kafka
+from tautolog.testing.stateful.features import api_name
+from tautolog.testing.stateful.real.connection import BrokerConnection, Exchange
+from tautolog.testing.stateful.real.health import Health
+from tautolog.testing.stateful.real.processes import Action, processes_of
+from tautolog.testing.stateful.targets import MOST_BROKERS, ExternalKafka, addresses, security_of
+from tautolog.testing.stateful.transport import OBSERVERS, Part
+from tautolog.testing.stateful.unusable import MissingApiError, UnusableKafkaError
+
+OF_CONNECTIONS: Final = ("cut-off", "lose-responses")
+LINGER_MS: Final = 10_000
+"""How long after a request its connection stays open if the client has given up. A response tells a slow broker from a dead one."""
+LONGEST_SLEEP_MS: Final = 200
+_THREADS: Final = ThreadPoolExecutor(MOST_BROKERS, "tautolog-faults")
+"""The threads that inject faults. They stay alive, because a broker that follows its parent (`PR_SET_PDEATHSIG`)
+ends with the thread that has started the broker."""
+_Selector: Final = getattr(selectors, "PollSelector", selectors.DefaultSelector)
+"""Each turn has a new selector, and epoll would need a system call for each socket."""
+
+
+def faults_of(target: Kafka | ExternalKafka) -> tuple[str, ...]:
+    """The faults of real brokers."""
+    return tuple(dict.fromkeys([*processes_of(target).faults, *OF_CONNECTIONS]))
+
+
+@attrs.define(eq=False)
+class _Hold:
+    api: int
+    part: Part
+    client: str | None
+    on_held: Callable[[str, Request], None]
+    caught: Exchange | None = None
+
+
+class SocketClient:
+    """Runs one client node. See `ClientHost` for the methods."""
+
+    def __init__(self, transport: SocketTransport, name: str, node: ClientNode) -> None:
+        self.name, self.node = name, node
+        self.on_step: Callable[[Any], None] = lambda _: None
+        self.connections: dict[Destination, BrokerConnection] = {}
+        self.runs = self._is_alive = True
+        self._transport = transport
+
+    def act(self, action: Callable[..., Any], *arguments: Any) -> None:
+        """Call `action(now, *arguments)`, and carry out the effects of the node."""
+        if not self._is_alive:
+            return
+        action(self._transport.now(), *arguments)
+        self.on_step(self.node)
+        while self.node.outbox and self._is_alive:
+            self._transport.carry_out(self, self.node.outbox.pop(0))
+        while self.node.unsupported:
+            address, key = self.node.unsupported.pop()
+            problem = f"lacks {api_name(key)} in the versions that the client {self.name} can use"
+            self._transport.health.report(MissingApiError(f"{self._transport.health.name(address)} {problem}"))
+
+    def pause(self) -> None:
+        """Responses wait on their connections."""
+        self.runs = False
+        for connection in self.connections.values():
+            connection.is_disturbed = True
+
+    def resume(self) -> None:
+        self.runs = self._is_alive
+
+    def kill(self) -> None:
+        self.pause()
+        self._is_alive = False
+        for address in list(self.connections):
+            self._transport.abandon(self.connections.pop(address), at_once=True)
+
+
+class SocketTransport:
+    """The clients of one run with real brokers. See `Transport` for the methods."""
+
+    starts_need_majority = True
+
+    def __init__(self, target: Kafka | ExternalKafka) -> None:
+        if not target.bootstrap:
+            raise ValueError("this Kafka does not run: use it with `with`")
+        self.bootstrap: Sequence[tuple[str, int]] = addresses(target.bootstrap)
+        self.prefix = f"tautolog-{secrets.token_hex(6)}-"
+        self.faults: Collection[str] = faults_of(target)
+        self.time_scale = 1 if isinstance(target, Kafka) else target.time_scale
+        self.health = Health(self.time_scale)
+        self._security = None if isinstance(target, Kafka) else security_of(target.client_config)
+        self._processes = processes_of(target)
+        self._faulty_processes: set[int] = set()
+        self._network_faults: set[tuple[str, int | None]] = set()
+        self._clients: dict[str, SocketClient] = {}
+        self._connections: dict[BrokerConnection, SocketClient | None] = {}
+        """Each connection with its client, or with None after the client has closed it."""
+        self._holds: list[_Hold] = []
+        self._notices: list[Action] = []
+        """The calls of `on_held`. They may inject a fault, so they wait until no client is in the middle of a step."""
+        self._waker, self._woken = socket.socketpair()
+        self._waker.settimeout(0)
+        self._began_ns = time.monotonic_ns()
+
+    # time
+
+    def now_ns(self) -> int:
+        """Real time, divided by `time_scale`."""
+        return (time.monotonic_ns() - self._began_ns) // self.time_scale
+
+    def now(self) -> Instant:
+        """The clocks of the clients."""
+        return Instant(self._now_ms(), time.time_ns() // 1_000_000)
+
+    def _now_ms(self) -> int:
+        return self.now_ns() // 1_000_000
+
+    def run(self, duration_ms: int, done: Callable[[], bool]) -> None:
+        """Serve the sockets and the timers of the clients. Raises `UnusableKafkaError`."""
+        __tracebackhide__ = True
+        end_ms = self._now_ms() + duration_ms
+        while True:
+            while self._notices:
+                self._notices.pop(0)()
+            if (diagnosis := self.health.diagnosis) is not None:
+                self.health.diagnosis = None
+                raise diagnosis
+            if done() or self._now_ms() >= end_ms:
+                return
+            self._turn(end_ms)
+
+    def _turn(self, end_ms: int) -> None:
+        clients = [client for client in self._clients.values() if client.runs]
+        wakes = [wake for client in clients if (wake := client.node.next_wake()) is not None]
+        sleep_ms = min(LONGEST_SLEEP_MS, min([end_ms, *wakes]) - self._now_ms())
+        with _Selector() as selector:
+            selector.register(self._woken, selectors.EVENT_READ, partial(self._woken.recv, 4096))
+            for connection in self._connections:
+                if self._has_news(connection):
+                    sleep_ms = 0
+                if connection.socket is not None:
+                    writes = bool(connection.outgoing) and not self._has("cut-off", connection)
+                    events = selectors.EVENT_READ | selectors.EVENT_WRITE * writes
+                    selector.register(connection.socket, events, partial(self._receive, connection))
+            ready = selector.select(sleep_ms * self.time_scale / 1000)
+        for key, _ in ready:
+            key.data()
+        for connection in list(self._connections):
+            self._send(connection)
+            self._deliver(connection)
+            if self._connections[connection] is None:
+                self._linger(connection)
+        for client in clients:
+            if client.runs and (wake := client.node.next_wake()) is not None and wake <= self._now_ms():
+                client.act(client.node.wake)
+
+    def _wake(self, *_: object) -> None:
+        """End the sleep of a turn, from any thread, also after the run."""
+        with suppress(OSError):
+            self._waker.send(b"!")
+
+    # connections
+
+    def start_client(self, name: str, node: ClientNode) -> SocketClient:
+        client = self._clients[name] = SocketClient(self, name, node)
+        client.act(node.start)
+        return client
+
+    def carry_out(self, client: SocketClient, effect: ClientEffect) -> None:
+        """Send a request of a client, or close its connection."""
+        if not isinstance(effect, Send):
+            if effect.to in client.connections:
+                self.abandon(client.connections.pop(effect.to))
+            return
+        if (connection := client.connections.get(effect.to)) is None:
+            connection = BrokerConnection(effect.to, self._security, client.name, self._wake)
+            client.connections[effect.to], self._connections[connection] = connection, client
+        connection.unsent.append(Exchange(effect.message))
+        self._catch(connection, connection.unsent[-1], "request")
+        self._send(connection)
+
+    def abandon(self, connection: BrokerConnection, *, at_once: bool = False) -> None:
+        """The client has closed a connection. A held request is as if it were in the network, and can still arrive."""
+        self._connections[connection] = None
+        if not any(exchange.is_held for exchange in connection.unsent):
+            connection.unsent.clear()
+            if at_once:
+                connection.close()
+
+    def _linger(self, connection: BrokerConnection) -> None:
+        if connection.socket is not None and not connection.unsent:
+            if not connection.in_flight:
+                connection.close()
+            elif self._now_ms() - connection.in_flight[0].sent_ms >= LINGER_MS:
+                self._fail(connection, TimeoutError("it accepts connections, but requests time out"))
+        if connection.is_closed:
+            del self._connections[connection]
+
+    def _send(self, connection: BrokerConnection) -> None:
+        try:
+            is_ready = connection.is_ready()
+        except (OSError, ProtocolError, LoginError, SettingsError) as error:
+            self._fail(connection, error)
+            return
+        if self._has("cut-off", connection):
+            connection.is_disturbed = True
+        elif is_ready:
+            try:
+                connection.send(self._now_ms())
+            except OSError as error:
+                self._fail(connection, error)
+
+    def _receive(self, connection: BrokerConnection) -> None:
+        is_abandoned = self._connections[connection] is None
+        try:
+            for exchange in connection.receive():
+                self.health.responded(connection, exchange, self._now_ms(), late=is_abandoned)
+                if is_abandoned:
+                    connection.is_disturbed = True  # the next requests have waited behind this one
+                elif self._has("lose-responses", connection):
+                    connection.has_lost_a_response = connection.is_disturbed = True
+                else:
+                    connection.undelivered.append(exchange)
+                    self._catch(connection, exchange, "response")
+        except OSError as error:
+            self._fail(connection, error)
+        except ProtocolError as error:
+            request = connection.in_flight[0].request if connection.in_flight else None
+            self.health.malformed(connection.address, request, error)
+            connection.close()
+
+    def _fail(self, connection: BrokerConnection, error: Exception) -> None:
+        if isinstance(error, ssl.SSLError):
+            error = ConnectionError(tls.explain(error))
+        if isinstance(error, LoginError | SettingsError) and not self.health.node_ids:
+            self.health.report(UnusableKafkaError(f"cannot log in to {self.health.name(connection.address)}: {error}"))
+        self.health.failed(connection, error, self._now_ms())
+        connection.close()
+
+    def _has_news(self, connection: BrokerConnection) -> bool:
+        """Whether the client can get a response now, or hear of the end of the connection."""
+        client = self._connections[connection]
+        has_news = not connection.undelivered[0].is_held if connection.undelivered else connection.is_closed
+        return has_news and client is not None and client.runs and not self._has("cut-off", connection)
+
+    def _deliver(self, connection: BrokerConnection) -> None:
+        while self._has_news(connection) and (client := self._connections[connection]) is not None:
+            if connection.undelivered:
+                client.act(self._respond, client.node, connection.address, connection.undelivered.popleft())
+            else:
+                self.abandon(client.connections.pop(connection.address))
+                client.act(client.node.receive, connection.address, Lost("closed"))
+
+    def _respond(self, now: Instant, node: ClientNode, address: Destination, exchange: Exchange) -> None:
+        try:
+            node.receive(now, address, Reply(exchange.request.token, exchange.response))
+        except (LookupError, ValueError, RecordsError) as error:
+            self.health.malformed(address, exchange.request, f"the client cannot use it ({error!r})")
+
+    def why_unreachable(self) -> str:
+        return self.health.last_failure
+
+    # faults
+
+    def hold(
+        self, api: int, part: Part, client: str | None, on_held: Callable[[str, Request], None]
+    ) -> Callable[[], None]:
+        self._holds.append(hold := _Hold(api, part, client, on_held))
+        return partial(self._release, hold)
+
+    def _catch(self, connection: BrokerConnection, exchange: Exchange, part: Part) -> None:
+        for hold in self._holds:
+            is_meant = connection.client not in OBSERVERS if hold.client is None else connection.client == hold.client
+            if is_meant and (hold.api, hold.part) == (exchange.request.key, part):
+                self._holds.remove(hold)
+                hold.caught, exchange.is_held, connection.is_disturbed = exchange, True, True
+                self._notices.append(partial(hold.on_held, connection.client, exchange.request))
+                return
+
+    def _release(self, hold: _Hold) -> None:
+        if hold in self._holds:
+            self._holds.remove(hold)
+        elif hold.caught is not None:
+            hold.caught.is_held, hold.caught = False, None
+            for connection in self._connections:
+                self._send(connection)
+
+    def _has(self, fault: str, connection: BrokerConnection) -> bool:
+        faults = self._network_faults
+        return bool(faults) and (fault, self.health.node_ids.get(connection.address[:2])) in faults
+
+    def strike(self, fault: str, broker: int) -> None:
+        if fault not in self._processes.faults:
+            self._network_faults.add((fault, broker))
+            return
+        self._faulty_processes.add(broker)
+        self.health.expect_responses(None)
+        self._in_threads([partial(self._processes.inject, fault, broker)])
+
+    def repair(self, faults: Mapping[int, Collection[str]]) -> None:
+        self._network_faults = {(fault, broker) for fault, broker in self._network_faults if broker not in faults}
+        for connection in self._connections:
+            if connection.has_lost_a_response and not self._has("lose-responses", connection):
+                connection.close()  # a stream cannot go on after a gap
+            self._send(connection)
+        if of_processes := {broker: kinds for broker, kinds in faults.items() if broker in self._faulty_processes}:
+            try:
+                self._in_threads(self._processes.repairs(of_processes))
+            finally:
+                self._faulty_processes -= of_processes.keys()
+                self.health.expect_responses(None if self._faulty_processes else self._now_ms())
+
+    def _in_threads(self, actions: Iterable[Action]) -> None:
+        futures = [_THREADS.submit(action) for action in actions]
+        for future in futures:
+            future.add_done_callback(self._wake)
+        while not all(future.done() for future in futures):
+            self._turn(self._now_ms() + LONGEST_SLEEP_MS)
+        for future in futures:
+            future.result()
+
+    def close(self) -> None:
+        for client in self._clients.values():
+            client.kill()
+        for connection in self._connections:
+            connection.close()
+        self._waker.close()
+        self._woken.close()

@@ -1,0 +1,74 @@
+"""What a `Cluster` needs from the simulator, or from the sockets to real brokers."""
+
+from __future__ import annotations
+
+from collections.abc import Callable, Collection, Mapping, Sequence
+from typing import Any, Final, Literal, Protocol, TypeAlias
+
+from tautolog.core.runtime.node import Request
+from tautolog.sim.clients.link import ClientNode
+
+Part: TypeAlias = Literal["request", "response"]
+OBSERVERS: Final = ("admin", "reader")
+"""The clients through which the cluster itself looks at the brokers."""
+
+
+class ClientHost(Protocol):
+    """Runs one client node, as `tautolog.sim.clients.process.ClientProcess` does."""
+
+    on_step: Callable[[Any], None]
+
+    def act(self, action: Callable[..., Any], *arguments: Any) -> None:
+        """Call `action(now, *arguments)` soon, and then send the requests of the node."""
+
+    def pause(self) -> None:
+        """Let the node hear nothing, and stop its timers."""
+
+    def resume(self) -> None:
+        """End a pause."""
+
+    def kill(self) -> None:
+        """Close its connections, and never call the node again."""
+
+
+class Transport(Protocol):
+    """The time, the connections and the faults of one run."""
+
+    bootstrap: Sequence[tuple[str, int]]
+    prefix: str
+    """The beginning of the names of topics, groups and transactional ids."""
+    faults: Collection[str]
+    starts_need_majority: bool
+    """Whether `repair` waits for a broker that can become ready only beside a majority."""
+    time_scale: int
+    """How many milliseconds pass for the brokers in one millisecond of the run."""
+
+    def now_ns(self) -> int:
+        """The time since the run began."""
+
+    def start_client(self, name: str, node: ClientNode) -> ClientHost:
+        """Start a client. An earlier one of this name has been killed."""
+
+    def run(self, duration_ms: int, done: Callable[[], bool]) -> None:
+        """Let this time pass, but return as soon as `done()` is true after an event."""
+
+    def why_unreachable(self) -> str:
+        """The reason why a connection has failed last, or an empty text."""
+
+    def hold(
+        self, api: int, part: Part, client: str | None, on_held: Callable[[str, Request], None]
+    ) -> Callable[[], None]:
+        """Hold the next request with this API key, or the next response to one, and all that follows it on its connection.
+
+        None means any client but the `OBSERVERS`. The connection to the broker stays open, even if the client closes it.
+        `on_held` gets the name of the client and the request. The returned function delivers the message, or disarms the hold.
+        """
+
+    def strike(self, fault: str, broker: int) -> None:
+        """Begin a fault."""
+
+    def repair(self, faults: Mapping[int, Collection[str]]) -> None:
+        """End the faults of these brokers."""
+
+    def close(self) -> None:
+        """End all clients."""

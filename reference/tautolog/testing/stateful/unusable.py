@@ -1,0 +1,23 @@
+"""The reasons why a Kafka cannot be tested. None of them is a broken guarantee, so none is shrunk."""
+
+from __future__ import annotations
+
+
+class UnusableKafkaError(ConnectionError):
+    """The test cannot go on with this Kafka: it lacks an API, sends a malformed response, refuses the login, or is slow or dead."""
+
+
+class MissingApiError(UnusableKafkaError):
+    """A call needs an API that the broker lacks."""
+
+
+class MalformedResponseError(UnusableKafkaError):
+    """A response does not follow Kafka's protocol."""
+
+
+class SlowBrokerError(UnusableKafkaError):
+    """A broker without a fault responds only after the clients have given up."""
+
+
+class DeadBrokerError(UnusableKafkaError):
+    """A broker without a fault does not respond at all."""
