@@ -212,11 +212,7 @@ class ApacheKafka(KafkaSystem):
             return f"java is not installed: {cls.install}"
         if home is not None:
             return None if _jars() else f"KAFKA_HOME={home}: there is no Apache Kafka in this folder"
-        if (CACHE / "done").exists():
-            return None
-        if shutil.which("mvn") is None:
-            return "set KAFKA_HOME to its folder, or install Maven, which downloads it: apt-get install maven"
-        return _download()
+        return download(VERSION)
 
     @classmethod
     def version(cls) -> str:
@@ -274,17 +270,27 @@ def _jars() -> list[Path]:
     return list((Path(home, "libs") if home else CACHE).glob("kafka_2*-*.jar"))
 
 
-def _download() -> str | None:
-    """Let Maven copy the jars to the user's cache. Return a sentence if that fails."""
-    CACHE.mkdir(parents=True, exist_ok=True)
-    pom = CACHE / "pom.xml"
-    pom.write_text(POM.format(v=VERSION), encoding="utf-8")
-    command = ["mvn", "-q", "-B", "-f", str(pom), "dependency:copy-dependencies", f"-DoutputDirectory={CACHE}"]
+def cache_of(version: str) -> Path:
+    """The folder to which `download` copies the jars of a release."""
+    return CACHE.with_name(CACHE.name.replace(VERSION, version))
+
+
+def download(version: str) -> str | None:
+    """Let Maven copy the jars of a release to the user's cache, unless they are there. Return a sentence if that fails."""
+    cache = cache_of(version)
+    if (cache / "done").exists():
+        return None
+    if shutil.which("mvn") is None:
+        return "set KAFKA_HOME to its folder, or install Maven, which downloads it: apt-get install maven"
+    cache.mkdir(parents=True, exist_ok=True)
+    pom = cache / "pom.xml"
+    pom.write_text(POM.format(v=version), encoding="utf-8")
+    command = ["mvn", "-q", "-B", "-f", str(pom), "dependency:copy-dependencies", f"-DoutputDirectory={cache}"]
     try:
         subprocess.run(command, check=True, capture_output=True, timeout=600)
     except subprocess.SubprocessError as error:
-        return f"Maven could not download Apache Kafka {VERSION}: {error}"
-    (CACHE / "done").touch()
+        return f"Maven could not download Apache Kafka {version}: {error}"
+    (cache / "done").touch()
     return None
 
 

@@ -127,10 +127,15 @@ class ClientNode:
         """The number of requests without an answer in time. It excludes requests that waited for other members of a group."""
         self.unsupported: set[tuple[Destination, int]] = set()
         """The brokers and API keys of the calls that have failed for lack of a common version."""
-        self._speaks = {**SPOKEN, **(speaks or {})}
+        self.speaks = {**SPOKEN, **(speaks or {})}
         self._lines: dict[Destination, _Line] = {}
         self._calls: dict[int, Call] = {}
         self._correlation = 0
+
+    def limit_versions(self, highest: Mapping[int, int]) -> None:
+        """Use no higher versions of these API keys. With -1, the client does not use the API."""
+        for key, version in highest.items():
+            self.speaks[key] = self.speaks[key][0], min(version, self.speaks[key][1])
 
     # the methods of a node
 
@@ -206,7 +211,7 @@ class ClientNode:
         line = self._lines.get(address)
         if line is None:
             line = self._lines[address] = _Line()
-            self._ask_versions(address, line, self._speaks[API_VERSIONS][1])
+            self._ask_versions(address, line, self.speaks[API_VERSIONS][1])
         if line.versions is None:
             line.waiting.append(number)
         else:
@@ -214,7 +219,7 @@ class ClientNode:
         return number
 
     def _agreed(self, offered: Mapping[int, tuple[int, int]], key: int, highest: int = 32767) -> int | None:
-        low, high = self._speaks[key]
+        low, high = self.speaks[key]
         their_low, their_high = offered.get(key, (0, -1))
         version = min(high, their_high, highest)
         return version if version >= max(low, their_low) else None

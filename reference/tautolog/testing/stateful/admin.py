@@ -66,7 +66,7 @@ class ClusterAdmin:
         self._node = ClientNode(around.choices.stream(f"client/{NAME}"), client_id=NAME)
         self._host = around.transport.start_client(NAME, self._node)
         self.brokers = self._find_brokers()
-        self._features = Features([self._versions(broker) for broker in self.brokers])
+        self._features = Features([self._versions(broker) for broker in self.brokers], self._node.speaks)
         if missing := self._features.missing(ESSENTIAL):
             raise MissingApiError(f"this Kafka lacks {missing}, without which nothing can be tested")
         self.lacks = frozenset(self._features.lacks)

@@ -44,10 +44,14 @@ def api_name(key: int) -> str:
     return Api(key, 0, 0).name
 
 
-class Features:
-    """What all brokers offer. `lacks` has the reason for each missing feature of `NEEDS`."""
+API_KEYS: Final = {api_name(key): key for key in SPOKEN}
 
-    def __init__(self, responses: Sequence[ApiVersionsResponse]) -> None:
+
+class Features:
+    """What all brokers offer in the `spoken` versions. `lacks` has the reason for each missing feature of `NEEDS`."""
+
+    def __init__(self, responses: Sequence[ApiVersionsResponse], spoken: Mapping[int, tuple[int, int]]) -> None:
+        self._spoken = spoken
         self._responses = responses
         self._versions = [
             {api.api_key: (api.min_version, api.max_version) for api in response.api_keys} for response in responses
@@ -65,7 +69,7 @@ class Features:
             f"{api_name(key)} v{lowest}" if lowest else api_name(key)
             for key, lowest in apis.items()
             if not all(
-                key in offered and max(lowest, offered[key][0]) <= min(SPOKEN[key][1], offered[key][1])
+                key in offered and max(lowest, offered[key][0]) <= min(self._spoken[key][1], offered[key][1])
                 for offered in self._versions
             )
         )

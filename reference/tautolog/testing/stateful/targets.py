@@ -17,6 +17,7 @@ from tautolog.net.refused import Refused
 from tautolog.net.security.client import ClientSecurity
 from tautolog.net.server.node import Fsync
 from tautolog.testing.fixtures.brokers import as_text
+from tautolog.testing.stateful.features import API_KEYS
 
 MOST_BROKERS = 99
 LARGEST_TIME_SCALE = 40
@@ -71,6 +72,8 @@ class ExternalKafka:
         client_config: the client configs for TLS and SASL, as for `-X`; or the path of a file, as for `--command-config`,
             from which only those configs are taken.
         time_scale: makes all timeouts, waits and faults this many times as long, for brokers with a high latency.
+        max_versions: the highest version of some APIs, such as `{"JoinGroup": 5}`, for a broker that advertises more than it
+            implements. None leaves an API out, so `{"EndTxn": None}` tests a broker without its transactions.
 
     """
 
@@ -83,6 +86,7 @@ class ExternalKafka:
         default=None, kw_only=True, repr=False, hash=False
     )
     time_scale: int = attrs.field(default=1, kw_only=True)
+    max_versions: Mapping[str, int | None] = attrs.field(factory=dict, kw_only=True, hash=False)
 
     def __attrs_post_init__(self) -> None:
         addresses(self.bootstrap)
@@ -92,6 +96,13 @@ class ExternalKafka:
             raise ValueError("give both pause and resume, or neither: each paused broker must go on")
         if type(self.time_scale) is not int or not 1 <= self.time_scale <= LARGEST_TIME_SCALE:
             raise ValueError(f"time_scale={self.time_scale!r}: expected a whole number from 1 to {LARGEST_TIME_SCALE}")
+        for name, version in self.max_versions.items():
+            if name not in API_KEYS:
+                raise ValueError(
+                    f"max_versions: there is no API {name!r}; write a name as Kafka does, such as JoinGroup"
+                )
+            if (version is not None or name == "ApiVersions") and (type(version) is not int or version < 0):
+                raise ValueError(f"max_versions: {version!r} is not a version of {name}")
         security_of(self.client_config)
 
 

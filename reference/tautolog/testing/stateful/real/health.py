@@ -12,7 +12,7 @@ from typing import Final
 from tautolog.core.runtime.node import Request
 from tautolog.protocol.errors import ErrorCode
 from tautolog.protocol.messages import api_keys as keys
-from tautolog.sim.clients.link import WAIT_FOR_MEMBERS, Destination
+from tautolog.sim.clients.link import SPOKEN, WAIT_FOR_MEMBERS, Destination
 from tautolog.testing.stateful.features import api_name
 from tautolog.testing.stateful.real.connection import BrokerConnection, Exchange
 from tautolog.testing.stateful.real.responses import entries
@@ -72,7 +72,7 @@ class Health:
 
     def malformed(self, address: Destination, request: Request | None, problem: object) -> None:
         asked = "" if request is None else f" to {_api(request)}"
-        hint = "" if self.node_ids else "; if it needs TLS, give ExternalKafka a client_config"
+        hint = _avoidance(request) if self.node_ids else "; if it needs TLS, give ExternalKafka a client_config"
         self.report(
             MalformedResponseError(f"{self.name(address)} has sent a malformed response{asked}: {problem}{hint}")
         )
@@ -126,11 +126,23 @@ class Health:
         return len(failures) >= LEAST_FAILURES and now_ms - failures[0] >= FAILING_MS
 
     def _lacks(self, address: Destination, request: Request, evidence: str) -> None:
-        self.report(MissingApiError(f"{self.name(address)} lacks {_api(request)}: it advertises it, but {evidence}"))
+        self.report(
+            MissingApiError(
+                f"{self.name(address)} lacks {_api(request)}: it advertises it, but {evidence}{_avoidance(request)}"
+            )
+        )
 
 
 def _api(request: Request) -> str:
     return f"{api_name(request.key)} v{request.version}"
+
+
+def _avoidance(request: Request | None) -> str:
+    if request is None or request.version <= SPOKEN[request.key][0]:
+        return ""
+    return (
+        f". ExternalKafka(..., max_versions={{'{api_name(request.key)}': {request.version - 1}}}) avoids this version"
+    )
 
 
 def _has_waited_for_others(exchange: Exchange) -> bool:

@@ -28,7 +28,7 @@ from tautolog.protocol.records.errors import RecordsError
 from tautolog.protocol.scram import LoginError
 from tautolog.sim.clients.link import ClientEffect, ClientNode, Destination, Lost
 from tautolog.testing.fixtures.brokers import Kafka
-from tautolog.testing.stateful.features import api_name
+from tautolog.testing.stateful.features import API_KEYS, api_name
 from tautolog.testing.stateful.real.connection import BrokerConnection, Exchange
 from tautolog.testing.stateful.real.health import Health
 from tautolog.testing.stateful.real.processes import Action, processes_of
@@ -114,6 +114,8 @@ class SocketTransport:
         self.time_scale = 1 if isinstance(target, Kafka) else target.time_scale
         self.health = Health(self.time_scale)
         self._security = None if isinstance(target, Kafka) else security_of(target.client_config)
+        max_versions = {} if isinstance(target, Kafka) else target.max_versions
+        self._max_versions = {API_KEYS[name]: -1 if most is None else most for name, most in max_versions.items()}
         self._processes = processes_of(target)
         self._faulty_processes: set[int] = set()
         self._network_faults: set[tuple[str, int | None]] = set()
@@ -187,6 +189,7 @@ class SocketTransport:
     # connections
 
     def start_client(self, name: str, node: ClientNode) -> SocketClient:
+        node.limit_versions(self._max_versions)
         client = self._clients[name] = SocketClient(self, name, node)
         client.act(node.start)
         return client

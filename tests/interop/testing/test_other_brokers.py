@@ -1,0 +1,243 @@
+"""A `Cluster` takes a broker as it is, says plainly why it cannot test one, and needs only an address for network faults."""
+
+import copy
+import threading
+import time
+
+import pytest
+
+from support.wire.other_broker import OtherBroker
+from support.wire.secured import Secured
+from tautolog.protocol.messages import api_keys as keys
+from tautolog.testing import Cluster, ExternalKafka, Kafka
+from tautolog.testing.stateful import features, unusable
+from tautolog.testing.stateful.real import health, transport
+
+pytestmark = pytest.mark.filterwarnings("ignore:.*were not deleted", "ignore:this Kafka lacks")
+LONG = {"timeout_ms": 60_000}
+OLDEST = {key: lowest for key, (lowest, _) in keys.VERSIONS.items()} | features.ESSENTIAL | {keys.FIND_COORDINATOR: 1}
+
+
+@pytest.fixture(scope="module")
+def broker():
+    with Kafka() as kafka:
+        yield kafka
+
+
+@pytest.fixture
+def other(broker):
+    with OtherBroker(broker.bootstrap) as proxy:
+        yield proxy
+
+
+@pytest.fixture(autouse=True)
+def _own_folder(tmp_path, monkeypatch):
+    monkeypatch.chdir(tmp_path)
+
+
+@pytest.fixture
+def impatient(monkeypatch):
+    monkeypatch.setattr(health, "FAILING_MS", 0)
+    monkeypatch.setattr(health, "LEAST_FAILURES", 2)
+    monkeypatch.setattr(transport, "LINGER_MS", 3000)
+
+
+def do_each_kind_of_work(target):
+    with Cluster(target) as cluster:
+        assert cluster.create_topic("orders").ok
+        cluster.start_producer("shop", transactional_id="shop", **LONG)
+        sent = cluster.send("shop", "orders", padding=100_000, **LONG)
+        assert cluster.commit_transaction("shop", **LONG).ok
+        cluster.start_consumer("member", "billing", ["orders"], **LONG)
+        assert cluster.poll("member", **LONG).value == [sent.value]
+        committed = cluster.commit("member", **LONG).value
+        assert cluster.committed("billing", "orders", **LONG).value == committed["orders", 0]
+
+
+def with_a_record(target):
+    cluster = Cluster(target)
+    cluster.create_topic("orders")
+    cluster.start_producer("plain", idempotent=False)
+    assert cluster.send("plain", "orders", **LONG).ok
+    return cluster
+
+
+def stored(cluster):
+    return [record.number for record in cluster.read("orders", **LONG).value]
+
+
+# versions and routing
+
+
+@pytest.mark.filterwarnings("error:.*were not deleted")
+def test_oldest_version_of_each_api_is_enough(other):
+    other.highest = OLDEST
+    do_each_kind_of_work(ExternalKafka(other.bootstrap, max_versions={"ApiVersions": 0}))
+
+
+def test_broker_without_create_topics_creates_them_by_itself(other):
+    other.highest = {keys.CREATE_TOPICS: None}
+    do_each_kind_of_work(ExternalKafka(other.bootstrap))
+
+
+def test_changes_of_topics_go_to_the_controller(broker, other):
+    changes = (keys.CREATE_TOPICS, keys.INCREMENTAL_ALTER_CONFIGS, keys.DELETE_TOPICS)
+    received = []
+
+    def name_controller(key, response):
+        if key == keys.METADATA:
+            response.brokers.append(copy.copy(response.brokers[0]))
+            response.brokers[0].port, response.brokers[1].port = other.port, controller.port
+            response.controller_id = response.brokers[1].node_id = 2
+
+    with OtherBroker(broker.bootstrap) as controller:
+        other.on_response = controller.on_response = name_controller
+        controller.on_request = lambda key, _: received.append(key)
+        with Cluster(ExternalKafka(other.bootstrap)) as cluster:
+            assert cluster.create_topic("orders", replicas=1).ok
+            assert cluster.configure_topic("orders", {"segment.ms": 100_000}).ok
+            assert cluster.delete_topic("orders").ok
+    assert set(changes) <= set(received)
+
+
+# brokers that cannot be tested
+
+
+def test_essential_api_is_named(other):
+    other.highest = {keys.LIST_OFFSETS: None}
+    with pytest.raises(unusable.MissingApiError, match="lacks ListOffsets"):
+        Cluster(ExternalKafka(other.bootstrap))
+
+
+@pytest.mark.usefixtures("impatient")
+def test_api_that_is_only_advertised_is_named(other):
+    def close(key, _):
+        if key == keys.END_TXN:
+            raise OSError
+
+    other.on_request = close
+    with pytest.raises(unusable.MissingApiError, match=r"lacks EndTxn v.*closes the connection.*max_versions"):
+        do_each_kind_of_work(ExternalKafka(other.bootstrap))
+
+
+@pytest.mark.usefixtures("impatient")
+@pytest.mark.parametrize(
+    ("api", "change", "problem"),
+    [
+        ("Produce", lambda frame: (8).to_bytes(4) + frame[4:12], ""),
+        ("Produce", lambda frame: frame[:4] + bytes(4) + frame[8:], "its correlation id is 0"),
+        ("EndTxn", lambda frame: frame[:-1], "it is shorter than its size"),
+        ("Fetch", lambda frame: frame[:5000] + frame[5000:5100].translate(bytes(256)) + frame[5100:], "the checksum"),
+        ("ApiVersions", lambda _: b"HTTP/1.1 400 Bad Request\r\n\r\n", "it begins with b'HTTP"),
+    ],
+)
+def test_malformed_response_is_named(other, api, change, problem):
+    other.on_frame = lambda key, frame: change(frame) if key == features.API_KEYS[api] else frame
+    with pytest.raises(unusable.MalformedResponseError, match=rf"malformed response to {api} v\d+: {problem}"):
+        do_each_kind_of_work(ExternalKafka(other.bootstrap))
+
+
+def test_response_without_its_result_is_malformed(other):
+    other.on_response = lambda key, response: key == keys.CREATE_TOPICS and response.topics.clear()
+    with pytest.raises(unusable.MalformedResponseError, match=r"CreateTopics v7: it has 0 entries in topics"):
+        do_each_kind_of_work(ExternalKafka(other.bootstrap))
+
+
+@pytest.mark.usefixtures("impatient")
+@pytest.mark.parametrize(("api", "seconds"), [("ApiVersions", 1.1), ("Produce", 2.5)])
+def test_slow_broker_is_named(other, api, seconds):
+    other.on_request = lambda key, _: key == features.API_KEYS[api] and time.sleep(seconds)
+    with pytest.raises(unusable.SlowBrokerError, match=rf"broker 1 at .* is too slow .* {api} .*time_scale=\d"):
+        do_each_kind_of_work(ExternalKafka(other.bootstrap))
+
+
+def test_slow_broker_passes_with_a_time_scale(other):
+    other.on_request = lambda key, _: key == keys.PRODUCE and time.sleep(2.2)
+    with_a_record(ExternalKafka(other.bootstrap, time_scale=5)).assert_holds()
+
+
+@pytest.mark.parametrize("fault", ["kill", "pause"])
+@pytest.mark.usefixtures("impatient")
+def test_broker_that_does_not_come_back_is_named(monkeypatch, fault):
+    monkeypatch.setattr(health, "DEAD_MS", 1000)
+    with Kafka() as kafka:
+        cluster = with_a_record(ExternalKafka(kafka.bootstrap, stop=lambda _: getattr(kafka, fault)(), start=str))
+        cluster.fault("stop", 1)
+        cluster.send("plain", "orders")  # while the fault lasts, the silence is expected
+        with pytest.raises(unusable.DeadBrokerError, match=f"broker 1 at {kafka.bootstrap} is dead"):
+            cluster.assert_holds()
+        kafka.kill()
+
+
+# TLS and SASL
+
+
+def test_client_config_has_tls_and_sasl(tmp_path):
+    with Secured(tmp_path) as secured:
+        config = secured.client_config("SASL_SSL")
+        file = tmp_path / "client.properties"
+        file.write_text("".join(f"{name}={value}\n" for name, value in config.items()))
+        bootstrap = config.pop("bootstrap.servers")
+        do_each_kind_of_work(ExternalKafka(bootstrap, client_config=file))
+        assert config["sasl.password"] not in repr(ExternalKafka(bootstrap, client_config=config))
+        for wrong, problem in (
+            (config | {"sasl.password": "wrong"}, "cannot log in"),
+            (config | {"ssl.ca.location": secured.issuer["stranger"]}, "certificate"),
+            (None, "TLS"),
+        ):
+            with pytest.raises(unusable.UnusableKafkaError, match=problem):
+                Cluster(ExternalKafka(bootstrap, client_config=wrong))
+
+
+@pytest.mark.parametrize(
+    ("options", "problem"),
+    [
+        ({"pause": print}, "give both pause and resume"),
+        ({"time_scale": 0}, "expected a whole number from 1"),
+        ({"max_versions": {"Join": 1}}, "there is no API 'Join'"),
+        ({"max_versions": {"Fetch": "4"}}, "not a version of Fetch"),
+        ({"client_config": {"acks": 1}}, "only configs for TLS and SASL, and not acks"),
+        ({"client_config": {"sasl.username": "ann"}}, "needs security.protocol"),
+        ({"client_config": "absent.properties"}, "absent.properties"),
+    ],
+)
+def test_wrong_option_is_refused(options, problem):
+    with pytest.raises(ValueError, match=problem):
+        ExternalKafka("127.0.0.1:1", **options)
+
+
+# faults
+
+
+@pytest.mark.parametrize(("fault", "expected"), [("cut-off", [1]), ("lose-responses", [1, 2])])
+def test_address_is_enough_for_a_network_fault(broker, fault, expected):
+    with with_a_record(ExternalKafka(broker.bootstrap)) as cluster:
+        cluster.fault(fault, 1)
+        assert cluster.send("plain", "orders", **LONG).status == "unknown"
+        assert cluster.heal().ok
+        assert stored(cluster) == expected
+
+
+@pytest.mark.parametrize(("part", "while_held"), [("request", [1]), ("response", [1, 2])])
+def test_held_message_outlives_its_client(other, part, while_held):
+    held, written = [], threading.Event()
+    with with_a_record(ExternalKafka(other.bootstrap)) as cluster:
+        other.on_response = lambda key, _: key == keys.PRODUCE and written.set()
+        deliver = cluster._session.transport.hold(keys.PRODUCE, part, None, lambda client, _: held.append(client))
+        assert cluster.send("plain", "orders", **LONG).status == "unknown"
+        cluster.start_producer("plain", idempotent=False)
+        assert (stored(cluster), held) == (while_held, ["plain"])
+        deliver()
+        assert written.wait(60)
+        assert stored(cluster) == [1, 2]
+
+
+def test_functions_of_the_user_never_pause_a_stopped_broker_or_stop_a_paused_one(broker):
+    calls = []
+    functions = {name: lambda _, name=name: calls.append(name) for name in ("stop", "start", "pause", "resume")}
+    with Cluster(ExternalKafka(broker.bootstrap, **functions)) as cluster:
+        for faults in (["pause"], ["cut-off"], ["pause", "stop"], ["stop", "pause"]):
+            for fault in faults:
+                cluster.fault(fault, 1)
+            cluster.heal()
+    assert " ".join(calls) == "pause resume pause resume stop start stop start"
