@@ -21,7 +21,7 @@ Several syncs may run at the same time, and end in any order.
 from __future__ import annotations
 
 import errno
-from collections.abc import Callable, Iterator, Sequence
+from collections.abc import Callable, Iterable, Iterator, Sequence
 from contextlib import contextmanager
 from hashlib import sha256
 from typing import Final, Literal, NamedTuple, TypeAlias, TypeVar
@@ -63,9 +63,18 @@ class Sync:
 
     __slots__ = ("_began", "_disk", "_error", "_folder", "_waiting", "rounds", "shipped", "storage", "targets")
 
-    def __init__(self, disk: SimDisk, storage: shipped.FileStorage, folder: str, without: str | None) -> None:
+    def __init__(
+        self,
+        disk: SimDisk,
+        storage: shipped.FileStorage,
+        folder: str,
+        without: str | None,
+        only: list[str] | None = None,
+    ) -> None:
         self.storage = storage
-        self.shipped = sync = storage.begin_sync(folder, without=without)
+        self.shipped = sync = (
+            storage.begin_sync(folder, without=without) if only is None else storage.begin_sync_of(only)
+        )
         self.targets = len(sync.files) + len(sync.paths)
         self.rounds = max(1, -(-self.targets // SYNC_THREADS))
         """How many times the sync waits for the disk, because it has only some threads for all its files and folders."""
@@ -73,7 +82,9 @@ class Sync:
         self._folder = folder
         self._began = disk.system.changes
         if disk.checks:
-            disk.checks.running[self] = disk.checks.begin(folder, without)
+            disk.checks.running[self] = (
+                disk.checks.begin(folder, without) if only is None else disk.checks.begin_of(only)
+            )
         self._waiting: list[Fsync] | None = None
         self._error: Exception | None = None
 
@@ -323,6 +334,12 @@ class SimDisk:
     def begin_sync(self, folder: str = "", *, without: str | None = None) -> Sync:
         sync = Sync(self, self.storage or self.open(), folder, without)
         self.tell("sync-begin", folder)
+        return sync
+
+    def begin_sync_of(self, folders: Iterable[str]) -> Sync:
+        """Begin a sync of some top-level folders."""
+        sync = Sync(self, self.storage or self.open(), "", None, list(folders))
+        self.tell("sync-begin", "")
         return sync
 
     def end_sync(self, sync: Sync | None = None) -> bool:

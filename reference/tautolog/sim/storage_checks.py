@@ -93,8 +93,11 @@ class StorageChecks:
 
     def begin(self, folder: str = "", without: str | None = None) -> list[Covered]:
         """A sync of these top-level folders begins. Return what it must cover."""
-        tops = [top for top in self._written if top != without and folder in {"", top}]
-        return [self._now(path) for top in tops for path in self._written.pop(top)]
+        return self.begin_of([top for top in self._written if top != without and folder in {"", top}])
+
+    def begin_of(self, tops: Sequence[str]) -> list[Covered]:
+        """`begin` for a list of top-level folders."""
+        return [self._now(path) for top in tops for path in self._written.pop(top, ())]
 
     def begin_all(self) -> list[Covered]:
         """A `sync_all` begins. Return what it must cover, which includes the work of the running syncs."""

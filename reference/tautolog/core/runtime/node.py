@@ -184,12 +184,14 @@ class Synced:
 
     With `Durable.DATA` the caller syncs the data for this, even if the data policy needs no sync. If it is not
     `forced`, the data policy decides, as for other effects. A `patient` one causes no sync, and waits until others have covered its data.
+    With a `folder`, the data in other top-level folders need not be durable.
     """
 
     mark: Any
     after: Durable = Durable.METADATA
     forced: bool = True
     patient: bool = False
+    folder: str | None = None
 
 
 @attrs.define  # not frozen, as `Send`

@@ -87,6 +87,8 @@ class Runtime:
     ) -> None:
         self.without = without
         self.limits = limits
+        self.syncs_at_intervals = False
+        """`--fsync interval`. Only then must the core order the syncs of different logs (`tautolog.core.partition.flushes`)."""
         self.reached: set[Situation] = set() if reached is None else reached
         self.storage = storage
         self.chance = chance
@@ -154,6 +156,10 @@ class Runtime:
         If it is not `forced`, data is as durable as `--fsync` requires.
         """
         self.outbox.append(Synced(action, after, forced))
+
+    def sync_folder(self, folder: str, then: Action) -> None:
+        """Sync all that was written so far to one log, whatever `--fsync` says. This is cheaper than a sync of the whole disk."""
+        self.outbox.append(Synced(then, Durable.DATA, folder=folder))
 
     def when_synced(self, action: Action) -> None:
         """Run `action` when all records written so far are durable. This causes no sync, so with `--fsync never` it may take minutes."""

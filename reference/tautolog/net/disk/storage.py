@@ -425,7 +425,13 @@ class FileStorage:
         self.end_sync()
 
     def begin_sync(self, folder: str = "", *, without: str | None = None) -> Sync:
-        files, folders = self._unsynced.take(folder, without)
+        return self._begin_sync(*self._unsynced.take(folder, without))
+
+    def begin_sync_of(self, folders: Iterable[str]) -> Sync:
+        """Begin a sync of some top-level folders. `""` stands for the entries of the root."""
+        return self._begin_sync(*self._unsynced.take_of(folders))
+
+    def _begin_sync(self, files: Iterable[str], folders: Iterable[str]) -> Sync:
         sync = Sync(self._threads)
         self._running.append(sync)
         for path in files:

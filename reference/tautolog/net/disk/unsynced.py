@@ -5,6 +5,7 @@ They are kept by top-level folder. So the sync of the metadata log finds its fil
 
 from __future__ import annotations
 
+from collections.abc import Iterable
 from typing import Final, NamedTuple
 
 SYNC_THREADS: Final = 32
@@ -65,9 +66,13 @@ class Unsynced:
 
     def take(self, folder: str = "", without: str | None = None) -> Changes:
         """Remove and return the changes of one top-level folder, or all changes, or all `without` those of one folder."""
+        return self.take_of([top for top in ([folder] if folder else self._by_top) if top != without])
+
+    def take_of(self, tops: Iterable[str]) -> Changes:
+        """Remove and return the changes of these top-level folders. `""` stands for the entries of the root."""
         taken = Changes({}, {})
-        for top in [folder] if folder else list(self._by_top):
-            if top != without and top in self._by_top:
+        for top in tops:
+            if top in self._by_top:
                 files, folders = self._by_top.pop(top)
                 taken.files.update(files)
                 taken.folders.update(folders)

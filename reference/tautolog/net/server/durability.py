@@ -5,13 +5,16 @@ and the data have separate syncs. Otherwise a vote would wait for the files of a
 end before its votes were durable. Of each kind, one sync runs at a time while the node continues. All effects that are held meanwhile
 share the next sync (group commit).
 
+If those effects wait only for certain logs (`Synced.folder`), the sync covers only these. Otherwise each step of a transaction would write
+back the records of all other topics.
+
 The server runs these syncs in threads (`tautolog.net.server.syncs`). The harnesses of the tests run them in virtual time.
 """
 
 from __future__ import annotations
 
 from collections import deque
-from collections.abc import Callable
+from collections.abc import Callable, Collection
 from functools import partial
 from typing import Any, Protocol
 
@@ -41,7 +44,8 @@ class SyncedStorage(Protocol):
     def begin_sync(self, folder: str = "", *, without: str | None = None) -> RunningSync:
         """Begin a sync of all writes until now, of one top-level folder, or of all `without` one.
 
-        Several syncs may run at the same time, if they have no folder in common.
+        Several syncs may run at the same time, if they have no folder in common. A storage may also have `begin_sync_of(folders)` for
+        several top-level folders, where `""` stands for the entries of the root. Without it, each sync of data covers all logs.
         """
 
     def end_sync(self, sync: Any = None) -> bool:
@@ -79,7 +83,15 @@ class Durability:
     def __init__(self, storage: SyncedStorage, due: Callable[[Series], object], *, always: bool) -> None:
         folder = METADATA_FOLDER
         self._metadata = Series(partial(storage.dirty_in, folder), partial(storage.begin_sync, folder))
-        self._data = Series(partial(storage.dirty_outside, folder), partial(storage.begin_sync, without=folder))
+        self._data = Series(partial(storage.dirty_outside, folder), self._begin_data)
+        self._storage = storage
+        self._begin_sync_of: Callable[[Collection[str]], RunningSync] | None = getattr(storage, "begin_sync_of", None)
+        self._folders: dict[str, None] = {}
+        """The folders that the next sync of the data must cover."""
+        self._full_sync = 0
+        """The number of the last sync of the data that must cover all folders."""
+        self._left_out = 0
+        """The number of the last sync of the data that has left writes out. It releases no `patient` effect."""
         self._due = due
         self._always = always
         self._for_metadata: deque[tuple[int, int, Effect]] = deque()
@@ -101,7 +113,8 @@ class Durability:
         elif after is Durable.METADATA:
             held, metadata, data = self._for_metadata, self._want(self._metadata), 0
         elif after is Durable.DATA and (self._always or (type(effect) is Synced and effect.forced)):
-            held, metadata, data = self._for_all, self._want(self._metadata), self._want(self._data)
+            folder = effect.folder if type(effect) is Synced else None
+            held, metadata, data = self._for_all, self._want(self._metadata), self._want_data(folder)
         else:
             return False
         if not held and metadata <= self._metadata.ended and data <= self._data.ended:
@@ -112,7 +125,7 @@ class Durability:
     def want_all(self) -> None:
         """Make sure that syncs cover all writes until now, even if no effect waits for them."""
         self._want(self._metadata)
-        self._want(self._data)
+        self._want_data()
 
     def end(self, series: Series, release: Callable[[list[Effect]], object]) -> bool:
         """The sync of a series has succeeded: release the effects that it covers, in the order in which they were held.
@@ -123,11 +136,33 @@ class Durability:
         metadata, data = self._metadata.ended, self._data.ended
         covered: list[Effect] = []
         for held in (self._for_metadata, self._for_all, self._patient):
+            if held is self._patient and (series is self._metadata or data == self._left_out):
+                continue
             while held and held[0][0] <= metadata and held[0][1] <= data:
                 covered.append(held.popleft()[2])
         release(covered)
         series.busy = series.wanted > series.ended
         return series.busy
+
+    def _begin_data(self) -> RunningSync:
+        folders, self._folders = self._folders, {}
+        if self._begin_sync_of is None or self._full_sync == self._data.begun:
+            return self._storage.begin_sync(without=METADATA_FOLDER)
+        sync = self._begin_sync_of({"": None} | folders)  # with the root, because a folder may have been renamed
+        if self._data.dirty():
+            self._left_out = self._data.begun
+        return sync
+
+    def _want_data(self, folder: str | None = None) -> int:
+        """`_want` for one folder, or for all data."""
+        if folder is None:
+            number = self._want(self._data)
+            self._full_sync = max(self._full_sync, number)
+            return number
+        if not self._storage.dirty_in(folder):
+            return self._data.begun
+        self._folders[folder] = None
+        return self._want(self._data)
 
     def _want(self, series: Series) -> int:
         """Make sure that a sync covers the writes until now, and return its number."""
