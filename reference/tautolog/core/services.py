@@ -92,7 +92,7 @@ class Services(Runtime):
     `listeners`, by default to one PLAINTEXT listener at `endpoint`. Other nodes connect to `node_endpoint`.
     `voters` are the controllers of a new cluster; by default, this node
     is the only one. None says that the metadata log on the disk must have them. `kept_data` says that the disk still has everything that this broker wrote before it stopped.
-    `syncs_always` is `--fsync always`.
+    `syncs_always` is `--fsync always`, and `syncs_at_intervals` is `--fsync interval`.
     `without` switches protections off, `reached` collects rare situations, and `limits` can be tiny, for a simulation.
     """
 
@@ -112,6 +112,7 @@ class Services(Runtime):
         voters: Sequence[Voter] | None = (),
         kept_data: bool = False,
         syncs_always: bool = False,
+        syncs_at_intervals: bool = False,
         place: DirectoryPlace | None = None,
         without: frozenset[Protection] = frozenset(),
         reached: set[Situation] | None = None,
@@ -120,6 +121,7 @@ class Services(Runtime):
         identity = {"node.id": str(node_id), "broker.id": str(node_id), "process.roles": "broker,controller"}
         self.config = config = BrokerConfig(identity | dict(settings or {}))
         super().__init__(storage, chance, without, reached, limits.with_queues(config.get_int("queued.max.bytes")))
+        self.syncs_at_intervals = syncs_at_intervals
         self.node_id = node_id
         self.cluster_id = cluster_id
         self.endpoint = endpoint
@@ -160,7 +162,9 @@ class Services(Runtime):
             features=[Feature(name, *levels) for name, levels in features.SUPPORTED.items()],
             listeners=[*for_clients, Listener(CONTROLLERS, *self.node_endpoint, 0)],
             kept_data=kept_data,
-            opening=lambda: self.replicas.opening or self.replicas.replication.reports.pending,
+            opening=lambda: (
+                self.replicas.opening or self.replicas.flushing or self.replicas.replication.reports.pending
+            ),
             before_stop=lambda then: self.replicas.synced_ends.before_stop(then),  # noqa: PLW0108  # it does not exist yet
         )
         self.identity = NodeIdentity(self.controller, config)

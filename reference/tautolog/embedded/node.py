@@ -114,6 +114,7 @@ class Node:
             node_endpoint=(host_of(node_id), NODE_PORT),
             voters=[Voter(one, bytes(16), [VoterEndpoint(CONTROLLERS, host_of(one), NODE_PORT)]) for one in voters],
             syncs_always=self._fsync is Fsync.ALWAYS,
+            syncs_at_intervals=self._fsync is Fsync.INTERVAL,
             settings=settings,
             without=frozenset(map(Protection, [without] if isinstance(without, str) else without)),
         )

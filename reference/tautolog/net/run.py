@@ -471,6 +471,7 @@ def _broker(
         voters=None if voters is None else first,
         kept_data=kept_data(root, say=_say),
         syncs_always=fsync is Fsync.ALWAYS,
+        syncs_at_intervals=fsync is Fsync.INTERVAL,
         place=_place_of(root),
     )
 

@@ -99,6 +99,7 @@ class Cluster:
             voters=found or list(self._voters),
             kept_data=process.kept_data,
             syncs_always=process.fsync is Fsync.ALWAYS,
+            syncs_at_intervals=process.fsync is Fsync.INTERVAL,
             limits=self.world.limits,
         )
 

@@ -22,7 +22,7 @@ Awaited: TypeAlias = tuple[Partition, int, PartitionProduceResponse]
 
 
 class DelayedAnswer:
-    """Sends `response` when all `awaited` batches are committed, or with `acks=1` are synced as `flush.messages` demands.
+    """Sends `response` when all `awaited` batches are committed, or with `acks=1` are no longer held for a sync.
 
     After the timeout of the request it is sent anyway, with an error for the batches that are missing. These stay in the log and may
     still be committed, so such an error does not tell the client that its records are lost.

@@ -4,16 +4,21 @@ From version 8 a request can name several groups, and version 10 names topics by
 offsets of the group. With `require_stable`, an offset that an open transaction has committed gives UNSTABLE_OFFSET_COMMIT (KIP-447).
 
 Many offsets are read in slices. Then each offset is one that the group had at some time between the request and the answer.
+
+After a power cut, an offset may be lower than its commit (`tautolog.core.groups.offset_limits`). Consumers name their partitions, so only
+such a request gets COORDINATOR_LOAD_IN_PROGRESS while the limit is unknown. All clients try again after this error.
 """
 
 from __future__ import annotations
 
+from collections.abc import Collection
 from functools import partial
 from typing import cast
 
 from tautolog.common.steps import RECORD, Steps, restarting
 from tautolog.core.api._lists import too_often
 from tautolog.core.api._sliced import now_or_in_slices
+from tautolog.core.groups.offset_limits import OffsetCheck
 from tautolog.core.groups.records import OffsetKey
 from tautolog.core.partition.partition import Partition
 from tautolog.core.runtime.node import Peer, Request
@@ -24,6 +29,7 @@ from tautolog.protocol.messages._base import ZERO_UUID
 from tautolog.protocol.messages.offset_fetch import (
     OffsetFetchRequest,
     OffsetFetchRequestGroup,
+    OffsetFetchRequestTopics,
     OffsetFetchResponse,
     OffsetFetchResponseGroup,
     OffsetFetchResponsePartition,
@@ -34,6 +40,7 @@ from tautolog.protocol.messages.offset_fetch import (
 
 NOTHING = -1
 _AT_ONCE = 100
+_GROUPS_SINCE = 8
 
 
 def handle(broker: Services, peer: Peer, request: Request) -> None:
@@ -49,130 +56,133 @@ def _answering(broker: Services, request: Request) -> Work:
         partition = journal.partition(name)
         return journal.check(name), partition, -1 if partition is None else partition.leader_epoch
 
-    # A group that moves or is loaded again lacks offsets, which would look as if they had never been committed. So the work restarts.
-    if version < 8:
-        old = yield from restarting(partial(_one_group, broker, version, body), partial(state, body.group_id))
-        journal.reply([body.group_id], request.token, old)
-        return
-    names = [group.group_id for group in body.groups]
-    answers, states = [], []
-    for group, refused in zip(body.groups, too_often(names), strict=True):
+    groups = body.groups if version >= _GROUPS_SINCE else [_as_group(body)]
+    names = [group.group_id for group in groups]
+    answers, states, checks = [], [], []
+    for group, refused in zip(groups, too_often(names), strict=True):
         yield RECORD
         if refused:
             answers.append(OffsetFetchResponseGroup(group.group_id, error_code=ErrorCode.INVALID_REQUEST))
         else:
-            reading = partial(_group, broker, version, group, stable=body.require_stable)
-            answers.append((yield from restarting(reading, partial(state, group.group_id))))
+            # A group that moves or is loaded again lacks offsets, which would look as if they had never been committed. So the work
+            # restarts.
+            reading = _Reading(broker, version, group, stable=body.require_stable)
+            answers.append((yield from restarting(reading.group, partial(state, group.group_id))))
+            checks += reading.checks
         states.append(state(group.group_id))
-    for number, name in enumerate(names[:-1]):
-        if not answers[number].error_code and state(name) != states[number]:  # what was read may never be committed
-            answers[number] = OffsetFetchResponseGroup(name, error_code=ErrorCode.NOT_COORDINATOR)
-    journal.reply(names, request.token, OffsetFetchResponse(groups=answers))
+
+    def reply(waiting: Collection[str]) -> None:
+        for number, name in enumerate(names):
+            if answers[number].error_code:
+                continue
+            if state(name) != states[number]:  # what was read may never be committed
+                answers[number] = OffsetFetchResponseGroup(name, error_code=ErrorCode.NOT_COORDINATOR)
+            elif name in waiting:
+                answers[number] = OffsetFetchResponseGroup(name, error_code=ErrorCode.COORDINATOR_LOAD_IN_PROGRESS)
+        if version >= _GROUPS_SINCE:
+            journal.reply(names, request.token, OffsetFetchResponse(groups=answers))
+        else:
+            journal.reply(names, request.token, _one_group(version, body, answers[0]))
+
+    if checks:
+        broker.groups.limits.ask(checks, reply)
+    else:
+        reply(())
 
 
-def _one_group(broker: Services, version: int, body: OffsetFetchRequest) -> Steps[OffsetFetchResponse]:
+def _as_group(body: OffsetFetchRequest) -> OffsetFetchRequestGroup:
+    """Return the only group of a request before version 8."""
+    topics = [
+        OffsetFetchRequestTopics(topic.name, partition_indexes=topic.partition_indexes) for topic in body.topics or ()
+    ]
+    group = OffsetFetchRequestGroup(body.group_id, None, -1)
+    group.topics = None if body.topics is None else topics
+    return group
+
+
+def _one_group(version: int, body: OffsetFetchRequest, answer: OffsetFetchResponseGroup) -> OffsetFetchResponse:
     """Unlike in Kafka, an error of the group is always in each named partition too.
 
     aiokafka reads only these errors. It takes an answer without partitions for "no committed offset", and resets its position.
     """
-    error = broker.groups.journal.check(body.group_id)
-    if body.topics is None:
-        asked = [] if error else list(broker.groups.offsets.positions(body.group_id))
-    else:
-        asked = [(topic.name, topic.partition_indexes) for topic in body.topics]
+    error = answer.error_code
     response = OffsetFetchResponse(error_code=error if version >= 2 else ErrorCode.NONE)
-    for name, indexes in asked:
-        if error:
-            parts = [OffsetFetchResponsePartitions(index, NOTHING, error_code=error) for index in indexes]
-        else:
-            found = yield from _topic(
-                broker, body.group_id, name, _id_of(broker, name), indexes, stable=body.require_stable
+    if error:
+        for asked in body.topics or ():
+            parts = [
+                OffsetFetchResponsePartition(index, NOTHING, error_code=error) for index in asked.partition_indexes
+            ]
+            response.topics.append(OffsetFetchResponseTopic(asked.name, parts))
+    for topic in answer.topics:
+        parts = [
+            OffsetFetchResponsePartition(
+                part.partition_index, part.committed_offset, part.committed_leader_epoch, part.metadata, part.error_code
             )
-            parts = found.partitions
-        response.topics.append(
-            OffsetFetchResponseTopic(
-                name,
-                [
-                    OffsetFetchResponsePartition(
-                        part.partition_index,
-                        part.committed_offset,
-                        part.committed_leader_epoch,
-                        part.metadata,
-                        part.error_code,
-                    )
-                    for part in parts
-                ],
-            )
-        )
+            for part in topic.partitions
+        ]
+        response.topics.append(OffsetFetchResponseTopic(topic.name, parts))
     return response
 
 
-def _group(
-    broker: Services, version: int, wanted: OffsetFetchRequestGroup, *, stable: bool
-) -> Steps[OffsetFetchResponseGroup]:
-    error = broker.groups.journal.check(wanted.group_id) or broker.groups.offsets.check_fetch(
-        wanted.group_id, wanted.member_id, wanted.member_epoch
-    )
-    answer = OffsetFetchResponseGroup(wanted.group_id, error_code=error)
-    if answer.error_code:
+class _Reading:
+    """Reads the offsets of one group. `checks` then has those that other brokers may still lower."""
+
+    def __init__(self, broker: Services, version: int, wanted: OffsetFetchRequestGroup, *, stable: bool) -> None:
+        self._broker = broker
+        self._version = version
+        self._wanted = wanted
+        self._stable = stable
+        self.checks: list[OffsetCheck] = []
+
+    def group(self) -> Steps[OffsetFetchResponseGroup]:
+        broker, version, wanted = self._broker, self._version, self._wanted
+        self.checks.clear()
+        error = broker.groups.journal.check(wanted.group_id) or broker.groups.offsets.check_fetch(
+            wanted.group_id, wanted.member_id, wanted.member_epoch
+        )
+        answer = OffsetFetchResponseGroup(wanted.group_id, error_code=error)
+        if answer.error_code:
+            return answer
+        if wanted.topics is None:
+            for name, indexes in broker.groups.offsets.positions(wanted.group_id):
+                topic_id = _id_of(broker, name)
+                if version < 10 or topic_id != ZERO_UUID:
+                    answer.topics.append((yield from self._topic(name, topic_id, indexes)))
+            return answer
+        for topic in wanted.topics:
+            indexes = topic.partition_indexes
+            if version < 10:
+                answer.topics.append((yield from self._topic(topic.name, _id_of(broker, topic.name), indexes)))
+            elif (known := broker.image.by_id.get(topic.topic_id)) is not None:
+                answer.topics.append((yield from self._topic(known.name, topic.topic_id, indexes)))
+            else:
+                unknown = [
+                    OffsetFetchResponsePartitions(index, NOTHING, error_code=ErrorCode.UNKNOWN_TOPIC_ID)
+                    for index in indexes
+                ]
+                answer.topics.append(OffsetFetchResponseTopics(topic_id=topic.topic_id, partitions=unknown))
         return answer
-    if wanted.topics is None:
-        for name, indexes in broker.groups.offsets.positions(wanted.group_id):
-            topic_id = _id_of(broker, name)
-            if version < 10 or topic_id != ZERO_UUID:
-                answer.topics.append(
-                    (yield from _topic(broker, wanted.group_id, name, topic_id, indexes, stable=stable))
-                )
-        return answer
-    for topic in wanted.topics:
-        if version < 10:
-            topic_id = _id_of(broker, topic.name)
-            answer.topics.append(
-                (
-                    yield from _topic(
-                        broker, wanted.group_id, topic.name, topic_id, topic.partition_indexes, stable=stable
-                    )
-                )
-            )
-            continue
-        known = broker.image.by_id.get(topic.topic_id)
-        if known is not None:
-            answer.topics.append(
-                (
-                    yield from _topic(
-                        broker, wanted.group_id, known.name, topic.topic_id, topic.partition_indexes, stable=stable
-                    )
-                )
-            )
-            continue
-        unknown = [
-            OffsetFetchResponsePartitions(index, NOTHING, error_code=ErrorCode.UNKNOWN_TOPIC_ID)
-            for index in topic.partition_indexes
-        ]
-        answer.topics.append(OffsetFetchResponseTopics(topic_id=topic.topic_id, partitions=unknown))
-    return answer
 
+    def _topic(self, name: str, topic_id: bytes, indexes: list[int]) -> Steps[OffsetFetchResponseTopics]:
+        parts = []
+        for first in range(0, len(indexes), _AT_ONCE):
+            some = indexes[first : first + _AT_ONCE]
+            yield len(some) * RECORD // 2
+            parts += [self._partition(name, topic_id, index) for index in some]
+        return OffsetFetchResponseTopics(name, topic_id, parts)
 
-def _topic(
-    broker: Services, group_id: str, name: str, topic_id: bytes, indexes: list[int], *, stable: bool
-) -> Steps[OffsetFetchResponseTopics]:
-    parts = []
-    for first in range(0, len(indexes), _AT_ONCE):
-        some = indexes[first : first + _AT_ONCE]
-        yield len(some) * RECORD // 2
-        parts += [_partition(broker, group_id, name, topic_id, index, stable=stable) for index in some]
-    return OffsetFetchResponseTopics(name, topic_id, parts)
-
-
-def _partition(
-    broker: Services, group_id: str, name: str, topic_id: bytes, index: int, *, stable: bool
-) -> OffsetFetchResponsePartitions:
-    if stable and OffsetKey(group_id, name, index) in broker.groups.offsets.open:
-        return OffsetFetchResponsePartitions(index, NOTHING, error_code=ErrorCode.UNSTABLE_OFFSET_COMMIT)
-    committed = broker.groups.offsets.fetch(group_id, name, topic_id, index)
-    if committed is None:
-        return OffsetFetchResponsePartitions(index, NOTHING)
-    return OffsetFetchResponsePartitions(index, committed.offset, committed.leader_epoch, committed.metadata)
+    def _partition(self, name: str, topic_id: bytes, index: int) -> OffsetFetchResponsePartitions:
+        groups, group_id = self._broker.groups, self._wanted.group_id
+        if self._stable and OffsetKey(group_id, name, index) in groups.offsets.open:
+            return OffsetFetchResponsePartitions(index, NOTHING, error_code=ErrorCode.UNSTABLE_OFFSET_COMMIT)
+        committed = groups.offsets.fetch(group_id, name, topic_id, index)
+        if committed is None:
+            return OffsetFetchResponsePartitions(index, NOTHING)
+        result = OffsetFetchResponsePartitions(index, committed.offset, committed.leader_epoch, committed.metadata)
+        resumes = self._wanted.topics is not None
+        if check := groups.limits.limit(group_id, name, committed.log_epoch, result, resumes=resumes):
+            self.checks.append(check)
+        return result
 
 
 def _id_of(broker: Services, name: str) -> bytes:

@@ -340,11 +340,14 @@ class Journal:
 
     # -- writing
 
-    def write(self, name: str, records: Iterable[Pair], producer: tuple[int, int] | None = None) -> ErrorCode:
+    def write(
+        self, name: str, records: Iterable[Pair], producer: tuple[int, int] | None = None, *, hold: bool = False
+    ) -> ErrorCode:
         """Append the records of one group or transaction as one batch, or report why not and return an error.
 
         `producer` is a producer id and its epoch. Then the records belong to the transaction of this producer. A full disk
-        gives COORDINATOR_NOT_AVAILABLE, so that clients try again. No more records are taken than a batch can have.
+        gives COORDINATOR_NOT_AVAILABLE, so that clients try again. No more records are taken than a batch can have. `hold` says
+        that another log will rely on them (`tautolog.core.partition.flushes`).
         """
         partition = self.partition(name)
         error = self._state_of(partition)
@@ -362,7 +365,7 @@ class Journal:
             if room < 0:
                 return self._too_large(partition, name)
         try:
-            partition.append_internal(batch, self._runtime.now, producer)
+            partition.append_internal(batch, self._runtime.now, producer, hold=hold)
         except StorageError as failure:
             if not self._refused:  # one line is enough, because all partitions are on the same disk
                 self._runtime.report("error", f"{self._topic}-{partition.index} cannot be written: {failure}")
@@ -435,6 +438,22 @@ class Journal:
             self._wait(partition, later)
         else:
             then(self.check(name))
+
+    def after_flush(self, name: str, then: Committed) -> None:
+        """`after_commit` for records on which another log will rely. With `--fsync interval`, this broker syncs them first."""
+        partition = self.partition(name)
+        if partition is None or not self._runtime.syncs_at_intervals:
+            self.after_commit(name, then)
+            return
+        leader_epoch = partition.leader_epoch
+
+        def flushed() -> None:
+            if partition.leads and partition.leader_epoch == leader_epoch:
+                self.after_commit(name, then)
+            else:
+                then(ErrorCode.NOT_COORDINATOR)
+
+        self._runtime.sync_folder(partition.log.folder, flushed)
 
 
 def _room(partition: Partition) -> int:

@@ -25,6 +25,7 @@ from tautolog.core.groups.epoch_group import EpochGroup
 from tautolog.core.groups.group import Group
 from tautolog.core.groups.heartbeat_steps import HeartbeatSteps
 from tautolog.core.groups.loading import Loading
+from tautolog.core.groups.offset_limits import OffsetLimits
 from tautolog.core.groups.offsets import Offsets
 from tautolog.core.groups.records import OffsetKey, group_key
 from tautolog.core.groups.share.group import ShareGroup
@@ -70,7 +71,8 @@ class GroupCoordinator:
         )
         self.groups = Groups(self.journal.partitions)
         self.rebalances = Rebalances(runtime, config, self.journal)
-        self.offsets = Offsets(runtime, metadata, config, self.groups, self.journal, self.rebalances)
+        self.limits = OffsetLimits(runtime, metadata, replicas, brokers)
+        self.offsets = Offsets(runtime, metadata, config, self.groups, self.journal, self.rebalances, self.limits)
         self.heartbeats = Heartbeats(runtime, metadata, config, self.groups, self.journal, self.rebalances)
         states = ShareStates(States(runtime, metadata, config, brokers), topic_creation, self.journal)
         self.share_heartbeats = ShareHeartbeats(
@@ -98,6 +100,7 @@ class GroupCoordinator:
             self._started = True
             self._check_later()
         self.journal.changed(changes)
+        self.limits.changed(changes)
         self.offsets.forget_former_markers()
         for topic in changes.deleted:
             self.offsets.topic_deleted(topic.name)

@@ -21,6 +21,7 @@ from tautolog.core.groups.classic.group import ClassicGroup, GroupState
 from tautolog.core.groups.classic.rebalances import Rebalances
 from tautolog.core.groups.exclusive_group import ExclusiveGroup
 from tautolog.core.groups.group import CONSUMER, CommittedOffset, Group
+from tautolog.core.groups.offset_limits import OffsetLimits
 from tautolog.core.groups.open_offsets import OpenOffsets
 from tautolog.core.groups.records import MAX_STRING, OffsetKey, offset_key, offset_value, too_long
 from tautolog.core.groups.share.group import ShareGroup
@@ -56,7 +57,9 @@ class Offsets:
         groups: Groups,
         journal: Journal,
         rebalances: Rebalances,
+        limits: OffsetLimits,
     ) -> None:
+        self._limits = limits
         self._runtime = runtime
         self._config = config
         self._groups = groups
@@ -229,6 +232,13 @@ class Offsets:
             return ErrorCode.NONE
         if self._groups.of_type(ShareGroup, group_id) is not None:  # a transaction that names no member is not checked
             return ErrorCode.GROUP_ID_NOT_FOUND
+        if self._runtime.syncs_at_intervals:
+            commits = {
+                (topic, index): self._limits.stamped(
+                    topic, index, new, self.fetch(group_id, topic, new.topic_id, index)
+                )
+                for (topic, index), new in commits.items()
+            }
         records = (
             (offset_key(group_id, topic, partition), offset_value(committed))
             for (topic, partition), committed in commits.items()

@@ -6,6 +6,8 @@ group has its values in its own `records` module. `loading` reads all of them, a
 A value begins with its version, and a record without a value is a tombstone. Offsets are written in version 4, which has the topic id, or
 in version 1 if the client has set an expiry. Kafka's version 1 has no topic id, so the offset would pass to a later topic with the same
 name. Here the id follows its last field, where other readers do not look. Versions after 4 are read as version 4, because they may only add tagged fields (KIP-915).
+
+`log_epoch` and `is_late` are in a tagged field that Kafka and earlier releases skip. In version 1 they follow the topic id.
 """
 
 from __future__ import annotations
@@ -30,7 +32,9 @@ _INT64: Final = Struct(">q")
 _OFFSET: Final = Struct(">hqi")
 _OFFSET_TYPE: Final = b"\0\1"
 _GROUP_TYPE: Final = b"\0\2"
-_TOPIC_ID_TAG: Final = b"\1\0\20"  # one tagged field: tag 0, sixteen bytes
+_TOPIC_ID_TAG: Final = b"\0\20"  # tag 0, sixteen bytes
+_LOG_EPOCH: Final = Struct(">i?")
+_LOG_EPOCH_TAG: Final = 100
 
 
 class OffsetKey(NamedTuple):
@@ -70,18 +74,20 @@ def group_key(group_id: str) -> bytes:
 
 def offset_value(committed: CommittedOffset) -> bytes:
     """Encode the value of a committed offset."""
+    log_epoch = b"" if committed.log_epoch < 0 else _LOG_EPOCH.pack(committed.log_epoch, committed.is_late)
     if committed.expires_ms is not None:
         stamps = _INT64.pack(committed.timestamp_ms) + _INT64.pack(committed.expires_ms)
-        topic_id = b"" if committed.topic_id == ZERO_UUID else committed.topic_id
-        return _INT16.pack(1) + _INT64.pack(committed.offset) + pack_string(committed.metadata) + stamps + topic_id
+        extra = b"" if committed.topic_id == ZERO_UUID else committed.topic_id + log_epoch
+        return _INT16.pack(1) + _INT64.pack(committed.offset) + pack_string(committed.metadata) + stamps + extra
     out = bytearray(_OFFSET.pack(4, committed.offset, committed.leader_epoch))
     write_compact_string(out, committed.metadata)
     out += _INT64.pack(committed.timestamp_ms)
-    if committed.topic_id == ZERO_UUID:
-        out.append(0)
-    else:
+    out.append((committed.topic_id != ZERO_UUID) + bool(log_epoch))
+    if committed.topic_id != ZERO_UUID:
         out += _TOPIC_ID_TAG
         out += committed.topic_id
+    if log_epoch:
+        out += bytes([_LOG_EPOCH_TAG, len(log_epoch)]) + log_epoch
     return bytes(out)
 
 
@@ -95,7 +101,12 @@ def read_offset(raw: Buffer) -> CommittedOffset:
     metadata = reader.string()
     timestamp_ms = reader.int64()
     expires_ms = reader.int64() if version == 1 else -1
-    topic_id = reader.raw[reader.position :] if version == 1 else reader.tagged().get(0, ZERO_UUID)
+    if version == 1:
+        extra = reader.raw[reader.position :]
+        topic_id, log_epoch = extra[:16], extra[16:]
+    else:
+        tagged = reader.tagged()
+        topic_id, log_epoch = tagged.get(0, ZERO_UUID), tagged.get(_LOG_EPOCH_TAG, b"")
     return CommittedOffset(
         offset,
         leader_epoch,
@@ -103,4 +114,5 @@ def read_offset(raw: Buffer) -> CommittedOffset:
         timestamp_ms,
         None if expires_ms < 0 else expires_ms,
         topic_id if len(topic_id) == 16 else ZERO_UUID,
+        *(_LOG_EPOCH.unpack(log_epoch) if len(log_epoch) == _LOG_EPOCH.size else ()),
     )

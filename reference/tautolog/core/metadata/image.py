@@ -51,6 +51,8 @@ from tautolog.protocol.scram import UserScramCredentialRecord
 _SEGMENTS_IN_A_RECORD: Final = 50
 _NO_REMOTE_LOG: Final = RemoteLog()
 
+MOST_UNCLEAN_EPOCHS: Final = 16
+
 
 @attrs.define(eq=False)
 class RegisteredBroker:
@@ -113,6 +115,8 @@ class PartitionImage:
     recovering: bool = False
     remote: RemoteLog = attrs.field(factory=RemoteLog)
     doubts: Doubts = NO_DOUBTS
+    unclean_epochs: tuple[int, ...] = ()
+    """The last leader epochs that began with `recovering`, as after a power cut. Only their leaders can have lacked committed records."""
 
 
 @attrs.define(eq=False)
@@ -321,6 +325,7 @@ class Image:
             record.adding_replicas or [],
             record.directories or [],
             recovering=record.leader_recovery_state == 1,
+            unclean_epochs=tuple(record.unclean_epochs or ()),
         )
         topic.partitions.append(partition)
         self.partition_count += 1
@@ -348,6 +353,8 @@ class Image:
             partition.doubts = partition.doubts.remaining(partition.replicas, partition.isr, joined=joined)
         if record.leader_recovery_state >= 0:
             partition.recovering = record.leader_recovery_state == 1
+        if partition.recovering and record.leader >= 0:
+            partition.unclean_epochs = (*partition.unclean_epochs, partition.leader_epoch)[-MOST_UNCLEAN_EPOCHS:]
 
     def _change_doubts(self, record: PartitionDoubtsRecord) -> None:
         partition = self._topic(record.topic_id).partitions[record.partition_id]
@@ -434,4 +441,5 @@ def partition_record(index: int, topic_id: bytes, partition: PartitionImage) -> 
         int(partition.recovering),
         partition.elr or None,
         partition.last_known_elr or None,
+        list(partition.unclean_epochs) or None,
     )

@@ -113,6 +113,7 @@ class PartitionRecord(NamedTuple):
     leader_recovery_state: int = 0
     eligible_leader_replicas: list[int] | None = None
     last_known_elr: list[int] | None = None
+    unclean_epochs: list[int] | None = None
 
 
 class PartitionChangeRecord(NamedTuple):
@@ -327,6 +328,7 @@ _LAYOUTS: Final[dict[type, tuple[int, int, Layout[Any]]]] = {
                 0: ("leader_recovery_state", INT8),
                 1: ("eligible_leader_replicas", INT32S),
                 2: ("last_known_elr", INT32S),
+                100: ("unclean_epochs", INT32S),  # not in Kafka; earlier releases skip it
             },
         ),
     ),

@@ -236,10 +236,11 @@ class Fetcher:
             self._changed = dict.fromkeys(self._partitions)
             self._forgotten.clear()
         self._hold_back()
-        if any(self._partitions[key].flushing for key in self._changed):
-            # The offset of a fetch tells the leader that these records are safe (`flush.messages`).
-            self._runtime.when_durable(self._fetch, Durable.DATA)
-            return
+        for key in self._changed:
+            if self._partitions[key].flushing:
+                # The offset of a fetch tells the leader that these records are safe (`flushes`).
+                self._runtime.sync_folder(self._partitions[key].log.folder, self._fetch)
+                return
         timeout_ms = self._config.get_int(TIMEOUT)
         wait_ms = min(self._config.get_int("replica.fetch.wait.max.ms"), max(timeout_ms // 2, 1))
         body = FetchRequest(

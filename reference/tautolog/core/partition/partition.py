@@ -21,7 +21,7 @@ from tautolog.core.log.epochs import NO_EPOCH
 from tautolog.core.log.log import Log
 from tautolog.core.metadata import image
 from tautolog.core.metadata.doubts import NO_DOUBTS
-from tautolog.core.partition.flushes import Flushes
+from tautolog.core.partition.flushes import Flushes, SyncOrder
 from tautolog.core.partition.joining import Following, join
 from tautolog.core.partition.results import Appended, failed
 from tautolog.core.partition.validation import Checked, InvalidBatch, check_quickly, reading
@@ -130,6 +130,7 @@ class Partition:
         "report",
         "returned_with",
         "sessions",
+        "sync_order",
         "topic",
         "topic_id",
         "waiting",
@@ -188,7 +189,8 @@ class Partition:
         self._awaited: deque[tuple[int, Committed]] = deque()
         self._flushed: deque[tuple[int, Committed]] = deque()
         self.flushes: Flushes | None = None
-        """The flushes that the topic asks for with `flush.messages` or `flush.ms`, or None if it sets neither."""
+        """None until the configs of the topic or `sync_order` ask for a flush, because appends are faster without it."""
+        self.sync_order: SyncOrder | None = None
         self.in_sync: InSync | None = None
         self.sessions: dict[int, ReplicaFollower] = {}
         self.deletions: list[Callable[[], bool]] = []
@@ -376,11 +378,22 @@ class Partition:
         else:  # a repeated batch waits for its first copy
             insort(self._awaited, (end_offset, then), key=lambda awaited: awaited[0])
 
-    # flush.messages
+    # flushes
+
+    def hold_recovered(self) -> None:
+        """The log was just opened. Hold the records that it may have found only in the page cache, if `sync_order` concerns them."""
+        if self.sync_order is not None and self.sync_order.holds_recovered(self.log):
+            self._hold(self.sync_order, self.high_watermark)
+
+    def _hold(self, order: SyncOrder, first_offset: int) -> None:
+        log = self.log
+        if self.flushes is None:
+            self.flushes = Flushes(order.runtime, log.folder, log.recovery_point, self.flushed)
+        self.flushes.appended(first_offset, log.end_offset, log.config, hold=True)
 
     @property
     def flushing(self) -> bool:
-        """Whether some records wait for the sync that `flush.messages` demands."""
+        """Whether some records are held until a sync has ended."""
         return self.flushes is not None and bool(self.flushes.held)
 
     @property
@@ -470,7 +483,9 @@ class Partition:
             raise RecordsError(f"a batch at offset {found[0].base_offset} comes after {self.log.end_offset}")
         size = found[-1].position + found[-1].size
         self.log.append(records if size == len(records) else memoryview(records)[:size], found, now)
-        if self.flushes is not None:
+        if self.sync_order is not None and self.sync_order.holds(found):
+            self._hold(self.sync_order, found[0].base_offset)
+        elif self.flushes is not None:
             self.flushes.appended(found[0].base_offset, self.log.end_offset, self.log.config)
         return len(found), size
 
@@ -598,11 +613,13 @@ class Partition:
             data = data[: batches[half].position]
             del batches[half:]
 
-    def append_internal(self, records: Sequence[Pair], now: Instant, producer: tuple[int, int] | None = None) -> int:
+    def append_internal(
+        self, records: Sequence[Pair], now: Instant, producer: tuple[int, int] | None = None, *, hold: bool = False
+    ) -> int:
         """Append records of the broker itself, inform the waiting fetches, and return the first offset.
 
         With a producer id and epoch, the records belong to the transaction of this producer. Raises `StorageError` if
-        nothing was appended.
+        nothing was appended. With `hold`, this leader treats them like a batch that `sync_order` holds.
         """
         producer_id, epoch = producer or (NO_PRODUCER_ID, -1)
         return self._append_built(
@@ -614,13 +631,14 @@ class Partition:
                 transactional=producer is not None,
             ),
             now,
+            hold=hold,
         )
 
-    def _append_built(self, data: bytearray, now: Instant) -> int:
+    def _append_built(self, data: bytearray, now: Instant, *, hold: bool = False) -> int:
         batch = parse(data)
         assign(data, batch, self.log.end_offset, self.leader_epoch)
         self.log.append(data, [batch], now)
-        self._appended([batch])
+        self._appended([batch], hold=hold)
         self.announce()
         return batch.base_offset
 
@@ -712,13 +730,15 @@ class Partition:
         start_offset = -1 if refusal.before_log else self.log_start_offset
         return Appended(refusal.code, -1, -1, start_offset, refusal.message, refusal.record_errors)
 
-    def _appended(self, batches: list[Batch]) -> None:
+    def _appended(self, batches: list[Batch], *, hold: bool = False) -> None:
+        if self.sync_order is not None and (hold or self.sync_order.holds(batches)):
+            self._hold(self.sync_order, batches[0].base_offset)
+        elif self.flushes is not None:
+            for batch in batches:
+                self.flushes.appended(batch.base_offset, batch.base_offset + batch.record_count, self.log.config)
         if self.in_sync is not None or self.flushes is not None:
             for batch in batches:
-                end_offset = batch.base_offset + batch.record_count
-                if self.flushes is not None:
-                    self.flushes.appended(batch.base_offset, end_offset, self.log.config)
-                self._uncommitted.append((end_offset, batch.size))
+                self._uncommitted.append((batch.base_offset + batch.record_count, batch.size))
         elif self.waiting:
             self._unannounced += batches[-1].position + batches[-1].size
         self.advance_high_watermark()

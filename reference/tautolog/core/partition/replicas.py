@@ -36,7 +36,7 @@ from tautolog.core.metadata.names import INTERNAL
 from tautolog.core.metadata.publisher import Changes, Metadata
 from tautolog.core.metadata.records import NO_LEADER
 from tautolog.core.partition.aside_records import AsideRecords
-from tautolog.core.partition.flushes import Flushes, wants_flushes
+from tautolog.core.partition.flushes import Flushes, SyncOrder, wants_flushes
 from tautolog.core.partition.folders import Folders, folder_of, owned_folders
 from tautolog.core.partition.leftovers import Leftovers
 from tautolog.core.partition.maintenance import Maintenance
@@ -120,6 +120,11 @@ class Replicas:
     def opening(self) -> bool:
         """Whether some logs still wait for their slice to be opened."""
         return bool(self._unopened)
+
+    @property
+    def flushing(self) -> bool:
+        """Whether a sole replica holds records. A start waits for that, or clients would see its high watermark go back."""
+        return any(partition.flushing and len(partition.replicas) == 1 for partition in self.partitions.values())
 
     def get(self, topic: str, index: int) -> Partition | None:
         """Return the partition, or None if it is not on this broker."""
@@ -285,6 +290,8 @@ class Replicas:
         self.partitions[key] = partition
         if self.failures.pop(key, None) is not None:
             runtime.report("info", f"{topic.name}-{index} is open again")
+        partition.sync_order = SyncOrder.of(runtime, topic)
+        partition.hold_recovered()
         self._flush_as_configured(partition)
         self.leftovers.opened(partition, state)
         self.replication.reports.opened(partition, log, state)
@@ -379,6 +386,7 @@ class Replicas:
         partition.was_in_sync = partition.was_in_sync and log.end_offset >= old.end_offset
         if partition.flushes is not None:
             partition.flushes.appended(old.end_offset, log.end_offset, log.config)
+        partition.hold_recovered()
         if partition.leads:
             if log.epochs.latest < partition.leader_epoch:
                 log.epochs.assign(partition.leader_epoch, log.end_offset)
@@ -420,6 +428,7 @@ class Replicas:
     def _configure(self, partition: Partition, topic: Topic) -> None:
         """Give a log the current configs of its topic and of this broker."""
         config = self.log_config(topic)
+        partition.sync_order = SyncOrder.of(self._runtime, topic)
         if config != partition.log.config:
             partition.log.config = config
             self.failures.pop((topic.name, partition.index), None)  # the old value may have caused the failure
@@ -433,7 +442,7 @@ class Replicas:
         log = partition.log
         if wants_flushes(log.config):
             if partition.flushes is None:  # an earlier process may not have synced what came after the recovery point
-                partition.flushes = Flushes(self._runtime, log.recovery_point, partition.flushed)
+                partition.flushes = Flushes(self._runtime, log.folder, log.recovery_point, partition.flushed)
             partition.flushes.appended(min(log.high_watermark, log.end_offset), log.end_offset, log.config)
 
     # deleting and stopping

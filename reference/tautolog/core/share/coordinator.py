@@ -186,7 +186,10 @@ class ShareCoordinator:
             text = f"the state {before[:3]} of share group {key.group_id!r} becomes {state[:3]}"
             raise IllegalChange(text, "the state epoch and the leader epoch of a share-partition only rise")
         value = None if state is None else encode_state(state, self._runtime.now.wall_ms)
-        error = self.journal.write(name_of(*key), [(encode_key(key), value)])
+        # A lost acknowledgement only repeats a delivery. But the group coordinator remembers which states exist, and if the first
+        # start offset were lost, `latest` would choose a later one.
+        is_progress = before and state and before.state_epoch == state.state_epoch and before.start_offset != NO_OFFSET
+        error = self.journal.write(name_of(*key), [(encode_key(key), value)], hold=not is_progress)
         if not error:
             self._remember(key, state)
         return error

@@ -55,6 +55,7 @@ class SharePartition:
 
     __slots__ = (
         "archives",
+        "durable_to",
         "error",
         "in_flight",
         "key",
@@ -73,6 +74,7 @@ class SharePartition:
         self.partition = partition
         self.leader_epoch = partition.leader_epoch
         self.state_epoch = 0
+        self.durable_to = partition.log.recovery_point
         self.error = ErrorCode.NONE
         self.in_flight: InFlight | None = None
         self.waiting: dict[WaitingConsumer, None] = {}
@@ -243,7 +245,7 @@ class ShareLeader:
             self._loaded(shared, ErrorCode.UNKNOWN_SERVER_ERROR)
         else:
             first = state._replace(start_offset=offset, finished=0)
-            self._states.write(shared.key, first, lambda error: self._loaded(shared, error or first))
+            self._write_state(shared, first, lambda error: self._loaded(shared, error or first))
 
     def _forget(self, shared: SharePartition) -> None:
         """Forget a share-partition. The next fetch reads its state again."""
@@ -350,7 +352,22 @@ class ShareLeader:
         last = queue[-1][0]
         batches = tuple(batch for changes, _ in queue for batch in changes.batches)
         state = Stored(shared.state_epoch, shared.leader_epoch, last.start_offset, batches, last.finished)
-        self._states.write(shared.key, state, partial(self._written, shared, queue))
+        self._write_state(shared, state, partial(self._written, shared, queue))
+
+    def _write_state(self, shared: SharePartition, state: Stored, then: Then) -> None:
+        """Write a state when the records that it names are durable. After a power cut, it would apply to new records at their offsets."""
+        log = shared.partition.log
+        end_offset = log.end_offset
+
+        def flushed() -> None:
+            shared.durable_to = end_offset
+            self._states.write(shared.key, state, then)
+
+        named_to = max([state.start_offset, *(batch.last_offset + 1 for batch in state.batches)])
+        if self._runtime.syncs_at_intervals and named_to > shared.durable_to:
+            self._runtime.sync_folder(log.folder, flushed)
+        else:
+            self._states.write(shared.key, state, then)
 
     def _written(self, shared: SharePartition, queue: list[tuple[StateChanges, Then]], error: ErrorCode) -> None:
         in_flight = shared.in_flight

@@ -6,7 +6,7 @@ all their tables. So a table that still has entries of a partition that was hand
 
 from __future__ import annotations
 
-from collections.abc import Callable, Collection, Iterator, Sequence
+from collections.abc import Callable, Collection, Iterator
 from functools import partial
 from typing import Final, NamedTuple
 
@@ -26,6 +26,7 @@ from tautolog.core.groups.consumer.heartbeats import Heartbeats
 from tautolog.core.groups.coordinator import GroupCoordinator
 from tautolog.core.groups.exclusive_group import ExclusiveGroup
 from tautolog.core.groups.heartbeat_steps import HeartbeatSteps
+from tautolog.core.groups.offset_limits import OffsetLimits
 from tautolog.core.groups.open_offsets import OpenOffsets
 from tautolog.core.groups.sessions import Sessions
 from tautolog.core.groups.share.heartbeats import ShareHeartbeats
@@ -38,7 +39,6 @@ from tautolog.core.metadata.publisher import Changes, Metadata
 from tautolog.core.partition.partition import Committed, Partition
 from tautolog.core.producer_ids import ProducerIds
 from tautolog.core.runtime.node import Synced
-from tautolog.core.runtime.ports import Instant
 from tautolog.core.runtime.runtime import Runtime
 from tautolog.core.runtime.slices import Job, Work
 from tautolog.core.runtime.timers import Timer
@@ -53,7 +53,6 @@ from tautolog.invariants.loading.comparison import Comparison, Rules
 from tautolog.invariants.loading.sampling import Candidate, Sampler
 from tautolog.invariants.loading.twin import errors, loading, raise_contained, twin_of
 from tautolog.protocol.errors import ErrorCode
-from tautolog.protocol.records.record import Pair
 from tautolog.sim import probes
 from tautolog.sim.disk import SimDisk
 from tautolog.sim.guarantees import CheckFailed, Guarantee
@@ -88,7 +87,19 @@ def _open_offsets(offsets: OpenOffsets) -> object:
 
 _RULES: Final = Rules(
     # The rest of the broker, and work that is under way. `timers` checks the timers and the backlogs.
-    outside=(Runtime, Metadata, BrokerConfig, Journal, BrokerChannel, TopicCreation, ProducerIds, Job, Backlog, Timer),
+    outside=(
+        Runtime,
+        Metadata,
+        BrokerConfig,
+        Journal,
+        BrokerChannel,
+        TopicCreation,
+        ProducerIds,
+        OffsetLimits,
+        Job,
+        Backlog,
+        Timer,
+    ),
     volatile={
         # Requests that wait for an answer end with their connections, and the clients send them again.
         ClassicGroup: ("pending_joins", "pending_syncs", *probes.awaited_member_fields, "initial", "grew"),
@@ -165,7 +176,7 @@ _KINDS: Final = (
 class _ReadOnly(Partition):
     """A partition of the twin. All its records are committed, and new ones are dropped."""
 
-    def append_internal(self, records: Sequence[Pair], now: Instant, producer: tuple[int, int] | None = None) -> int:  # noqa: ARG002  # dropped
+    def append_internal(self, *_arguments: object, **_options: object) -> int:
         return self.log.end_offset
 
     def when_committed(self, end_offset: int, then: Committed) -> None:  # noqa: ARG002  # all is committed

@@ -7,15 +7,14 @@ from support.draws import drawn
 from support.sizes import size
 from tautolog.core.log.config import LogConfig
 from tautolog.core.partition.flushes import NEVER, Flushes, wants_flushes
-from tautolog.core.runtime.node import Durable
 
 
 class SlowDisk(FakeRuntime):
     """The test ends its syncs. `asked` are those that it has not seen yet."""
 
-    def when_durable(self, action, after=Durable.METADATA, *, forced=True):
-        assert (after, forced) == (Durable.DATA, True), "a flush does not depend on --fsync"
-        self.asked.append(action)
+    def sync_folder(self, folder, then):
+        assert folder == "orders-0"
+        self.asked.append(then)
 
 
 @drawn(size(10, 1000))
@@ -24,7 +23,7 @@ def test_append_waits_for_the_sync_that_its_topic_demands(draws):
     runtime, end = SlowDisk(draws, {}), 100
     runtime.asked = []
     told = []
-    flushes = Flushes(runtime, end, lambda: told.append(list(flushes.held)))
+    flushes = Flushes(runtime, "orders-0", end, lambda: told.append(list(flushes.held)))
     deadlines_ms = []  # of each record that no sync covers
     syncs = deque()  # each with the offset that it holds
 

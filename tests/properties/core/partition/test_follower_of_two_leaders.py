@@ -244,7 +244,7 @@ def test_copy_goes_on_after_each_failure_and_keeps_to_its_throttle(draws):
     follower = Follower(draws)
 
     for number, partition in enumerate(follower.all):
-        partition.flushes = Flushes(follower, 0, lambda: None)
+        partition.flushes = Flushes(follower, partition.log.folder, 0, lambda: None)
         follower._elect(partition, 2 + number % 2)
     follower.calm_copy()
     changes = [follower._write] * 4 + [

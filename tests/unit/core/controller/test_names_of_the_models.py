@@ -24,6 +24,8 @@ MODELS = {
     "groups",
     "transactions",
     "transactions-1",
+    "transactions-disks",
+    "groups-disks",
     "groups-848",
     "share",
     "remote-storage",

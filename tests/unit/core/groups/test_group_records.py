@@ -195,7 +195,8 @@ def test_random_bytes_are_decoded_or_raise_records_error(raw, version):
         st.integers(0, 2**62),
         st.none(),
         st.binary(min_size=16, max_size=16),
-    )
+        st.just(-1) | st.integers(0, 2**31 - 1),
+    ).filter(lambda committed: committed.log_epoch >= 0 or not committed.is_late)
 )
 def test_offsets_survive_a_round_trip(committed):
     assert read_offset(offset_value(committed)) == committed

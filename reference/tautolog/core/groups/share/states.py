@@ -101,7 +101,7 @@ class ShareStates:
                 self._send(api, group_id, bodies, done)
 
         self._open[change] += 1
-        self._journal.after_commit(group_id, committed)
+        self._journal.after_flush(group_id, committed)
 
     def _send(
         self,
