@@ -60,6 +60,8 @@ class _Batch:
 class ModelProducer:
     """The arguments after `cluster` are those of `kafka.producer`. The methods are those of aiokafka."""
 
+    needs_new_epoch = False
+
     def __init__(
         self, cluster: ModelCluster, _bootstrap: str, settings: Mapping[str, Any], transactional_id: str | None = None
     ) -> None:

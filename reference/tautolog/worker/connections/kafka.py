@@ -1,6 +1,6 @@
 """The clients of a worker that come from aiokafka: a consumer for the group and its commits, and producers.
 
-The consumer fetches nothing: `reading.py` does that, for the reasons in `__init__.py`. Only public interfaces of aiokafka are used.
+The consumer fetches nothing: `reading.py` does that, for the reasons in `__init__.py`.
 """
 
 from __future__ import annotations
@@ -13,7 +13,7 @@ from typing import Any
 
 from aiokafka import AIOKafkaClient, AIOKafkaConsumer, AIOKafkaProducer
 from aiokafka.abc import AbstractTokenProvider
-from aiokafka.errors import KafkaConnectionError
+from aiokafka.errors import KafkaConnectionError, NodeNotReadyError
 
 from tautolog.worker.errors import UsageError
 from tautolog.worker.message import NULL
@@ -26,6 +26,33 @@ ALL_TOPICS_MS = 300_000
 LEAVE_SECONDS = 5.0
 MAX_REQUEST_BYTES = 2**30
 """This is larger than any record, so that only the broker limits the size of a dead letter."""
+TRANSACTION_APIS = {0, 24, 25, 26, 28}
+"""Produce, AddPartitionsToTxn, AddOffsetsToTxn, EndTxn and TxnOffsetCommit."""
+
+
+class TransactionalProducer(AIOKafkaProducer):  # type: ignore[misc]  # aiokafka has no types
+    """A producer that knows when it must not begin another transaction.
+
+    aiokafka silently repeats a request that got no response, and keeps its epoch. The first copy may still arrive, and the broker takes
+    it for a part of the transaction that is open then: a late EndTxn commits half of it (KAFKA-17754). Only a new epoch fences that copy.
+    """
+
+    needs_new_epoch = False
+
+    def __init__(self, **settings: Any) -> None:
+        super().__init__(**settings)
+        send = self.client.send
+
+        async def send_and_note(node_id: int, request: Any, **options: Any) -> Any:
+            try:
+                return await send(node_id, request, **options)
+            except NodeNotReadyError:  # nothing was sent
+                raise
+            except BaseException:
+                self.needs_new_epoch |= request.API_KEY in TRANSACTION_APIS
+                raise
+
+        self.client.send = send_and_note
 
 
 @contextmanager
@@ -63,8 +90,9 @@ def producer(bootstrap: str, more: Mapping[str, Any], transactional_id: str | No
     settings = _accepted(AIOKafkaProducer, more)
     settings |= {"acks": "all", "enable_idempotence": True, "max_request_size": MAX_REQUEST_BYTES}
     settings["value_serializer"] = lambda value: None if value is NULL else value
+    kind = AIOKafkaProducer if transactional_id is None else TransactionalProducer
     with refused_settings():
-        return AIOKafkaProducer(bootstrap_servers=bootstrap, transactional_id=transactional_id, **settings)
+        return kind(bootstrap_servers=bootstrap, transactional_id=transactional_id, **settings)
 
 
 async def started(new: AIOKafkaProducer) -> AIOKafkaProducer:

@@ -259,6 +259,8 @@ class Mover:
 async def _commit(
     producer: AIOKafkaProducer, records: Mapping[TopicPartition, Records]
 ) -> dict[TopicPartition, list[range]]:
+    if producer.needs_new_epoch:
+        raise KafkaError("a request of the last transaction got no response")
     async with asyncio.timeout(TRANSACTION_SECONDS):
         await producer.begin_transaction()
         written = await write(producer, records, times.now_ms())

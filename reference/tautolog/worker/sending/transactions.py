@@ -158,6 +158,12 @@ class Transactions:
             task.result()
 
     async def _commit(self, partition: Assigned, offset: int) -> None:
+        if self._producers[partition.topic_partition].needs_new_epoch:
+            try:
+                await self._take_new_epoch(partition)
+            except FAILED as error:
+                self._failed(partition, f"the producer of {partition} got no new epoch: {describe(error)}")
+                return
         producer = self._producers[partition.topic_partition]
         records = partition.records.take(offset)
         if partition.records.before_commit:
@@ -206,10 +212,7 @@ class Transactions:
         try:
             async with asyncio.timeout(TRANSACTION_SECONDS):
                 await self._evidence.reach_leaders(topics)
-                await self._reopen(partition.topic_partition)
-                # This comes after the fence, because another worker may have had the partition meanwhile.
-                if not await self._evidence.is_unchanged(partition):
-                    return False
+                await self._take_new_epoch(partition)
         except FAILED:
             return False
         partition.records.put_back(records)
@@ -285,6 +288,14 @@ class Transactions:
             else:
                 await self._store.save(_after_refusal(partition, offset, record, error), partition.held)
                 decided.add(offset)
+
+    async def _take_new_epoch(self, partition: Assigned) -> None:
+        """Fence all earlier requests for a partition on which the work continues. Raises one of `FAILED` if it must not continue."""
+        async with asyncio.timeout(TRANSACTION_SECONDS):
+            await self._reopen(partition.topic_partition)
+            # This comes after the fence, because another worker may have had the partition meanwhile.
+            if not await self._evidence.is_unchanged(partition):
+                raise KafkaError("its committed offset has changed")
 
     async def _reopen(self, partition: TopicPartition) -> None:
         """Replace the producer, which aborts its transaction."""
