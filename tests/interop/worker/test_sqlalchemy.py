@@ -628,3 +628,40 @@ def test_session_with_several_engines_sends_through_that_of_the_store(schema, po
                 worker.send("out", "refused", transaction=session)
         client.advance(0)
     assert values(client) == ["sent"] * len(sessions)
+
+
+@pytest.mark.parametrize("read", ["get", "get_one", "lock"])
+def test_lookup_or_lock_of_an_expired_row_begins_a_transaction(schema, read):
+    worker, engine = Worker("shop", guarantee="inbox"), helper.create_engine()
+    schema.ask("INSERT INTO entries VALUES ('a'), ('undone'), ('z')")
+
+    @worker.on("orders", retries=0)
+    def handler(_):
+        with Session(engine) as session:
+            for name, entry in session.execute(select(Entry.name, Entry).order_by(Entry.name)).all():
+                session.refresh(entry, with_for_update=True) if read == "lock" else getattr(session, read)(Entry, name)
+                worker.send("out", name)
+                entry.data = "shipped"
+                session.rollback() if name == "undone" else session.commit()
+
+    with TestClient(worker, store=schema.url) as client:
+        client.send("orders", 1)
+    assert (client.errors, values(client)) == ([], ["a", "z"])
+
+
+def test_record_that_names_its_transaction_outlives_the_rollback_of_another_one(schema):
+    worker, engine = Worker("shop", guarantee="inbox"), helper.create_engine()
+
+    @worker.on("orders", retries=0)
+    def handler(message):
+        with Session(engine) as other:
+            other.add(Entry(name="undone"))
+            worker.send("out", "a", transaction=message.transaction)
+            with engine.connect() as connection:
+                worker.send("out", "b", transaction=connection)
+                connection.commit()
+            other.rollback()
+
+    with TestClient(worker, store=schema.url) as client:
+        client.send("orders", 1)
+    assert (client.errors, values(client)) == ([], ["a", "b"])

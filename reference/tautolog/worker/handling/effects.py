@@ -43,7 +43,7 @@ from tautolog.worker.store import (
     RolledBack,
     StoreUnavailable,
 )
-from tautolog.worker.store.outbox import Inserted, Journal
+from tautolog.worker.store.outbox import Journal
 from tautolog.worker.store.retrying import RetryingStore
 
 log = logging.getLogger("tautolog.worker")
@@ -281,7 +281,7 @@ async def _end_if_dismissed(runner: HandlerTask) -> None:
 
 def _warn_of_records(job: Job, journal: Journal) -> None:
     """Say where the records of a committed attempt may not match its rows."""
-    if topics := [entry.topic for entry in journal.undone if isinstance(entry, Record | Inserted)]:
+    if topics := [entry.topic for entry in journal.undone if isinstance(entry, Record)]:
         text = "%s: a rollback in the handler has undone %d of its records, for %s; %s"
         log.warning(text, job, len(topics), ", ".join(dict.fromkeys(topics)), EXPLICIT_FORM)
     if topics := [entry.topic for entry in journal.after_discarded() if isinstance(entry, Record)]:

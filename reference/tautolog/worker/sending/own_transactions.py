@@ -1,7 +1,8 @@
 """`worker.send(…, transaction=…)`: adds a record to the outbox, in a transaction that belongs to the application.
 
 It is one INSERT through the caller's own connection. So it needs no thread and no Kafka, and the record shares the fate of the
-transaction and of its savepoints.
+transaction and of its savepoints. If the connection is that of the caller's attempt, the record joins the attempt's journal instead,
+which keeps all its records in the order of the calls.
 """
 
 from __future__ import annotations
@@ -28,7 +29,7 @@ from tautolog.worker.sending.own_connections import (
 )
 from tautolog.worker.sending.sending import Outgoing
 from tautolog.worker.store.base import Revocable
-from tautolog.worker.store.outbox import Entry, Inserted, stored_headers
+from tautolog.worker.store.outbox import Entry, stored_headers
 from tautolog.worker.store.postgresql_text import stored
 from tautolog.worker.store.sqlite_outbox import INSERT
 
@@ -76,7 +77,7 @@ def add(transaction: Any, outgoing: Outgoing, store: str, record: Record) -> Cor
         headers += [(ID_HEADER, uuid.uuid4().hex.encode()), (ID_TOPIC_HEADER, record.topic.encode())]
     if span := tracing.begin_record("create", record.topic, record.fields):
         span.end()
-    insertion = _Insertion(outgoing, store, entry_of(record))
+    insertion = _Insertion(outgoing, store, record)
     if is_instance(transaction, "sqlalchemy.orm", "scoped_session") or is_instance(
         transaction, "sqlalchemy.ext.asyncio", "async_scoped_session"
     ):
@@ -89,7 +90,7 @@ def add(transaction: Any, outgoing: Outgoing, store: str, record: Record) -> Cor
 class _Insertion(NamedTuple):
     outgoing: Outgoing
     store: str
-    entry: Entry
+    record: Record
 
     def through(self, transaction: Any) -> Coroutine[Any, Any, None] | None:
         is_session = is_instance(transaction, "sqlalchemy.orm", "Session")
@@ -102,7 +103,7 @@ class _Insertion(NamedTuple):
             # Django's test runner creates this attribute, and replaces each database by one that is not the store.
             is_test |= hasattr(sys.modules.get("django.core.mail"), "outbox")
             if self.outgoing.in_test is not None and CURRENT_ATTEMPT.get() is None:
-                self.outgoing.in_test(database, self.entry)
+                self.outgoing.in_test(database, entry_of(self.record))
         if link.is_async:
             return _awaited(link, self._steps(link, is_test=is_test))
         with _explained(is_session=is_session):
@@ -110,18 +111,17 @@ class _Insertion(NamedTuple):
         return None
 
     def _steps(self, link: Link, *, is_test: bool) -> Steps[None]:
-        group, outbox, attempt = self.outgoing.group, CURRENT_ATTEMPT.get(), getattr(link.driver, "attempt", None)
-        is_borrowed = (
-            outbox is not None
-            and attempt is not None
-            and attempt is outbox.transaction
-            and outbox.is_for(self.outgoing)
-        )
-        if not is_test and not is_borrowed:
+        group, outbox = self.outgoing.group, CURRENT_ATTEMPT.get()
+        journal = getattr(getattr(link.driver, "attempt", link.driver), "journal", None)
+        if outbox is not None and outbox.is_for(self.outgoing) and journal and journal.entries is outbox.records:
+            yield "SELECT 1", ()  # SQLAlchemy begins a transaction only with a statement, and commits none without one
+            assert outbox.transaction is not None
+            journal.entries.append(self.record)
+            outbox.transaction.note_entry(explicit=True)
+            return
+        if not is_test:
             yield from own_stores.check(link, group, self.store)
-        yield INSERT, (stored(group) if link.kind == "postgresql" else group, *self.entry)
-        if outbox is not None and is_borrowed:
-            outbox.records.append(Inserted(self.entry.topic))
+        yield INSERT, (stored(group) if link.kind == "postgresql" else group, *entry_of(self.record))
 
     def _link_in(self, session: Any) -> Link:
         """The connection of the session that leads to the store."""

@@ -16,12 +16,14 @@ from __future__ import annotations
 
 import asyncio
 import contextlib
+import importlib
 import itertools
 import json
 import logging
 import math
 import re
 import secrets
+import sys
 import time
 from collections.abc import AsyncIterator, Callable, Collection, Iterable, Mapping
 from functools import lru_cache, partial
@@ -253,8 +255,8 @@ class PostgresqlStore(Store):
         if committed:
             committed.opened = opened
         again = [*begin, self._claiming(ids, again=True)] if ids else begin
-        attempt, spare = Attempt(link, again, partial(self._abandon, ticket), has_written=bool(ids)), None
-        begun = time.monotonic()
+        attempt = Attempt(link, again, partial(self._abandon, ticket), _watch_sqlalchemy, has_written=bool(ids))
+        begun, spare = time.monotonic(), None
         try:
             try:
                 yield attempt
@@ -605,6 +607,12 @@ class PostgresqlStore(Store):
         if progress.sent and self.outbox:
             adding += f";{self.outbox.adding(progress.sent)}"
         return f"{self._commit_timeout}CLOSE tautolog;SET CONSTRAINTS ALL IMMEDIATE;RESET ROLE;{adding};COMMIT"
+
+
+def _watch_sqlalchemy() -> None:
+    """An application may build its own engine on `borrow`, and import nothing of ours. Before 2.0, SQLAlchemy cannot use psycopg."""
+    if not getattr(sys.modules.get("sqlalchemy"), "__version__", "0.").startswith(("0.", "1.")):
+        importlib.import_module("tautolog.worker.store.sqlalchemy_ends")
 
 
 def _check_end(attempt: Attempt) -> None:

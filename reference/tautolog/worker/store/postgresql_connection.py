@@ -4,7 +4,7 @@ Each attempt gets a new connection object of psycopg around the store's connecti
 end with the attempt. psycopg sends every statement through `wait`, also those of cursors, so this method checks that the attempt still exists.
 
 Only the worker commits. For the handler, `commit` sets a savepoint and `rollback` returns to it, so code that has its own
-transactions, such as an ORM, runs unchanged. Two of its transactions cannot overlap, because the rollback of one would undo the writes of
+transactions, such as an ORM, can run. Two of its transactions cannot overlap, because the rollback of one would undo the writes of
 both. So a pool gets a second object from `borrow`, and only this one works until it is closed.
 
 The setting `tautolog.sent` has the number for the `Journal` of the attempt, because a rollback restores a setting, too.
@@ -13,7 +13,6 @@ The setting `tautolog.sent` has the number for the `Journal` of the attempt, bec
 from __future__ import annotations
 
 import contextlib
-import importlib
 import sys
 import threading
 from collections.abc import AsyncIterator, Callable, Iterator
@@ -27,7 +26,7 @@ from psycopg.pq.abc import PGresult
 from psycopg.rows import tuple_row
 
 from tautolog.worker.store.base import OF_ANOTHER_ATTEMPT, REVOKED, RUNNING, Revocable, StoreError
-from tautolog.worker.store.outbox import Inserted, Journal, follows
+from tautolog.worker.store.outbox import Journal, follows
 from tautolog.worker.store.postgresql_pool import PooledConnection, checked
 
 ENDED = "the handler has ended the worker's transaction with SQL: call rollback(), or raise an exception"
@@ -76,7 +75,7 @@ def closing() -> End:
 class Attempt(Revocable):
     """The right of one attempt to use a connection. `begin` has the statements that make a new transaction the worker's.
 
-    `has_written` says that these statements write.
+    `has_written` says that these statements write. `on_use` is called before the handler gets an object for the connection.
 
     Attributes:
         error: The last error that the handler got from PostgreSQL.
@@ -95,6 +94,7 @@ class Attempt(Revocable):
         link: PooledConnection,
         begin: list[str],
         on_revoke: Callable[[Attempt], None],
+        on_use: Callable[[], None],
         *,
         has_written: bool = False,
     ) -> None:
@@ -112,6 +112,7 @@ class Attempt(Revocable):
         self._blocks = 0
         self._begin = begin
         self._on_revoke = on_revoke
+        self._on_use = on_use
         self._connection: Connection | AsyncConnection | None = None
         self._lock = threading.Lock()
         self._calls = 0
@@ -125,7 +126,7 @@ class Attempt(Revocable):
     def for_message(self, index: int, *, awaited: bool = False) -> Connection | AsyncConnection:  # noqa: ARG002  # one for the batch
         """Return the connection."""
         if self._connection is None:
-            _watch_sqlalchemy()
+            self._on_use()
             self._connection = AsyncConnection(self) if awaited else Connection(self)
         return self._connection
 
@@ -140,7 +141,7 @@ class Attempt(Revocable):
 
     def lend(self, kind: type[Lent]) -> Lent:
         """Return a second object for the connection. It is the only one that works until `take_back`."""
-        _watch_sqlalchemy()
+        self._on_use()
         with self._lock:
             if not self.open:
                 raise StoreError(REVOKED)
@@ -226,6 +227,11 @@ class Attempt(Revocable):
         if not self._unseen:
             self.since_commit = None
 
+    def note_outermost_block(self) -> None:
+        """A `with` block begins a transaction. Its rollback must spare the entries from before it, which no statement precedes."""
+        if not self._changed and not self._blocks:
+            self.journal.independent.update(range(self._settled, len(self.journal.entries)))
+
     def note_commit(self) -> None:
         """The handler has committed. In a `transaction()` block, the rollback of the block could still undo that."""
         self.since_commit = None if self._blocks else []
@@ -255,7 +261,7 @@ class Attempt(Revocable):
         elif (sessions := self.since_commit) is not None and not any(has_begun() for has_begun in sessions):
             journal.after_commit.add(index)
         elif not self._changed and follows(handled, self.error):  # `except: rollback(); send()`
-            journal.after_failure.add(index)
+            journal.independent.add(index)
 
     def marking(self) -> int | None:
         """The number that the transaction must be told before the next statement of the handler."""
@@ -281,9 +287,12 @@ class Attempt(Revocable):
         self.journal.mark(int(found or 0), written)
 
     def undo_since(self, start: int, end: End) -> None:
-        """Undo the entries of a transaction or savepoint whose end the database does not see."""
+        """Undo the entries of a transaction or savepoint whose end the database may not see.
+
+        It does see the end of each transaction that an entry has named, which may be another one than this.
+        """
         if end.explicit or end.error:
-            self.journal.undo(start, spared={*self.kept, *self._reports(end)})
+            self.journal.undo(start, spared={*self.kept, *self.journal.explicit, *self._reports(end)})
 
     def _reports(self, end: End) -> set[int]:
         return self.journal.added_after(end.error) if end.error else set()
@@ -300,7 +309,7 @@ class Attempt(Revocable):
         finally:
             self._blocks -= 1
             if in_pipeline and is_undone:
-                self.undo_since(start, End(explicit=True))
+                self.journal.undo(start, spared=self.kept)
 
     async def settle_journal(self) -> None:
         """Read the number that has survived. Without it, the transaction cannot commit either, and the store will say why."""
@@ -351,7 +360,7 @@ class Attempt(Revocable):
         elif end.explicit or end.error:
             journal.undo(self._settled, spared=self._reports(end))
         for index in range(self._settled, len(journal.entries)):
-            if isinstance(journal.entries[index], Inserted):
+            if index in journal.explicit:  # any end without a commit undoes these
                 journal.undo(index, index + 1)
         # A savepoint at the beginning would cost each message a second transaction id.
         statements = ["ROLLBACK TO tautolog"] if self._has_savepoint else ["ROLLBACK AND CHAIN", *self._begin]
@@ -380,12 +389,6 @@ class Attempt(Revocable):
 
 def _marking(number: int) -> str:
     return f"SELECT current_setting('tautolog.sent', true), set_config('tautolog.sent', '{number:d}', true)"
-
-
-def _watch_sqlalchemy() -> None:
-    """An application may build its own engine on `borrow`, and import nothing of ours. Before 2.0, SQLAlchemy cannot use psycopg."""
-    if not getattr(sys.modules.get("sqlalchemy"), "__version__", "0.").startswith(("0.", "1.")):
-        importlib.import_module("tautolog.worker.store.sqlalchemy_ends")
 
 
 class _OfAttempt(psycopg.BaseConnection[Any]):

@@ -19,12 +19,14 @@ from weakref import ref
 
 import sqlalchemy
 from sqlalchemy import Engine, Pool, Result, RootTransaction, event
-from sqlalchemy.orm import ORMExecuteState, Session, SessionTransaction, SessionTransactionOrigin
+from sqlalchemy.orm import ORMExecuteState, Query, Session, SessionTransaction, SessionTransactionOrigin
 
 from tautolog.worker.store.base import RUNNING
 from tautolog.worker.store.postgresql_connection import AsyncConnection, Attempt, Connection, End, closing
 
 _REASON: ContextVar[End | None] = ContextVar("tautolog.worker.end", default=None)
+_IS_LOOKUP: ContextVar[bool] = ContextVar("tautolog.worker.lookup", default=False)
+"""True within `get`, which loads an expired row with the same event as the read of an attribute does."""
 _INSTALLING = threading.Lock()
 
 
@@ -44,6 +46,8 @@ def install() -> None:
         if event.contains(Session, "do_orm_execute", _executing):
             return
         RootTransaction.rollback = _explicit(RootTransaction.rollback)  # type: ignore[method-assign, assignment]  # see above
+        RootTransaction.__enter__ = _block(RootTransaction.__enter__)  # type: ignore[method-assign]  # see above
+        Session.get, Query.get = _lookup(Session.get), _lookup(Query.get)  # type: ignore[method-assign]  # see above
         with contextlib.suppress(ImportError):  # without greenlet, nobody can use these classes
             from sqlalchemy.ext import asyncio  # noqa: PLC0415  # same
 
@@ -72,6 +76,28 @@ def _explicit(rollback: Callable[[Any], None]) -> Callable[[Any], None]:
     return noting
 
 
+def _block(enter: Callable[..., Any]) -> Callable[..., Any]:
+    @functools.wraps(enter)
+    def noting(self: RootTransaction) -> Any:
+        if attempt := _attempt_of(self.connection):
+            attempt.note_outermost_block()
+        return enter(self)
+
+    return noting
+
+
+def _lookup(get: Callable[..., Any]) -> Callable[..., Any]:
+    @functools.wraps(get)
+    def noting(*args: Any, **kwargs: Any) -> Any:
+        token = _IS_LOOKUP.set(True)
+        try:
+            return get(*args, **kwargs)
+        finally:
+            _IS_LOOKUP.reset(token)
+
+    return noting
+
+
 class _CloseWithException:
     """The async classes close in another task and in a greenlet, which do not see the caller's exception.
 
@@ -93,11 +119,16 @@ class _CloseWithException:
         return close
 
 
-def _connection_begins(connection: sqlalchemy.Connection) -> None:
-    if not isinstance(attempt := RUNNING.get(), Attempt) or attempt.since_commit is None:
-        return
+def _attempt_of(connection: sqlalchemy.Connection) -> Attempt | None:
+    """The caller's attempt, if this is its connection."""
+    if not isinstance(attempt := RUNNING.get(), Attempt):
+        return None
     driver = connection.connection.driver_connection
-    if isinstance(driver, Connection | AsyncConnection) and driver.attempt is attempt:
+    return attempt if isinstance(driver, Connection | AsyncConnection) and driver.attempt is attempt else None
+
+
+def _connection_begins(connection: sqlalchemy.Connection) -> None:
+    if attempt := _attempt_of(connection):
         attempt.note_work()
 
 
@@ -121,6 +152,8 @@ def _executing(state: ORMExecuteState) -> Result[Any] | None:
         return None
     if not (state.is_column_load or state.is_relationship_load) or has_changes(state.session):
         return None
+    if _IS_LOOKUP.get() or getattr(state.statement, "_for_update_arg", None) is not None:
+        return None  # the handler itself asks for a row, or for its lock
     with attempt.no_work():
         return state.invoke_statement()
 
