@@ -1,9 +1,12 @@
 """An effect leaves exactly when the writes before it are synced, and a vote never waits for records."""
 
+import pytest
+
 from support.draws import drawn
 from support.sizes import size
 from tautolog.core.runtime.node import Durable, Reply, Synced
 from tautolog.net.server.durability import Durability
+from tautolog.sim.disk import SimDisk
 
 
 class Writes:
@@ -73,3 +76,54 @@ def test_effect_leaves_with_the_sync_that_covers_its_writes(draws):
             "two syncs of one kind overlap, or an effect waits without a sync"
         )
         assert not held or due or running, "two syncs of one kind overlap, or an effect waits without a sync"
+
+
+class PlainDisk(SimDisk):
+    """A user's disk, which cannot sync a list of folders."""
+
+    begin_sync_of = None
+
+
+@pytest.mark.parametrize("make_disk", [SimDisk, PlainDisk])
+@drawn(size(15, 1000))
+def test_sync_of_some_logs_releases_no_effect_that_needs_the_others(make_disk, draws):
+    disk, due, running, held = make_disk(), [], [], []
+    durability = Durability(disk, due.append, always=False)
+    written, durable = dict.fromkeys("abc", 0), dict.fromkeys("abc", 0)
+
+    def release(effects):
+        for effect in effects:
+            assert all(durable[folder] >= count for folder, count in effect.mark.items())
+            held.remove(effect)
+
+    def continue_sync():
+        if running:
+            series, sync, covered = running.pop()
+            disk.end_sync(sync)
+            durable.update(covered)
+            due.extend([series] * durability.end(series, release))
+        elif due:
+            series = due.pop()
+            sync = series.begin()
+            running.append((series, sync, {folder: written[folder] for folder in "abc" if not disk.dirty_in(folder)}))
+
+    for _ in range(80):
+        action, folder = draws.pick(["write", "sync", "wait for one", "wait for all", "be patient"]), draws.pick("abc")
+        draws.step(f"{action} ({folder})")
+        if action == "write":
+            written[folder] = disk.append(f"{folder}/log", b"x") + 1
+        elif action == "sync":
+            continue_sync()
+        else:
+            only = folder if action == "wait for one" else None
+            needed = {folder: written[folder]} if only else dict(written)
+            held.append(Synced(needed, Durable.DATA, patient=action == "be patient", folder=only))
+            if not durability.hold(held[-1]):
+                release(held[-1:])
+    while durability.busy:
+        continue_sync()
+    assert all(effect.patient for effect in held)
+    durability.want_all()
+    while durability.busy:
+        continue_sync()
+    assert not held

@@ -49,7 +49,7 @@ class MemoryPartition:
     def end_offset(self):
         return len(self.written)
 
-    def append_internal(self, records, now, producer=None):
+    def append_internal(self, records, now, producer=None, **_options):
         assert producer is None
         if self.world.disk_full:
             self.world.refused += 1
