@@ -39,7 +39,7 @@ Maker = Callable[[Path, int], Any]
 
 def _command_line() -> CommandLine:
     parser = CommandLine("benchmarks", __doc__, seconds=SECONDS)
-    parser.epilog = "rows:\n" + "\n".join(f"  {row.name:17}{row.titles[row.name]}" for row in rows())
+    parser.epilog = "rows:\n" + "\n".join(f"  {row.name:23}{row.titles[row.name]}" for row in rows())
     parser.add_argument("--quick", action="store_true", help="one short round and no long warm-up, to try the rows")
     parser.add_argument("--minutes", type=positive(float), default=17.0, help="for the whole run (%(default)s)")
     parser.add_argument("--missing", action="store_true", help="skip the rows that the file has without a failure")

@@ -94,6 +94,13 @@ OTHERS: dict[str, list[Other]] = {
             Why.LOSS,
         ),
         Other(
+            "A power cut has taken records below a committed offset",
+            "with `--fsync interval`, OffsetFetch returns the offset at which the log has continued; it responds with "
+            "COORDINATOR_LOAD_IN_PROGRESS for a limited time while the leader of a named partition is away",
+            "returns the committed offset, so a consumer that does not validate it skips new records",
+            Why.LOSS,
+        ),
+        Other(
             "A broker is killed, but its machine keeps running",
             "its replicas stay eligible leaders, because the kernel has all their writes",
             "they are no longer eligible, so the partition may wait for its last leader",

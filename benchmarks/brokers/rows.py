@@ -158,6 +158,16 @@ def rows(scale: float = 1.0) -> list[Row]:
             optional=True,
         ),
         Row(
+            "transactions-interval",
+            THREE,
+            "the same, and only Tautolog syncs them",
+            coordinators.transactions,
+            ("transactions/s",),
+            fsync="interval",
+            overhead_s=1,
+            optional=True,
+        ),
+        Row(
             "share",
             THREE,
             "share group, one member, records of 100 B",

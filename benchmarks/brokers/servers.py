@@ -183,7 +183,7 @@ class Ours(Brokers):
     def variant(self, fsync: str | None, *, tls: bool) -> Iterator[Brokers]:
         """The sync policy is an option of the process, so another one starts."""
         other = Ours(
-            self.folder.with_name(f"{self.folder.name}-{fsync}"), 1, fsync or self.fsync, self._source, tls=tls
+            self.folder.with_name(f"{self.folder.name}-{fsync}"), self.count, fsync or self.fsync, self._source, tls=tls
         )
         try:
             other.start()
