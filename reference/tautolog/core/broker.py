@@ -143,6 +143,7 @@ class Broker(Services):
         try:
             self.fetches.waiting.forget(sender.connection)
             self.share_fetches.forget(sender.connection)
+            self.kept_answers.release_batch(sender.connection)
             if sender.connection in self.kept_records.held:
                 self.after(FORGET_RECORDS_MS, partial(self.kept_records.release_all, sender.connection))
             if self.quorum.leader is not None:

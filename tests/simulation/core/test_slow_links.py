@@ -85,8 +85,8 @@ def produce(topic, size):
     return b"".join(encode_request(PRODUCE, 9, 1, "tests", body))
 
 
-def fetch(topic, **fields):
-    return b"".join(encode_request(FETCH, 11, 1, "tests", requests.fetch(topic, 0, limit=10 * MB, **fields)))
+def fetch(topic, offset=0, **fields):
+    return b"".join(encode_request(FETCH, 11, 1, "tests", requests.fetch(topic, offset, limit=10 * MB, **fields)))
 
 
 def has_answer(socket):
@@ -186,6 +186,54 @@ def test_slow_consumers_keep_little_and_leave_large_answers_to_a_quick_one():
         at.until(lambda: not at.queues.answers.windows)
 
 
+def test_slow_readers_of_a_large_batch_share_its_bytes(monkeypatch):
+    monkeypatch.setattr(NodeLimits, "answer_bytes", 2 * MB)
+    with neighbours(0) as at:
+        at.quickly(produce("slow", MB))
+        slow = [at.slow(fetch("slow"), 100_000) for _ in range(12)]
+        assert fetched(at.quickly(fetch("slow"))) > MB
+        assert max(transport.get_write_buffer_size() for transport in at.broker.loop.transports) < 300_000
+        at.until(lambda: all(map(has_answer, slow)), 12_000)
+        assert len({bytes(socket.data) for socket in slow}) == 1
+        assert at.most["responses"] < 5 * MB
+        assert (at.queues.answers.total, at.queues.answers.batches) == (0, {})
+
+
+@pytest.mark.parametrize(("queue_bytes", "small"), [(100_000, 1), (2 * MB, 1), (2 * MB, 400_000)])
+def test_small_fetch_does_not_wait_for_the_room_that_different_large_batches_hold(monkeypatch, queue_bytes, small):
+    monkeypatch.setattr(NodeLimits, "answer_bytes", queue_bytes)
+    with neighbours(0) as at:
+        at.quickly(produce("quick", small))
+        for _ in range(10):
+            at.quickly(produce("slow", MB))
+        slow = [at.slow(fetch("slow", offset, min_bytes=1, max_wait_ms=60_000), 300_000) for offset in range(10)]
+        assert fetched(at.quickly(fetch("quick"))) > small
+        at.until(lambda: all(map(has_answer, slow)), 50_000)
+        assert min(map(fetched, slow)) > MB
+        assert at.most["responses"] < max(4 * queue_bytes, 1.1 * MB)
+
+
+def test_large_batch_is_freed_when_its_reader_has_gone(monkeypatch):
+    monkeypatch.setattr(NodeLimits, "answer_bytes", 2 * MB)
+    with neighbours(0) as at:
+        at.quickly(produce("slow", MB))
+        socket = at.slow(fetch("slow"), 10_000)
+        at.until(lambda: at.queues.answers.batches, 1000)
+        socket.close()
+        at.until(lambda: not at.queues.answers.total)
+
+
+def test_stop_sends_the_rest_of_a_large_batch(monkeypatch):
+    monkeypatch.setattr(NodeLimits, "answer_bytes", 2 * MB)
+    with neighbours(0) as at:
+        at.quickly(produce("slow", MB))
+        socket = at.slow(fetch("slow"), 2 * MB)
+        at.until(lambda: socket.data)
+        at.broker.stop()
+        at.until(lambda: socket.ended)
+        assert fetched(socket) > MB
+
+
 def test_one_config_bounds_the_queues():
     assert BrokerConfig({}).get_int("queued.max.bytes") == QUEUED_BYTES
     with neighbours(0, **{"queued.max.bytes": str(16 * MIB)}) as at:
@@ -202,18 +250,19 @@ def test_one_config_bounds_the_queues():
 def test_peers_without_progress_lose_their_connections_only_in_a_crowded_queue(monkeypatch):
     monkeypatch.setattr(NodeLimits, "answer_bytes", 3 * MB)
     with neighbours(0) as at:
-        at.quickly(produce("slow", MB))
+        for _ in range(3):
+            at.quickly(produce("slow", MB))
 
-        def not_reading():
+        def not_reading(offset):
             socket = Socket(at.lab, (at.broker.host, PORT))
             socket.transport.pause_reading()
-            socket.sendall(fetch("slow"))
+            socket.sendall(fetch("slow", offset))
 
-        not_reading()
+        not_reading(1)
         at.wait(STALLED_MS + 2 * SWEEP_MS)
         assert (len(at.queues.answers.held), at.warnings) == (1, [])
         reading = at.slow(fetch("slow"), 10_000)
-        not_reading()
+        not_reading(2)
         at.until(lambda: has_answer(reading))
         assert sum("does not read its answers" in text for text in at.warnings) == 2
         assert at.queues.answers.total == 0

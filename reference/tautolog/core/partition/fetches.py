@@ -9,7 +9,7 @@ that must come from a disk. No append would announce the records after it, so su
 
 Records from the object store end the wait when they arrive, as in Kafka. A fetch that has no other records waits for them for at least
 `remote.fetch.max.wait.ms`. It never delays local records: the next fetch gets the remote ones. The same holds for
-records that are not in the page cache, with `DISK_WAIT_MS`.
+records that are not in the page cache, and for a large batch without room (`large_batches`), with `DISK_WAIT_MS`.
 """
 
 from __future__ import annotations
@@ -20,6 +20,7 @@ from tautolog.core.configs.broker import BrokerConfig
 from tautolog.core.log.log import Log
 from tautolog.core.metadata.publisher import Metadata
 from tautolog.core.partition import read_ahead
+from tautolog.core.partition.large_batches import LargeBatches
 from tautolog.core.partition.partition import Partition
 from tautolog.core.partition.reads import at_end, from_disk, read_partition, stops_early, with_news
 from tautolog.core.partition.replicas import Replicas
@@ -30,6 +31,7 @@ from tautolog.core.partition.waiting import WaitingFetches, Watched
 from tautolog.core.quotas import CONSUMED, Quotas
 from tautolog.core.remote.turns import RemoteTurns
 from tautolog.core.runtime.node import Peer, Request, Token
+from tautolog.core.runtime.queues import SHARE_BYTES, LargeBatch
 from tautolog.core.runtime.runtime import Runtime
 from tautolog.protocol.encoder import SEPARATE
 from tautolog.protocol.errors import ErrorCode
@@ -71,6 +73,8 @@ class Fetch:
         "follow_ups",
         "found",
         "is_behind",
+        "lacks_room",
+        "large_batch",
         "loading",
         "max_bytes",
         "may_use",
@@ -108,7 +112,9 @@ class Fetch:
         self.follow_ups: list[tuple[Log, int, int, int]] = []
         """The reads that the next fetch of this consumer will probably ask for."""
         self.loading: list[Watched] = []
-        """The reads from the object store and the disk that this fetch needs."""
+        """The reads from the object store and the disk that this fetch needs, and the room for its large batches."""
+        self.large_batch: LargeBatch | None = None
+        self.lacks_room = False
         self.turns: RemoteTurns | None = None
         self.min_bytes = 0
         self.deadlines_ms = 0, 0
@@ -139,6 +145,7 @@ class Fetches:
         self._quotas = quotas
         self._read_ahead = read_ahead.ReadAhead(runtime)
         self._shared_reads = SharedReads()
+        self._large_batches = LargeBatches(runtime)
         self.waiting = WaitingFetches(runtime, self._finish)
         self.sessions = FetchSessions(
             runtime.chance, lambda: config.get_int("max.incremental.fetch.session.cache.slots")
@@ -169,7 +176,7 @@ class Fetches:
             return False
         if fetch.loading and not fetch.size:  # or a client that never waits would ask without a pause
             lacking, deadline_ms = max(lacking, 1), max(deadline_ms, came_ms + self._config.get_int(REMOTE_WAIT))
-            if from_disk(fetch.loading):
+            if from_disk(fetch.loading) or fetch.lacks_room:
                 lacking, deadline_ms = 1, max(deadline_ms, came_ms + DISK_WAIT_MS)
         if fetch.urgent or lacking <= 0 or deadline_ms <= self._runtime.now.monotonic_ms or not fetch.positions:
             return False
@@ -181,7 +188,7 @@ class Fetches:
             waiting.watch(fetch.loading)
         if fetch.found:
             fetch.taken = {wanted: len(data.records) for wanted, data in fetch.found if data.records}
-            fetch.found = []  # holds no records while it waits
+            fetch.found, fetch.large_batch = [], None  # holds no records while it waits
         return True
 
     def _finish(self, fetch: Fetch, _: int, token: Token) -> None:
@@ -229,6 +236,7 @@ class Fetches:
         size = unused = 0
         found = fetch.found = []
         fetch.counts, fetch.follow_ups, fetch.loading, fetch.turns, fetch.is_behind = [], [], [], None, False
+        fetch.large_batch, fetch.lacks_room = None, False
         plain = fetch.replica_id < 0 and not fetch.rack
         for wanted in with_news(fetch.positions) if plain else fetch.positions.values():
             request = wanted.request
@@ -238,11 +246,13 @@ class Fetches:
             else:
                 limit = min(request.partition_max_bytes, left)
                 read = self._read_shared if plain and partition.leads else self._read_one
-                data = read(fetch, partition, request, limit, at_least_one=not size)
+                data = read(fetch, partition, request, limit, at_least_one=not size and not fetch.lacks_room)
                 if data.records:
                     size += len(data.records)
                     left -= len(data.records)
-                elif size and partition.log.start_offset <= request.fetch_offset < data.last_stable_offset:
+                elif (
+                    size or fetch.lacks_room
+                ) and partition.log.start_offset <= request.fetch_offset < data.last_stable_offset:
                     unused += max(limit, 0)  # it has read the start of a batch that does not fit
                     left = 0 if unused > LARGEST_ANSWER else left
             if data.error_code or data.diverging_epoch is not NO_DIVERGENCE:
@@ -285,6 +295,10 @@ class Fetches:
             replica_id=fetch.replica_id,
             from_follower=fetch.version >= _FOLLOWERS_SINCE,
         )
+        if data.records and len(data.records) > max(limit, SHARE_BYTES):
+            fetch.large_batch = self._large_batches.admit(fetch.peer, partition, data.records, fetch.loading)
+            fetch.lacks_room = fetch.large_batch is None
+            data.records = b"" if fetch.large_batch is None else fetch.large_batch.records
         if reader >= 0 and not data.error_code:
             data.preferred_read_replica = reader
             fetch.urgent = True
@@ -347,7 +361,7 @@ class Fetches:
         if fetch.follow_ups and 2 * fetch.size <= fetch.max_bytes:  # else the next answer may have other partitions
             for follow_up in fetch.follow_ups:
                 self._read_ahead.expect(fetch.peer.connection, *follow_up)
-        self._runtime.kept_answers.answering(fetch.peer, fetch.size)
+        self._runtime.kept_answers.answering(fetch.peer, fetch.size, fetch.large_batch)
         response.throttle_time_ms = self._quotas.count(CONSUMED, fetch.peer, fetch.client_id, fetch.size)
         if (traffic := self._runtime.traffic) is not None:
             for topic_id, size, messages in fetch.counts:

@@ -28,7 +28,7 @@ import math
 from collections import OrderedDict
 from collections.abc import Callable, Iterator
 from contextlib import suppress
-from typing import Final, Generic, TypeVar
+from typing import Final, Generic, NamedTuple, TypeVar
 
 from tautolog.core.runtime.limits import SHIPPED, NodeLimits
 from tautolog.core.runtime.node import CONTROLLERS, Peer
@@ -39,6 +39,8 @@ from tautolog.protocol.records.errors import RecordsError
 
 SHARE_BYTES: Final = 256 << 10
 CEILING: Final = 4
+HEADROOM: Final = 4
+"""A large batch needs this many times its size below the ceiling, so that large batches always leave room for much smaller ones."""
 QUICK_MS: Final = 1000
 """A connection is slow if one request needs longer to arrive, or if an answer needs longer to leave."""
 FIRST_WINDOWS: Final = 256
@@ -204,25 +206,50 @@ class ReceiveQueue(ByteQueue):
             resume()
 
 
+class LargeBatch(NamedTuple):
+    """A batch that exceeds the limit of its fetch and `SHARE_BYTES`, with the connections that are sending it."""
+
+    key: bytes
+    records: Buffer
+    readers: set[int]
+
+
 class AnswerQueue(ByteQueue):
     """Answers that wait for a sync or for a socket. A fetch can be as small as needed, so it waits only above the ceiling.
 
     Each connection has a *window*, as in TCP: the most records in one answer. It begins small, doubles with each answer that fills it and
     leaves in `QUICK_MS`, and else shrinks to what leaves in that time. So a slow consumer keeps little, and never takes the room of quick ones.
+
+    A large batch counts once in `total`, and each further reader counts the piece that its transport may copy. These bytes hold back only
+    other large batches (`tautolog.core.partition.large_batches`).
     """
 
-    __slots__ = ("_first_window", "least_noted", "windows")
+    __slots__ = ("_batch_bytes", "_first_window", "batch_of", "batches", "least_noted", "windows")
 
     def __init__(self, most: float) -> None:
         super().__init__(most)
         self.windows: dict[int, float] = {}
+        self.batches: dict[bytes, LargeBatch] = {}
+        self.batch_of: dict[int, LargeBatch] = {}
+        self._batch_bytes = 0
         self._first_window = most / FIRST_WINDOWS
         self.least_noted = self._share / 2
         """The size of the smallest answer that is measured. A smaller answer says nothing about the pace of its connection."""
 
     def admits(self, connection: int, size: float = math.inf) -> bool:  # noqa: ARG002  # it is the same for all
         """Whether a fetch may be served."""
-        return self.total <= CEILING * self._most
+        return self.total - self._batch_bytes <= CEILING * self._most
+
+    def has_room_for(self, key: bytes, size: int) -> bool:
+        """Whether one more connection may send a large batch. The only batch may have any size, so only its readers count."""
+        if key not in self.batches:
+            return not self.batches or self.total + HEADROOM * size <= CEILING * self._most
+        return self.total - size + HEADROOM * SHARE_BYTES <= CEILING * self._most
+
+    def put(self, connection: int, size: int) -> None:
+        if size and (batch := self.batch_of.get(connection)) is not None:
+            size = max(size - len(batch.records), 1)
+        super().put(connection, size)
 
     def room(self, connection: int, wanted: int) -> int:
         """Return how many of the `wanted` bytes a fetch may get now, besides its first batch.
@@ -242,10 +269,29 @@ class AnswerQueue(ByteQueue):
         elif 2 * size > self.windows.get(connection, self._first_window):
             self.windows[connection] = 2 * size
 
-    def answering(self, peer: Peer, size: int) -> None:
+    def answering(self, peer: Peer, size: int, batch: LargeBatch | None = None) -> None:
         """The core has made an answer. It counts at once, because one append can end the waits of all consumers in one step."""
         if size > SHARE_BYTES and peer.listener != CONTROLLERS:
+            self.release_batch(peer.connection)
+            if batch is not None:
+                self._count_batch(SHARE_BYTES if batch.readers else len(batch.records))
+                batch.readers.add(peer.connection)
+                self.batches[batch.key] = self.batch_of[peer.connection] = batch
+                size -= len(batch.records)
             self.add(peer.connection, size - self.held.get(peer.connection, 0))
+
+    def release_batch(self, connection: int) -> None:
+        """A connection has sent its large batch, or never will."""
+        if (batch := self.batch_of.pop(connection, None)) is not None:
+            batch.readers.remove(connection)
+            self._count_batch(-SHARE_BYTES if batch.readers else -len(batch.records))
+            if not batch.readers:
+                del self.batches[batch.key]
+
+    def _count_batch(self, size: int) -> None:
+        self._batch_bytes += size
+        self.total += size
+        self.crowded, self.full = self.total > self._common, self.total > self._most
 
 
 class RecordQueue(ByteQueue):

@@ -16,12 +16,14 @@ import attrs
 from tautolog.core.configs.broker import BrokerConfig
 from tautolog.core.metadata import features
 from tautolog.core.metadata.publisher import Changes, Metadata
+from tautolog.core.partition.large_batches import LargeBatches
 from tautolog.core.partition.partition import Partition
 from tautolog.core.partition.reads import read_partition, stops_early
 from tautolog.core.partition.waiting import WaitingFetches, Watched
 from tautolog.core.quotas import CONSUMED, Quotas
 from tautolog.core.remote.reading import RemoteReads
 from tautolog.core.runtime.node import MayUse, Peer, Request, Token
+from tautolog.core.runtime.queues import SHARE_BYTES, LargeBatch
 from tautolog.core.runtime.reloading import Part
 from tautolog.core.runtime.runtime import Runtime
 from tautolog.core.share import in_flight
@@ -60,7 +62,8 @@ class ShareFetch:
     forbidden: Callable[[bytes], bool]
     data: dict[TopicIdPartition, fetching.PartitionData] = attrs.field(factory=dict)
     loading: list[Watched] = attrs.field(factory=list)
-    """The reads from the object store that this fetch needs."""
+    """The reads from the object store that this fetch needs, and the room for its large batches."""
+    large_batch: LargeBatch | None = None
 
     def room(self, _partition: Partition, /) -> int:
         """How many new bytes of a partition the answer can take."""
@@ -79,6 +82,7 @@ class ShareFetches:
         quotas: Quotas,
     ) -> None:
         self._runtime = runtime
+        self._large_batches = LargeBatches(runtime)
         self._metadata = metadata
         self._config = config
         self._quotas = quotas
@@ -250,12 +254,19 @@ class ShareFetches:
                     fetch.data[partition] = fetching.PartitionData(shared.key.partition, data.error_code)
                 if not data.records:
                     break
+                large = None
+                if len(data.records) > max(left_bytes, SHARE_BYTES):
+                    large = self._large_batches.admit(fetch.peer, shared.partition, data.records, fetch.loading)
+                    if large is None:
+                        break
+                    data.records = large.records
                 wanted = in_flight.AcquireLimits(
                     fetch.session.member_id, left, body.batch_size, strict=body.share_acquire_mode == STRICT
                 )
                 log = _log_batches(data.records, data.aborted_transactions, state, left)
                 acquired = state.acquire(wanted, log, self._runtime.now.monotonic_ms)
                 if acquired:
+                    fetch.large_batch = large
                     records = _part(data.records, acquired[0].first_offset, acquired[-1].last_offset)
                     fetch.data[partition] = fetching.PartitionData(
                         shared.key.partition,
@@ -297,7 +308,7 @@ class ShareFetches:
         leaders = {part.current_leader.leader_id for topic in response.responses for part in topic.partitions}
         response.node_endpoints = [fetching.NodeEndpoint(*node) for node in self._nodes(leaders, fetch.peer.listener)]
         size = sum(len(part.records or b"") for part in data.values())
-        self._runtime.kept_answers.answering(fetch.peer, size)
+        self._runtime.kept_answers.answering(fetch.peer, size, fetch.large_batch)
         response.throttle_time_ms = self._quotas.count(CONSUMED, fetch.peer, fetch.client_id, size)
         self._runtime.reply(token, response)
 

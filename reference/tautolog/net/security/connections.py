@@ -237,11 +237,11 @@ class SecureConnection(CheckedConnection):
     def close(self) -> None:
         """End TLS, and then the connection."""
         if self._state is State.OPEN:
-            self._end_tls()
+            self._after_writes(self._end_tls)
         super().close()
 
     def finish(self) -> None:
         """End TLS, and then the sending side."""
         if self._state is State.STOPPING:
-            self._end_tls()
+            self._after_writes(self._end_tls)
         super().finish()

@@ -24,7 +24,7 @@ The node gets views of the receive buffer. They are writable, and valid until th
 from __future__ import annotations
 
 import asyncio
-from collections.abc import Iterable, Iterator
+from collections.abc import Callable, Iterable, Iterator
 from contextlib import suppress
 from enum import Enum
 from typing import Final, cast
@@ -32,11 +32,12 @@ from typing import Final, cast
 from tautolog.core.runtime.limits import SHIPPED
 from tautolog.core.runtime.node import CONTROLLERS, Peer, Request
 from tautolog.core.runtime.ports import Instant
-from tautolog.core.runtime.queues import BATCH_BYTES, ByteQueue, count_records
+from tautolog.core.runtime.queues import BATCH_BYTES, SHARE_BYTES, ByteQueue, count_records
 from tautolog.net.monitor.meter import Sample
 from tautolog.net.server.answers import FETCHES, Answers, OpenBundle, OpenRequest, Throttled, UnknownVersion
 from tautolog.net.server.kernel import unsent_in_kernel
 from tautolog.net.server.listener import LINGER_MS, STALLED_MS, Listener
+from tautolog.net.server.paced_writes import PacedWrites
 from tautolog.net.server.receiving import ReceiveBuffer
 from tautolog.net.server.shared_bundles import Sender
 from tautolog.protocol import bundles
@@ -78,6 +79,7 @@ class Connection(asyncio.BufferedProtocol):
         "_listener",
         "_muted",
         "_open_bytes",
+        "_paced",
         "_queues",
         "_read_enough",
         "_reading",
@@ -112,6 +114,7 @@ class Connection(asyncio.BufferedProtocol):
         self._shared_bundles = listener.shared_bundles
         self._sender: Sender | None = None
         self._muted: asyncio.TimerHandle | None = None
+        self._paced: PacedWrites | None = None
         self._turn_due = False
         self._queues = listener.queues
         self._large = self._open_bytes = self._unsent = self._unsynced = 0  # what this connection counts in them
@@ -144,8 +147,8 @@ class Connection(asyncio.BufferedProtocol):
                 f"{self.name}: the connection has ended, and its last records with acks=0 are not stored"
             )
         self._leave_queues()
-        # Both refer back to this connection, which would then stay until a full garbage collection.
-        self._answers, self._sender = Answers(self._limits), None
+        # These refer back to this connection, which would then stay until a full garbage collection.
+        self._answers, self._sender, self._paced = Answers(self._limits), None, None
         if self._muted is not None:
             self._muted.cancel()
             self._muted = None
@@ -168,16 +171,27 @@ class Connection(asyncio.BufferedProtocol):
         """The peer has closed its side. Return whether the connection stays open for requests that it has sent before."""
         self._serve_shared()
         self._ended = True
+        if self._paced is not None and self._state is not State.OPEN:
+            self._after_writes(self._transport.close)
+            return True
         return self._state is State.OPEN and self._has_more_to_serve()
 
     def pause_writing(self) -> None:
         """The socket is not writable any more. Called while `_send` writes."""
+        if self._paced is not None:
+            self._paced.paused = True
+        if self.blocked_ms is not None:  # since an earlier piece of this answer
+            return
         self.blocked_ms = self._listener.now().monotonic_ms
         # A partly sent chunk stays in memory.
         self._count_unsent(max(self._transport.get_write_buffer_size(), self._answers.size))
 
     def resume_writing(self) -> None:
-        """The socket is writable again, and all answers are written."""
+        """The socket is writable again, and has taken all that the transport had."""
+        if self._paced is not None:  # asyncio does not expect a close in this callback
+            self._listener.loop.call_soon(self._resume_paced)
+            return
+        self._queues.answers.release_batch(self.peer.connection)
         if self.blocked_ms is not None and self._unsent > self._queues.answers.least_noted:
             spent_ms = self._listener.now().monotonic_ms - self.blocked_ms
             self._queues.answers.note_pace(self.peer.connection, self._unsent, spent_ms)
@@ -224,7 +238,7 @@ class Connection(asyncio.BufferedProtocol):
         """End the connection after the written answers are sent."""
         self._state = State.CLOSED
         self.last_ms = self._listener.now().monotonic_ms
-        self._transport.close()
+        self._after_writes(self._transport.close)
 
     def abort(self) -> None:
         self._state = State.CLOSED
@@ -309,7 +323,7 @@ class Connection(asyncio.BufferedProtocol):
         if self._state is State.STOPPING and self._ended:
             self.close()
         elif self._state is State.STOPPING:
-            self._transport.write_eof()
+            self._after_writes(self._transport.write_eof)
             self._transport.resume_reading()
 
     @property
@@ -326,7 +340,7 @@ class Connection(asyncio.BufferedProtocol):
     @property
     def unsent(self) -> int:
         """The number of bytes that wait for the socket."""
-        return self._transport.get_write_buffer_size()
+        return self._transport.get_write_buffer_size() + (self._paced.size if self._paced else 0)
 
     def sweep(self, now_ms: int, idle_ms: int) -> None:
         """Close a connection that has been idle for `idle_ms`, and shrink a buffer that has got nothing for `LINGER_MS`."""
@@ -643,7 +657,14 @@ class Connection(asyncio.BufferedProtocol):
         if not answers.size:
             return
         ready = answers.ready
-        if answers.size <= self._limits.joined_bytes:
+        if self._paced or (answers.size > SHARE_BYTES and self.peer.connection in self._queues.answers.batch_of):
+            self._paced = self._paced or PacedWrites(paused=self.blocked_ms is not None)
+            self._paced.add(joined(ready))
+            self._write_paced(self._paced)
+            if self.blocked_ms is None:
+                self._queues.answers.release_batch(self.peer.connection)
+                self._count_unsent(0)
+        elif answers.size <= self._limits.joined_bytes:
             self._write(ready[0] if len(ready) == 1 else b"".join(ready))
         else:
             self._write_all(ready)
@@ -653,6 +674,26 @@ class Connection(asyncio.BufferedProtocol):
             self._queues.answers.note_pace(self.peer.connection, answers.size, 0)
         ready.clear()
         answers.size = 0
+
+    def _write_paced(self, paced: PacedWrites) -> None:
+        if paced.write(self._transport, self._write):
+            self._paced = None
+            for action in paced.then:
+                action()
+
+    def _resume_paced(self) -> None:
+        if (paced := self._paced) is not None:
+            paced.paused = False
+            self._write_paced(paced)
+            if self._paced is None and not paced.paused:
+                self.resume_writing()
+
+    def _after_writes(self, action: Callable[[], None]) -> None:
+        """Call `action` as soon as the transport has all answers that were sent."""
+        if self._paced is None:
+            action()
+        else:
+            self._paced.then.append(action)
 
     def _write(self, data: Buffer) -> None:
         self._transport.write(data)
