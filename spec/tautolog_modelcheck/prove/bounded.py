@@ -7,17 +7,17 @@ from typing import Any
 import z3
 
 from tautolog_modelcheck.prove.counterexamples import event_at, shrink, state_at
+from tautolog_modelcheck.prove.obligations import limited_solver
 from tautolog_modelcheck.prove.translate import Translation
 from tautolog_modelcheck.traces import Trace
 from tautolog_spec.language.formulas import Not
 from tautolog_spec.language.models import Invariant, Model
 
 
-def shortest_violation(model: Model, broken: Invariant, steps: int, timeout_ms: int = 30_000) -> Trace | str:
+def shortest_violation(model: Model, broken: Invariant, steps: int, timeout_ms: int | None = None) -> Trace | str:
     """The shortest trace of at most `steps` steps that violates an invariant; "unsat" if there is none, or "unknown"."""
-    translation = Translation(model)
-    solver = z3.Solver(ctx=translation.context)
-    solver.set("timeout", timeout_ms)
+    translation = Translation(model.without())
+    solver = limited_solver(translation.context, timeout_ms)
     solver.add(translation.background() + translation.initial())
     for length in range(steps + 1):
         if length:

@@ -8,6 +8,9 @@
 The answer `unknown` counts as a failure. If initiation or consecution fails, the result has a counterexample, which the
 reference evaluator has confirmed.
 
+An answer depends only on the obligation and the version of z3. Earlier queries would steer the solver through the numbers of their
+terms, so each query gets a new context. The machine's load would decide a time limit, so the limit counts z3's steps (`rlimit`).
+
 If a model has invariants with `only_for`, the explorer finds the states for vacuity. A relation of kind `history` exists only for the
 auxiliary invariants. `explore` and `conform` leave it out, so it adds no states.
 """
@@ -29,7 +32,9 @@ from tautolog_modelcheck.prove.witnesses import has_witness
 from tautolog_spec.language.formulas import Not
 from tautolog_spec.language.models import Action, Invariant, Lemma, Model
 
-TIMEOUT_MS = 30_000
+RESOURCE_LIMITS = tuple(millions * 1_000_000 for millions in (2, 2, 4, 4, 8, 8, 16, 64))
+"""The limit of each attempt at a query; a million is about a second. Each attempt has another seed, because an unlucky search can take
+a hundred times as long as a usual one."""
 
 
 @attrs.frozen
@@ -117,11 +122,18 @@ def of_step(model: Model, action: str) -> Iterator[Obligation]:
     yield from (Obligation("consecution", action, one.name) for one in model.invariants)
 
 
-class Prover:
-    """Checks the obligations of one model in one z3 context."""
+def limited_solver(context: Any, timeout_ms: int | None) -> Any:
+    """A solver for a single attempt. Without a time limit it has the largest resource limit."""
+    solver = z3.Solver(ctx=context)
+    solver.set(*(("rlimit", max(RESOURCE_LIMITS)) if timeout_ms is None else ("timeout", timeout_ms)))
+    return solver
 
-    def __init__(self, model: Model, timeout_ms: int = TIMEOUT_MS) -> None:
-        self.translation = Translation(model)
+
+class Prover:
+    """Checks the obligations of one model."""
+
+    def __init__(self, model: Model, timeout_ms: int | None = None) -> None:
+        self.translation = Translation(model.without())
         self.model = self.translation.model
         self.timeout_ms = timeout_ms
         self.has_many_cycles = any(one.only_for is not None for one in self.model.invariants)
@@ -174,45 +186,54 @@ class Prover:
 
     def solver(self, obligation: Obligation, instead: Action | None = None) -> Any:
         """A solver with the assertions of an obligation, before its check."""
-        solver = z3.Solver(ctx=self.translation.context)
-        solver.set("timeout", self.timeout_ms)
+        solver = limited_solver(self.translation.context, self.timeout_ms)
         solver.add(self.assertions(obligation, instead))
         return solver
 
     def check(self, obligation: Obligation) -> Result:
         """Check one obligation."""
-        solver = self.solver(obligation)
         begun = time.perf_counter()
         hard = obligation.kind == "vacuity" and self.has_many_cycles
         if hard and has_witness(self.model, self.model.action(obligation.action)):
             return Result(obligation, "sat", time.perf_counter() - begun)
-        answer = str(solver.check())
+        assertions = self.assertions(obligation)
+        if obligation.kind == "consecution" and self._is_unaffected(obligation, negated=assertions[-1]):
+            return Result(obligation, "unsat", time.perf_counter() - begun)
+        answer, solver, translation = self.solve(assertions)
         seconds = time.perf_counter() - begun
         if answer == "sat" and obligation.expected == "unsat":
-            found = self._counterexample(obligation, solver)
-            return Result(obligation, answer, seconds, found, tuple(found.lines(self.translation)))
+            act = self.model.action(obligation.action) if obligation.action else None
+            broken, small = self._goals[obligation.invariant], shrink(solver, translation)
+            found = counterexample(small, translation, act, broken, self.assumed(obligation))
+            return Result(obligation, answer, seconds, found, tuple(found.lines(translation)))
         return Result(obligation, answer, seconds)
 
-    def _counterexample(self, obligation: Obligation, solver: Any) -> Counterexample:
-        """The counterexample, found in a new z3 context.
+    def _is_unaffected(self, obligation: Obligation, negated: Any) -> bool:
+        """Whether the invariant is the same term before and after the action. Most are, and z3 refutes "P and not P" without a search."""
+        before = self._before[obligation.invariant]
+        return bool(negated.arg(0).eq(before) and z3.is_false(z3.simplify(z3.And(before, negated))))
 
-        The model that z3 finds depends on earlier queries in the same context. With several processes these differ from
-        run to run.
-        """
-        fresh = Prover(self.model, self.timeout_ms)
-        again = fresh.solver(obligation)
-        if again.check() != z3.sat:
-            fresh, again = self, solver
-        act: Action | None = self.model.action(obligation.action) if obligation.action else None
-        broken = self._goals[obligation.invariant]
-        found = shrink(again, fresh.translation)
-        return counterexample(found, fresh.translation, act, broken, self.assumed(obligation))
+    def solve(self, assertions: list[Any]) -> tuple[str, Any, Translation]:
+        """Return the answer, the solver of the last attempt, and the translation that has its context."""
+        query, begun = z3.And(*assertions, self.translation.context), time.perf_counter()
+        for seed, limit in enumerate(RESOURCE_LIMITS):
+            translation = Translation(self.model)
+            solver = z3.SimpleSolver(ctx=translation.context)
+            solver.set(random_seed=seed, rlimit=limit)
+            if self.timeout_ms is not None:
+                solver.set("timeout", max(1, self.timeout_ms - int(1000 * (time.perf_counter() - begun))))
+                if seed == len(RESOURCE_LIMITS) - 1:  # the caller may grant more time than the attempts need
+                    solver.set(rlimit=0)
+            solver.add(query.translate(translation.context))
+            if (answer := str(solver.check())) != "unknown":
+                break
+        return answer, solver, translation
 
 
 def prove(
     model: Model,
     *,
-    timeout_ms: int = TIMEOUT_MS,
+    timeout_ms: int | None = None,
     progress: Callable[[Result], None] | None = None,
     stop_at_failure: bool = False,
 ) -> Proof:
@@ -220,7 +241,7 @@ def prove(
 
     Args:
         model: the model. Undecided fixes are on.
-        timeout_ms: for one obligation.
+        timeout_ms: a time limit for one obligation, instead of the limit on the solver's steps.
         progress: called after each obligation.
         stop_at_failure: whether to stop after the first failure.
 
@@ -239,7 +260,7 @@ def prove(
 
 
 def prove_in_parallel(
-    model: Model, *, jobs: int, timeout_ms: int = TIMEOUT_MS, progress: Callable[[Result], None] | None = None
+    model: Model, *, jobs: int, timeout_ms: int | None = None, progress: Callable[[Result], None] | None = None
 ) -> Proof:
     """The same as `prove`, with several processes.
 
@@ -262,7 +283,7 @@ _PROVERS: list[Prover] = []
 """The prover of a worker process."""
 
 
-def _begin(model: Model, timeout_ms: int) -> None:
+def _begin(model: Model, timeout_ms: int | None) -> None:
     _PROVERS[:] = [Prover(model, timeout_ms)]
 
 

@@ -3,6 +3,8 @@
 Sorts are uninterpreted, and their orders are relations with axioms. In a bounded run the relation `log` at step k is
 the predicate `log@k`. If an action does not change `log`, a proof by induction uses `log@0` for the state after the
 action too. This saves the solver the frame condition.
+
+A term does not depend on what was translated before it, because even names and the order of arguments steer the solver.
 """
 
 from __future__ import annotations
@@ -36,10 +38,10 @@ Moment = int | Mapping[str, int]
 
 
 class Translation:
-    """One z3 context with the sorts and relations of one model."""
+    """One z3 context with the sorts and relations of one model, whose fixes are decided."""
 
     def __init__(self, model: Model) -> None:
-        self.model = model.without()
+        self.model = model
         self.context = z3.Context()
         self.sorts = {sort.name: z3.DeclareSort(sort.name, self.context) for sort in model.sorts}
         self.orders = {
@@ -48,7 +50,6 @@ class Translation:
             if sort.ordered
         }
         self._relations: dict[tuple[str, int], Any] = {}
-        self._bound = 0
 
     def predicate(self, relation: Symbol, moment: Moment) -> Any:
         """The z3 function for a relation at a moment."""
@@ -67,7 +68,9 @@ class Translation:
 
     def formula(self, formula: Formula, step: Moment = 0, terms: Terms | None = None) -> Any:
         """The z3 term for a formula at a moment."""
-        known = terms or {}
+        return self._term(formula, step, terms or {}, 0)
+
+    def _term(self, formula: Formula, step: Moment, known: Terms, depth: int) -> Any:
         match formula:
             case Truth(value=value):
                 return z3.BoolVal(value, self.context)
@@ -78,24 +81,25 @@ class Translation:
             case AtMost(left=left, right=right):
                 return self.orders[left.sort.name](known[left], known[right])
             case Not(body=body):
-                return z3.Not(self.formula(body, step, known))
+                return z3.Not(self._term(body, step, known, depth))
             case Junction(every=every, parts=parts):
-                return (z3.And if every else z3.Or)([self.formula(part, step, known) for part in parts])
+                return (z3.And if every else z3.Or)([self._term(part, step, known, depth) for part in parts])
             case Implies(left=left, right=right):
-                return z3.Implies(self.formula(left, step, known), self.formula(right, step, known))
+                return z3.Implies(self._term(left, step, known, depth), self._term(right, step, known, depth))
             case Iff(left=left, right=right):
-                return self.formula(left, step, known) == self.formula(right, step, known)
+                return self._term(left, step, known, depth) == self._term(right, step, known, depth)
             case Quantified(every=every, variables=variables, body=body):
-                fresh = [self._fresh(one) for one in variables]
-                inside = self.formula(body, step, {**known, **dict(zip(variables, fresh, strict=True))})
+                fresh = [self._bound(variable, depth + number) for number, variable in enumerate(variables)]
+                inner = {**known, **dict(zip(variables, fresh, strict=True))}
+                inside = self._term(body, step, inner, depth + len(variables))
                 return (z3.ForAll if every else z3.Exists)(fresh, inside)
             case FixDependent(fixed=fixed):
-                return self.formula(fixed, step, known)
+                return self._term(fixed, step, known, depth)
         raise AssertionError(type(formula))
 
-    def _fresh(self, variable: Variable) -> Any:
-        self._bound += 1
-        return z3.Const(f"{variable.name}_{self._bound}", self.sorts[variable.sort.name])
+    def _bound(self, variable: Variable, depth: int) -> Any:
+        """The number of enclosing bound variables is part of the name, so no quantifier captures an outer variable."""
+        return z3.Const(f"{variable.name}_{depth}", self.sorts[variable.sort.name])
 
     def order_axioms(self) -> list[Any]:
         """The axioms of a total order, for each ordered sort."""
@@ -169,7 +173,7 @@ class Translation:
                 matches.append(place == terms[argument])
         becomes, stays = (self.formula(formula, step, known) for formula in update.new_value())
         match = z3.And(matches) if matches else z3.BoolVal(True, self.context)  # noqa: FBT003  # z3's signature
-        return z3.simplify(z3.Or(z3.And(match, becomes), z3.And(was, z3.Or(z3.Not(match), stays))))
+        return z3.Or(z3.And(match, becomes), z3.And(was, z3.Or(z3.Not(match), stays)))
 
     def _places(self, relation: Symbol) -> list[Any]:
         return [z3.Const(f"x{number}", self.sorts[sort.name]) for number, sort in enumerate(relation.sorts)]

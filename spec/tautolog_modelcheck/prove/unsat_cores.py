@@ -10,7 +10,7 @@ from typing import Any
 
 import z3
 
-from tautolog_modelcheck.prove.obligations import Obligation, Prover, obligations
+from tautolog_modelcheck.prove.obligations import Obligation, Prover, limited_solver, obligations
 
 
 def core(prover: Prover, named: Mapping[str, Any], rest: Sequence[Any]) -> tuple[str, ...] | None:
@@ -19,8 +19,7 @@ def core(prover: Prover, named: Mapping[str, Any], rest: Sequence[Any]) -> tuple
     None if the solver finds no contradiction.
     """
     context = prover.translation.context
-    solver = z3.Solver(ctx=context)
-    solver.set("timeout", prover.timeout_ms)
+    solver = limited_solver(context, prover.timeout_ms)
     solver.set("core.minimize", not prover.has_many_cycles)  # it needs states that satisfy the other assumptions
     solver.add(list(rest))
     for name, assertion in named.items():

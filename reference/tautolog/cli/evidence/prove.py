@@ -41,9 +41,7 @@ if TYPE_CHECKING:
 @click.option(
     "--timeout",
     type=option_types.Amount("seconds", 0.001, 1e6),
-    default=30.0,
-    show_default=True,
-    help="Time limit for one query in seconds.",
+    help="Time limit for one query in seconds. Default: a limit on the solver's steps, which gives the same result on a busy machine.",
 )
 @click.option("--jobs", type=click.IntRange(1), metavar="N", help="Number of processes. Default: one per core.")
 def prove(
@@ -53,7 +51,7 @@ def prove(
     as_json: bool,
     smtlib: Path | None,
     bounded: int | None,
-    timeout: float,
+    timeout: float | None,
     jobs: int | None,
 ) -> int:
     """Prove the models. Without MODEL, prove all models that have a proof.
@@ -66,8 +64,9 @@ def prove(
         raise Usage(f"proofs need z3: {how_to_install('prove')}") from error
     if smtlib is not None and bounded is not None:
         raise Usage("--smtlib writes the obligations of a proof by induction; it cannot be used with --bounded")
+    timeout_ms = None if timeout is None else int(timeout * 1000)
     if bounded is not None:
-        return _bounded(names, without, bounded, int(timeout * 1000), as_json=as_json)
+        return _bounded(names, without, bounded, timeout_ms, as_json=as_json)
     models = _chosen(names, without)
     if smtlib is not None:
         with _writing(smtlib):
@@ -77,9 +76,7 @@ def prove(
         total = sum(1 for _ in obligations.obligations(model))
         with _progress(model.name, total) as step:
             proofs.append(
-                obligations.prove_in_parallel(
-                    model, jobs=jobs or _cores(), timeout_ms=int(timeout * 1000), progress=step
-                )
+                obligations.prove_in_parallel(model, jobs=jobs or _cores(), timeout_ms=timeout_ms, progress=step)
             )
         if any(result.answer not in {"sat", "unsat"} for result in proofs[-1].results):
             _explain_undecided(model)
@@ -131,7 +128,9 @@ def _write(models: list[Model], proofs: list[Proof], folder: Path) -> None:
             printing.line(f"{folder}: {written} files of {model.name}", err=True)
 
 
-def _bounded(names: tuple[str, ...], without: tuple[str, ...], steps: int, timeout_ms: int, *, as_json: bool) -> int:
+def _bounded(
+    names: tuple[str, ...], without: tuple[str, ...], steps: int, timeout_ms: int | None, *, as_json: bool
+) -> int:
     """Check every guarantee in the first steps from the initial state, for any number of elements of every sort."""
     from tautolog_modelcheck.prove.bounded import shortest_violation
     from tautolog_modelcheck.traces import Trace, trace_lines

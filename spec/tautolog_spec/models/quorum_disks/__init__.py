@@ -50,7 +50,7 @@ from tautolog_spec.models.quorum_disks.actions import (
     replaced,
     resigned,
 )
-from tautolog_spec.models.quorum_disks.invariants import INVARIANTS
+from tautolog_spec.models.quorum_disks.invariants import INVARIANTS, LEMMAS
 
 
 def majorities(sizes: Sizes) -> tuple[Sizes, Facts]:
@@ -70,6 +70,7 @@ MODEL = Model(
     initial=(),
     actions=ACTIONS,
     invariants=INVARIANTS,
+    lemmas=LEMMAS,
     reachable=(
         Reachable("commits", exists(Offset, Epoch, Value, chosen), "A record is committed."),
         Reachable(

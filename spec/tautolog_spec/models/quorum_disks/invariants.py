@@ -11,6 +11,7 @@ from tautolog_spec.language import (
     auxiliary,
     exists,
     forall,
+    lemma,
     safety,
 )
 from tautolog_spec.models.quorum_disks.actions import (
@@ -20,6 +21,7 @@ from tautolog_spec.models.quorum_disks.actions import (
     Replica,
     Value,
     acknowledged,
+    advance_high_watermark,
     at,
     before,
     chosen,
@@ -278,3 +280,21 @@ COMMITMENTS: tuple[Invariant, ...] = (
 )
 
 INVARIANTS = (*GUARANTEES, *EPOCHS, *LOGS, *COMMITMENTS)
+
+
+@lemma(advance_high_watermark)
+def committed_is_not_lost(epoch: Variable, offset: Variable, value: Variable) -> Formula:
+    """A record that a quorum has acknowledged is in the log of its epoch, and is not lost."""
+    return epoch_log(epoch, offset, epoch, value) & ~lost(epoch, offset)
+
+
+@lemma(advance_high_watermark)
+def commits_are_in_one_log(epoch: Variable, offset: Variable, value: Variable) -> Formula:
+    """Of this commit and the last one, the leader of the later epoch has both records."""
+    return forall(
+        *(Offset, Epoch, Value),
+        lambda p, c, v: last_chosen(p, c, v) >> (epoch_log(epoch, p, c, v) | epoch_log(c, offset, epoch, value)),
+    )
+
+
+LEMMAS = (committed_is_not_lost, commits_are_in_one_log)
