@@ -30,4 +30,28 @@ BUGS: tuple[Bug, ...] = (
         steps=5,
         obligation="consecution note noted_is_synced",
     ),
+    Bug(
+        fix=Fix.TRANSACTION_SYNC_ORDER,
+        title="A power cut leaves half a transaction",
+        description="The logs were synced one by one, and no write of a transaction waited for the sync of the one before it. A "
+        "power cut kept the records and the commit marker of one partition, and took the records of another.",
+        reported="Tautolog, release 5d0d0964",
+        model="transactions-disks",
+        guarantee="committed_is_whole",
+        bounds={"Transaction": 1, "Partition": 1, "Replica": 1},
+        steps=6,
+        obligation="consecution acknowledge acknowledged_is_durable",
+    ),
+    Bug(
+        fix=Fix.COMMITTED_OFFSET_LIMIT,
+        title="A group skips new records after a power cut",
+        description="A power cut took the end of a partition, and kept an offset that a group had committed there. New records "
+        "got the lost offsets, and the group resumed after them.",
+        reported="Tautolog, release 5d0d0964",
+        model="groups-disks",
+        guarantee="nothing_skipped",
+        bounds={"Offset": 1, "Epoch": 2},
+        steps=7,
+        obligation="consecution resume nothing_skipped",
+    ),
 )

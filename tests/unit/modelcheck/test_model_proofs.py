@@ -8,8 +8,9 @@ import pytest
 
 from support.sizes import size
 from support.small_models import LONG_MS, TOKEN, F, P, model
+from tautolog_modelcheck.explore.search import explore
 from tautolog_modelcheck.prove.bounded import shortest_violation
-from tautolog_modelcheck.prove.obligations import Obligation, Prover, obligations, prove
+from tautolog_modelcheck.prove.obligations import Obligation, Prover, obligations, of_step, prove
 from tautolog_modelcheck.prove.smtlib import smtlib, write_smtlib
 from tautolog_modelcheck.prove.witnesses import has_witness
 from tautolog_modelcheck.states import holds
@@ -24,7 +25,7 @@ PROVED = [name for name in MODULES if load(name).proved]
 @pytest.mark.timeout(1200)
 @pytest.mark.parametrize("name", PROVED)
 def test_every_obligation_is_proved(name):
-    proof = prove(load(name), timeout_ms=LONG_MS)
+    proof = prove(load(name))
     assert [str(one.obligation) for one in proof.failed] == []
     found = load(name).without()
     assert len(proof.results) == len(found.invariants) * (len(found.actions) + 1) + len(found.actions) + len(
@@ -76,6 +77,44 @@ def test_the_counterexample_does_not_depend_on_earlier_queries():
     assert busy.check(failing).lines == Prover(broken).check(failing).lines
 
 
+def test_the_steps_of_the_solver_do_not_depend_on_earlier_queries():
+    def steps(prover):
+        solver = prover.solve(prover.assertions(Obligation("consecution", "resume", "nothing_skipped")))[1]
+        return solver.sexpr(), solver.statistics().get_key_value("rlimit count")
+
+    busy = Prover(load("groups-disks"))
+    for obligation in of_step(busy.model, "append"):
+        busy.check(obligation)
+    assert steps(busy) == steps(Prover(load("groups-disks")))
+
+
+@pytest.mark.parametrize(("limits", "answer"), [((1, 1), "unknown"), ((1, 1_000_000), "unsat")])
+def test_a_query_that_reaches_its_limit_gets_the_next_one(monkeypatch, limits, answer):
+    monkeypatch.setattr("tautolog_modelcheck.prove.obligations.RESOURCE_LIMITS", limits)
+    assert Prover(TOKEN).check(Obligation("consecution", "grant", "exclusive")).answer == answer
+
+
+@pytest.mark.parametrize(
+    ("name", "guarantee"),
+    [
+        ("append", "no_hanging_transaction"),
+        ("acknowledge", "committed_is_whole"),
+        ("write_commit_marker", "one_outcome"),
+        ("write_abort_marker", "one_outcome"),
+        ("complete", "no_hanging_transaction"),
+    ],
+)
+def test_each_wait_of_a_transaction_for_a_sync_is_needed(name, guarantee):
+    whole = load("transactions-disks").without()
+    hasty = load("transactions-disks").without("TRANSACTION_SYNC_ORDER").action(name)
+    broken = attrs.evolve(
+        whole,
+        actions=tuple(hasty if act.name == name else act for act in whole.actions),
+        invariants=tuple(invariant for invariant in whole.invariants if invariant.name == guarantee),
+    )
+    assert explore(broken, {"Transaction": 1, "Partition": 1, "Replica": 1}).violated == guarantee
+
+
 def test_the_initial_state_can_be_the_counterexample():
     found = prove(model(invariants=(auxiliary("wrong", F(), meaning="m"),))).failed
     assert [str(one.obligation) for one in found] == ["initiation wrong"]
@@ -107,7 +146,8 @@ def test_unknown_counts_as_a_failure(monkeypatch):
 
     monkeypatch.setattr(z3.Solver, "check", lambda *_: z3.unknown)
     proof = prove(TOKEN)
-    assert len(proof.failed) == len(proof.results)
+    unaffected = ["consecution ask exclusive"]  # it needs no search
+    assert [str(result.obligation) for result in proof.results if result.proved] == unaffected
     assert not proof.refuted
 
 

@@ -32,7 +32,8 @@ can no longer check epochs, but it still verifies batches. So the first part of 
 second.
 
 The model simplifies some things. It has no sequence numbers (see `idempotence`), so a transaction sends one batch to a
-partition. The logs are not replicated (see `replication`), and a marker takes no offset. A coordinator that moves to
+partition. The logs are not replicated (see `replication`) and lose nothing (see `transactions-disks`), and
+a marker takes no offset. A coordinator that moves to
 another broker finds its decisions in its log; messages from before are late messages. Offsets that a consumer group
 commits in a transaction are a batch for one more partition. The leader's question to the coordinator and the answer are
 one step, because a marker between them makes the answer invalid (KAFKA-14884).
