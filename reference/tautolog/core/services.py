@@ -233,8 +233,10 @@ class Services(Runtime):
             self.metadata.subscribe(partial(self._tell, subscriber))
 
     def _note_configs(self, changes: Changes) -> None:
-        if changes.configs:
+        if changes.removal_rules:
             self.quorum.log.losses.note_config(self.metadata.end_offset)
+        elif changes.configs:
+            self.quorum.log.losses.note_use()
 
     def _tell(self, subscriber: Callable[[Changes], None], changes: Changes) -> None:
         """The later subscribers need the change, too, even if this one fails."""

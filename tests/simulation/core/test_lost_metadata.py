@@ -175,8 +175,8 @@ def test_copy_of_the_metadata_folder_from_before_a_config_is_a_loss(brokers, sta
             assert "metadata-lost" in world.problems(1)
 
     world = Ledger(brokers, changes=[SECOND])
-    copy = world.copy_folder(1)
-    world.configure(FIRST)
+    copy, rule = world.copy_folder(1), {"retention.bytes": "1000000000"}
+    world.configure(rule)
     world.run(1000)
     for process in world.processes.values():
         process.kill()
@@ -190,7 +190,37 @@ def test_copy_of_the_metadata_folder_from_before_a_config_is_a_loss(brokers, sta
         assert world.start().serves_with(SECOND, "removals-paused")
     else:
         world.processes[1].kill()
-        assert world.start().serves_with(FIRST | SECOND)
+        assert world.start().serves_with(rule | SECOND)
+
+
+def test_copy_of_a_running_node_starts_if_no_record_could_expire_by_an_outdated_config():
+    world = Ledger(1, changes=[SECOND])
+    copy = world.copy_folder(1)
+    world.configure(FIRST)
+    assert not world.ask(1, requests.create_topic("totals", 1, {"cleanup.policy": "compact"})).topics[0].error_code
+    world.run(1000)
+    world.restore_folder(1, copy)
+    assert world.start().serves_with(SECOND)
+
+
+def test_refusal_of_a_copy_from_before_a_change_of_retention_names_this_cause():
+    world = Ledger(1)
+    copy = world.copy_folder(1)
+    world.configure({"cleanup.policy": "compact"})
+    world.run(1000)
+    world.restore_folder(1, copy)
+    with pytest.raises(StorageError, match=f"outdated value.*copy of a running broker.*{COMMAND}"):
+        world.processes[1].start()
+
+
+def test_missing_folder_is_a_loss_also_if_no_retention_has_changed():
+    world = Ledger(1, changes=[FIRST])
+    world.remove_folder(1)
+    with pytest.raises(StorageError, match=COMMAND):
+        world.processes[1].start()
+    world.recovery(1).write()
+    world.start().run(3000)
+    world.create("orders")
 
 
 def test_copy_of_a_running_node_starts_if_no_config_has_changed_meanwhile():

@@ -353,3 +353,13 @@ def of(kind: int) -> Mapping[str, Definition]:
     if kind == Resource.BROKER:
         return broker()
     return group() if kind == Resource.GROUP else client_metrics()
+
+
+_REMOVAL_WORDS: Final = frozenset(
+    {"retention", "expiration", "cleanup", "cleaner", "compaction", "remote", "removals", "discard", "unclean"}
+)
+
+
+def decides_removals(name: str) -> bool:
+    """Whether an outdated value of this config could remove data that the current value keeps."""
+    return not _REMOVAL_WORDS.isdisjoint(name.split("."))

@@ -17,6 +17,7 @@ from typing import Any, TypeAlias
 import attrs
 
 from tautolog.common.steps import RECORD, finish
+from tautolog.core.configs.definitions import Resource, decides_removals
 from tautolog.core.errors import InvariantBroken
 from tautolog.core.metadata.image import Image, Topic
 from tautolog.core.metadata.records import (
@@ -51,6 +52,8 @@ class Changes:
     """Topic id and index of each partition that was created or changed."""
     configs: dict[tuple[int, str], None] = attrs.field(factory=dict)
     """Type and name of each resource whose configurations changed."""
+    removal_rules: bool = False
+    """Whether a config has changed that decides when stored data is removed. The first configs of a topic replace no earlier rule."""
     brokers: dict[int, None] = attrs.field(factory=dict)
     acls: bool = False
     remote: dict[TopicIdPartition, None] = attrs.field(factory=dict)
@@ -65,6 +68,9 @@ class Changes:
                 self.remote[record.topic_id, record.partition_id] = None
             case ConfigRecord():
                 self.configs[record.resource_type, record.resource_name] = None
+                topic = image.topics.get(record.resource_name) if record.resource_type == Resource.TOPIC else None
+                is_new = topic is not None and not topic.partitions  # they follow its configs
+                self.removal_rules |= not is_new and decides_removals(record.name)
             case AccessControlEntryRecord() | RemoveAccessControlEntryRecord():
                 self.acls = True
             case RemoveTopicRecord():
@@ -196,6 +202,7 @@ def _everything(image: Image, deleted: list[Topic]) -> Changes:
         deleted,
         {(topic.topic_id, index): None for topic in topics for index in range(len(topic.partitions))},
         dict.fromkeys(image.configs),
-        dict.fromkeys(image.brokers),
+        removal_rules=bool(image.configs),
+        brokers=dict.fromkeys(image.brokers),
         acls=True,
     )

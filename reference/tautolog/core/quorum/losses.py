@@ -18,9 +18,10 @@ The bytes behind the cut go to a file `INVALID`. A loss also raises the required
 have confirmed those records, too. Until its log is there again, the voter does not stand for election, and votes as if it still had them
 (`Member.may_campaign`, `answer_vote`). So each leader has all committed records, and one intact voter is enough.
 
-An operator may put an older copy of the folder back, which has an older `required-end`, too. So after each change of a config, the file
-`metadata-end` repeats the position outside of the folder, and the higher of the two counts. Other changes do not move it, because a
-file-by-file copy of a running node would then always pass for a loss. Only a sync of records makes this file durable.
+An operator may put an older copy of the folder back, which has an older `required-end`, too. So after each change of a config that decides
+removals, the file `metadata-end` repeats the position outside of the folder, and the higher of the two counts. Other changes
+do not move it, because a file-by-file copy of a running node would then always pass for a loss.
+Only a sync of records makes this file durable.
 
 If the whole folder of one of several voters is gone while partitions or that file remain, the required end is `UNKNOWN`. The voter then takes the committed ends of the other
 voters for its own, so it votes only while all of them respond (`Member.least_for_vote`).
@@ -80,6 +81,7 @@ class Position(NamedTuple):
 
 
 UNKNOWN: Final = Position(-1, 0)
+_ANY_RECORD: Final = Position(0, 1)
 
 
 class _ValidPart(NamedTuple):
@@ -103,6 +105,10 @@ class Losses:
         self.voters = 0
         self._config_end: int | None = None
         """The offset after the last change of a config, until `OUTER_FILE` has reached it."""
+        self._is_used = False
+        """Whether `OUTER_FILE` must exist, until it does."""
+        self.is_older_copy = False
+        """Whether only `OUTER_FILE` has the required end, so that the folder is older than the rest of the directory."""
 
     def note(self, position: Position, voters: int) -> None:
         """The records below this position are committed and synced."""
@@ -112,11 +118,21 @@ class Losses:
             self._write_outer()
 
     def note_config(self, end_offset: int) -> None:
-        """The committed records below this offset have changed a config."""
+        """The committed records below this offset have changed a config that decides removals."""
         self._config_end = end_offset
         self._write_outer()
 
+    def note_use(self) -> None:
+        """The log has a config. An older copy of the folder may lack it, but a missing folder is a loss."""
+        self._is_used = True
+        self._write_outer()
+
     def _write_outer(self) -> None:
+        if self._is_used and self.required.offset:
+            with suppress(StorageError):  # the next commit tries again
+                if not self._runtime.storage.size(OUTER_FILE):
+                    notes.save(self._runtime.storage, OUTER_FILE, _line(_ANY_RECORD, self.voters), folder="")
+                self._is_used = False
         if self._config_end is not None and self.required.offset >= self._config_end:
             with suppress(StorageError):  # the older line is still true, and the next commit tries again
                 notes.save(self._runtime.storage, OUTER_FILE, _line(self.required, self.voters), folder="")
@@ -200,6 +216,7 @@ class Losses:
             with suppress(StorageError):  # or the start after the next one would not know of this power cut
                 self._write(self.required, 0)
         if self.required != UNKNOWN and (line := notes.load(storage, OUTER_FILE, folder="")):
+            self.is_older_copy = Position() < self.required < _parse(line)[0]
             self.required, self.voters = max((self.required, self.voters), _parse(line))
 
 

@@ -82,6 +82,11 @@ WARN_ATTEMPTS = 5
 WARN_AGAIN_MS = 30_000
 READ_AGAIN_MS = 200
 """The pause after the disk could not read committed values."""
+_OLDER_COPY = (
+    "The folder of that log is from before a change of retention, compaction or a similar config, so records could expire by an "
+    "outdated value. The directory may be a copy of a running broker, or that folder may be from an older backup. Use a newer "
+    "copy, or go on without these changes, which pauses all removals until you have checked the configs"
+)
 _WITHOUT_LEADER = (
     "Start all voters, because one that is intact can lead. If there is still no controller, stop all nodes, and give up the "
     "damaged changes on only one voter. Without its last option, this command shows which voter loses least"
@@ -146,6 +151,8 @@ class Quorum(Member):
         if self.log.has_loss:
             if self.is_voter and not self.contacts() and self.log.losses.voters <= 1:
                 advice = f"To go on, copy the data directory, and give up the damaged changes: {self._accepting}"
+                if self.log.losses.is_older_copy:
+                    advice = f"{_OLDER_COPY}: {self._accepting}"
                 raise StorageError(f"it {self._loss}, and there is no other voter. {advice}")
             self.runtime.report("error", f"this node {self._loss}. {_WITHOUT_LEADER}: {self._accepting}")
         self.committed.load()
