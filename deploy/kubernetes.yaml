@@ -127,6 +127,7 @@ spec:
             preStop:
               exec:
                 command: [sh, -c, 'tautolog cluster ok-to-stop "$KAFKA_NODE_ID" --wait 5m --bootstrap "$POD.$DOMAIN:9092"']
+          # After a failed sync (exit code 74), the restart counts as one after a power cut. Check the volume, and reboot the node.
           # There is no liveness probe: a broker that cannot continue exits, and a restart does not help one that waits for the others.
           readinessProbe:
             httpGet: {path: /ready, port: metrics}

@@ -50,6 +50,7 @@ from tautolog.net.disk.directory import (
     kept_data,
     refuses_empty,
     stopped_cleanly,
+    sync_failed,
 )
 from tautolog.net.disk.disk_probe import DiskProbe
 from tautolog.net.disk.reserve import ReservingStorage
@@ -242,6 +243,8 @@ def run(options: Options, ready: Callable[[str], None]) -> BaseException | None:
             storage = ReservingStorage(options.data, descriptors=shares.files)
         except (StorageError, SyncFailed) as failure:
             _say(*explain(failure))
+            if isinstance(failure, SyncFailed):
+                sync_failed(options.data)
             return failure
         settings = {
             "node.id": str(identity.node_id),
@@ -303,7 +306,9 @@ def run(options: Options, ready: Callable[[str], None]) -> BaseException | None:
 
         with asyncio.Runner(loop_factory=_fast_loop()) as runner:
             error = runner.run(serve())
-        if error is None:
+        if isinstance(error, SyncFailed):
+            sync_failed(options.data)
+        elif error is None:
             stopped_cleanly(options.data)
             if refusals:
                 raise Refused(refusals[0])

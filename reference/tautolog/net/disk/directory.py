@@ -104,7 +104,8 @@ def check(root: Path, node_id: int | None = None, cluster_id: str | None = None)
     """Return the identity, or None for a new directory. Raises `Refused` if a broker could not `claim` it. This changes nothing."""
     identity = _identity(root, node_id, cluster_id, REAL)
     if identity is not None and (root / LOCK).exists():
-        with (root / LOCK).open("rb") as lock:
+        # NFS gives an exclusive lock only to a file that is open for writing.
+        with (root / LOCK).open("r+b" if os.access(root / LOCK, os.W_OK) else "rb") as lock:
             _lock(root, lock.fileno(), REAL)
     return identity
 
@@ -139,8 +140,11 @@ def _create(root: Path, system: System) -> None:
 def _lock(root: Path, lock: int, system: System) -> None:
     try:
         system.flock(lock)
-    except OSError:
-        raise Refused(f"the data directory {root} is in use by another broker") from None
+    except OSError as error:
+        if error.errno in {errno.EWOULDBLOCK, errno.EACCES}:  # network file systems may report a held lock with either
+            raise Refused(f"the data directory {root} is in use by another broker") from None
+        advice = "check its mount, or use a file system that supports flock, such as a local disk"
+        raise Refused(f"the data directory {root} cannot be locked: {error.strerror}; {advice}") from None
 
 
 def _identity(root: Path, node_id: int | None, cluster_id: str | None, system: System) -> Identity | None:
@@ -187,7 +191,7 @@ def _text(raw: bytes) -> str:
 
 
 def kept_data(root: Path, system: System = REAL, say: Callable[[str, str], None] | None = None) -> bool:
-    """Whether the directory has all writes of the last incarnation: it stopped cleanly, or the machine has not restarted since.
+    """Whether the directory has all writes of the last incarnation: it stopped cleanly, or no reboot and no failed sync has come since.
 
     This says nothing about a single log: its opening finds out whether it has lost records (`tautolog.core.log.recovery`). But the
     openings rely on the manifest, so a damaged one counts as a power cut. `say` gets a level and a line about that.
@@ -236,6 +240,24 @@ def stopped_cleanly(root: Path, system: System = REAL) -> None:
     if _last_run(root, system) != LOST:
         with contextlib.suppress(OSError):
             _replace(root, LAST_RUN, CLEAN, system)
+
+
+def sync_failed(root: Path) -> None:
+    """Let the next start find what it would find after a reboot, because Docker and Kubernetes restart a broker without one.
+
+    Linux marks the pages of a failed write as clean. Reads still return them, but no later sync writes them. So they are dropped from the
+    page cache. The record needs no sync, because a reboot has the same effect.
+    """
+    try:
+        _write(root, LAST_RUN, LOST.encode(), REAL)
+    except OSError:
+        with contextlib.suppress(OSError):  # a read-only file system also refuses the next start
+            (root / LAST_RUN).unlink()
+    if hasattr(os, "posix_fadvise"):
+        for folder, _, names in os.walk(root):
+            for name in set(names) - {LAST_RUN}:
+                with contextlib.suppress(OSError), Path(folder, name).open("rb") as file:
+                    os.posix_fadvise(file.fileno(), 0, 0, os.POSIX_FADV_DONTNEED)
 
 
 def _last_run(root: Path, system: System) -> str:
