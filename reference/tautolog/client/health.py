@@ -92,6 +92,9 @@ def problems(link: Link, view: View | None = None) -> list[HealthProblem]:
     # A broker that has stopped answering since the view may have a problem that it did not report.
     view = attrs.evolve(view, brokers=view.brokers | dict.fromkeys(link.silent.intersection(view.brokers)))
     running = view.running
+    # A fenced broker that names an error of its own runs. A new disk or `give-up` could destroy records that it still has.
+    explained = {node_id for problem in found if problem.severity is Severity.ERROR for node_id in problem.nodes}
+    explained &= view.fenced.keys()
     moves: dict[TopicPartition, Move] = {}
     try:
         if view.controller == NOBODY:
@@ -119,11 +122,11 @@ def problems(link: Link, view: View | None = None) -> list[HealthProblem]:
             found.append(
                 HealthProblem(Severity.UNKNOWN, "not-checked", f"some partitions are not checked: {hidden}", advice)
             )
-    found += of_brokers(view, moves)
+    found += of_brokers(view, moves, explained)
     found += of_internal_topics(view)
     troubled = confirmed(link, view.partitions, moves)
     minimums = configs.min_insync_replicas(link, sorted({partition.topic for partition in troubled}))
-    found += of_partitions(troubled, moves, minimums, running)
+    found += of_partitions(troubled, moves, minimums, {*running, *explained})
     if is_healthy(found):  # else a coordinator may be missing, and the questions would wait for it
         found += of_transactions(_hanging(link, view))
     return sorted(found, key=lambda problem: list(Severity).index(problem.severity))
@@ -249,14 +252,19 @@ def of_quorum(found: QuorumStanding) -> Iterator[HealthProblem]:
         yield HealthProblem(Severity.WARNING, "one-voter", text, advice, tuple(found.voters))
 
 
-def of_brokers(view: View, moves: Mapping[TopicPartition, Move]) -> Iterator[HealthProblem]:
-    """The brokers that are registered or have replicas, and do not serve."""
+def of_brokers(
+    view: View, moves: Mapping[TopicPartition, Move], explained: Collection[int] = ()
+) -> Iterator[HealthProblem]:
+    """The brokers that are registered or have replicas, and do not serve. Those in `explained` have reported an error."""
     known = set(view.brokers).union(*(partition.replicas for partition in view.partitions))
     for node_id in sorted(known):
         if view.brokers.get(node_id) is None:
             advice = f"start it, if necessary with a new disk; if it will not return, {_retirement(view, node_id)}"
             waiting = sum(node_id in move.added for move in moves.values())
             text = f"broker {node_id} is down or does not answer"
+            if node_id in explained:
+                text = f"broker {node_id} runs, but is fenced"
+                advice = f"follow the advice for its own problem; {CHECK_AGAIN}"
             text += f", and it holds up {count(waiting, 'move')}" if waiting else ""
             yield HealthProblem(Severity.ERROR, "broker-down", text, advice, (node_id,))
 

@@ -65,7 +65,8 @@ class DiskProblem(NamedTuple):
 
 
 _ADVICE: Final = {
-    DiskProblemKind.FULL: "Enlarge the disk, delete a topic, or lower retention.ms or retention.bytes. The broker returns by itself.",
+    DiskProblemKind.FULL: "Enlarge the disk, delete a topic, or lower retention.ms or retention.bytes. Retention frees nothing while health reports that removals wait or are paused, "
+    "and records that are set aside stay until you save or discard them. The broker returns by itself.",
     DiskProblemKind.STALLED: "Check the disk and the kernel's log. The broker returns by itself when the disk works.",
     DiskProblemKind.FAILING: "Check the mount, the permissions and the kernel's log, or replace the disk.",
 }

@@ -83,7 +83,9 @@ def _act(
                 f"{saved.undecided} of the records in {saved.file} are in transactions that may be aborted"
             )
         if not discard:
-            printing.problem(f"some records of {what} are damaged, so the broker keeps them; --discard gives them up")
+            printing.problem(
+                f"some records of {what} are damaged or missing, so the broker keeps this entry; --discard gives them up"
+            )
     if discard:
         aside.discard(entry)
         if directory is None and not quiet:

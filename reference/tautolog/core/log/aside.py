@@ -65,6 +65,8 @@ class SetAsideRecords(NamedTuple):
     why: str
     acknowledged: bool
     differs: bool = True
+    is_gone: bool = False
+    """Whether files with these records are missing, so that they cannot all be saved."""
 
     @property
     def offsets(self) -> str:

@@ -7,7 +7,8 @@ and indexes then match the end of the log.
 
 An invalid batch is *damage* if it lies below the synced end in the manifest, or if it has its full length and the power has not failed.
 Any other one is a *torn write*. A rest with an intact batch is set aside in both cases (`aside`). Any other one has no record that a program
-could read, so it only goes to a file `INVALID` in the log's folder. Damage, and an end below the synced one, are a loss, which the manifest keeps.
+could read, so it only goes to a file `INVALID` in the log's folder. Damage, an end below the synced one, and synced records that no file has
+are a loss, which the manifest keeps.
 """
 
 from __future__ import annotations
@@ -60,6 +61,7 @@ INVALID: Final = ".log.invalid"
 EPOCHS_AHEAD: Final = 127
 """The last batch of a log may be this far ahead of its partition's leader epoch, because the metadata may be an older copy."""
 _OFFSET_BYTES: Final = 8
+_NAMED_GAPS: Final = 3
 _FOREIGN: Final = aside.Reason(
     "their files are no part of the log, and may be from an older copy of the directory", acknowledged=False
 )
@@ -80,12 +82,29 @@ class _Rest(NamedTuple):
         return self.segment.log_path
 
 
+class _Gap(NamedTuple):
+    """An offset range without an intact batch. If it is not `missing`, a file has its damaged bytes."""
+
+    first_offset: int
+    end_offset: int
+    missing: bool
+
+
+def _gaps_text(gaps: list[_Gap]) -> str:
+    text = ""
+    for missing, what in ((True, "are lost, because no file has them"), (False, "are damaged, and cannot be saved")):
+        if ranges := [f"{gap.first_offset} to {gap.end_offset - 1}" for gap in gaps if gap.missing == missing]:
+            text += f"; offsets {', '.join(ranges[:_NAMED_GAPS])}{' and more' * (len(ranges) > _NAMED_GAPS)} {what}"
+    return text
+
+
 class _Intact(NamedTuple):
     """The offsets of the intact batches behind a cut. `real_offset` has the right first bytes, if those of the first batch are damaged."""
 
     first_offset: int
     end_offset: int
     real_offset: bytes
+    gaps: list[_Gap]
 
 
 def _past_damage(
@@ -792,20 +811,26 @@ class Recovery:
             return None
         synced_end = max(self._synced_end, self.checkpoint.recovery_point)
         certain = self._kept_data or self._lost_checkpoint or offset < synced_end
-        first_offset, end_offset, real_offset = yield from self._finding_intact(rest, paths, offset, certain=certain)
+        found = yield from self._finding_intact(rest, paths, offset, certain=certain)
+        first_offset, end_offset, real_offset, gaps = found
         if end_offset <= first_offset:
             return None
         if rest and self._is_damage(rest):
             # The damaged batch counts, too, with at least its first record. The intact ones may have lower offsets, for example if
             # they are in its values.
             end_offset = max(end_offset, self.end_offset + 1)
-        reason = aside.Reason(f"at a start{'' if certain else ' after a power cut'}, {cause}", certain, differs=False)
+        missing = [gap for gap in gaps if gap.missing]
+        if missing and missing[0].first_offset == first_offset:
+            first_offset = missing[0].end_offset
+        lost_end = max((min(gap.end_offset, synced_end) for gap in missing if gap.first_offset < synced_end), default=0)
+        why = f"at a start{'' if certain else ' after a power cut'}, {cause}{_gaps_text(gaps)}"
+        reason = aside.Reason(why, certain, differs=False)
         into = aside.new_folder(self._storage, self._folder, self._now.wall_ms)
         try:
             aside.describe(self._storage, into, first_offset, end_offset, reason)
             yield from self._securing(rest, real_offset, paths, into)
             if certain and self._restorable:
-                self._manifest.note_loss(self._folder, set_aside_to=end_offset)
+                self._manifest.note_loss(self._folder, lost_end, set_aside_to=end_offset)
         except StorageError:  # the log stays closed and uncut, until the disk has room
             aside.tidy(self._storage, into)
             raise
@@ -817,7 +842,14 @@ class Recovery:
         end_offset, real_offset = 0, b""
         places = [(rest.path, rest.position)] if rest else []
         places += ((path, 0) for path in paths)
+        gaps: list[_Gap] = []
+        reached, is_short = max(offset, self.start_offset), True
         for path, position in places:
+            # The name of a file tells its first offset, also if compaction or damage has taken that batch.
+            base, valid_to = int(path.rpartition("/")[2].removesuffix(LOG)), position
+            if base > reached:
+                gaps.append(_Gap(reached, base, missing=is_short))
+                reached = base
             for at, batch, _ in aside.intact(self._storage, path, position):
                 if batch is None:
                     yield steps.FILE
@@ -830,8 +862,22 @@ class Recovery:
                     end_offset = max(end_offset, offset + batch.last_offset_delta + 1)
                 else:
                     offset, end_offset = min(offset, batch.base_offset), max(end_offset, batch.next_offset)
+                if at > valid_to and batch.base_offset > reached:
+                    gaps.append(_Gap(reached, batch.base_offset, missing=False))
+                if not 0 <= batch.base_offset < self.start_offset:  # damage may have lowered its offset
+                    reached += batch.last_offset_delta + 1
+                reached, valid_to = max(reached, batch.next_offset), at + batch.size
                 yield 2 * RECORD + (batch.size >> 10)
-        return _Intact(max(offset, self.start_offset), end_offset, real_offset)
+            is_short = self._is_too_short(path, valid_to)
+        gaps = [gap for gap in gaps if gap.end_offset < end_offset]
+        return _Intact(max(offset, self.start_offset), end_offset, real_offset, gaps)
+
+    def _is_too_short(self, path: str, position: int) -> bool:
+        """Whether a file ends at this position, or inside the batch that begins there."""
+        left = self._storage.size(path) - position
+        if left < HEADER_SIZE:
+            return True
+        return left < Batch(0, *HEADER.unpack_from(self._storage.read(path, position, HEADER_SIZE))).size
 
     def _securing(self, rest: _Rest | None, real_offset: bytes, paths: list[str], into: str) -> Work:
         """Make a copy of `rest` in the folder `into`, and the files in `paths`, durable. Only then may the log be cut."""

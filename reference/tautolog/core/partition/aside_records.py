@@ -38,6 +38,11 @@ ADVICE: Final = (
     "--discard in place of --save would give them up; "
     "to save them as backup files, run: tautolog cluster set-aside --save DIRECTORY"
 )
+GONE_ADVICE: Final = (
+    "if a copy has the folder {0.folder}, stop the broker and put it back; to save what is left and accept the loss, run: "
+    "tautolog cluster set-aside --topic {0.topic} --discard --save DIRECTORY"
+)
+CHECK_FILES_MS: Final = 5000
 NAMED: Final = 10
 """The most entries of each kind that are reported as problems of their own. One more problem sums up the other entries."""
 LOOK_MS: Final = 500
@@ -66,7 +71,8 @@ class AsideRecords:
         self._partitions = partitions
         self._uncompared: dict[str, None] = {}
         self._rated: set[str] = set()
-        self._comparing = False
+        self._files: dict[str, list[str]] = {}  # of each cut, when it was found
+        self._comparing = self._checking = False
         runtime.problems.watch(self._problems)
 
     def start(self, folders: list[str]) -> None:
@@ -91,6 +97,7 @@ class AsideRecords:
         """Name the records in this folder, if it has some."""
         try:
             entry = aside.read_entry(self._runtime.storage, folder)
+            files = aside.files(self._runtime.storage, folder)
         except StorageError:
             self._runtime.after(LOOK_MS, partial(self.found, folder))
             return
@@ -98,6 +105,34 @@ class AsideRecords:
             self.add(entry)
             self._uncompared[folder] = None
             self._compare_later()
+            self._files[folder] = files
+            self._check_later()
+
+    def _check_later(self) -> None:
+        if self._files and not self._checking:
+            self._checking = True
+            start = partial(self._runtime.slices.start, "the check of files that are set aside", self._checking_files())
+            self._runtime.after(CHECK_FILES_MS, start)
+
+    def _checking_files(self) -> Work:
+        try:
+            for folder in list(self._files):
+                with suppress(StorageError):  # the next round tries again
+                    self._check_files(folder)
+                yield FILE
+        finally:
+            self._checking = False
+        self._check_later()
+
+    def _check_files(self, folder: str) -> None:
+        """An operator who needs room may remove the files by hand. Raises `StorageError`."""
+        entry, known = self.entries.get(folder), self._files.get(folder)
+        if entry is None or known is None:
+            self._files.pop(folder, None)
+        elif gone := set(known).difference(aside.files(self._runtime.storage, folder)):
+            del self._files[folder]
+            why = f"they were set aside, but {len(gone)} of their {len(known)} files were removed since"
+            self.add(entry._replace(why=why, is_gone=True))
 
     def add(self, entry: SetAsideRecords) -> None:
         """Name an entry from now on."""
@@ -118,7 +153,8 @@ class AsideRecords:
         storage = self._runtime.storage
         paths = aside.files(storage, entry.folder)
         if file >= len(paths):
-            return Piece(b"", -1, 0)
+            self._check_files(entry.folder)
+            return Piece(b"", -1, 0, damaged=self.entries.get(entry.folder, entry).is_gone)
         parts: list[Buffer] = []
         for at, batch, chunk in aside.intact(storage, paths[file], position):
             if batch is None:
@@ -132,7 +168,8 @@ class AsideRecords:
         for acknowledged, kind in SET_ASIDE.items():
             found = [entry for entry in self.entries.values() if entry.acknowledged == acknowledged]
             for entry in found[:NAMED]:
-                yield OwnProblem(kind, _text(entry), ADVICE, [(entry.topic, entry.partition)])
+                advice = GONE_ADVICE.format(entry) if entry.is_gone else ADVICE
+                yield OwnProblem(kind, _text(entry), advice, [(entry.topic, entry.partition)])
             if rest := found[NAMED:]:
                 text = (
                     f"has set aside {len(rest)} more ranges of offsets; to list them, run: tautolog cluster set-aside"
@@ -154,7 +191,7 @@ class AsideRecords:
             for folder in list(self._uncompared):
                 yield ENTRY
                 entry = self.entries.get(folder)
-                if entry is None or entry.end_offset < 0:
+                if entry is None or entry.end_offset < 0 or entry.is_gone:
                     del self._uncompared[folder]
                 elif (partition := self._partition_of(entry)) is not None:
                     with suppress(StorageError):  # the next look tries again
@@ -275,4 +312,5 @@ def _bytes_of(batch: Batch, chunk: Buffer) -> bytes:
 
 def _text(entry: SetAsideRecords) -> str:
     doubt = "; they may have been acknowledged" if entry.acknowledged else ""
-    return f"has set aside the records of {entry.topic}:{entry.partition} with {entry.offsets}: {entry.why}{doubt}"
+    what = "has lost records" if entry.is_gone else "has set aside the records"
+    return f"{what} of {entry.topic}:{entry.partition} with {entry.offsets}: {entry.why}{doubt}"

@@ -180,14 +180,16 @@ class Leftovers:
         storage = self._runtime.storage
         why = "the metadata does not know their partition, and does not remember its deletion"
         first_offset = aside.first_offset(storage, folder)
-        if first_offset is None:
+        if is_gone := first_offset is None:
             point = aside.checkpoint_of(storage, folder)
             if point.recovery_point > point.start_offset:
                 first_offset = point.start_offset
                 why = "their files are missing, so they cannot be saved, and the metadata does not know their partition"
         del self.undecided[folder]
         if first_offset is not None:
-            self._records.add(SetAsideRecords(folder, *_named(folder), first_offset, -1, why, acknowledged=True))
+            self._records.add(
+                SetAsideRecords(folder, *_named(folder), first_offset, -1, why, acknowledged=True, is_gone=is_gone)
+            )
 
     def _reading(self, folder: str) -> Work:
         runtime, watch = self._runtime, copy(self._watch)

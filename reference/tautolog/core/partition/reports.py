@@ -226,7 +226,7 @@ class LogReports:
     def _lost_replicas(self, lost: list[Partition]) -> OwnProblem:
         """An operator must know the price of `give-up` before running it, and the command must cost no more than that."""
         keys = [(partition.topic, partition.index) for partition in lost]
-        text = f"does not lead {named(keys)}, because it has lost files, or runs with a new disk, an older copy, "
+        text = f"does not lead {named(keys)}, because it has lost files or found damage in them, or runs with a new disk, an older copy, "
         text += "or a copy that was made from a running broker; "
         lacking = {key: count for key, partition in zip(keys, lost, strict=True) if (count := self._lacks(partition))}
         counts = [f"{count} of {topic}:{index}" for (topic, index), count in islice(lacking.items(), NAMED)]
@@ -239,7 +239,8 @@ class LogReports:
         # `--broker` would also give up the partitions that only wait for another broker.
         chosen = " ".join(f"{topic}:{index}" for topic, index in keys[:MOST_IN_COMMAND])
         chosen = f"--broker {self._node_id}" if len(lost) == len(self._leaderless) else chosen
-        advice = "if a disk or a newer copy has these records, start the broker with it, or start another replica; "
+        advice = "if a disk or a newer copy has these records, start the broker with it"
+        advice += ", or start another replica; " if any(len(partition.replicas) > 1 for partition in lost) else "; "
         advice += f"to go on without them, run: tautolog cluster give-up {chosen}"
         return OwnProblem("replica-lost", text, advice, keys)
 

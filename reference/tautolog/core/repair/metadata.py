@@ -13,6 +13,7 @@ from tautolog.common.steps import Steps, restarting
 from tautolog.core.log.survey import check_cost, surveying
 from tautolog.core.quorum.quorum import Quorum
 from tautolog.core.quorum.snapshots import SnapshotId
+from tautolog.core.runtime.node import METADATA_FOLDER
 from tautolog.core.runtime.ports import StorageError
 from tautolog.core.runtime.problems import OwnProblem
 from tautolog.core.runtime.runtime import Runtime
@@ -20,7 +21,14 @@ from tautolog.protocol.records.batch import batches, check
 from tautolog.protocol.records.errors import RecordsError
 
 AGAIN_MS: Final = 1000
-ADVICE: Final = 'Check the disk. If this stays, give the node an empty directory, as in the guide "Replace a disk".'
+ADVICE: Final = (
+    f"Check the disk. If this stays while another voter is intact, stop this node, move only the folder {METADATA_FOLDER} out of its "
+    "data directory, and start it again."
+)
+SOLE_VOTER_ADVICE: Final = (
+    "Check the disk and its free space. Keep this node running, because it repairs the files from its memory, and no other voter has "
+    "the metadata. If this stays, back up the topics before you stop it."
+)
 _PIECE: Final = 1 << 20
 
 
@@ -39,7 +47,8 @@ class MetadataRepair:
 
     def _problems(self) -> Iterator[OwnProblem]:
         if self._problem:
-            yield OwnProblem("damaged-segment", f"has damaged metadata: {self._problem}", ADVICE)
+            advice = SOLE_VOTER_ADVICE if self._quorum.is_voter and len(self._quorum.voters) == 1 else ADVICE
+            yield OwnProblem("damaged-segment", f"has damaged metadata: {self._problem}", advice)
 
     def _check_soon(self, delay_ms: int) -> None:
         def checking() -> Steps[None]:

@@ -194,9 +194,13 @@ class DiskProbe:
             return DiskProblem(
                 DiskProblemKind.FULL, f"the disk is full: {space.free_bytes} bytes are free, and {wanted} are needed"
             )
-        if error is not None and error.errno in FULL:
-            return DiskProblem(DiskProblemKind.FULL, f"the disk is full: {error.strerror}")
-        return None if refusal is None else DiskProblem(DiskProblemKind.FULL, f"the disk is full: {refusal}")
+        reason = (error.strerror or error) if error is not None and error.errno in FULL else refusal
+        if reason is None:
+            return None
+        text = f"the disk is full: {reason}"
+        if space.size_bytes and space.free_bytes >= space.ample_bytes:
+            text += "; it has free bytes, so check its inodes (df -i) and the quota of the broker's user"
+        return DiskProblem(DiskProblemKind.FULL, text)
 
     def _decide(self, found: DiskProblem | None) -> None:
         known = self._broker.disk.problem

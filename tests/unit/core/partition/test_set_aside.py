@@ -119,6 +119,22 @@ class TestCut:
         world.finish()
         assert (world.ended, world.disk.list(""), kinds(world.broker)) == ([12], before, [])
 
+    @pytest.mark.parametrize("removed", [1, 2])
+    @pytest.mark.parametrize("wait_ms", [0, 6000])
+    def test_files_that_are_removed_by_hand_are_named_as_lost(self, removed, wait_ms):
+        world = Cutting()
+        world.cut(6)
+        world.finish()
+        (entry,) = aside.entries(world.disk)
+        for path in aside.files(world.disk, entry.folder)[:removed]:
+            world.disk.remove(path)
+        world.broker.wait(wait_ms)
+        assert wait_ms or world.broker.replicas.aside.read(entry, 2 - removed, 0).damaged
+        (problem,) = world.broker.problems.now()
+        assert problem.text.startswith("has lost records of orders:0")
+        world.broker.replicas.aside.discard(entry.folder)
+        assert kinds(world.broker) == []
+
     def test_entry_outlives_its_description_and_its_topic(self):
         world = Cutting()
         world.cut(6)
@@ -172,14 +188,34 @@ class TestStart:
         assert (alone.log(1).end_offset, entries(alone, 1)) == (4, [(4, 24, True)])
         assert aside_offsets(alone.processes[1].disk) == list(range(6, 24, 2))
         families = {one.name: one.rows for one in Metrics(alone.processes[1].broker, None, None)._health()}
-        why = "at a start, a batch before them was damaged"
+        why = "at a start, a batch before them was damaged; offsets 4 to 5 are damaged, and cannot be saved"
         assert families["tautolog_set_aside_ranges"] == [("t", 0, "offsets 4 to 23", why, "error", 1)]
 
     def test_segments_behind_a_missing_one_are_set_aside(self, alone):
         path, disk = alone.place(1, 8)[0], alone.processes[1].disk
         alone.restart(1, cleanly=False, meanwhile=lambda: disk.remove(path))
         alone.run(100)
-        assert (entries(alone, 1), aside_offsets(disk)) == ([(8, 24, True)], list(range(16, 24, 2)))
+        assert (entries(alone, 1), aside_offsets(disk)) == ([(16, 24, True)], list(range(16, 24, 2)))
+
+    @pytest.mark.parametrize(
+        ("kept_bytes", "flips"), [(None, False), (0, False), (30, False), (70, False), (None, True)]
+    )
+    def test_synced_records_that_no_file_has_are_lost_and_not_set_aside(self, alone, kept_bytes, flips):
+        alone.run(3000)
+        path, disk = alone.place(1, 8)[0], alone.processes[1].disk
+        if flips:
+            alone.flip(1, 4)
+        alone.processes[1].kill()
+        disk.remove(path) if kept_bytes is None else disk.truncate(path, kept_bytes)
+        alone.processes[1].start()
+        alone.run(3000)
+        broker = alone.processes[1].broker
+        texts = {problem.kind: problem.text for problem in broker.problems.now()}
+        assert "offsets 8 to 15 are lost" in texts["records-set-aside"]
+        assert entries(alone, 1) == [(4 if flips else 16, 24, True)]
+        broker.replicas.aside.discard(*broker.replicas.aside.entries)
+        alone.run(1000)
+        assert (kinds(broker), broker.replicas.get("t", 0).leads) == (["replica-lost"], False)
 
     def test_segments_behind_a_first_one_that_a_power_cut_may_have_taken_are_set_aside(self, alone):
         path, disk = alone.place(1, 0)[0], alone.processes[1].disk
@@ -244,14 +280,14 @@ class TestStart:
         alone.restart(1, cleanly=cleanly)
         alone.restart(1, cleanly=cleanly, meanwhile=disk.heal)
         alone.run(100)
-        assert entries(alone, 1) == [(4, 24, False)]
+        assert entries(alone, 1) == [(8, 24, False)]
 
     def test_power_cut_explains_a_missing_first_segment_that_only_a_later_start_finds(self, alone):
         path = alone.place(1, 0)[0]
         disk = self.closed_after_a_power_cut(alone, lambda disk: disk.remove(path))
         alone.restart(1, meanwhile=disk.heal)
         alone.run(100)
-        assert (alone.log(1).end_offset, entries(alone, 1)) == (0, [(0, 24, False)])
+        assert (alone.log(1).end_offset, entries(alone, 1)) == (0, [(8, 24, False)])
 
     def test_power_cut_explains_no_damage_after_the_log_was_open_again(self, alone):
         path, position = alone.place(1, 4)[:2]
@@ -261,7 +297,7 @@ class TestStart:
         alone.run(300)
         alone.restart(1, cleanly=False, meanwhile=lambda: disk.truncate(path, position + 12))
         alone.run(100)
-        assert entries(alone, 1) == [(4, 24, True)]
+        assert entries(alone, 1) == [(8, 24, True)]
 
     def test_uncommitted_records_behind_damage_are_only_a_warning(self):
         world = DamagedCluster()
