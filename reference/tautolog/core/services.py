@@ -223,6 +223,7 @@ class Services(Runtime):
             self._configure,
             self.listed.changed,
             self.replicas.changed,
+            self.fetches.changed,
             self.tiering.changed,
             self.groups.changed,
             self.transactions.changed,

@@ -2,7 +2,9 @@
 
 The collector counts objects, not bytes, so minutes can pass between two collections. Therefore no buffer may hang on a reference cycle.
 An exception makes one if a variable of a function that it has passed still holds it, and its traceback keeps the records of all callers.
-So keep the text of an exception, and raise a new one later.
+So keep the text of an exception, and raise a new one later. A nested function that refers to itself makes a cycle, too.
+
+A full collection may never come, so topics, groups and connections must be freed by their reference counts alone.
 """
 
 from __future__ import annotations

@@ -20,15 +20,11 @@ from tautolog.protocol.messages.add_offsets_to_txn import AddOffsetsToTxnRequest
 
 def handle(broker: Services, peer: Peer, request: Request) -> None:
     """Add the partition of the group. The first group creates `__consumer_offsets`."""
-    body = cast("AddOffsetsToTxnRequest", request.body)
+    broker.topic_creation.create([OFFSETS_TOPIC], lambda _: _attempt(broker, peer, request))
 
-    def add() -> None:
-        error = _add(broker, body)
-        if error is ErrorCode.CONCURRENT_TRANSACTIONS:
-            identity = body.producer_id, body.producer_epoch
-            broker.transactions.too_early(body.transactional_id, identity, peer.connection, add, partial(reply, error))
-        else:
-            reply(error)
+
+def _attempt(broker: Services, peer: Peer, request: Request) -> None:
+    body = cast("AddOffsetsToTxnRequest", request.body)
 
     def reply(error: ErrorCode) -> None:
         if error is ErrorCode.PRODUCER_FENCED and request.version < FENCED_SINCE:
@@ -36,7 +32,12 @@ def handle(broker: Services, peer: Peer, request: Request) -> None:
         answer = AddOffsetsToTxnResponse(0, error)
         broker.transactions.journal.reply([body.transactional_id], request.token, answer)
 
-    broker.topic_creation.create([OFFSETS_TOPIC], lambda _: add())
+    error = _add(broker, body)
+    if error is ErrorCode.CONCURRENT_TRANSACTIONS:
+        identity, again = (body.producer_id, body.producer_epoch), partial(_attempt, broker, peer, request)
+        broker.transactions.too_early(body.transactional_id, identity, peer.connection, again, partial(reply, error))
+    else:
+        reply(error)
 
 
 def _add(broker: Services, body: AddOffsetsToTxnRequest) -> ErrorCode:

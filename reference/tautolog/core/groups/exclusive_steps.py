@@ -128,14 +128,16 @@ class ExclusiveSteps(HeartbeatSteps[G]):
 
     def _expect_revocation(self, group: G, member_id: str, current: Assignment) -> None:
         """Remove the member if it has not revoked its partitions within its rebalance timeout."""
+        self._remove_if_overdue(group, member_id, current, group.members[member_id].rebalance_timeout_ms)
 
+    def _remove_if_overdue(self, group: G, member_id: str, current: Assignment, delay_ms: int) -> None:
         def overdue() -> None:
             waits = self._groups.get(group.group_id) is group and group.assignments.get(member_id) is current
             if waits and self.remove(group, member_id):  # the log cannot be written now
                 interval_ms = self._setting(group.group_id, self.configs.heartbeat_interval)
-                self._runtime.after(interval_ms, overdue, TimerName.REVOCATION, current)
+                self._remove_if_overdue(group, member_id, current, interval_ms)
 
-        self._runtime.after(group.members[member_id].rebalance_timeout_ms, overdue, TimerName.REVOCATION, current)
+        self._runtime.after(delay_ms, overdue, TimerName.REVOCATION, current)
 
     def loaded(self, group: G) -> None:
         super().loaded(group)

@@ -131,6 +131,14 @@ class Checked(Protocol):
         """The first offset that the cleaner has not processed."""
 
 
+class _LastState:
+    """What an abandoned log has last said about its batches."""
+
+    def __init__(self, log: Checked) -> None:
+        self.folder, self.config, self.epochs = log.folder, log.config, log.epochs
+        self.start_offset, self.end_offset, self.cleaned_to = log.start_offset, log.end_offset, log.cleaned_to
+
+
 class Integrity:
     """The checked reads of `log`, which has `segments` with the base offsets `bases`. Call `forget` after they have changed."""
 
@@ -163,6 +171,10 @@ class Integrity:
         before the sync."""
         self._places: dict[int, tuple[Segment, BatchPlace]] = {}  # where the last reads have ended
         self._stored = b""
+
+    def abandon(self) -> None:
+        """Drop the reference to the log, because this cycle would keep a deleted partition in memory."""
+        self.log = _LastState(self.log)
 
     # what is known
 

@@ -250,6 +250,7 @@ class Log:
         self._emptying.abandon()
         self._work.logs.pop(self, None)
         self._install([])
+        self.integrity.abandon()
         self._rounds.stop()
 
     def note_ends(self, led_epoch: int) -> None:

@@ -18,7 +18,7 @@ from typing import Final
 
 from tautolog.core.configs.broker import BrokerConfig
 from tautolog.core.log.log import Log
-from tautolog.core.metadata.publisher import Metadata
+from tautolog.core.metadata.publisher import Changes, Metadata
 from tautolog.core.partition import read_ahead
 from tautolog.core.partition.large_batches import LargeBatches
 from tautolog.core.partition.partition import Partition
@@ -150,6 +150,11 @@ class Fetches:
         self.sessions = FetchSessions(
             runtime.chance, lambda: config.get_int("max.incremental.fetch.session.cache.slots")
         )
+
+    def changed(self, changes: Changes) -> None:
+        """The metadata has changed."""
+        if changes.deleted:
+            self._shared_reads.clear()
 
     def take(self, peer: Peer, request: Request, body: FetchRequest) -> FetchResponse | None:
         """Answer a fetch. None means that it waits, and the answer comes later through `Runtime.reply`."""

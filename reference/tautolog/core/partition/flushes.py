@@ -125,6 +125,10 @@ class Flushes:
                 self._cancel()
                 self._timer = self._runtime.timers.at(deadline_ms, partial(self._sync, lambda: None))
 
+    def close(self) -> None:
+        """Forget the partition, because a reference cycle would keep it in memory."""
+        self._released = lambda: None
+
     def _sync(self, then: Action) -> None:
         self._cancel()
         self._covered_to = self._end_offset

@@ -43,14 +43,20 @@ def confirm(runtime: Runtime, partition: Partition, wanted: Callable[[], bool], 
         session.notify(partition)  # ends a fetch that waits for records
         return False
 
-    def look(pause_ms: int) -> None:
+    def has_ended() -> bool:
         if not wanted():
-            return
+            return True
         if in_sync is None or partition.in_sync is not in_sync:
             then(ErrorCode.NOT_LEADER_OR_FOLLOWER)
-        elif [one for one in in_sync.maximal if one != partition.node_id and not has_fetched(one)]:
-            runtime.after(pause_ms, partial(look, min(2 * pause_ms, _LONGEST_PAUSE_MS)))
+        elif [node_id for node_id in in_sync.maximal if node_id != partition.node_id and not has_fetched(node_id)]:
+            return False
         else:
             then(ErrorCode.NONE)
+        return True
 
-    look(2)
+    _poll(runtime, has_ended, 2)
+
+
+def _poll(runtime: Runtime, has_ended: Callable[[], bool], pause_ms: int) -> None:
+    if not has_ended():
+        runtime.after(pause_ms, partial(_poll, runtime, has_ended, min(2 * pause_ms, _LONGEST_PAUSE_MS)))

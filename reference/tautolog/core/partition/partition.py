@@ -262,6 +262,8 @@ class Partition:
         """This broker no longer has the partition: answer all waiting requests."""
         self.leader = NO_LEADER_ID
         self._step_down()
+        if self.flushes is not None:
+            self.flushes.close()
 
     @property
     def high_watermark(self) -> int:

@@ -455,6 +455,7 @@ class Replicas:
         """Give up one partition. `leftovers` deletes its files if that is safe."""
         key = topic.name, index
         partition = self.partitions.pop(key, None)
+        self._log_configs.pop(tuple(topic.configs.items()), None)
         had_files = key in self._unopened or key in self.failures
         self._unopened.pop(key, None)
         self.failures.pop(key, None)

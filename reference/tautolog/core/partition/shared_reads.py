@@ -42,6 +42,10 @@ class SharedReads:
         self._answers: dict[Hashable, PartitionData] = {}
         self._until_ms = 0
 
+    def clear(self) -> None:
+        """Forget all answers, because their keys would keep deleted partitions in memory."""
+        self._answers.clear()
+
     def find(
         self, partition: Partition, wanted: FetchPartition, max_bytes: int, now_ms: int, *, committed: bool
     ) -> PartitionData | None:

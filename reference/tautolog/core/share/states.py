@@ -95,15 +95,17 @@ class States:
         # There is always time for one pause. A caller that asks again after each failure would otherwise never end its step.
         timeout_ms = max(self._config.get_int("share.coordinator.write.timeout.ms"), RETRY_MS + 1)
         deadline_ms = self._runtime.now.monotonic_ms + timeout_ms
+        self._attempt(key, api, body, then, check, deadline_ms)
 
-        def attempt() -> None:
-            if error := check():
-                then(error)
-                return
-            node_id = coordinator_of(self._metadata.image, SHARE_STATE_TOPIC, name_of(*key))
-            left_ms = max(1, deadline_ms - self._runtime.now.monotonic_ms)
-            self._channel.send(node_id, CHANNEL, *api, body, answered, timeout_ms=left_ms)
-
+    def _attempt(
+        self,
+        key: Key,
+        api: tuple[int, tuple[int, int]],
+        body: Message,
+        then: Then,
+        check: Callable[[], ErrorCode],
+        deadline_ms: int,
+    ) -> None:
         def answered(outcome: Outcome) -> None:
             result = _result(outcome)
             error = result if isinstance(result, ErrorCode) else ErrorCode(result.error_code)
@@ -112,9 +114,14 @@ class States:
             elif self._runtime.now.monotonic_ms + RETRY_MS >= deadline_ms:
                 then(ErrorCode.COORDINATOR_NOT_AVAILABLE)
             else:
-                self._runtime.after(RETRY_MS, attempt)
+                self._runtime.after(RETRY_MS, lambda: self._attempt(key, api, body, then, check, deadline_ms))
 
-        attempt()
+        if error := check():
+            then(error)
+            return
+        node_id = coordinator_of(self._metadata.image, SHARE_STATE_TOPIC, name_of(*key))
+        left_ms = max(1, deadline_ms - self._runtime.now.monotonic_ms)
+        self._channel.send(node_id, CHANNEL, *api, body, answered, timeout_ms=left_ms)
 
 
 def _result(outcome: Outcome) -> Any:
