@@ -296,6 +296,7 @@ def test_failed_sync_stops_the_broker_without_more_acknowledgements(tmp_path):
         assert broker.ended() == 74
         assert "a sync failed" in broker.log_text()
         assert "Input/output error" in broker.log_text()
+    assert [path.read_text() for path in tmp_path.rglob("last-run")] == ["data may be lost"]
 
 
 def test_exception_stops_the_broker_with_an_error(tmp_path):

@@ -107,6 +107,12 @@ def test_broker_is_down_also_if_only_a_replica_names_it():
     assert empty.advice.endswith("run: tautolog cluster remove 4")
 
 
+def test_fenced_broker_that_reports_an_error_gets_no_advice_that_gives_up_its_disk():
+    (problem,) = health.of_brokers(View("id", 1, {1: object(), 2: None}, []), {}, explained={2})
+    assert (problem.kind, problem.text) == ("broker-down", "broker 2 runs, but is fenced")
+    assert "new disk" not in problem.advice
+
+
 def test_advice_for_a_dead_broker_names_what_its_drain_needs():
     def advice(*held):
         (problem,) = health.of_brokers(View("id", 1, {1: object(), 2: object(), 3: None}, list(held)), {})

@@ -19,6 +19,8 @@ def test_damage_is_repaired_before_the_next_start(brokers, file):
     _, second, *_ = batches(node.disk.read(path, 0, node.disk.size(path)))
     node.disk.rot(path, second.position + second.size - 1)
     assert world.run(1000, lambda: world.problems(1))
+    (problem,) = node.broker.problems.now()
+    assert ("Keep this node running" if brokers == 1 else "move only the folder") in problem.advice
     assert world.run(4000, lambda: not world.problems(1))
     world.run(5)
     assert len(world.said("the metadata is damaged")) == len(world.said("the metadata is repaired")) == 1
