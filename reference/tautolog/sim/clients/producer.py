@@ -360,9 +360,9 @@ class Producer(ClusterClient):
             if error in RETRIABLE:
                 if error not in {ErrorCode.KAFKA_STORAGE_ERROR, ErrorCode.NOT_ENOUGH_REPLICAS}:
                     self.refresh_soon()
-                self._again(lane, batch, error, _words(error))
+                self._again(lane, batch, error, name_of_code(error))
             else:
-                self._give_up(lane, batch, error, _words(error))
+                self._give_up(lane, batch, error, name_of_code(error))
 
     def _forgotten(self, lane: Lane, batch: Batch, error: int) -> None:
         """Handle a rejected sequence number: an earlier batch is missing, or the broker has forgotten this producer.
@@ -374,12 +374,12 @@ class Producer(ClusterClient):
         if batch.outcome:
             return
         if earlier:
-            self._again(lane, batch, error, _words(error))
+            self._again(lane, batch, error, name_of_code(error))
         elif lane.unresolved:
             self._give_up(lane, batch, error, "an earlier batch of this partition failed")
         else:
             lane.restart = True
-            self._again(lane, batch, error, _words(error))
+            self._again(lane, batch, error, name_of_code(error))
 
     def _again(self, lane: Lane, batch: Batch, error: int, reason: str) -> None:
         if batch.outcome:
@@ -464,7 +464,8 @@ def encode(batch: Batch, *, transactional: bool = False) -> bytearray:
     )
 
 
-def _words(error: int) -> str:
+def name_of_code(error: int) -> str:
+    """The name of an error code. Another broker may send one that Kafka does not define."""
     try:
         return ErrorCode(error).name
     except ValueError:

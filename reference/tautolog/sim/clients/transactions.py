@@ -17,7 +17,6 @@ from typing import Any, ClassVar, Final, NamedTuple, TypeAlias
 
 import attrs
 
-from tautolog.client.protocol import name_of_code
 from tautolog.core.runtime.ports import Chance, Instant
 from tautolog.protocol.errors import ErrorCode
 from tautolog.protocol.messages._base import Message
@@ -46,7 +45,7 @@ from tautolog.protocol.topic_partition import TopicPartition, by_topic_name
 from tautolog.sim.clients.batches import Batch, Lane
 from tautolog.sim.clients.cluster import coordinator_in
 from tautolog.sim.clients.link import Destination, Failure, Outcome
-from tautolog.sim.clients.producer import Producer
+from tautolog.sim.clients.producer import Producer, name_of_code
 
 _GROUP, _TRANSACTION = 0, 1
 """The types of coordinators."""
