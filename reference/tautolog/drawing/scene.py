@@ -172,7 +172,7 @@ def _down(watch: Watch, end_ns: int) -> Iterator[tuple[str, int, int]]:
 
 def _faults(faults: Iterable[Fault], end_ns: int) -> Iterator[Moment]:
     for fault in faults:
-        begin = fault.at_ms * MILLISECOND
+        begin = fault.at_ms * MILLISECOND + fault.delay_us * MICROSECOND
         until = end_ns if fault.lasting else begin + fault.for_ms * MILLISECOND
         length = ", lasting" if fault.lasting else f" for {fault.for_ms / 1000:g} s" if fault.for_ms else ""
         event = f", on {fault.on}" if fault.on else ""
@@ -203,7 +203,7 @@ def _changes(states: Iterable[LogState], started: Sequence[tuple[int, str]]) -> 
                 yield Moment(state.time_ns, "leader", text, (state.broker,), log=state.log)
         if before is not None and state.end < before.end:
             first, last = state.end, before.end - 1
-            what = f"record {first}" if first == last else f"records {first}–{last}"
+            what = f"offset {first}" if first == last else f"offsets {first}–{last}"
             text = f"{state.broker} no longer has {what} of {state.log}"
             yield Moment(state.time_ns, "lost", text, (state.broker,), log=state.log)
 

@@ -43,7 +43,7 @@ _APIS: Final = {
     key: name.lower().replace("_", "-") for name, key in vars(api_keys).items() if name.isupper() and type(key) is int
 }
 _SENT: Final = {key: SENT + name for key, name in _APIS.items()}
-_HANDLED: Final = {key: HANDLED + name for key, name in _APIS.items()}
+HANDLED_EVENTS: Final = {key: HANDLED + name for key, name in _APIS.items()}
 
 _OF_DISKS: Final = {
     # name: the call of the disk, the pattern of its path, the meaning
@@ -92,7 +92,7 @@ _OF_STORE: Final = (*_STORE_ASKED.values(), *_STORE_CHANGED.values())
 """A put, a get or a deletion is on its way to the store. At `uploaded`, the store has the object, and its sender does not know it yet."""
 
 EVENTS: Final = frozenset(
-    [RARE, *_OF_DISKS, *_OF_BROKERS, *_OF_STORE, *map(str, Situation), *_SENT.values(), *_HANDLED.values()]
+    [RARE, *_OF_DISKS, *_OF_BROKERS, *_OF_STORE, *map(str, Situation), *_SENT.values(), *HANDLED_EVENTS.values()]
 )
 """All names. `sent:end-txn` is a request on its way from the peer, and `handled:end-txn` is the step that has handled it."""
 
@@ -131,7 +131,7 @@ def _store_used(
 
 
 def _disk_called(host: str, wanted: Collection[str], notify: Notify, call: str, path: str) -> None:
-    for name, (its_call, pattern, _) in _OF_DISKS.items():
+    for name, (its_call, pattern, _) in _OF_DISKS.items() if wanted else ():
         # The folder of a partition has digits, too, so only the name of a segment shows that it is not the first one.
         subject = path.rpartition("/")[2] if name == "segment-rolled" else path
         if its_call == call and name in wanted and fnmatchcase(subject, pattern):
@@ -202,7 +202,7 @@ class _Observer:
 
     def _receives(self, _now: object, sender: Peer, request: Request) -> None:
         peer = sender.host.removeprefix("/")
-        if (name := _HANDLED.get(request.key, "")) in self._wanted:
+        if (name := HANDLED_EVENTS.get(request.key, "")) in self._wanted:
             self._notify(name, Occurrence(self._host, peer))
         if request.key == api_keys.PRODUCE and "unreplicated" in self._wanted:
             body: Any = request.body

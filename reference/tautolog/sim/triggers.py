@@ -33,10 +33,16 @@ class Triggers:
         self._last_ms: dict[str, int] = {}
         """When each event has happened last."""
         self._wanted = set(EVENTS) if any(fault.on == RARE for fault in plan) else self._waiting
-        if any(fault.on for fault in plan):
-            observe(world, self._wanted, self._happened)
+        self._observes = False
         for fault in plan:
-            world.scheduler.at(fault.at_ms * MILLISECOND, self._arm, fault)
+            self.add(fault)
+
+    def add(self, fault: Fault) -> None:
+        """Add an entry to the plan. Only the first plan can have the event `RARE`."""
+        if fault.on and not self._observes:
+            self._observes = True
+            observe(self._world, self._wanted, self._happened)
+        self._world.scheduler.at(fault.at_ms * MILLISECOND, self._arm, fault)
 
     def disarm(self) -> None:
         """Strike no more."""

@@ -17,6 +17,7 @@ if TYPE_CHECKING:
     from tautolog.testing.simulation.decorator import simulated
     from tautolog.testing.stateful.cluster import Cluster
     from tautolog.testing.stateful.machine import KafkaMachine
+    from tautolog.testing.stateful.strategies import Workload
     from tautolog.testing.stateful.targets import ExternalKafka, SimulatedKafka
 
 __all__ = [
@@ -26,6 +27,7 @@ __all__ = [
     "KafkaMachine",
     "Scenario",
     "SimulatedKafka",
+    "Workload",
     "assert_holds",
     "assert_plan_holds",
     "plans",
@@ -37,6 +39,7 @@ _MODULES = {
     "ExternalKafka": "tautolog.testing.stateful.targets",
     "KafkaMachine": "tautolog.testing.stateful.machine",
     "SimulatedKafka": "tautolog.testing.stateful.targets",
+    "Workload": "tautolog.testing.stateful.strategies",
     "Kafka": "tautolog.testing.fixtures.brokers",
     "Scenario": "tautolog.testing.scenarios.scenario",
     "assert_holds": "tautolog.testing.holds",

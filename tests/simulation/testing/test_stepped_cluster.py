@@ -90,15 +90,18 @@ def test_only_committed_transactions_are_read():
         assert numbers(cluster.read("orders")) == [1]
 
 
-def test_replaced_producer_cannot_commit_a_later_transaction_until_it_takes_its_id_back():
+def test_replaced_producer_stays_fenced_and_its_successor_commits():
     def commits(target):
         with started(target) as cluster:
             for producer in ("old", "new"):
                 cluster.start_producer(producer, transactional_id="id")
-            return [(cluster.send("old", "orders"), cluster.commit_transaction("old"))[1].status for _ in range(2)]
+            return [
+                (cluster.send(name, "orders"), cluster.commit_transaction(name))[1].status
+                for name in ("old", "old", "new")
+            ]
 
-    assert commits(ONE) == ["refused", "ok"]
-    with pytest.raises(AssertionError, match="a producer that was replaced cannot commit"):
+    assert commits(ONE) == ["refused", "refused", "ok"]
+    with pytest.raises(AssertionError, match="a producer that was replaced must not write"):
         commits(SimulatedKafka(1, without=["KIP_98_INIT_PRODUCER_ID_EPOCH"]))
 
 
@@ -154,21 +157,26 @@ def lose_a_record(**config):
     return str(caught.value)
 
 
-def test_checkers_find_a_lost_record_and_the_replay_repeats_it_exactly():
+def test_lost_record_is_reported_once_and_the_replay_repeats_it_exactly():
     message = lose_a_record()
-    assert "2 was acknowledged at offset 1 of orders-0, but the last read found nothing there" in message
+    assert message.partition("steps:")[0].splitlines() == [
+        "broken guarantee: acknowledged records must survive",
+        "lost-record: record 2 of orders-0 was at offset 1, but the partition ends at 1",
+    ]
     files = files_of(message)
     assert "vanished" in command("check", files["history"])[1]
-    assert "<b>vanished</b> 2 was acknowledged at offset 1" in files["picture"].read_text("utf-8")
     code, text = command("replay", files["replay"], "--html", "run.html")
     assert (code, text.splitlines()[-1]) == (1, "this is the same run as before")
-    assert "no longer has record 1 of orders-0" in Path("run.html").read_text("utf-8")
+    picture = files["picture"].read_text("utf-8")
+    assert picture == Path("run.html").read_text("utf-8")
+    moments = re.findall(r'<a href="#m\d+">[^<]*?(kill|shop: |no longer has offset 1 of orders-0)', picture)
+    assert moments == ["kill", "shop: ", "kill", "no longer has offset 1 of orders-0"]
     assert command("replay", files["replay"], "--with", "KIP_106_CLEAN_ELECTION")[0] == 0
 
 
 def test_model_finds_a_lost_record_in_a_topic_that_the_checkers_do_not_get():
     message = lose_a_record(**{"retention.ms": 3_600_000})
-    assert "the model finds lost-record: record 2 of orders-0 was at offset 1" in message
+    assert "lost-record: record 2 of orders-0 was at offset 1" in message
     files = files_of(message)
     assert "record 2 of orders-0 was at offset 1" in files["picture"].read_text("utf-8")
     code, text = command("replay", files["replay"], "--html", "run.html")
@@ -197,8 +205,9 @@ def test_refused_config_keeps_no_topic_from_the_checkers():
     assert cluster.configure_topic("orders", {"retention.ms": 1, "segment.ms": "soon"}).status == "refused"
     assert cluster.create_topic("orders", config={"cleanup.policy": "compact"}).status == "refused"
     lose_the_only_record(cluster)
-    with pytest.raises(AssertionError, match="vanished"):
+    with pytest.raises(AssertionError, match="lost-record") as caught:
         cluster.assert_holds()
+    assert "vanished" in command("check", files_of(str(caught.value))["history"])[1]
 
 
 def test_read_waits_for_a_record_that_only_the_leader_has_acknowledged():

@@ -2,7 +2,10 @@
 
 import pytest
 
-from tautolog.testing.stateful.model import CLOCK_ERROR_MS, Model
+from tautolog.testing.stateful.contents import content_of
+from tautolog.testing.stateful.model import Model
+from tautolog.testing.stateful.model.groups import Owner
+from tautolog.testing.stateful.model.records import CLOCK_ERROR_MS
 from tautolog.testing.stateful.results import NumberedRecord
 
 PLACE = "t", 0
@@ -17,26 +20,33 @@ class Story:
         self.sent = {}
 
     def send(self, number, offset=None, *, key="k", status=None, transaction=None, producer=1):
-        self.sent[number] = self.model.send(NumberedRecord(*PLACE, key, number, None), producer, transaction)
+        self.sent[number] = self.model.records.send(
+            NumberedRecord(*PLACE, key, number, None), content_of(number, key), producer, transaction
+        )
         if offset is not None or status:
-            self.model.sent(self.sent[number], status or "ok", offset)
+            self.model.records.sent(self.sent[number], status or "ok", offset)
 
     def poll(self, number, offset, position=0, key="k"):
-        self.model.polled(NumberedRecord(*PLACE, key, number, offset), position)
+        self.model.records.polled(NumberedRecord(*PLACE, key, number, offset), content_of(number, key), position)
 
     def last_read(self, *numbers, end=100):
         records = [NumberedRecord(*PLACE, "k", number, None) for number in numbers]
-        self.model.read(self.model.seen_records(["t"]), records, {PLACE: end})
-        self.model.last_read(records)
+        self.model.records.read(self.model.records.seen_records(["t"]), records, {PLACE: end})
+        self.model.records.last_read(records, 0)
 
     def commit(self, offset, status="ok", *, again=False):
-        self.model.committed(self.model.commit("g", PLACE, offset), status, may_arrive_again=again)
+        self.model.groups.committed(
+            self.model.groups.commit(Owner("member", "g", PLACE, 1, 0, 0), offset), status, may_arrive_again=again
+        )
 
     def fetch(self, offset):
-        self.model.fetched_offset("g", PLACE, offset, self.model.moment())
+        self.model.groups.fetched_offset("g", PLACE, offset, self.model.moment())
 
     def found(self):
-        names = [violation.name for violation in self.model.violations]
+        """The first finding of each kind about each record."""
+        self.model.records.check_gaps(["t"])
+        self.model.records.topics["t"].partitions[0].gaps.clear()
+        names = list({(found.name, found.number or found.text): found.name for found in self.model.violations}.values())
         self.model.violations.clear()
         return names
 
@@ -71,10 +81,10 @@ def test_partition_grows_at_its_end_in_the_order_of_each_producer(story):
     assert story.found() == ["reordered-record"]
     for number, producer in ((3, 1), (4, 1), (5, 2)):
         story.send(number, producer=producer)
-    story.model.sent(story.sent[5], "ok", 6)
-    story.model.sent(story.sent[3], "ok", 8)
+    story.model.records.sent(story.sent[5], "ok", 6)
+    story.model.records.sent(story.sent[3], "ok", 8)
     assert story.found() == []
-    story.model.sent(story.sent[4], "ok", 7)
+    story.model.records.sent(story.sent[4], "ok", 7)
     assert story.found() == ["reordered-record"]
 
 
@@ -93,16 +103,16 @@ def test_consumer_gets_no_record_that_was_refused_or_never_sent(story):
     story.poll(9, 1, position=1)
     story.send(2)
     story.poll(2, 2, position=2)
-    story.model.sent(story.sent[2], "refused", None)
+    story.model.records.sent(story.sent[2], "refused", None)
     assert story.found() == ["forbidden-record"] * 3
 
 
 @pytest.mark.parametrize("aborted", [False, True])
 def test_consumer_gets_no_record_of_an_open_or_aborted_transaction(story, aborted):
-    transaction = story.model.begin("id")
+    transaction = story.model.transactions.begin("id")
     story.send(1, 0, transaction=transaction)
     if aborted:
-        story.model.end(transaction, commit=False)
+        story.model.transactions.end(transaction, commit=False)
     story.last_read()
     assert story.found() == []
     story.poll(1, 0)
@@ -110,50 +120,51 @@ def test_consumer_gets_no_record_of_an_open_or_aborted_transaction(story, aborte
 
 
 def test_one_visible_record_decides_a_transaction_without_a_result(story):
-    transaction = story.model.begin("id")
+    transaction = story.model.transactions.begin("id")
     story.send(1, 0, transaction=transaction)
     story.send(2, 1, transaction=transaction)
-    story.model.end(transaction, commit=True)
+    story.model.transactions.end(transaction, commit=True)
     story.poll(1, 0)
     story.last_read(1)
-    story.model.ended(transaction, "refused")
     assert story.found() == ["lost-record", "torn-transaction"]
+    story.model.transactions.ended(transaction, "refused")
+    assert story.found() == ["torn-transaction"]
 
 
 @pytest.mark.parametrize(("commits_first", "found"), [(True, []), (False, ["torn-transaction"])])
 def test_replaced_producer_cannot_commit(story, commits_first, found):
-    transaction = story.model.begin("id")
+    transaction = story.model.transactions.begin("id")
     story.send(1, 0, transaction=transaction)
-    story.model.belongs_to(transaction, story.model.initialised("id"))
-    earlier = story.model.ownerships("id")
+    story.model.transactions.belongs_to(transaction, story.model.transactions.initialised("id"))
+    earlier = story.model.transactions.ownerships("id")
     if commits_first:
-        story.model.end(transaction, commit=True)
-    story.model.fenced(earlier)
-    story.model.end(transaction, commit=True)
-    story.model.ended(transaction, "ok")
+        story.model.transactions.end(transaction, commit=True)
+    story.model.transactions.fenced(earlier)
+    story.model.transactions.end(transaction, commit=True)
+    story.model.transactions.ended(transaction, "ok")
     assert story.found() == found
 
 
 def test_retention_removes_only_old_records_at_the_beginning(story):
-    story.model.configure("t", {"retention.ms": str(2 * CLOCK_ERROR_MS)})
+    story.model.records.configure("t", {"retention.ms": str(2 * CLOCK_ERROR_MS)})
     story.send(1, 0)
     story.send(2, 1)
-    story.model.begins_at(PLACE, 1)
+    story.model.records.begins_at(PLACE, 1)
     assert story.found() == ["lost-record"]
     story.now_ms = CLOCK_ERROR_MS
-    story.model.begins_at(PLACE, 1)
+    story.model.records.begins_at(PLACE, 1)
     assert story.found() == []
     story.poll(2, 1)
     assert story.found() == ["skipped-record"]
 
 
 def test_compaction_keeps_the_last_record_of_each_key_that_is_not_aborted(story):
-    story.model.configure("t", {"cleanup.policy": "compact"})
+    story.model.records.configure("t", {"cleanup.policy": "compact"})
     story.send(1, 0)
     story.send(2, 1)
-    transaction = story.model.begin("id")
+    transaction = story.model.transactions.begin("id")
     story.send(3, 2, transaction=transaction)
-    story.model.end(transaction, commit=False)
+    story.model.transactions.end(transaction, commit=False)
     story.send(4, 3, key="other")
     story.last_read(2, 4)
     assert story.found() == []
@@ -163,33 +174,33 @@ def test_compaction_keeps_the_last_record_of_each_key_that_is_not_aborted(story)
 
 def test_new_topic_has_its_own_records_and_none_of_the_deleted_one(story):
     story.send(1, 0)
-    story.model.delete("t")
+    story.model.records.delete("t")
     story.send(2, 0)
     story.last_read(1)
     assert story.found() == []
-    story.model.created("t", story.model.acknowledged_records("t"))
+    story.model.records.created("t", story.model.records.acknowledged_records("t"))
     story.send(3, 0)
     story.last_read(1)
     assert story.found() == ["lost-record", "forbidden-record"]
 
 
 def test_record_of_a_deleted_topic_replaces_none_of_the_new_one(story):
-    story.model.configure("t", {"cleanup.policy": "compact"})
+    story.model.records.configure("t", {"cleanup.policy": "compact"})
     story.send(1, 5)
-    story.model.delete("t")
-    story.model.created("t", story.model.acknowledged_records("t"))
+    story.model.records.delete("t")
+    story.model.records.created("t", story.model.records.acknowledged_records("t"))
     story.send(2, 0)
     story.last_read()
     assert story.found() == ["lost-record"]
 
 
 def test_retention_does_not_lower_the_end_of_a_partition(story):
-    story.model.configure("t", {"retention.ms": "1"})
+    story.model.records.configure("t", {"retention.ms": "1"})
     story.send(1, 0)
     story.last_read(end=1)
     assert story.found() == []
     story.last_read(end=0)
-    assert story.found() == ["lost-record"]
+    assert story.found() == ["lost-record", "wrong-offset"]
 
 
 def test_group_gets_its_last_commit_or_one_that_may_arrive_late(story):

@@ -7,7 +7,7 @@ because of a seek, a revocation or a reset, the answer is ignored.
 
 from __future__ import annotations
 
-from collections.abc import Iterator, Sequence
+from collections.abc import Callable, Iterator, Sequence
 from typing import Final, NamedTuple
 
 from tautolog.protocol.errors import ErrorCode
@@ -118,6 +118,8 @@ class Fetcher:
         """Whether a batch had no record at its end, because of a transaction or compaction. Then positions move without records."""
         self.markers: dict[TopicPartition, set[int]] = {}
         """For each partition that the owner has put in here, the offsets of the fetched transaction markers."""
+        self.on_data: Callable[[TopicPartition, PartitionData], None] = lambda _partition, _data: None
+        """Called with each partition of a response that has no error, after its records were buffered."""
         self.rack = ""
         """The consumer's rack, as Kafka's client.rack."""
         self.max_partition_bytes = max_partition_bytes
@@ -311,6 +313,7 @@ class Fetcher:
             position.high_watermark = data.high_watermark
             if data.records:
                 self._unpack(topic, partition, position, data)
+            self.on_data((topic, partition), data)
 
     def _unpack(self, topic: str, partition: int, position: Position, data: PartitionData) -> None:
         try:

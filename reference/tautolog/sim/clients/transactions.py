@@ -49,7 +49,7 @@ from tautolog.sim.clients.producer import Producer, name_of_code
 
 _GROUP, _TRANSACTION = 0, 1
 """The types of coordinators."""
-_UNKNOWN: Final = -1, -1
+NO_IDENTITY: Final = -1, -1
 
 LOST: Final = (ErrorCode.NOT_COORDINATOR, ErrorCode.COORDINATOR_NOT_AVAILABLE)
 AGAIN: Final = (
@@ -82,7 +82,7 @@ class Ended(NamedTuple):
 
 
 @attrs.define(eq=False)
-class _Question:
+class Question:
     """A request to a coordinator. It is repeated until its answer is final."""
 
     coordinator: tuple[int, str]
@@ -94,7 +94,7 @@ class _Question:
     perhaps_done: bool = False
 
 
-class _Offsets(NamedTuple):
+class GroupOffsets(NamedTuple):
     """Offsets that a transaction commits for a member of a group."""
 
     group_id: str
@@ -122,7 +122,7 @@ class TransactionalProducer(Producer):
         self.transaction_timeout_ms = transaction_timeout_ms
         self.version = version
         self.highest_produce = 13 if version > 1 else 11
-        self._known_as = _UNKNOWN
+        self._known_as = NO_IDENTITY
         """The id and epoch with which the producer asks for its next epoch."""
         self._wants_id = False
         self._open = False
@@ -132,7 +132,7 @@ class TransactionalProducer(Producer):
         """Why the transaction can only be aborted."""
         self._partitions: dict[TopicPartition, bool] = {}
         """The partitions with records of the transaction, and whether the coordinator knows them."""
-        self._offsets: _Offsets | None = None
+        self._offsets: GroupOffsets | None = None
         self._perhaps_late = False
         """Whether a request had no answer. It may still arrive, and version 1 takes it for one of the next transaction."""
         self._busy = False
@@ -160,7 +160,7 @@ class TransactionalProducer(Producer):
     ) -> None:
         """Commit the offsets of a member with the transaction. Call this at most once in a transaction."""
         self.now = now
-        self._offsets = _Offsets(group_id, offsets, generation, member_id)
+        self._offsets = GroupOffsets(group_id, offsets, generation, member_id)
         self._advance()
 
     def end(self, now: Instant, *, commit: bool) -> None:
@@ -233,7 +233,7 @@ class TransactionalProducer(Producer):
 
         def identified(result: _Result) -> None:
             if result.error:
-                self._known_as = _UNKNOWN
+                self._known_as = NO_IDENTITY
             else:
                 self.producer_id, self.epoch = result.message.producer_id, result.message.producer_epoch
 
@@ -272,7 +272,7 @@ class TransactionalProducer(Producer):
 
         self._ask((_TRANSACTION, self._name), ADD_PARTITIONS_TO_TXN, body, 3, added)
 
-    def _commit_offsets(self, commit: _Offsets) -> None:
+    def _commit_offsets(self, commit: GroupOffsets) -> None:
         group_id, offsets, generation, member_id = commit
         topics = [
             TxnOffsetCommitRequestTopic(
@@ -312,7 +312,7 @@ class TransactionalProducer(Producer):
 
         def ended(result: _Result) -> None:
             if result.error:
-                self._known_as, self.producer_id, self.epoch = _UNKNOWN, -1, -1
+                self._known_as, self.producer_id, self.epoch = NO_IDENTITY, -1, -1
                 self._close(
                     "info" if commit and result.perhaps_done else "fail", self._failure or name_of_code(result.error)
                 )
@@ -320,12 +320,14 @@ class TransactionalProducer(Producer):
             before = self.producer_id, self.epoch
             if self.version > 1:
                 self.producer_id, self.epoch = result.message.producer_id, result.message.producer_epoch
-            late = self.version == 1 and self._perhaps_late
-            if (self._failure or late) and before == (self.producer_id, self.epoch):
+            if self._needs_new_epoch() and before == (self.producer_id, self.epoch):
                 self._known_as, self.producer_id, self.epoch = before, -1, -1
             self._close("ok" if commit else "fail", self._failure)
 
         self._ask((_TRANSACTION, self._name), END_TXN, body, 5 if self.version > 1 else 4, ended)
+
+    def _needs_new_epoch(self) -> bool:
+        return bool(self._failure) or (self.version == 1 and self._perhaps_late)
 
     def _close(self, outcome: str, reason: str) -> None:
         self._open = self._wants_id = False
@@ -341,9 +343,9 @@ class TransactionalProducer(Producer):
     def _ask(self, coordinator: tuple[int, str], key: int, body: Message, highest: int, finish: Finish) -> None:
         """Send a request, and call `finish` with its final answer. There is one such request at a time."""
         self._busy = True
-        self._send_question(_Question(coordinator, key, body, highest, finish))
+        self._send_question(Question(coordinator, key, body, highest, finish))
 
-    def _send_question(self, question: _Question) -> None:
+    def _send_question(self, question: Question) -> None:
         address = self._coordinators.get(question.coordinator)
         if address is None:
             self.ask_for_coordinator(*question.coordinator, lambda outcome: self._found(question, outcome))
@@ -356,7 +358,7 @@ class TransactionalProducer(Producer):
                 highest=question.highest,
             )
 
-    def _found(self, question: _Question, outcome: Outcome) -> None:
+    def _found(self, question: Question, outcome: Outcome) -> None:
         if (found := coordinator_in(outcome)) is not None:
             self._coordinators[question.coordinator] = Destination(found.host, found.port, self.lane)
             self._send_question(question)
@@ -364,7 +366,7 @@ class TransactionalProducer(Producer):
             self._turn += 1
             self._ask_again(question)
 
-    def _question_answered(self, question: _Question, outcome: Outcome) -> None:
+    def _question_answered(self, question: Question, outcome: Outcome) -> None:
         error = -1 if isinstance(outcome, Failure) else _error(outcome)
         if error == ErrorCode.NOT_COORDINATOR:  # the coordinator may have written the decision before it lost its role
             question.perhaps_done = True
@@ -379,7 +381,7 @@ class TransactionalProducer(Producer):
             self._busy = False
             question.finish(_Result(outcome, error, question.perhaps_done))
 
-    def _ask_again(self, question: _Question) -> None:
+    def _ask_again(self, question: Question) -> None:
         self.after(self.backoff_ms(question.attempts, base=20), lambda: self._send_question(question))
         question.attempts += 1
 

@@ -5,9 +5,11 @@ Read the modules in this order:
 * `machine`: the rules that Hypothesis chooses from. Each is one or two calls of the cluster.
 * `model`: what Kafka guarantees, as lists of records, transactions and committed offsets.
 * `cluster`: the public calls. It records each as a step, so a replay needs no code of the test.
-* `session`: carries the calls out, and ends a run. `clients` and `admin` speak Kafka's protocol for it, and write the `history`.
-* `targets`: where the brokers are. Only `simulator` and `sockets` know how bytes and time move.
+* `session`: carries the calls out. `producers`, `consumers` and `admin` speak Kafka's protocol for it, and write the `history`.
+* `workload`: the clients that work in the background. `nemesis` injects the faults, and `aiming` finds their roles and moments.
+* `inspection`: reads everything after a failover, and ends a run.
+* `targets`: where the brokers are. Only `simulator` and `real` know how bytes and time move.
 * `failures`: the message and the files of a failure.
 
-Only `machine` imports Hypothesis, so `tautolog replay` works without it.
+Only `machine` and its `strategies` import Hypothesis, so `tautolog replay` works without it.
 """

@@ -259,14 +259,16 @@ class ClusterAdmin:
         return None if not found or found.error_code else int(found.offset)
 
     def committed(self, group: str, place: TopicPartition) -> CallResult:
-        """The value of the result is the committed offset, or None."""
+        """The value of the result is the committed offset, or None. The call fails while a transaction has a pending one."""
         group_id, topic = self._prefix + group, self._prefix + place[0]
 
         def build(version: int) -> Message:
             if version < 8:
-                return OffsetFetchRequest(group_id, [OffsetFetchRequestTopic(topic, [place[1]])])
+                return OffsetFetchRequest(
+                    group_id, [OffsetFetchRequestTopic(topic, [place[1]])], require_stable=version == 7
+                )
             topics = [OffsetFetchRequestTopics(topic, ZERO_UUID, [place[1]])]
-            return OffsetFetchRequest(groups=[OffsetFetchRequestGroup(group_id, topics=topics)])
+            return OffsetFetchRequest(groups=[OffsetFetchRequestGroup(group_id, topics=topics)], require_stable=True)
 
         if not (response := self._ask_coordinator(group, keys.OFFSET_FETCH, build, 9)):
             return CallResult(error=NO_RESPONSE)

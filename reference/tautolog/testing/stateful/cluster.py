@@ -7,7 +7,6 @@ from __future__ import annotations
 
 import inspect
 import json
-import re
 import sys
 import warnings
 from collections.abc import Callable, Collection, Mapping, Sequence
@@ -16,25 +15,35 @@ from typing import Any, Concatenate, Final, ParamSpec, Self, cast
 
 from tautolog.common.fault_names import FaultNames
 from tautolog.drawing.watching import Watch
-from tautolog.testing.fixtures.brokers import Kafka, as_text
-from tautolog.testing.stateful import admin, failures
-from tautolog.testing.stateful.clients import REQUEST_MS, RecordedConsumer, RecordedProducer, RecordedTransactions
+from tautolog.sim.choices import Seeded
+from tautolog.sim.plan import Plan, PlanError
+from tautolog.testing.fixtures.brokers import Kafka
+from tautolog.testing.stateful import admin, aiming, failures, inspection, under_hypothesis, workload
+from tautolog.testing.stateful.arguments import (
+    ArgumentError,
+    header_pairs,
+    is_text,
+    require,
+    require_among,
+    require_name,
+    topic_config,
+)
+from tautolog.testing.stateful.clients import REQUEST_MS
+from tautolog.testing.stateful.consumers import RecordedConsumer
+from tautolog.testing.stateful.contents import NUMBER_HEADER, content_of
+from tautolog.testing.stateful.nemesis import AcceptedLoss
+from tautolog.testing.stateful.producers import RecordedProducer, RecordedTransactions
 from tautolog.testing.stateful.real.transport import SocketTransport
 from tautolog.testing.stateful.results import CallResult, NumberedRecord
 from tautolog.testing.stateful.session import LAST_PRODUCER, READER, Session
 from tautolog.testing.stateful.simulator import SimulatorTransport
 from tautolog.testing.stateful.targets import ExternalKafka, SimulatedKafka
-from tautolog.testing.stateful.transport import Transport
+from tautolog.testing.stateful.transport import BROKERS, Part, Transport
 
 P = ParamSpec("P")
 STEPS: Final[set[str]] = set()
 """The names of the methods that are steps."""
-_NAME: Final = re.compile(r"[A-Za-z0-9][\w.-]{0,99}", re.ASCII)
 _LARGEST: Final = 2**31 - 1
-
-
-class ArgumentError(ValueError):
-    """A call of a `Cluster` has a wrong argument. It has had no effect."""
 
 
 def _step(method: Callable[Concatenate[Cluster, P], CallResult]) -> Callable[Concatenate[Cluster, P], CallResult]:
@@ -56,7 +65,7 @@ def _step(method: Callable[Concatenate[Cluster, P], CallResult]) -> Callable[Con
         for name, value in arguments.items():
             kind = signature.parameters[name].annotation
             if kind == "int" or (kind == "int | None" and value is not None):
-                _require(
+                require(
                     type(value) is int and 0 <= value <= _LARGEST,
                     f"{name}={value!r}: expected a whole number from 0 on",
                 )
@@ -72,33 +81,6 @@ def _step(method: Callable[Concatenate[Cluster, P], CallResult]) -> Callable[Con
     return recorded
 
 
-def _require(condition: object, problem: str) -> None:
-    __tracebackhide__ = True
-    if not condition:
-        raise ArgumentError(problem)
-
-
-def _require_name(kind: str, name: object) -> None:
-    __tracebackhide__ = True
-    _require(
-        isinstance(name, str) and _NAME.fullmatch(name),
-        f"{kind}={name!r}: a name has up to 100 letters, digits, '.', '_' and '-', and begins with a letter or a digit",
-    )
-
-
-def _require_among(kind: str, value: object, known: Collection[Any]) -> None:
-    __tracebackhide__ = True
-    _require(
-        value in list(known), f"there is no {kind} {value!r}; this cluster has {', '.join(map(str, known)) or 'none'}"
-    )
-
-
-def _config(config: object) -> dict[str, str]:
-    __tracebackhide__ = True
-    _require(isinstance(config, dict) and None not in config.values(), f"config={config!r}: expected names and values")
-    return as_text(cast("dict[str, object]", config))
-
-
 class Cluster:
     """Kafka and its clients, for the rules of a stateful test. Use it with `with`, or end it with `assert_holds`.
 
@@ -106,11 +88,13 @@ class Cluster:
     calls. Clients have names, and they go on with their retries and heartbeats during later calls.
 
     The cluster compares all that its clients see with a model of Kafka's guarantees, and records a history for the checkers.
-    It takes each acknowledgement at its word, so it also reports a loss that `acks=1` or an unsafe config has caused.
+    It takes each acknowledgement at its word, so it also reports a loss that `acks=1` or an unsafe config has caused, unless
+    the test accepts that loss.
 
     Args:
         target: a `SimulatedKafka` (by default, with three brokers), a running `Kafka` of the fixtures, or an `ExternalKafka`.
-        seed: decides all chance in the simulator.
+        seed: decides all chance in the simulator and in the background workload.
+        fail_on_known_flaws: whether KAFKA-17754 fails the run. By default it is a warning, because no broker can prevent it.
 
     Attributes:
         brokers: the node ids of the brokers.
@@ -118,11 +102,20 @@ class Cluster:
 
     """
 
-    def __init__(self, target: SimulatedKafka | Kafka | ExternalKafka | None = None, *, seed: int = 0) -> None:
+    def __init__(
+        self,
+        target: SimulatedKafka | Kafka | ExternalKafka | None = None,
+        *,
+        seed: int = 0,
+        fail_on_known_flaws: bool = False,
+    ) -> None:
+        if problem := under_hypothesis.deadline_problem():
+            under_hypothesis.warn_without_failing(problem)
+        self._fail_on_known_flaws = fail_on_known_flaws
         self._begin(SimulatedKafka() if target is None else target, seed, None)
 
     def _begin(self, target: SimulatedKafka | Kafka | ExternalKafka, seed: int, watch: Watch | None) -> None:
-        _require(type(seed) is int and seed >= 0, f"seed={seed!r}: expected a whole number from 0 on")
+        require(type(seed) is int and seed >= 0, f"seed={seed!r}: expected a whole number from 0 on")
         if not isinstance(target, SimulatedKafka | Kafka | ExternalKafka):
             raise TypeError(f"target={target!r}: expected a SimulatedKafka, a Kafka, or ExternalKafka('HOST:PORT')")
         transport: Transport
@@ -138,6 +131,7 @@ class Cluster:
         self.faults = tuple(transport.faults)
         self._simulated = (target, seed) if isinstance(target, SimulatedKafka) else None
         self._steps: list[failures.TakenStep] = []
+        self._work: workload.BackgroundWork | None = None
         self._ended = False
         self._earlier_error = sys.exception()
 
@@ -147,6 +141,11 @@ class Cluster:
     def __exit__(self, *_: object) -> None:
         __tracebackhide__ = True
         self.assert_holds()
+
+    @property
+    def counts(self) -> dict[str, int]:
+        """How many `sends`, `transactions` and `commits` of offsets have succeeded, and how many `faults` were injected."""
+        return dict(self._session.around.counts)
 
     # topics
 
@@ -160,20 +159,20 @@ class Cluster:
         replicas: int | None = None,
     ) -> CallResult:
         """Create a topic. By default it has up to three replicas, `min.insync.replicas` is up to 2, and no record expires."""
-        _require_name("topic", topic)
-        replicas = min(3, len(self.brokers)) if replicas is None else replicas
-        return self._session.create_topic(topic, partitions, replicas, _config({} if config is None else config))
+        require_name("topic", topic)
+        configs = topic_config({} if config is None else config)
+        return self._session.create_topic(topic, partitions, self._replicas(replicas), configs)
 
     @_step
     def configure_topic(self, topic: str, config: Mapping[str, object]) -> CallResult:
         """Change configs of a topic, such as `{"retention.ms": 1000}`."""
-        _require_among("topic", topic, self._session.partitions)
-        return self._session.configure_topic(topic, _config(config))
+        require_among("topic", topic, self._session.partitions)
+        return self._session.configure_topic(topic, topic_config(config))
 
     @_step
     def delete_topic(self, topic: str) -> CallResult:
         """Delete a topic. `create_topic` can use its name again."""
-        _require_among("topic", topic, self._session.partitions)
+        require_among("topic", topic, self._session.partitions)
         return self._session.delete_topic(topic)
 
     @_step
@@ -193,28 +192,39 @@ class Cluster:
         idempotent: bool = True,
         acks: int | str = "all",
         transactional_id: str | None = None,
+        library: str = "java",
+        transaction_version: int | None = None,
+        accept_loss: bool = False,
         timeout_ms: int = REQUEST_MS,
     ) -> CallResult:
         """Start a producer. One that has this name is killed first.
 
-        An idempotent producer repeats a send for ten seconds, and another one never. `acks=1` needs `idempotent=False`.
-        A producer with a `transactional_id` aborts the open transaction of each earlier one with this id.
+        An idempotent producer repeats a send for ten seconds, and another one never. `acks=1` needs `idempotent=False`. With
+        `accept_loss`, a record must survive only after a consumer has got it, which is all that `acks=1` promises.
+
+        A producer with a `transactional_id` aborts the open transaction of each earlier one with this id, and those stay fenced. It
+        retries like the `library` `java` or `librdkafka`. The `transaction_version` is 1 or 2, by default the highest one that the
+        library and the brokers have.
         """
         session = self._session
         self._require_free(producer, session.consumers)
-        _require(acks in ("all", -1, 1), f"acks={acks!r}: choose 'all' or 1")  # a list has no hash
-        _require(acks != 1 or not idempotent, "acks=1 needs idempotent=False")
-        if transactional_id is not None:
-            _require_name("transactional_id", transactional_id)
-            _require(idempotent, "a transactional_id needs idempotent=True")
-        if producer in session.producers:
-            session.producers[producer].host.kill()
-        session.producers[producer] = (
-            RecordedProducer(session.around, producer, idempotent=idempotent, acks=1 if acks == 1 else -1)
-            if transactional_id is None
-            else RecordedTransactions(session.around, producer, transactional_id, session.admin.transaction_version)
-        )
-        return session.outcome(session.producers[producer].started, timeout_ms)
+        require(acks in ("all", -1, 1), f"acks={acks!r}: choose 'all' or 1")  # a list has no hash
+        require(acks != 1 or not idempotent, "acks=1 needs idempotent=False")
+        if transactional_id is None:
+            is_default = (library, transaction_version) == ("java", None)
+            require(is_default, "library and transaction_version need a transactional_id")
+            if idempotent:
+                session.admin.require("idempotence")
+            acks = 1 if acks == 1 else -1
+            started = session.start_producer(producer, idempotent=idempotent, acks=acks, accept_loss=accept_loss)
+        else:
+            require_name("transactional_id", transactional_id)
+            require(idempotent, "a transactional_id needs idempotent=True")
+            require(not accept_loss, "a transactional producer cannot accept a loss; see Cluster.accept_loss")
+            session.admin.require("transactions")
+            version = self._transaction_version(library, transaction_version)
+            started = session.start_transactional(producer, transactional_id, library, version)
+        return session.outcome(started.started, timeout_ms)
 
     @_step
     def send(
@@ -224,21 +234,76 @@ class Cluster:
         partition: int = 0,
         *,
         key: str | None = None,
+        value: str | None = None,
+        headers: Mapping[str, str | None] | Sequence[tuple[str, str | None]] = (),
+        tombstone: bool = False,
         padding: int = 0,
         timeout_ms: int = REQUEST_MS,
     ) -> CallResult:
-        """Send a record with the next number, and `padding` more bytes. The value is a `NumberedRecord`.
+        """Send a record with the next number. The value of the result is a `NumberedRecord`.
 
-        With `timeout_ms=0`, the record is still under way during the next call. A transactional producer begins a transaction if it has none.
+        The record has its number or `value`, and `padding` more bytes. With a `value`, and in a `tombstone`, a header has the number.
+        With `timeout_ms=0`, the record is still in flight during the next call. A transactional producer begins a transaction if it has none.
         """
-        _require_among("producer", producer, self._session.producers)
+        sender = self._producer(producer)
         self._require_partition(topic, partition)
-        _require(
+        require(
             key is None or (type(key) is str and key.isprintable()),
             f"key={key!r}: expected a printable text or None",
         )
-        record = NumberedRecord(topic, partition, key, self._session.next_number(), None)
-        return self._session.outcome(self._session.producers[producer].send(record, padding), timeout_ms)
+        require(value is None or is_text(value), f"value={value!r}: expected a text")
+        require(not tombstone or (value is None and not padding), "a tombstone has no value and no padding")
+        pairs = header_pairs(headers)
+        require(NUMBER_HEADER not in dict(pairs), f"the header {NUMBER_HEADER} belongs to the cluster")
+        number = self._session.next_number()
+        content = content_of(number, key, padding=padding, value=value, headers=pairs, tombstone=tombstone)
+        return self._session.outcome(sender.send((topic, partition), content), timeout_ms)
+
+    @_step
+    def send_offsets(self, producer: str, consumer: str, *, timeout_ms: int = REQUEST_MS) -> CallResult:
+        """Add the offsets after the consumer's polled records to the producer's transaction. The value has them by `(topic, partition)`.
+
+        Until that transaction ends, the consumer takes part in no rebalance, and its calls are refused. After an abort it reads
+        these records again. After an unknown outcome it rejoins its group.
+        """
+        sender, member = self._transactional(producer), self._consumer(consumer)
+        self._session.admin.require("offsets in transactions")
+        if refusal := _refusal(member, sender):
+            return refusal
+        if not (polled := member.polled()).offsets:
+            return CallResult("refused", error="the consumer has no uncommitted records")
+        return self._session.outcome(sender.send_offsets(member, polled), timeout_ms)
+
+    @_step
+    def transform(
+        self,
+        consumer: str,
+        producer: str,
+        topic: str,
+        partition: int = 0,
+        *,
+        max_records: int = 500,
+        timeout_ms: int = REQUEST_MS,
+    ) -> CallResult:
+        """Poll, send one output for each record to `topic`, and call `send_offsets`. The value has the polled records.
+
+        An output has the key of its input, and the number of that input as its value. The test ends the transaction. If a group
+        consumes only in this way, each input below its committed offset must have exactly one output.
+        """
+        session, sender, member = self._session, self._transactional(producer), self._consumer(consumer)
+        self._require_partition(topic, partition)
+        session.admin.require("offsets in transactions")
+        sent: list[CallResult] = []
+
+        def send(records: list[NumberedRecord]) -> None:
+            for record in records:
+                sender.send_output(member, record, (topic, partition), session.next_number())
+            sent.append(sender.send_offsets(member, member.polled()))
+
+        polled = _refusal(member, sender) or session.poll(member, max_records, timeout_ms, send)
+        if sent:
+            session.wait(timeout_ms, lambda: sent[0].status != "unknown" and not sender.in_flight)
+        return polled
 
     @_step
     def commit_transaction(self, producer: str, *, timeout_ms: int = REQUEST_MS) -> CallResult:
@@ -268,28 +333,43 @@ class Cluster:
         """
         session = self._session
         self._require_free(consumer, session.producers)
-        _require_name("group", group)
-        _require(isinstance(topics, list) and topics, f"topics={topics!r}: expected a list of names")
+        require_name("group", group)
+        require(isinstance(topics, list) and topics, f"topics={topics!r}: expected a list of names")
         for topic in topics:
-            _require_among("topic", topic, session.partitions)
-        _require_among("protocol", protocol, ("classic", "consumer"))
+            require_among("topic", topic, session.partitions)
+        require_among("protocol", protocol, ("classic", "consumer"))
         if (earlier := session.consumers.get(consumer)) is not None:
             same = (earlier.group, set(earlier.topics)) == (group, set(topics))
-            _require(same, f"{consumer} has read other topics or for another group; choose another name")
-            earlier.host.kill()
-        member = session.consumers[consumer] = RecordedConsumer(session.around, consumer, group, protocol)
-        member.subscribe(topics)
-        return session.outcome(member.started, timeout_ms)
+            require(same, f"{consumer} has read other topics or for another group; choose another name")
+        session.admin.require("groups" if protocol == "classic" else "consumer protocol")
+        return session.outcome(session.start_consumer(consumer, group, topics, protocol).started, timeout_ms)
+
+    @_step
+    def assignment(self, consumer: str) -> CallResult:
+        """The value is a list of the `(topic, partition)` that the consumer takes for its own."""
+        return CallResult("ok", sorted(self._consumer(consumer).owned))
+
+    @_step
+    def leave_group(self, consumer: str) -> CallResult:
+        """Close a consumer without a commit. Its calls are refused until `start_consumer` starts it again."""
+        self._session.leave_group(self._consumer(consumer))
+        return CallResult("ok")
 
     @_step
     def poll(self, consumer: str, max_records: int = 500, *, timeout_ms: int = REQUEST_MS) -> CallResult:
         """Wait until records have arrived, and process them. The value is a list of `NumberedRecord`, which is empty after the timeout."""
-        return self._session.poll(self._consumer(consumer), max_records, timeout_ms)
+        member = self._consumer(consumer)
+        result = _refusal(member) or self._session.poll(member, max_records, timeout_ms)
+        if result.value:
+            self._session.model.processing.at_least_once.add(str(member.group))
+        return result
 
     @_step
     def commit(self, consumer: str, *, timeout_ms: int = REQUEST_MS) -> CallResult:
         """Commit the offsets after the polled records. The value has them by `(topic, partition)`."""
-        return self._session.outcome(self._consumer(consumer).commit(), timeout_ms)
+        member = self._consumer(consumer)
+        self._session.model.processing.at_least_once.add(str(member.group))
+        return _refusal(member) or self._session.outcome(member.commit(), timeout_ms)
 
     @_step
     def pause_consumer(self, consumer: str) -> CallResult:
@@ -299,8 +379,8 @@ class Cluster:
 
     @_step
     def committed(self, group: str, topic: str, partition: int = 0, *, timeout_ms: int = REQUEST_MS) -> CallResult:
-        """Ask for the offset that a group has committed. The value is None if there is none."""
-        _require_name("group", group)
+        """Ask for the offset that a group has committed. The value is None if there is none. An open transaction with that offset blocks it."""
+        require_name("group", group)
         self._require_partition(topic, partition)
         return self._session.committed(group, (topic, partition), timeout_ms)
 
@@ -311,26 +391,158 @@ class Cluster:
         The status is `unknown` if the consumer has not reached the end, for example because a transaction is open. Before the first
         fault and after `heal`, the model requires all records that clients have seen.
         """
-        _require_among("topic", topic, self._session.partitions)
+        require_among("topic", topic, self._session.partitions)
         return self._session.read([topic], timeout_ms)
+
+    # background work
+
+    @_step
+    def start_workload(
+        self,
+        config: Mapping[str, object] | None = None,
+        *,
+        replicas: int | None = None,
+        group_protocol: str = "classic",
+        library: str = "java",
+        transaction_version: int | None = None,
+        every_ms: int = 400,
+        seed: int | None = None,
+    ) -> CallResult:
+        """Let seven applications work during all later calls, each about once in `every_ms`. `seed` replaces that of the cluster.
+
+        `background-writer` sends, and `background-transactor-1` and `-2` commit and abort transactions. `background-reader-1` and `-2`
+        poll and commit. `background-processor-1` and `-2` copy the topic `background-input` to `background-output` exactly once.
+        The call creates these topics with `config` and `replicas`. It leaves out an application if the brokers lack its APIs.
+        """
+        session, configs = self._session, topic_config({} if config is None else config)
+        names = [*session.producers, *session.consumers, *session.partitions, *session.groups()]
+        is_free = not any(name.startswith(workload.PREFIX) for name in names)
+        require(is_free, f"a cluster has one workload, and only its names may begin with {workload.PREFIX}")
+        require_among("group_protocol", group_protocol, ("classic", "consumer"))
+        require(every_ms, "every_ms=0: expected at least 1")
+        version = self._transaction_version(library, transaction_version)
+        if group_protocol == "consumer":
+            session.admin.require("consumer protocol")
+        for topic, partitions in workload.PARTITIONS.items():
+            created = session.create_topic(topic, partitions, self._replicas(replicas), configs)
+            if not created.ok:  # a test that went on would be idle, and pass for nothing
+                session.require(f"the topic {topic} was not created: {created.error}")
+                return created
+        choices = session.around.choices if seed is None else Seeded(seed)
+        style = workload.Style(group_protocol, library, version, every_ms, choices)
+        self._work = workload.BackgroundWork(session, style)
+        return CallResult("ok")
+
+    @_step
+    def disturb(self, application: str, fault: str, for_ms: int = 0) -> CallResult:
+        """Inject a fault into an application of the workload: `kill`, `stop`, `pause` or `replace`.
+
+        With `stop`, it aborts and leaves its group. With `replace`, it is paused while a successor starts, and then tries to go on.
+        """
+        require_among("application", application, self._work.applications if self._work else ())
+        require_among("fault of an application", fault, workload.CLIENT_FAULTS)
+        cast("workload.BackgroundWork", self._work).disturb(application, fault, for_ms)
+        return CallResult("ok")
+
+    @_step
+    def inspect(self, after_ms: int = 0) -> CallResult:
+        """Suspend the workload, `heal` after `after_ms`, read all topics and committed offsets, and let the workload go on.
+
+        Call it just after a fault, because the next commit would hide a lost one. It leaves out the topics of the test's open transactions.
+        """
+        return inspection.inspect(self._session, self._work, after_ms)
 
     # faults and time
 
     @_step
-    def fault(self, fault: str, broker: int, *, for_ms: int | None = None) -> CallResult:
+    def fault(
+        self,
+        fault: str,
+        broker: int | str,
+        *,
+        for_ms: int | None = None,
+        after: str | None = None,
+        delay_us: int = 0,
+        timeout_ms: int = 0,
+    ) -> CallResult:
         """Begin one of `faults`. It lasts `for_ms`, or until `heal`. All faults of one broker end together, with the last one.
+
+        `broker` is a node id or a role: `leader`, `follower`, `followers`, `coordinator`, `controller`, `receiver` or `all`. With `after`,
+        the fault waits for the next such request, for example `EndTxn`, and the call waits up to `timeout_ms` for that. The simulator
+        also takes its other events, and `delay_us`. With a role or a moment, the value has the node ids.
 
         Real brokers can start only beside a majority. So the faults of other brokers end, too, if that is necessary.
         """
-        fault = FaultNames(self.faults).key(fault) or fault
-        _require_among("fault", fault, self.faults)
-        _require_among("broker", broker, self.brokers)
-        self._session.strike(fault, broker, for_ms)
+        session, fault = self._session, self._fault_name(fault)
+        require_among("broker", broker, self.brokers if type(broker) is int else aiming.ROLES)
+        require(not delay_us or self._simulated, "only the simulator can delay a fault by microseconds")
+        if after is not None:
+            if not (self._simulated and isinstance(after, str) and after in aiming.SIMULATED_MOMENTS):
+                require_among("moment", after, aiming.OF_CLIENTS)
+            return self._await(session.nemesis.aim(fault, aiming.Aim(broker, after, delay_us), for_ms), timeout_ms)
+        require(
+            broker != "receiver" and not delay_us and not timeout_ms, "receiver, delay_us and timeout_ms need after"
+        )
+        if isinstance(broker, str):
+            return session.outcome(session.nemesis.aim(fault, aiming.Aim(broker, None, 0), for_ms), REQUEST_MS)
+        session.nemesis.inject(fault, broker, for_ms)
+        return CallResult("ok")
+
+    @_step
+    def hold(
+        self,
+        request: str,
+        client: str | None = None,
+        *,
+        response: bool = False,
+        for_ms: int | None = None,
+        timeout_ms: int = 0,
+    ) -> CallResult:
+        """Hold the next such request of a client, for example `EndTxn`, or its `response`. It arrives after `for_ms`, `release` or `heal`.
+
+        It arrives on its old connection, even if the client has repeated it on a new one after two seconds. The call waits up to
+        `timeout_ms` for the request, and the value is its sender. In the simulator, the client `@brokers` means any broker.
+        """
+        session, between_brokers = self._session, client == BROKERS and self._simulated
+        require_among("request", request, aiming.REQUESTS if between_brokers else aiming.OF_CLIENTS)
+        if client is not None and not between_brokers:
+            require_among("client", client, [*session.producers, *session.consumers])
+            if self._work is not None and client in self._work.applications:
+                client = self._work.applications[client].name  # it has another one after `replace`
+        part: Part = "response" if response else "request"
+        return self._await(session.nemesis.hold(aiming.REQUESTS[request], part, client, for_ms), timeout_ms)
+
+    def _await(self, moment: CallResult, timeout_ms: int) -> CallResult:
+        if self._work is None:
+            return self._session.outcome(moment, timeout_ms)
+        self._work.bring_about(moment, timeout_ms)
+        return moment
+
+    @_step
+    def release(self) -> CallResult:
+        """Deliver the held messages, and disarm the holds and the faults whose moment has not come."""
+        self._session.nemesis.release()
+        return CallResult("ok")
+
+    @_step
+    def accept_loss(self, topics: Sequence[str] | None = None, *, faults: Sequence[str] | None = None) -> CallResult:
+        """Accept that these faults cost records and committed offsets of these topics, as with an unclean election. None means all.
+
+        A record that is sent after `heal` must survive until the next such fault. With `fsync="interval"`, a `power-off` must still leave
+        each transaction whole or absent, and no committed offset beyond the end of its partition.
+        """
+        for kind, names in (("topics", topics), ("faults", faults)):
+            require(names is None or isinstance(names, list), f"{kind}={names!r}: expected a list of names")
+        for topic in topics or ():
+            require_among("topic", topic, self._session.partitions)
+        accepted = AcceptedLoss(topics, faults and [self._fault_name(fault) for fault in faults])
+        self._session.nemesis.accepted_losses.append(accepted)
+        self._session.nemesis.excuse_losses()
         return CallResult("ok")
 
     @_step
     def heal(self) -> CallResult:
-        """End all faults, and wait until all brokers agree on the leaders, and all replicas are in sync."""
+        """End all faults, and wait until all brokers agree on the leaders, and all replicas are in sync. Otherwise the run fails."""
         return self._session.heal()
 
     @_step
@@ -345,8 +557,8 @@ class Cluster:
         """End the run, and raise `AssertionError` if the model or the checkers find a broken guarantee.
 
         First the faults end and open transactions are aborted. Then each group must process all records, a new consumer reads
-        everything, and each partition must take one more record. A failure leaves its steps, its history and its picture in
-        `tautolog-simulation/`. So does an exception of the test that is under way, as in the `teardown` of a state machine.
+        everything, and each kind of work must succeed once more. A failure leaves its steps, its history and its picture in
+        `tautolog-simulation/`. So does an exception that the test is raising, as in the `teardown` of a state machine.
         """
         __tracebackhide__ = True
         if self._ended:
@@ -358,20 +570,37 @@ class Cluster:
         findings = self._finish(
             None if error is None else f"{type(error).__name__}: {error}".splitlines()[0].removesuffix(": ")
         )
+        under_hypothesis.record_statistics(self.counts, findings.known_flaw)
         if findings.is_violated:
-            raise AssertionError(failures.report(findings))
+            raise AssertionError(self._report(findings))
         if error is not None:
-            error.add_note(failures.report(findings))
+            error.add_note(self._report(findings))
+        elif findings.known_flaw is not None:
+            under_hypothesis.warn_of_known_flaw(findings.known_flaw)
+
+    def _report(self, findings: failures.Findings) -> str:
+        if (simulated := self._simulated) is None:
+            return failures.report(findings, None)
+        return failures.report(findings, lambda watch: Replay(simulated[0], findings.plan, watch).run())
 
     def _finish(self, own_failure: str | None) -> failures.Findings:
         try:
-            last_read = self._session.finish()
-            return failures.Findings(self._session, self._steps, last_read, self._simulated, own_failure)
+            last_read = inspection.finish(self._session, self._work)
+            return failures.Findings(
+                self._session,
+                self._steps,
+                last_read,
+                self._simulated,
+                own_failure,
+                fail_on_known_flaws=self._fail_on_known_flaws,
+            )
         finally:
             self._close()
 
     def _close(self) -> None:
         self._ended = True
+        if self._work is not None:
+            self._work.stop()
         try:
             if self._simulated is None and (left := self._session.clean()):
                 warnings.warn(f"these topics and groups of the test were not deleted: {', '.join(left)}", stacklevel=3)
@@ -381,21 +610,76 @@ class Cluster:
     # arguments
 
     def _require_free(self, name: str, others: Collection[str]) -> None:
-        _require_name("client", name)
+        require_name("client", name)
         taken = name in {*others, admin.NAME, READER, LAST_PRODUCER} or name.startswith("broker-")
-        _require(not taken, f"the name {name} belongs to another kind of client, or to the cluster itself")
+        require(
+            not taken and not self._is_of_workload(name),
+            f"the name {name} belongs to another kind of client, or to the cluster itself",
+        )
 
     def _require_partition(self, topic: str, partition: int) -> None:
-        _require_among("topic", topic, self._session.partitions)
+        require_among("topic", topic, self._session.partitions)
         count = self._session.partitions[topic]
-        _require(partition < count, f"topic {topic} has no partition {partition}: it has {count}, from 0 on")
+        require(partition < count, f"topic {topic} has no partition {partition}: it has {count}, from 0 on")
+
+    def _replicas(self, replicas: int | None) -> int:
+        return min(3, len(self.brokers)) if replicas is None else replicas
+
+    def _fault_name(self, fault: str) -> str:
+        fault = FaultNames(self.faults).key(fault) or fault
+        require_among("fault", fault, self.faults)
+        return fault
+
+    def _transaction_version(self, library: str, version: int | None) -> int:
+        require_among("library", library, ("java", "librdkafka"))
+        highest = 1 if library == "librdkafka" else self._session.admin.transaction_version
+        require(
+            version in {None, 1, highest}, f"transaction_version={version}: with {library}, the highest is {highest}"
+        )
+        return version or highest
+
+    def _is_of_workload(self, name: str) -> bool:
+        return self._work is not None and name.startswith(workload.PREFIX)
 
     def _consumer(self, name: str) -> RecordedConsumer:
-        _require_among("consumer", name, self._session.consumers)
+        require_among("consumer", name, [own for own in self._session.consumers if not self._is_of_workload(own)])
         return self._session.consumers[name]
 
+    def _producer(self, name: str) -> RecordedProducer:
+        require_among("producer", name, [own for own in self._session.producers if not self._is_of_workload(own)])
+        return self._session.producers[name]
+
     def _transactional(self, name: str) -> RecordedTransactions:
-        _require_among("producer", name, self._session.producers)
-        producer = self._session.producers[name]
-        _require(isinstance(producer, RecordedTransactions), f"the producer {name} has no transactional_id")
+        producer = self._producer(name)
+        require(isinstance(producer, RecordedTransactions), f"the producer {name} has no transactional_id")
         return cast("RecordedTransactions", producer)
+
+
+def _refusal(member: RecordedConsumer, producer: RecordedTransactions | None = None) -> CallResult | None:
+    """The result of a call that an application could not make now."""
+    if member.has_left:
+        return CallResult("refused", [], "the consumer has left its group")
+    if member.in_transaction or (producer is not None and producer.is_ending):
+        return CallResult("refused", [], "the last transaction has not ended yet")
+    return None
+
+
+class Replay(Cluster):
+    """Takes the steps of a plan again in the simulator."""
+
+    def __init__(self, target: SimulatedKafka, plan: Plan, watch: Watch | None) -> None:
+        self._plan, self._fail_on_known_flaws = plan, bool(plan.workload.get("fail_on_known_flaws"))
+        self._begin(target, plan.seed, watch)
+        if watch is not None:
+            watch.clients = self._session.history.clients
+
+    def run(self) -> failures.Findings:
+        """Raises `PlanError` if a step has a wrong argument."""
+        for number, step in enumerate(self._plan.workload["steps"], 1):
+            try:
+                getattr(self, step["call"])(**step["arguments"])
+            except ArgumentError as error:
+                self._close()
+                raise PlanError(f"has a wrong step {number}: {error}") from error
+        failure = self._plan.workload.get("failure")
+        return self._finish(None if failure is None else str(failure))

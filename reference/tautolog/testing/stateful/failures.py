@@ -2,26 +2,33 @@
 
 from __future__ import annotations
 
+import re
 import shlex
-from collections.abc import Sequence
+from collections import Counter
+from collections.abc import Callable, Sequence
 from hashlib import sha256
 from typing import Any, Final
 
 import attrs
 
 from tautolog import __version__
+from tautolog.campaign.run import Result
+from tautolog.drawing import page
+from tautolog.drawing.watching import Watch
 from tautolog.sim.guarantees import guarantee_of
 from tautolog.sim.plan import Plan
 from tautolog.testing.fixtures.brokers import as_text
-from tautolog.testing.holds import EXAMPLES, explain
 from tautolog.testing.saved import save
+from tautolog.testing.stateful.clients import SendCall
 from tautolog.testing.stateful.history import key_of
-from tautolog.testing.stateful.model import GUARANTEES, Violation
+from tautolog.testing.stateful.model.late_requests import FLAW
+from tautolog.testing.stateful.model.violations import GUARANTEES, Violation
 from tautolog.testing.stateful.results import CallResult
 from tautolog.testing.stateful.session import Session
 from tautolog.testing.stateful.simulator import SimulatorTransport
 from tautolog.testing.stateful.targets import SimulatedKafka
 from tautolog_checkers import Outcome, Verdict, check_history
+from tautolog_checkers.guarantees import guarantee_of as guarantee_of_anomaly
 from tautolog_checkers.history.jsonl import read_lines
 from tautolog_checkers.history.problems import Problems
 from tautolog_checkers.report.page import render_page
@@ -31,6 +38,7 @@ from tautolog_checkers.verdict import Anomaly
 NAME: Final = "stateful"
 RULES: Final = "at-least-once,forbid=torn-transaction+poll-skip+nonmonotonic-poll"
 """The rules by which the checkers check a run. They include the linearizability of each partition."""
+_LISTED_RECORDS: Final = 5
 
 
 @attrs.define
@@ -40,17 +48,17 @@ class TakenStep:
     call: str
     arguments: dict[str, Any]
     at_ms: int
-    _result: CallResult | None = None
+    result: CallResult | None = None
     _first_status: str = "unknown"
 
     def returned(self, result: CallResult) -> None:
         """Note what the test has seen. The client may learn more later."""
-        self._result, self._first_status = result, result.status
+        self.result, self._first_status = result, result.status
 
     def __str__(self) -> str:
         arguments = ", ".join(f"{name}={value!r}" for name, value in self.arguments.items())
-        text = "no result" if self._result is None else str(self._result)
-        if self._result is not None and self._result.status != self._first_status:
+        text = "no result" if self.result is None else str(self.result)
+        if self.result is not None and self.result.status != self._first_status:
             text = f"{self._first_status}, later {text}"
         return f"{self.at_ms / 1000:7.3f} s  {self.call}({arguments})" + (
             "" if text == "ok" else f" -> {abridged(text)}"
@@ -75,6 +83,8 @@ class Findings:
         last_read: CallResult,
         simulated: tuple[SimulatedKafka, int] | None,
         own_failure: str | None,
+        *,
+        fail_on_known_flaws: bool,
     ) -> None:
         history, transport = session.history, session.transport
         for failure in transport.failures if isinstance(transport, SimulatorTransport) else ():
@@ -84,44 +94,69 @@ class Findings:
         history.note("cluster", "rules", RULES)
         self.session = session
         self.own_failure = own_failure
-        self.story = [
-            *map(str, steps),
-            f"   at last  all faults end, and a new consumer reads -> {abridged(str(last_read))}",
-        ]
+        self._fail_on_known_flaws = fail_on_known_flaws
+        self._blame = session.model.blame()
         self.whole_history = history.lines()
-        self.checked_history = history.lines(session.model.shortened_topics())
+        left_out = session.model.records.shortened_topics() | self._blame.topics
+        self.checked_history = history.lines(left_out) if left_out else self.whole_history
         self.of_checkers = check_history(read_lines(self.checked_history, Problems(NAME)), model="kafka")
-        self.of_model = list(dict.fromkeys(session.model.violations))
+        self.known_flaw = next((f"{violation.text} ({FLAW})" for violation in self._blame.of_protocol), None)
+        self.cause = self._cause()
+        """The one finding that is reported. A lost record breaks several guarantees, and later findings are mostly its consequences."""
+        self.story = self._story(steps, last_read)
         self.plan = self._plan(steps, simulated)
+
+    def _cause(self) -> Anomaly | None:
+        """The model comes before the checkers, because it has its findings in the order of time."""
+        of_checkers = self.of_checkers.cause
+        if self._blame.of_brokers and (of_checkers is None or of_checkers.name != "broker-failed"):
+            return self._anomaly(self._blame.of_brokers[0])
+        if of_checkers is not None:
+            is_about_a_record = any(of_checkers.text.startswith(f"{number} ") for number in of_checkers.records)
+            return attrs.evolve(of_checkers, text="record " * is_about_a_record + of_checkers.text)
+        if self.known_flaw and self._fail_on_known_flaws:
+            return attrs.evolve(self._anomaly(self._blame.of_protocol[0]), text=self.known_flaw)
+        return None
+
+    def _story(self, steps: Sequence[TakenStep], last_read: CallResult) -> list[str]:
+        """The steps, and the sends of the records that the finding names, if no step has sent them."""
+        text = self.own_failure or "" if self.cause is None else self.cause.text
+        named = {int(number) for number in re.findall(r"record (\d+)", text)}
+        results = [step.result for step in steps]
+        lines = [(step.at_ms, str(step)) for step in steps]
+        for number in sorted(named & self.session.around.sends.keys()):
+            call = self.session.around.sends[number]
+            if not any(result is call.result for result in results):
+                lines.append((call.at_ms, _background_send(call)))
+        if len(last_read.value) > _LISTED_RECORDS:
+            last_read = attrs.evolve(last_read, value=f"{len(last_read.value)} records")
+        lines.sort(key=lambda line: line[0])
+        return [*(line for _, line in lines), f"   at last  all faults end, and a new consumer reads -> {last_read}"]
 
     @property
     def is_violated(self) -> bool:
         """Whether Kafka has broken a guarantee."""
-        return self.of_checkers.outcome is Outcome.VIOLATED or bool(self.of_model)
+        return self.cause is not None
 
     @property
     def verdict(self) -> Verdict:
-        """The verdict of the checkers, or else that of the model, or else that of the test."""
-        verdict = self.of_checkers
-        if verdict.outcome is Outcome.VIOLATED:
-            return verdict
-        if self.of_model:
-            cause = self._anomaly(self.of_model[0])
-        elif self.own_failure is not None:
+        """The verdict of the checkers with the `cause`, or else with the failure of the test."""
+        cause = self.cause
+        if cause is None and self.own_failure is not None:
             cause = Anomaly("test-failed", None, (), self.own_failure, guarantee="the test's own assertions must hold")
-        else:
-            return attrs.evolve(verdict, outcome=Outcome.HOLDS, reason="no forbidden anomaly")
+        if cause is None:
+            return attrs.evolve(self.of_checkers, outcome=Outcome.HOLDS, reason="no forbidden anomaly")
         return attrs.evolve(
-            verdict,
+            self.of_checkers,
             outcome=Outcome.VIOLATED,
             reason=f"{cause.name}: {cause.text}",
             cause=cause,
             witness=cause.operations,
-            partitions={},
+            partitions=self.of_checkers.partitions if self.of_checkers.cause else {},
         )
 
     def _anomaly(self, violation: Violation) -> Anomaly:
-        name, text, place, number = violation
+        name, text, place, number, _ = violation
         send = self.session.history.sends.get(number or 0)
         return Anomaly(
             name,
@@ -137,6 +172,7 @@ class Findings:
             "brokers": len(self.session.admin.brokers),
             "steps": [{"call": step.call, "arguments": step.arguments} for step in steps],
             **({} if self.own_failure is None else {"failure": self.own_failure}),
+            **({"fail_on_known_flaws": True} if self._fail_on_known_flaws else {}),
         }
         if simulated is None:
             return Plan(0, settings={"real": True, "tautolog": __version__}, workload=workload)
@@ -146,15 +182,46 @@ class Findings:
         digest = sha256(self.whole_history + "".join([*self.story, transport.disks()]).encode()).hexdigest()[:32]
         return Plan(seed, (), settings, tuple(map(str, target.without)), workload, digest).with_checksums()
 
-    def model_lines(self) -> list[str]:
-        """The first violations that the model has found."""
-        return [f"the model finds {name}: {text}" for name, text, _, _ in self.of_model[:EXAMPLES]]
+    def result(self) -> Result:
+        """A simulated run, as `tautolog replay` prints and draws it."""
+        transport, steps = self.session.transport, self.plan.workload["steps"]
+        assert isinstance(transport, SimulatorTransport)
+        faults = Counter(step["arguments"]["fault"] for step in steps if step["call"] == "fault")
+        return Result(
+            seed=self.plan.seed,
+            profile=NAME,
+            fsync=self.plan.settings["fsync"],
+            digest=self.plan.digest,
+            history=self.whole_history,
+            events=self.whole_history.count(b"\n"),
+            virtual_ms=self.session.now_ms(),
+            steps=transport.world.scheduler.executed,
+            faults=dict(sorted(faults.items())),
+            reached=(),
+            verdict=self.verdict,
+            plan=self.plan,
+            struck=transport.struck,
+        )
 
 
-def report(findings: Findings) -> str:
-    """Save the files of a failure, and return its message."""
-    verdict, name = findings.verdict, "-".join([NAME, *findings.plan.without])
-    picture = render_page(read_lines(findings.whole_history, Problems(name)), verdict, name)
+def _background_send(call: SendCall) -> str:
+    transaction = call.sent.transaction
+    within = "" if transaction is None else f", in a transaction that is {transaction.state} in the end"
+    what = "a tombstone" if call.sent.content.value is None else "a record"
+    return f"{call.at_ms / 1000:7.3f} s  ({call.client} sends {what}{within} -> {call.result})"
+
+
+def _picture(findings: Findings, name: str, repeat: Callable[[Watch], Findings] | None) -> str:
+    """Watching the logs and the messages is slow, so only a run that has failed is repeated for that. Real brokers show only their history."""
+    if repeat is not None and (again := repeat(watch := Watch())).plan.digest == findings.plan.digest:
+        return page.render_page(watch, again.result(), f"{name}: violated")
+    return render_page(read_lines(findings.whole_history, Problems(name)), findings.verdict, name)
+
+
+def report(findings: Findings, repeat: Callable[[Watch], Findings] | None) -> str:
+    """Save the files of a failure, and return its message. `repeat` runs simulated steps again."""
+    cause, name = findings.cause, "-".join([NAME, *findings.plan.without])
+    picture = _picture(findings, name, repeat)
     path = save(
         name, {"json": findings.plan.text().encode(), "jsonl": findings.checked_history, "html": picture.encode()}
     )
@@ -165,5 +232,7 @@ def report(findings: Findings) -> str:
         ]
     else:
         replay = [f"replay: tautolog replay {shlex.quote(f'{path}.json')}"]
-    found = [*explain(verdict), *findings.model_lines()] if findings.is_violated else ["Kafka has broken no guarantee"]
+    found = ["Kafka has broken no guarantee"]
+    if cause is not None:
+        found = [f"broken guarantee: {guarantee_of_anomaly(cause)}", f"{cause.name}: {cause.text}"]
     return "\n".join([*found, "steps:", *findings.story, f"history: {path}.jsonl", f"picture: {path}.html", *replay])

@@ -6,7 +6,8 @@ begins. And the checkers expect every record to stay, so they must not get the t
 
 from __future__ import annotations
 
-from collections.abc import Callable, Collection, Iterable
+from collections.abc import Callable, Collection, Iterable, Mapping
+from math import inf
 from typing import Any
 
 import attrs
@@ -45,6 +46,11 @@ class ClusterHistory:
         self._now_ns = now_ns
         self._events: list[tuple[int, str, Operation | dict[str, Any]]] = []
         self._idle: dict[str, list[int]] = {}
+        self._closed_at: float = inf
+
+    def close(self) -> None:
+        """Leave out all later operations, because the checkers expect none after the last read."""
+        self._closed_at = len(self._events)
 
     def new_process(self, client: str) -> int:
         """A process for operations whose order matters, such as the polls of one consumer."""
@@ -74,6 +80,11 @@ class ClusterHistory:
         """Add an event of the system."""
         self._events.append((self._now_ns(), "info", event(self._now_ns(), process, "info", function, value) | fields))
 
+    def note_last_read(self, process: int, markers: Mapping[TopicPartition, list[int]]) -> None:
+        """This process has read everything, and has passed transaction markers at these offsets."""
+        operation = Operation(process, "final-read", list(markers.items()), {}, len(self._events))
+        self._events.append((self._now_ns(), "info", operation))
+
     def lines(self, without_topics: Collection[str] = ()) -> bytes:
         """The history as JSON Lines. An event has the same index, whichever topics are left out."""
         lines = []
@@ -82,7 +93,10 @@ class ClusterHistory:
                 lines.append(line({"index": index, **entry}))
                 continue
             parts = [(key_of(place), part) for place, part in entry.parts if place[0] not in without_topics]
-            if parts or entry.function in {"assigned", "poll"}:
+            if entry.function == "final-read":
+                value = {"process": entry.process, "markers": dict(parts)}
+                lines.append(line({"index": index, **event(time_ns, "cluster", kind, entry.function, value)}))
+            elif index < self._closed_at and (parts or entry.function in {"assigned", "poll"}):
                 value = _value(entry.function, kind, parts)
                 lines.append(
                     line({"index": index, **event(time_ns, entry.process, kind, entry.function, value), **entry.fields})

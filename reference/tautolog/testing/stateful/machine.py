@@ -7,27 +7,37 @@ from __future__ import annotations
 
 import warnings
 from collections.abc import Callable, Collection, Sequence
-from typing import Final
+from typing import Any, Final
 
+import attrs
 from hypothesis import strategies as st
-from hypothesis.stateful import RuleBasedStateMachine, initialize, precondition, rule
+from hypothesis.errors import InvalidArgument
+from hypothesis.stateful import RuleBasedStateMachine, initialize, invariant, precondition, rule
 
 from tautolog.testing.fixtures.brokers import Kafka
+from tautolog.testing.stateful import strategies
 from tautolog.testing.stateful.cluster import Cluster
 from tautolog.testing.stateful.real.transport import faults_of
 from tautolog.testing.stateful.results import CallResult
 from tautolog.testing.stateful.simulator import EFFECTS
+from tautolog.testing.stateful.strategies import Workload
 from tautolog.testing.stateful.targets import ExternalKafka, SimulatedKafka
+from tautolog.testing.stateful.under_hypothesis import deadline_problem
+from tautolog.testing.stateful.workload import APPLICATIONS, CLIENT_FAULTS
 
 PARTITIONS: Final = st.sampled_from([("orders", 0), ("orders", 1), ("events", 0)])
 PRODUCERS: Final = st.sampled_from(["idempotent", "plain"])
 CONSUMERS: Final = st.sampled_from(["member-1", "member-2"])
 KEYS: Final = st.sampled_from(["a", "b"])
 TIMEOUTS_MS: Final = st.sampled_from([2000, 0, 1, 5])
-"""The timeouts of requests. With a short timeout, the next rule runs while the request is under way."""
-BROKERS: Final = st.runner().flatmap(lambda machine: st.sampled_from(machine._brokers()))  # noqa: SLF001  # its rules
+"""The timeouts of requests. With a short timeout, the next rule runs while the request is in flight."""
 DURATIONS_MS: Final = st.sampled_from([100, 1000, 4000, 10_000])
 """The last two are longer than the session of a broker."""
+DELAYS_US: Final = (0, 300, 1500, 5000)
+"""After a request: before its write is replicated, before it is synced, and around its response."""
+MOMENT_MS: Final = 1000
+"""How long a rule waits for the moment of its fault."""
+FAILOVERS: Final = ("kill", "stop", "power-off", "isolate", "pause")
 SETUP_MS: Final = 30_000
 FIRST_TRANSACTIONAL: Final = "transactional-1"
 """The setup must not read the state of the machine, because the rule that starts the cluster may have changed it already."""
@@ -37,45 +47,121 @@ def _faults(target: SimulatedKafka | Kafka | ExternalKafka) -> Collection[str]:
     return EFFECTS if isinstance(target, SimulatedKafka) else faults_of(target)
 
 
+def _one_of(options: Callable[[KafkaMachine], Sequence[Any]]) -> st.SearchStrategy[Any]:
+    """A choice whose options depend on the target, or on the rules that a subclass has kept."""
+    return st.runner().flatmap(lambda machine: st.sampled_from(options(machine)))
+
+
+def _is_simulated(machine: KafkaMachine) -> bool:
+    return isinstance(machine.target, SimulatedKafka)
+
+
+def _brokers(machine: KafkaMachine) -> Sequence[int]:
+    target = machine.target
+    return range(1, target.brokers + 1) if isinstance(target, SimulatedKafka) else machine.cluster.brokers
+
+
+def _allowed(machine: KafkaMachine, faults: Sequence[str]) -> list[str]:
+    """A subclass that removes or replaces the rule of a fault gets that fault from no other rule."""
+    kept = [fault for fault in faults if getattr(getattr(machine, fault.replace("-", "_")), "fault", None) == fault]
+    return [fault for fault in kept if fault in _faults(machine.target)]
+
+
+def _aims(machine: KafkaMachine) -> Sequence[tuple[str, str]]:
+    return strategies.AFTER_REQUESTS + strategies.AFTER_EVENTS * _is_simulated(machine)
+
+
+def _lacks(machine: KafkaMachine) -> Collection[str]:
+    return () if _is_simulated(machine) else machine._connected()._session.admin.lacks  # noqa: SLF001  # a part of the machine
+
+
+def _applications(machine: KafkaMachine) -> list[str]:
+    return [name for name, kind in APPLICATIONS.items() if kind.needs not in _lacks(machine)]
+
+
+def _held_requests(machine: KafkaMachine) -> list[tuple[str, str]]:
+    of_clients = [held for held in strategies.HELD_OF_CLIENTS if held[1] in _applications(machine)]
+    return [
+        *of_clients,
+        *strategies.HELD_OF_BROKERS * (len(_brokers(machine)) > 1) * len(_allowed(machine, ["isolate"])),
+    ]
+
+
+def _is_busy(machine: KafkaMachine) -> bool:
+    return machine._drawn_workload is not None  # noqa: SLF001  # a part of the machine
+
+
+def _workloads(machine: KafkaMachine) -> st.SearchStrategy[Workload | None]:
+    """A subclass also chooses with its `group_protocol`, and by removing the rule that lowers `min.insync.replicas`."""
+    if (chosen := machine.background_workload) is None:
+        return st.none()
+    if isinstance(machine.target, SimulatedKafka):
+        brokers, version = machine.target.brokers, 2
+    else:
+        admin = machine._connected()._session.admin  # noqa: SLF001  # a part of the machine
+        brokers, version = len(admin.brokers), admin.transaction_version
+    owners = [machine, *(kind for kind in type(machine).__mro__ if kind is not KafkaMachine)]
+    if any("group_protocol" in vars(owner) for owner in owners) or "consumer protocol" in _lacks(machine):
+        chosen = attrs.evolve(chosen, group_protocol=chosen.group_protocol or machine.group_protocol)
+    if type(machine).set_min_insync_replicas is not KafkaMachine.set_min_insync_replicas:
+        least = chosen.min_insync_replicas or min(2, chosen.replicas or brokers)
+        chosen = attrs.evolve(chosen, min_insync_replicas=least)
+    return strategies.workloads(chosen, brokers, version)
+
+
+BROKERS: Final = _one_of(_brokers)
+DELAYS: Final = _one_of(lambda machine: DELAYS_US if _is_simulated(machine) else (0,))
+
+
 def _fault_rule(fault: str) -> Callable[..., None]:
     """A rule for each fault, because Hypothesis switches some rules off in each example, and so tries faults alone and together.
 
-    The rule sends a record just before the fault and one after it, because a fault of an idle cluster shows nothing.
+    `broker` is a node id, or a role and a moment. The rule sends a record just before the fault and one after it.
     """
 
-    def strike(self: KafkaMachine, broker: int, for_ms: int, to: tuple[str, int]) -> None:
+    def inject(
+        self: KafkaMachine, broker: int | tuple[str, str], for_ms: int, to: tuple[str, int], delay_us: int = 0
+    ) -> None:
         self.cluster.send("idempotent", *to, key="a", timeout_ms=1)
-        self.cluster.fault(fault, broker, for_ms=for_ms)
+        if isinstance(broker, int):
+            self.cluster.fault(fault, broker, for_ms=for_ms)
+        else:
+            self.cluster.fault(fault, broker[0], for_ms=for_ms, after=broker[1], delay_us=delay_us, timeout_ms=200)
         self.cluster.send("idempotent", *to, key="b")
 
-    strike.__name__ = fault.replace("-", "_")
-    strike.__dict__["fault"] = fault
-    as_rule = rule(broker=BROKERS, for_ms=DURATIONS_MS, to=PARTITIONS)(strike)
+    inject.__name__ = fault.replace("-", "_")
+    inject.__dict__["fault"] = fault
+    as_rule = rule(broker=BROKERS | _one_of(_aims), for_ms=DURATIONS_MS, to=PARTITIONS, delay_us=DELAYS)(inject)
     return precondition(lambda self: fault in _faults(self.target))(as_rule)
 
 
 class KafkaMachine(RuleBasedStateMachine):
-    """A state machine of Hypothesis that sends, polls, commits, changes topics and strikes brokers. Subclass it to add rules.
+    """A state machine of Hypothesis that sends, polls, commits, changes topics and injects faults. Subclass it to add rules.
 
     Each example has a new `Cluster` in `self.cluster`, with:
 
     - the topic `orders`, which has two partitions and keeps all records;
     - the topic `events`, which has one partition, and which rules compact, let expire, delete and create;
     - the producers `idempotent` and `plain`, and a transactional one whose name is in `self.transactional`;
-    - the consumers `member-1` and `member-2` of the group `billing`, which reads both topics.
+    - the consumers `member-1` and `member-2` of the group `billing`, which reads both topics;
+    - the applications of `Cluster.start_workload`, which have their own topics and groups.
 
-    A subclass leaves a rule out by setting its name to None. A warning names the rules whose fault the target lacks.
+    A subclass leaves a rule out by setting its name to None. Without the rule of a fault, no other rule injects that fault. A warning names the rules whose fault the target lacks.
 
     Args:
         target: as for `Cluster`. By default it is the attribute `target` of the class.
 
     Attributes:
         group_protocol: the protocol of the consumers, `classic` by default.
+        background_workload: a `Workload` with the choices that examples must not draw, or None for an idle cluster.
+        fail_on_known_flaws: as for `Cluster`.
 
     """
 
     target: SimulatedKafka | Kafka | ExternalKafka = SimulatedKafka()
     group_protocol = "classic"
+    background_workload: Workload | None = Workload()
+    fail_on_known_flaws = False
 
     def __init__(self, target: SimulatedKafka | Kafka | ExternalKafka | None = None) -> None:
         super().__init__()
@@ -84,9 +170,12 @@ class KafkaMachine(RuleBasedStateMachine):
             raise TypeError(
                 f"target={self.target!r}: expected a SimulatedKafka, a Kafka, or ExternalKafka('HOST:PORT')"
             )
+        if problem := deadline_problem():
+            raise InvalidArgument(problem)
         self.transactional = FIRST_TRANSACTIONAL
         self._seed = 0
-        self._in_transaction = self._deleted = False
+        self._in_transaction = self._deleted = self._is_set_up = False
+        self._drawn_workload: Workload | None = None
         self._cluster: Cluster | None = None
 
     @property
@@ -94,13 +183,28 @@ class KafkaMachine(RuleBasedStateMachine):
         """The cluster of this example."""
         # The cluster starts with the first rule that needs it, because Hypothesis drops many examples before that rule
         # while it shrinks.
+        if not self._is_set_up:
+            self._is_set_up = True
+            self._set_up(self._connected())
+            self._start_workload()
+        return self._connected()
+
+    def _connected(self) -> Cluster:
         if self._cluster is None:
-            self._cluster = Cluster(self.target, seed=self._seed)
-            self._set_up(self._cluster)
+            self._cluster = Cluster(self.target, seed=self._seed, fail_on_known_flaws=self.fail_on_known_flaws)
         return self._cluster
 
-    def _brokers(self) -> Sequence[int]:
-        return range(1, self.target.brokers + 1) if isinstance(self.target, SimulatedKafka) else self.cluster.brokers
+    def _start_workload(self) -> None:
+        if (drawn := self._drawn_workload) is None:
+            return
+        config: dict[str, object] = {"min.insync.replicas": drawn.min_insync_replicas, "segment.ms": 2000}
+        if drawn.compacted:
+            config |= {"cleanup.policy": "compact", "min.cleanable.dirty.ratio": 0.01}
+        if drawn.compacted and _is_simulated(self):
+            config["delete.retention.ms"] = 2000
+        options = attrs.asdict(drawn, filter=attrs.filters.exclude("min_insync_replicas", "compacted"))
+        started = self.cluster.start_workload(config, seed=self._seed, **options)
+        assert started.ok, f"the workload has not started: {started}"
 
     def _set_up(self, cluster: Cluster) -> None:
         for topic, partitions in (("orders", 2), ("events", 1)):
@@ -121,10 +225,12 @@ class KafkaMachine(RuleBasedStateMachine):
             consumer, "billing", topics, protocol=self.group_protocol, timeout_ms=timeout_ms
         )
 
-    @initialize(seed=st.integers(0, 2**16))
-    def start(self, seed: int) -> None:
-        """Choose the seed of the simulator."""
-        self._seed = seed
+    @initialize(seed=st.integers(0, 2**16), workload=st.runner().flatmap(_workloads))
+    def start(self, seed: int, workload: Workload | None = None) -> None:
+        """Choose the seed and the background workload."""
+        self._seed, self._drawn_workload = seed, workload
+        if self._is_set_up:  # by a subclass
+            self._start_workload()
         available = _faults(self.target)
         faults = {
             name: getattr(getattr(type(self), name), "fault", None) for name in dir(type(self)) if name != "TestCase"
@@ -140,6 +246,13 @@ class KafkaMachine(RuleBasedStateMachine):
         if self._cluster is not None:
             self._cluster.assert_holds()
 
+    @invariant()
+    def _end_at_a_violation(self) -> None:
+        """Later rules would only make the example longer."""
+        __tracebackhide__ = True
+        if self._cluster is not None and self._cluster._session.has_failed():  # noqa: SLF001  # not for users
+            self._cluster.assert_holds()
+
     # producers
 
     @rule(producer=PRODUCERS, to=PARTITIONS, key=KEYS)
@@ -149,7 +262,7 @@ class KafkaMachine(RuleBasedStateMachine):
 
     @rule(producer=PRODUCERS, to=PARTITIONS, count=st.integers(1, 4), padding=st.sampled_from([0, 20_000]))
     def send_without_waiting(self, producer: str, to: tuple[str, int], count: int, padding: int) -> None:
-        """Send records that are still under way during the next rule."""
+        """Send records that are still in flight during the next rule."""
         for number in range(count):
             self.cluster.send(producer, *to, key="ab"[number % 2], padding=padding, timeout_ms=0)
 
@@ -268,6 +381,42 @@ class KafkaMachine(RuleBasedStateMachine):
     def heal(self) -> None:
         """End all faults, and wait until the cluster is whole."""
         self.cluster.heal()
+
+    @precondition(lambda self: _is_busy(self) and self.heal is not None and bool(_allowed(self, FAILOVERS)))
+    @rule(
+        fault=_one_of(lambda machine: _allowed(machine, FAILOVERS)),
+        aim=st.sampled_from((*strategies.AFTER_REQUESTS, ("all", "EndTxn"), ("all", "OffsetCommit"))),
+        delay_us=DELAYS,
+        for_ms=st.sampled_from([100, 1000, 4000]),
+    )
+    def fail_over_and_inspect(self, fault: str, aim: tuple[str, str], delay_us: int, for_ms: int) -> None:
+        """Inject a fault by role, and read everything before the background clients go on."""
+        self.cluster.fault(fault, aim[0], after=aim[1], delay_us=delay_us, timeout_ms=MOMENT_MS)
+        self.cluster.inspect(for_ms)
+
+    @precondition(_is_busy)
+    @rule(
+        held=_one_of(_held_requests),
+        response=st.sampled_from([False, False, True]),
+        for_ms=st.sampled_from([2500, 2200, 3000, 500, 6000]),
+        inspect=st.booleans(),
+    )
+    def deliver_late(self, held: tuple[str, str], for_ms: int, *, response: bool, inspect: bool) -> None:
+        """Hold a request of the workload or its response, mostly until the sender has repeated it and gone on."""
+        self.cluster.hold(*held, response=response, for_ms=for_ms, timeout_ms=MOMENT_MS)
+        if inspect and type(self).heal is KafkaMachine.heal:
+            self.cluster.wait(for_ms)
+            self.cluster.inspect()
+
+    @precondition(_is_busy)
+    @rule(
+        application=_one_of(_applications),
+        fault=st.sampled_from(CLIENT_FAULTS),
+        for_ms=st.sampled_from([100, 1000, 7000]),
+    )
+    def disturb_application(self, application: str, fault: str, for_ms: int) -> None:
+        """Kill, stop, pause or replace an application of the workload. The longest fault outlasts its session and its transaction."""
+        self.cluster.disturb(application, fault, for_ms)
 
     stop = _fault_rule("stop")
     kill = _fault_rule("kill")

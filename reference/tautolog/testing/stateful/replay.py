@@ -1,73 +1,42 @@
 """Runs the steps of a failed `Cluster` again in the simulator, for `tautolog replay`. No code of the test runs.
 
-The `workload` of such a plan has the number of `brokers`, the `steps`, and perhaps the `failure` that the test itself has raised.
+The `workload` of such a plan has the number of `brokers`, the `steps`, and perhaps the `failure` that the test itself has raised, and `fail_on_known_flaws`.
 The `settings` are `fsync`, `configs` and the version of Tautolog. With `real`, the steps come from real brokers.
 """
 
 from __future__ import annotations
 
 import inspect
-from collections import Counter
-from typing import Any, Final
+from typing import Final
 
 import attrs
 
 from tautolog.campaign.run import Result
 from tautolog.drawing.watching import Watch
 from tautolog.sim.plan import Plan, PlanError
-from tautolog.testing.stateful.cluster import STEPS, ArgumentError, Cluster
-from tautolog.testing.stateful.failures import NAME, Findings
-from tautolog.testing.stateful.simulator import SimulatorTransport
+from tautolog.testing.stateful.cluster import STEPS, Cluster, Replay
 from tautolog.testing.stateful.targets import SimulatedKafka
 from tautolog_checkers import Outcome
 
 _SETTINGS: Final = ("fsync", "configs", "tautolog", "checksums", "real")
-_WORKLOAD: Final = ("brokers", "steps", "failure")
-
-
-class _Replay(Cluster):
-    def __init__(self, target: SimulatedKafka, seed: int, watch: Watch | None) -> None:
-        self._begin(target, seed, watch)
-
-    def run(self, steps: list[Any], own_failure: str | None) -> Findings:
-        for number, step in enumerate(steps, 1):
-            try:
-                getattr(self, step["call"])(**step["arguments"])
-            except ArgumentError as error:
-                self._session.transport.close()
-                raise PlanError(f"has a wrong step {number}: {error}") from error
-        return self._finish(own_failure)
+_WORKLOAD: Final = ("brokers", "steps", "failure", "fail_on_known_flaws")
 
 
 def run_steps(plan: Plan, watch: Watch | None = None) -> tuple[Result, list[str]]:
     """Return the result, and the lines that tell the steps. Raises `PlanError`."""
-    target, steps, own_failure = _target(plan), _steps(plan), plan.workload.get("failure")
-    findings = _Replay(target, plan.seed, watch).run(steps, None if own_failure is None else str(own_failure))
-    verdict, session, transport = findings.verdict, findings.session, findings.session.transport
-    assert isinstance(transport, SimulatorTransport)
+    target = _target(plan)
+    _check_steps(plan)
+    findings = Replay(target, plan, watch).run()
+    result, own_failure = findings.result(), findings.own_failure
     if own_failure is not None and not findings.is_violated and findings.plan.digest != plan.digest:
         reason = (
             f"the test had failed by itself ({own_failure}), and only the test can tell whether it fails in another run"
         )
-        verdict = attrs.evolve(findings.of_checkers, outcome=Outcome.UNKNOWN, reason=reason)
-    if watch is not None:
-        watch.clients = session.history.clients
-    result = Result(
-        seed=plan.seed,
-        profile=NAME,
-        fsync=target.fsync,
-        digest=findings.plan.digest,
-        history=findings.whole_history,
-        events=findings.whole_history.count(b"\n"),
-        virtual_ms=session.now_ms(),
-        steps=transport.world.scheduler.executed,
-        faults=dict(sorted(Counter(step["arguments"]["fault"] for step in steps if step["call"] == "fault").items())),
-        reached=(),
-        verdict=verdict,
-        plan=findings.plan,
-        struck=transport.struck,
-    )
-    return result, [*findings.model_lines(), *findings.story]
+        result = attrs.evolve(
+            result, verdict=attrs.evolve(findings.of_checkers, outcome=Outcome.UNKNOWN, reason=reason)
+        )
+    flaw = [f"excused: {findings.known_flaw}"] if findings.known_flaw and not findings.is_violated else []
+    return result, [*flaw, *findings.story]
 
 
 def _target(plan: Plan) -> SimulatedKafka:
@@ -85,7 +54,7 @@ def _target(plan: Plan) -> SimulatedKafka:
         raise PlanError(f"has wrong brokers: {error}") from error
 
 
-def _steps(plan: Plan) -> list[Any]:
+def _check_steps(plan: Plan) -> None:
     steps = plan.workload["steps"]
     if not isinstance(steps, list):
         raise PlanError("has a workload without a list of 'steps'")
@@ -98,4 +67,3 @@ def _steps(plan: Plan) -> list[Any]:
             inspect.signature(getattr(Cluster, step["call"])).bind(None, **step["arguments"])
         except TypeError as error:
             raise PlanError(f"has a wrong step {number}: {error}") from error
-    return steps

@@ -13,21 +13,27 @@ STATUS_OF: Final[dict[str, Status]] = {"ok": "ok", "fail": "refused", "info": "u
 """By the type of a completion in a history."""
 
 
-class NumberedRecord(NamedTuple):
-    """A record of a `Cluster`. Its value is its `number`, which no other record has.
-
-    Attributes:
-        topic, partition, key: as given to `send`.
-        number: 1 for the first record that the cluster has sent, and so on.
-        offset: None until a broker has acknowledged the record.
-
-    """
-
+class _RecordFields(NamedTuple):
     topic: str
     partition: int
     key: str | None
     number: int
     offset: int | None
+
+
+class NumberedRecord(_RecordFields):
+    """A record of a `Cluster`. No other record has its `number`.
+
+    Attributes:
+        topic, partition, key: as given to `send`.
+        number: 1 for the first record that the test has sent, and so on. Those of the background workload start at 1,000,001.
+        offset: None until a broker has acknowledged the record.
+        value, headers: a text or None, and pairs of a name and such a value. They are not fields of the tuple.
+
+    """
+
+    value: str | None = None
+    headers: tuple[tuple[str, str | None], ...] = ()
 
     def __str__(self) -> str:
         return f"record {self.number}" + (

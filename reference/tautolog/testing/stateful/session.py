@@ -1,4 +1,4 @@
-"""One run of a `Cluster`: its time, its faults and its topics, and the steps that end it."""
+"""One run of a `Cluster`: its time, its topics and its clients."""
 
 from __future__ import annotations
 
@@ -7,24 +7,20 @@ from contextlib import suppress
 from functools import partial
 from itertools import count
 from math import inf
-from typing import Final
-
-import attrs
+from typing import Any, Final
 
 from tautolog.protocol.messages._base import ZERO_UUID
 from tautolog.protocol.topic_partition import TopicPartition
 from tautolog.sim.choices import Seeded
 from tautolog.testing.stateful.admin import NO_RESPONSE, ClusterAdmin
-from tautolog.testing.stateful.clients import (
-    POLL_MS,
-    REQUEST_MS,
-    RecordedConsumer,
-    RecordedProducer,
-    RecordedTransactions,
-    Surroundings,
-)
+from tautolog.testing.stateful.clients import POLL_MS, Surroundings
+from tautolog.testing.stateful.clock import BackgroundClock
+from tautolog.testing.stateful.consumers import RecordedConsumer
 from tautolog.testing.stateful.history import ClusterHistory, key_of
-from tautolog.testing.stateful.model import Model, Sent
+from tautolog.testing.stateful.model import Model
+from tautolog.testing.stateful.model.records import Sent
+from tautolog.testing.stateful.nemesis import DOWN, Nemesis
+from tautolog.testing.stateful.producers import RecordedProducer, RecordedTransactions
 from tautolog.testing.stateful.results import CallResult, NumberedRecord
 from tautolog.testing.stateful.transport import Transport
 from tautolog.testing.stateful.unusable import UnusableKafkaError
@@ -36,8 +32,8 @@ REPLICATION_MS: Final = 5000
 LAST_ATTEMPT_MS: Final = 4000
 """How long the run tries to delete its topics and groups on a Kafka that is unusable."""
 READER, LAST_PRODUCER = "reader", "last-producer"
-_DOWN: Final = frozenset({"stop", "kill", "power-off", "wipe"})
-_OUT_OF_THE_QUORUM: Final = _DOWN | {"pause", "fill-disk"}
+_AFTER_A_FAILURE_MS: Final = 3000
+"""Replaces `RECOVERY_MS` when one such wait has failed, because the verdict is known then."""
 _KEEP_ALL: Final = {"cleanup.policy": "delete", "retention.ms": "-1", "retention.bytes": "-1"}
 """The model cannot know the defaults of the brokers."""
 
@@ -55,14 +51,29 @@ class Session:
         self.partitions: dict[str, int] = {}
         """The most partitions that each topic was asked to have."""
         self.next_number = count(1).__next__
-        self._faults: dict[int, list[str]] = {}
-        self._ends_ms: dict[int, float] = {}
-        self._settled = True
+        self.unfinished: list[str] = []
+        """What a cluster without faults has failed to do."""
+        self._reader: RecordedConsumer | None = None
+        self._read: list[NumberedRecord] = []
+        self._nemesis: Nemesis | None = None
         self._late_deletions: set[str] = set()
         """The topics whose deletion by name has had no result. It may still delete a later topic of that name."""
         self.unusable: UnusableKafkaError | None = None
         """Why this Kafka cannot be tested any further. Each later wait raises it again."""
-        self.admin = ClusterAdmin(self.around, self.wait, self._faults)
+        faults: dict[int, list[str]] = {}
+        self.admin = ClusterAdmin(self.around, self.wait, faults)  # it waits before there is a nemesis
+        self.clock = BackgroundClock(self.around)
+        self.nemesis = self._nemesis = Nemesis(self.around, self.admin, self.clock, faults)
+
+    def require(self, problem: str) -> bool:
+        """Fail the run if there is a problem. Return whether there is none."""
+        if problem and not self.unfinished:  # later problems are mostly its consequences
+            self.unfinished.append(problem)
+        return not problem
+
+    def has_failed(self) -> bool:
+        """Whether the run has broken a guarantee, as far as is known without the checkers."""
+        return bool(self.unfinished or (self.model.violations and self.model.blame().of_brokers))
 
     # time
 
@@ -72,13 +83,16 @@ class Session:
 
     def wait(self, duration_ms: int, done: Callable[[], bool] = lambda: False) -> bool:
         """Let time pass until `done()`, and return whether it holds. Faults end when their time is over."""
-        end_ms = self.now_ms() + duration_ms
+        end_ms, nemesis = self.now_ms() + duration_ms, self._nemesis
+        due = nemesis.due if nemesis else []
         while self.unusable is None:
-            self._repair([broker for broker, due_ms in self._ends_ms.items() if due_ms <= self.now_ms()])
+            if nemesis is not None:
+                nemesis.catch_up()
             if done() or self.now_ms() >= end_ms:
                 return done()
             try:
-                self.transport.run(int(min([end_ms, *self._ends_ms.values()])) - self.now_ms(), done)
+                until_ms = min(end_ms, nemesis.next_end_ms if nemesis else inf)
+                self.transport.run(int(until_ms) - self.now_ms(), lambda: bool(due) or done())
             except UnusableKafkaError as error:
                 self.unusable = error
         raise self.unusable
@@ -88,8 +102,9 @@ class Session:
         self.wait(timeout_ms, lambda: result.status != "unknown" or bool(result.error))
         return result
 
-    def _repeat(self, attempt: Callable[[], bool], timeout_ms: int = RECOVERY_MS) -> bool:
-        end_ms, pause_ms = self.now_ms() + timeout_ms, 10
+    def repeat(self, attempt: Callable[[], bool], timeout_ms: int = RECOVERY_MS) -> bool:
+        """Try with growing pauses, and return whether an attempt has succeeded."""
+        end_ms, pause_ms = self._deadline_ms(timeout_ms), 10
         while not attempt():
             if self.now_ms() >= end_ms:
                 return False
@@ -97,43 +112,69 @@ class Session:
             pause_ms = min(2 * pause_ms, 5 * POLL_MS)
         return True
 
-    # faults
-
-    def strike(self, fault: str, broker: int, for_ms: int | None) -> None:
-        """Begin a fault. All faults of a broker end together, with the last one."""
-        self._settled, self.admin.timeout_ms = False, REQUEST_MS
-        faults = self._faults.setdefault(broker, [])
-        if fault not in faults:
-            faults.append(fault)
-            self.history.note("nemesis", fault, {"target": [f"broker-{broker}"]})
-            self.transport.strike(fault, broker)
-        due_ms = inf if for_ms is None else self.now_ms() + for_ms
-        self._ends_ms[broker] = max(self._ends_ms.get(broker, 0), due_ms)
-
-    def _repair(self, brokers: Sequence[int]) -> None:
-        if not brokers:
-            return
-        absent = [other for other, faults in self._faults.items() if _OUT_OF_THE_QUORUM & {*faults}]
-        if self.transport.starts_need_majority and 2 * len({*absent} - {*brokers}) >= len(self.admin.brokers):
-            brokers = sorted({*brokers, *absent})
-        self.history.note("nemesis", "heal", {"target": [f"broker-{broker}" for broker in brokers]})
-        for broker in brokers:
-            self._ends_ms.pop(broker, None)  # the broker has no end if the function that stops it has raised
-        self.transport.repair({broker: self._faults.pop(broker) for broker in brokers})
+    def _deadline_ms(self, timeout_ms: int) -> int:
+        return self.now_ms() + (min(timeout_ms, _AFTER_A_FAILURE_MS) if self.unfinished else timeout_ms)
 
     def heal(self) -> CallResult:
-        """End all faults, and wait until the cluster is whole."""
-        self._repair(list(self._faults))
+        """End all faults, and wait until the cluster is whole. If it does not become whole, the run fails."""
+        self.nemesis.end_all()
         result = CallResult()
 
         def settled() -> bool:
             result.error = self.admin.unsettled(self.partitions)
             return not result.error
 
-        self._settled = self._repeat(settled)
-        if self._settled:
-            result.status, self.admin.timeout_ms = "ok", 15 * REQUEST_MS
+        if self.repeat(settled):
+            result.status = "ok"
+            self.nemesis.healed()
+        self.require(result.error and f"the cluster has not healed: {result.error}")
         return result
+
+    # clients; each one kills an earlier client of its name
+
+    def start_producer(self, name: str, **options: Any) -> RecordedProducer:
+        self._kill(name)
+        producer = self.producers[name] = RecordedProducer(self.around, name, **options)
+        return producer
+
+    def start_transactional(
+        self, name: str, transactional_id: str, library: str, version: int, **options: Any
+    ) -> RecordedTransactions:
+        self._kill(name)
+        for earlier in self.transactional_producers():
+            if earlier.transactional_id == transactional_id:
+                earlier.replace()
+        options |= {"version": version, "purges": library == "librdkafka"}
+        producer = self.producers[name] = RecordedTransactions(self.around, name, transactional_id, **options)
+        return producer
+
+    def start_consumer(
+        self, name: str, group: str, topics: Sequence[str], protocol: str, **options: Any
+    ) -> RecordedConsumer:
+        self._kill(name)
+        member = self.consumers[name] = RecordedConsumer(self.around, name, group, protocol, **options)
+        member.subscribe(topics)
+        return member
+
+    def _kill(self, name: str) -> None:
+        if (earlier := self.producers.get(name) or self.consumers.get(name)) is not None:
+            earlier.kill()
+
+    def leave_group(self, member: RecordedConsumer) -> None:
+        member.close()
+        if not self.members(str(member.group)):
+            self.model.groups.renumbered.add(str(member.group))
+
+    def transactional_producers(self) -> list[RecordedTransactions]:
+        """Those that run."""
+        producers = self.producers.values()
+        return [producer for producer in producers if isinstance(producer, RecordedTransactions) and producer.is_alive]
+
+    def groups(self) -> list[str]:
+        return list(dict.fromkeys(str(consumer.group) for consumer in self.consumers.values()))
+
+    def members(self, group: str) -> list[RecordedConsumer]:
+        return [consumer for consumer in self.consumers.values() if consumer.group == group and consumer.is_member]
 
     # topics
 
@@ -141,21 +182,22 @@ class Session:
         """Create a topic, and wait a little until the brokers know it."""
         config = _KEEP_ALL | {"min.insync.replicas": str(min(2, replicas)), **config}
         self.partitions[name] = max(partitions, self.partitions.get(name, 0))
-        earlier = self.model.acknowledged_records(name)
+        earlier = self.model.records.acknowledged_records(name)
+        self.nemesis.excuse_losses()
         ask = partial(self.admin.create_topic, name, partitions, replicas, config)
         result = self._configure(name, config, ask)
         topic_id, result.value = result.value, None
 
         def is_known(broker: int) -> bool:
-            if _DOWN & {*self._faults.get(broker, ())}:
+            if DOWN & {*self.nemesis.active.get(broker, ())}:
                 # A broker that is down catches up before it serves clients again.
                 return True
             found = (self.admin.topics(broker, [name]) or {}).get(name)
             return found is not None and (found.topic_id == topic_id or ZERO_UUID in {found.topic_id, topic_id})
 
-        known = result.ok and self._repeat(lambda: all(map(is_known, self.admin.brokers)), self.admin.timeout_ms)
+        known = result.ok and self.repeat(lambda: all(map(is_known, self.admin.brokers)), self.admin.timeout_ms)
         if known and name not in self._late_deletions:
-            self.model.created(name, earlier)
+            self.model.records.created(name, earlier)
         return result
 
     def configure_topic(self, name: str, config: Mapping[str, str]) -> CallResult:
@@ -165,9 +207,9 @@ class Session:
 
     def _configure(self, name: str, config: Mapping[str, str], ask: Callable[[], CallResult]) -> CallResult:
         """The model hears of the configs first, because a consumer can see their effect before the response arrives."""
-        before, result = self.model.configure(name, config), ask()
+        before, result = self.model.records.configure(name, config), ask()
         if result.status == "refused":
-            self.model.refused(name, before)
+            self.model.records.refused(name, before)
         return result
 
     def delete_topic(self, name: str) -> CallResult:
@@ -175,7 +217,7 @@ class Session:
         topics = self.admin.topics(self.admin.any_broker, [name])
         if not topics:
             return CallResult("refused", error=NO_RESPONSE if topics is None else "UNKNOWN_TOPIC_OR_PARTITION")
-        self.model.delete(name)
+        self.model.records.delete(name)
         result = self.admin.delete_topic(name, topics[name].topic_id)
         if result.status == "unknown" and not self.admin.deletes_by_id(topics[name].topic_id):
             self._late_deletions.add(name)
@@ -191,11 +233,17 @@ class Session:
 
     # reading
 
-    def poll(self, consumer: RecordedConsumer, max_records: int, timeout_ms: int) -> CallResult:
+    def poll(
+        self,
+        consumer: RecordedConsumer,
+        max_records: int,
+        timeout_ms: int,
+        transform: Callable[[list[NumberedRecord]], object] | None = None,
+    ) -> CallResult:
         """Wait for records, and take them."""
         consumer.host.resume()
         self.wait(timeout_ms, lambda: consumer.has_records)
-        return self.outcome(consumer.poll(max_records), RECOVERY_MS)
+        return self.outcome(consumer.poll(max_records, transform), RECOVERY_MS)
 
     def committed(self, group: str, place: TopicPartition, timeout_ms: int) -> CallResult:
         """Ask for a committed offset. A deposed coordinator may respond with an old one, so it counts only without faults."""
@@ -205,8 +253,8 @@ class Session:
             results.append(self.admin.committed(group, place))
             return results[-1].ok
 
-        if self._repeat(answered, timeout_ms) and self._settled:
-            self.model.fetched_offset(group, place, results[-1].value, asked)
+        if self.repeat(answered, timeout_ms) and self.model.records.healthy_since < asked:
+            self.model.groups.fetched_offset(group, place, results[-1].value, asked)
         return results[-1]
 
     def read(self, names: Sequence[str], timeout_ms: int, *, last: bool = False) -> CallResult:
@@ -214,30 +262,41 @@ class Session:
 
         A deposed leader may respond with an old end, so a missing record counts only without faults.
         """
-        end_ms = self.now_ms() + timeout_ms
-        seen = self.model.seen_records(names) if self._settled or last else []
-        ends = self._end_offsets(names, timeout_ms, seen)
+        began_ms, asked, model = self.now_ms(), self.model.moment(), self.model.records
+        seen = model.seen_records(names) if model.healthy_since < asked or last else []
+        ends = self.end_offsets(names, timeout_ms, seen)
         if ends is None:
             return CallResult(value=[], error="the end of a partition is not known")
-        reader = RecordedConsumer(self.around, READER)
+        reader = self._reader = RecordedConsumer(self.around, READER, max_wait_ms=POLL_MS)
         reader.assign(list(ends))
-        records, unread = self._drain([reader], ends, end_ms - self.now_ms())
-        if not unread:
-            self.model.read(seen, records, ends)
-        if last and not unread:
-            shortened = self.model.shortened_topics()
-            markers = {key_of(place): found for place, found in reader.markers.items() if place[0] not in shortened}
-            self.history.note("cluster", "final-read", {"process": reader.process, "markers": markers})
-            self.model.last_read(records)
-        reader.host.kill()
-        records.sort(key=lambda record: (record.topic, record.partition))
-        return (
-            CallResult("unknown", records, f"{unread} is not read to its end") if unread else CallResult("ok", records)
-        )
+        self._read, unread = self.drain([reader], ends, began_ms + timeout_ms - self.now_ms())
+        if not unread and (model.healthy_since < asked or last):
+            model.read(seen, self._read, ends)
+        if not last:
+            reader.kill()
+        elif not unread:
+            self.history.note_last_read(reader.process, reader.markers)
+            model.last_read(self._read, (self.now_ms() - began_ms) * self.transport.time_scale)
+        records = sorted(self._read, key=lambda record: (record.topic, record.partition))
+        return CallResult("unknown" if unread else "ok", records, unread)
 
-    def _end_offsets(
+    def read_on(self) -> str:
+        """Let the consumer of the last read go on to the present end. Return the problem, if there is one."""
+        assert self._reader is not None
+        seen = self.model.records.seen_records(self.partitions)
+        ends = self.end_offsets(list(self.partitions), RECOVERY_MS, seen)
+        if ends is None:
+            return "the end of a partition is not known"
+        self._reader.assign(list(ends))
+        records, unread = self.drain([self._reader], ends, RECOVERY_MS)
+        if not unread:
+            self.model.records.read(seen, [*self._read, *records], ends)
+        return unread
+
+    def end_offsets(
         self, names: Sequence[str], timeout_ms: int, seen: Sequence[Sent] = ()
     ) -> dict[TopicPartition, int] | None:
+        """The high watermarks of all partitions. They get some time to pass the `seen` records."""
         ends: dict[TopicPartition, int] = {}
         replicated_ms = self.now_ms() + REPLICATION_MS
 
@@ -251,14 +310,14 @@ class Session:
             is_behind = any(ends.get(sent.place, 0) <= (sent.offset or 0) for sent in seen)
             return leaders is not None and (not is_behind or self.now_ms() >= replicated_ms)
 
-        return ends if self._repeat(all_found, timeout_ms) else None
+        return ends if self.repeat(all_found, timeout_ms) else None
 
-    def _drain(
+    def drain(
         self, consumers: Sequence[RecordedConsumer], ends: Mapping[TopicPartition, int], timeout_ms: int
     ) -> tuple[list[NumberedRecord], str]:
-        """Poll until the consumers have reached the ends. Return the records, and a partition that they have not finished."""
+        """Poll until the consumers have reached the ends. Return the records, and the problem if they have not."""
         records: list[NumberedRecord] = []
-        end_ms, unread = self.now_ms() + timeout_ms, dict(ends)
+        end_ms, unread = self._deadline_ms(timeout_ms), dict(ends)
 
         def has_news() -> bool:
             for place, end in list(unread.items()):
@@ -270,82 +329,32 @@ class Session:
             for consumer in consumers:
                 if consumer.has_records:
                     records += self.outcome(consumer.poll(500), RECOVERY_MS).value
-        return records, key_of(min(unread)) if unread else ""
+        if not unread:
+            return records, ""
+        place = min(unread)
+        stable = max((consumer.last_stable_offsets.get(place, -1) for consumer in consumers), default=-1)
+        why = f": a transaction is still open at offset {stable}" if 0 <= stable < unread[place] else ""
+        return records, f"{key_of(place)} is not read to its end{why}"
 
     # the end
 
-    def finish(self) -> CallResult:
-        """End the faults, let the clients finish their work, and read everything. Return the last read."""
-        for consumer in self.consumers.values():
-            consumer.host.resume()
-        problems = [self.heal().error, self._finish_calls(), self._finish_groups()]
-        self._end_clients()
-        last_read = self.read(list(self.partitions), RECOVERY_MS, last=True)
-        waiting = [problem for problem in (*problems, last_read.error, self._write_once_more()) if problem]
-        self.history.note("cluster", "quiet", {"converged": not waiting, "waiting": waiting})
-        return last_read
-
-    def _end_clients(self) -> None:
-        for producer in self.producers.values():
-            producer.host.kill()
-        for consumer in self.consumers.values():
-            consumer.close()
-
-    def _finish_calls(self) -> str:
-        for producer in self.producers.values():
-            if isinstance(producer, RecordedTransactions):
-                producer.end(commit=False)
-        clients: list[RecordedProducer | RecordedConsumer] = [*self.producers.values(), *self.consumers.values()]
-        self.wait(RECOVERY_MS, lambda: all(client.is_idle for client in clients))
-        return ", ".join(f"a call of {client.name} has no result" for client in clients if not client.is_idle)
-
-    def _write_once_more(self) -> str:
-        """Brokers that refuse everything would break no other guarantee. The history has ended with the last read, so it lacks this."""
-        unrecorded = attrs.evolve(self.around, history=ClusterHistory(self.transport.now_ns))
-        idempotent = "idempotence" not in self.admin.lacks
-        producer = self.producers[LAST_PRODUCER] = RecordedProducer(unrecorded, LAST_PRODUCER, idempotent=idempotent)
-        results: dict[TopicPartition, CallResult] = {}
-
-        def all_written() -> bool:
-            places = [place for place in self.leaders(self.partitions) or () if not results.get(place, CallResult()).ok]
-            for topic, index in places:
-                results[topic, index] = producer.send(NumberedRecord(topic, index, "last", self.next_number(), None), 0)
-            self.wait(RECOVERY_MS, lambda: producer.is_idle)
-            return all(results[place].ok for place in places)
-
-        if self._repeat(all_written):
-            return ""
-        return ", ".join(
-            f"{key_of(place)} takes no record: {last.error}" for place, last in results.items() if not last.ok
-        )
-
-    def _finish_groups(self) -> str:
-        """Each group processes all records, and gets its offsets back. In a topic that was deleted, their positions mean nothing."""
-        problems = []
-        for group in dict.fromkeys(str(consumer.group) for consumer in self.consumers.values()):
-            members = [consumer for consumer in self.consumers.values() if consumer.group == group]
-            topics = sorted({topic for member in members for topic in member.topics})
-            ends = self._end_offsets(
-                [topic for topic in topics if not self.model.topics[topic].was_deleted], RECOVERY_MS
-            )
-            if unread := self._drain(members, ends or {}, RECOVERY_MS)[1]:
-                problems.append(f"group {group} has not read {unread} to its end")
-            errors = {key_of(place): self.committed(group, place, RECOVERY_MS).error for place in ends or ()}
-            problems += [f"group {group} gets no offset of {key}: {error}" for key, error in errors.items() if error]
-        return ", ".join(problems)
-
     def clean(self) -> list[str]:
         """End the faults, and delete the topics and groups of this run. Return the real names of those that are left."""
-        groups = dict.fromkeys(str(consumer.group) for consumer in self.consumers.values())
         left = [(name, self._topic_is_gone, "delete topics") for name in self.partitions]
-        left += [(group, self.admin.delete_group, "delete groups") for group in groups]
+        left += [(group, self.admin.delete_group, "delete groups") for group in self.groups()]
         is_usable, self.unusable = self.unusable is None, None
-        self._end_clients()
-        self._repair(list(self._faults))
+        self.unfinished = []  # the deletions get their full time
+        for producer in self.producers.values():
+            producer.kill()
+        for consumer in self.consumers.values():
+            consumer.close()
+        if self._reader is not None:
+            self._reader.kill()
+        self.nemesis.end_all()
         with suppress(UnusableKafkaError):
             if not is_usable:
                 self.admin.timeout_ms = LAST_ATTEMPT_MS
-            elif not self._settled:
+            elif self.model.records.healthy_since == inf:
                 self.heal()
             end_ms = self.now_ms() + (RECOVERY_MS if is_usable else LAST_ATTEMPT_MS)
 
@@ -355,7 +364,7 @@ class Session:
                         left.remove((name, delete, feature))
                 return all(feature in self.admin.lacks for _, _, feature in left)
 
-            self._repeat(all_gone, end_ms - self.now_ms())
+            self.repeat(all_gone, end_ms - self.now_ms())
         return [self.transport.prefix + name for name, _, _ in left]
 
     def _topic_is_gone(self, name: str) -> bool:

@@ -2,27 +2,36 @@
 
 from __future__ import annotations
 
+from collections import Counter, defaultdict
 from collections.abc import Callable, Collection, Mapping, Sequence
 from functools import partial
-from typing import Final, Literal, NamedTuple
+from typing import Any, Final, Literal, NamedTuple
 
 import attrs
 
 from tautolog.core.broker import Broker
 from tautolog.core.configs.broker import REPLICATION_FACTORS
+from tautolog.core.runtime.node import Peer, Request
 from tautolog.core.runtime.protections import Protection
 from tautolog.drawing.watching import Watch
 from tautolog.net.server.node import Fsync
+from tautolog.sim import probes
 from tautolog.sim.choices import Seeded
 from tautolog.sim.clients.link import ClientNode
 from tautolog.sim.clients.process import ClientProcess
 from tautolog.sim.cluster import Cluster
+from tautolog.sim.events import Occurrence
 from tautolog.sim.faults import FAULTS, Fault
+from tautolog.sim.network import Pipe
 from tautolog.sim.process import NodeFailed
+from tautolog.sim.roles import hosts
+from tautolog.sim.scheduler import MICROSECOND
 from tautolog.sim.server_process import ServerProcess
+from tautolog.sim.triggers import Triggers
 from tautolog.sim.world import World
 from tautolog.testing.fixtures.brokers import as_text
 from tautolog.testing.stateful.targets import SimulatedKafka
+from tautolog.testing.stateful.transport import BROKERS, OBSERVERS, Part
 
 
 class _Effect(NamedTuple):
@@ -67,6 +76,18 @@ SETTINGS: Final = {
 """A run lasts less than a minute. With Kafka's defaults, it would see no expired session, no retention and no compaction."""
 
 
+@attrs.define(eq=False)
+class _HeldPipe:
+    """A hold. It has a `pipe` from the moment at which its request is sent."""
+
+    api: int
+    part: Part
+    client: str | None
+    on_held: Callable[[str, None], None]
+    pipe: Pipe | None = None
+    fault: Fault | None = None
+
+
 class SimulatorTransport:
     """One world with started brokers. See `Transport` for the methods."""
 
@@ -93,6 +114,13 @@ class SimulatorTransport:
         self._clients: dict[str, ClientProcess] = {}
         self._effects: list[tuple[str, _Effect]] = []
         self._active: list[Fault] = []
+        self.syncs_in_order = target.fsync != Fsync.NEVER
+        self._holds: list[_HeldPipe] = []
+        self._triggers = Triggers(self.world, (), self._triggered)
+        self._armed: list[Callable[[Fault], None] | None] = []
+        self._handled: dict[str | None, Counter[int]] = defaultdict(Counter)
+        self.world.network.observers.append(self._sent)
+        self.world.node_observers.append(lambda _, node: probes.BROKER_RECEIVE.before(node, self._received))
         if watch is not None:
             watch.attach(self.world)
         self._cluster.start()
@@ -122,6 +150,69 @@ class SimulatorTransport:
                 raise
             self.failures.append(failure)
 
+    def _received(self, _now: Any, _sender: Peer, request: Request) -> None:
+        self._handled[request.client_id][request.key] += 1
+
+    def handled_requests(self, client: str) -> Counter[int]:
+        return self._handled[client]
+
+    def hold(
+        self, api: int, part: Part, client: str | None, on_held: Callable[[str, None], None]
+    ) -> Callable[[], None]:
+        self._holds.append(hold := _HeldPipe(api, part, client, on_held))
+        return partial(self._release, hold)
+
+    def _sent(self, pipe: Pipe, data: bytes) -> None:
+        for hold in self._holds if pipe.to_listener else ():
+            sender = pipe.link.source if pipe.link.source in self._clients else BROKERS
+            is_meant = sender not in {BROKERS, *OBSERVERS} if hold.client is None else sender == hold.client
+            if hold.pipe is None and is_meant and data[4:6] == hold.api.to_bytes(2, "big"):
+                hold.pipe = pipe if hold.part == "request" else pipe.connection.backward
+                hold.pipe.stalled = True
+                hold.fault = self._fault("stall", (hold.pipe.link.source, hold.pipe.link.target), 1)
+                hold.on_held(pipe.link.source, None)
+                return
+
+    def _release(self, hold: _HeldPipe) -> None:
+        if hold in self._holds:
+            self._holds.remove(hold)
+            if hold.fault is not None:
+                self._end(hold.fault)
+            for other in self._holds:
+                if other.pipe is not None:  # it may use the link that was just unblocked
+                    other.pipe.stalled = True
+
+    def trigger(
+        self, target: str, event: str, delay_us: int, on_due: Callable[[Sequence[int]], None]
+    ) -> Callable[[], None]:
+        """After an event, call `on_due` with the brokers that have a role. Return the function that disarms it."""
+        number, brokers = len(self._armed), list[int]()
+
+        def found(fault: Fault) -> None:
+            brokers.append(int(fault.target[0].removeprefix("broker-")))
+            if len(brokers) == 1:  # the other brokers of the role follow at the same instant
+                self.world.scheduler.after(0, lambda _: on_due(brokers) if self._armed[number] else None)
+
+        self._armed.append(found)
+        if event or hosts(self.world, target, Occurrence(), self.world.now_ms):
+            self._triggers.add(Fault(self.world.now_ms, "", (target,), amount=number, on=event, delay_us=delay_us))
+        else:
+            on_due(())
+        return partial(self._armed.__setitem__, number, None)
+
+    def _triggered(self, fault: Fault) -> None:
+        if (found := self._armed[fault.amount]) is not None:
+            found(fault)
+
+    def _fault(self, kind: str, machines: tuple[str, ...], amount: int) -> Fault:
+        """Its time is rounded up to a microsecond, so that a picture shows it after the call that has just returned."""
+        at_ms, delay_us = divmod(self.world.now_ns // MICROSECOND, 1000)
+        return Fault(at_ms, kind, machines, amount=amount, delay_us=delay_us + 1)
+
+    def _end(self, fault: Fault) -> None:
+        FAULTS[fault.kind].end(self.world, fault)
+        self.struck.append(attrs.evolve(fault, for_ms=self.world.now_ms - fault.at_ms))
+
     def strike(self, fault: str, broker: int) -> None:
         host = f"broker-{broker}"
         others = [process.name for process in self._cluster.brokers if process.name != host]
@@ -133,17 +224,16 @@ class SimulatorTransport:
                 self._begin(effect, host, peer)
 
     def _begin(self, effect: _Effect, *machines: str) -> None:
-        fault = Fault(self.world.now_ms, effect.kind, machines, amount=effect.amount)
+        fault = self._fault(effect.kind, machines, effect.amount)
         self._active.append(fault)
         FAULTS[fault.kind].begin(self.world, fault)
 
     def repair(self, faults: Mapping[int, Collection[str]]) -> None:
-        hosts = [f"broker-{broker}" for broker in faults]
-        self._effects = [(host, effect) for host, effect in self._effects if host not in hosts]
-        for fault in [fault for fault in self._active if fault.target[0] in hosts]:
+        repaired = [f"broker-{broker}" for broker in faults]
+        self._effects = [(host, effect) for host, effect in self._effects if host not in repaired]
+        for fault in [fault for fault in self._active if fault.target[0] in repaired]:
             self._active.remove(fault)
-            FAULTS[fault.kind].end(self.world, fault)
-            self.struck.append(attrs.evolve(fault, for_ms=self.world.now_ms - fault.at_ms))
+            self._end(fault)
         for fault in self._active:
             if fault.kind in {"cut", "cut-one-way"}:  # two isolated brokers share a link, which was just healed
                 FAULTS[fault.kind].begin(self.world, fault)

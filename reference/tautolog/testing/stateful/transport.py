@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+from collections import Counter
 from collections.abc import Callable, Collection, Mapping, Sequence
 from typing import Any, Final, Literal, Protocol, TypeAlias
 
@@ -11,6 +12,8 @@ from tautolog.sim.clients.link import ClientNode
 Part: TypeAlias = Literal["request", "response"]
 OBSERVERS: Final = ("admin", "reader")
 """The clients through which the cluster itself looks at the brokers."""
+BROKERS: Final = "@brokers"
+"""Stands for the client in a hold of a request between two simulated brokers."""
 
 
 class ClientHost(Protocol):
@@ -40,6 +43,8 @@ class Transport(Protocol):
     faults: Collection[str]
     starts_need_majority: bool
     """Whether `repair` waits for a broker that can become ready only beside a majority."""
+    syncs_in_order: bool
+    """Whether the brokers promise that a power cut tears no transaction, and lets no group skip later records."""
     time_scale: int
     """How many milliseconds pass for the brokers in one millisecond of the run."""
 
@@ -56,13 +61,16 @@ class Transport(Protocol):
         """The reason why a connection has failed last, or an empty text."""
 
     def hold(
-        self, api: int, part: Part, client: str | None, on_held: Callable[[str, Request], None]
+        self, api: int, part: Part, client: str | None, on_held: Callable[[str, Request | None], None]
     ) -> Callable[[], None]:
         """Hold the next request with this API key, or the next response to one, and all that follows it on its connection.
 
         None means any client but the `OBSERVERS`. The connection to the broker stays open, even if the client closes it.
-        `on_held` gets the name of the client and the request. The returned function delivers the message, or disarms the hold.
+        `on_held` gets the name of the client, and on real brokers the request. The returned function delivers the message, or disarms the hold.
         """
+
+    def handled_requests(self, client: str) -> Counter[int] | None:
+        """How many requests of this client the brokers have handled, by API key. None if that cannot be seen."""
 
     def strike(self, fault: str, broker: int) -> None:
         """Begin a fault."""

@@ -104,6 +104,7 @@ class SocketTransport:
     """The clients of one run with real brokers. See `Transport` for the methods."""
 
     starts_need_majority = True
+    syncs_in_order = False
 
     def __init__(self, target: Kafka | ExternalKafka) -> None:
         if not target.bootstrap:
@@ -316,6 +317,9 @@ class SocketTransport:
     def _has(self, fault: str, connection: BrokerConnection) -> bool:
         faults = self._network_faults
         return bool(faults) and (fault, self.health.node_ids.get(connection.address[:2])) in faults
+
+    def handled_requests(self, client: str) -> None:
+        """A request without a response can still be anywhere on its way."""
 
     def strike(self, fault: str, broker: int) -> None:
         if fault not in self._processes.faults:

@@ -1,0 +1,303 @@
+"""The consumers of a `Cluster`."""
+
+from __future__ import annotations
+
+from collections.abc import Callable, Collection, Sequence
+from typing import Any, NamedTuple
+
+from tautolog.core.runtime.ports import Instant
+from tautolog.protocol.errors import ErrorCode
+from tautolog.protocol.messages.fetch import PartitionData
+from tautolog.protocol.records.batch import batches
+from tautolog.protocol.topic_partition import TopicPartition
+from tautolog.sim.clients import consumer as events
+from tautolog.sim.clients.consumer import Consumer
+from tautolog.sim.clients.fetching import Consumed
+from tautolog.testing.stateful.clients import POLL_MS, RETRY_MS, SESSION_MS, RecordedClient, Surroundings
+from tautolog.testing.stateful.contents import Content
+from tautolog.testing.stateful.history import Operation, key_of
+from tautolog.testing.stateful.model.groups import Commit, Owner
+from tautolog.testing.stateful.model.violations import Violation
+from tautolog.testing.stateful.results import STATUS_OF, CallResult, NumberedRecord, Status, error_name
+
+
+class Polled(NamedTuple):
+    """The offsets after the polled records, and who the member was when it polled them."""
+
+    offsets: dict[Owner, int]
+    generation: int
+    member_id: str
+
+
+class RecordedConsumer(RecordedClient):
+    """A consumer with `read_committed` that begins at the first offset. Without a group, it reads the partitions of `assign`."""
+
+    def __init__(
+        self, around: Surroundings, name: str, group: str | None = None, protocol: str = "classic", **options: Any
+    ) -> None:
+        self.group, self.protocol = group, protocol
+        self.process = around.history.new_process(name)
+        self.topics: Sequence[str] = ()
+        self.started = CallResult()
+        self.has_left = False
+        self.in_transaction = False
+        """An application does not poll until the transaction with its offsets has ended, so it takes part in no rebalance."""
+        self.owned: dict[TopicPartition, Owner] = {}
+        self.last_stable_offsets: dict[TopicPartition, int] = {}
+        self._began = around.model.moment()
+        self._next: dict[TopicPartition, int | None] = {}
+        """The offset after the last polled record. None while the consumer asks for the first offset."""
+        self._uncommitted: dict[TopicPartition, int] = {}
+        """The position before the records that were polled after the last commit."""
+        self._responded: dict[TopicPartition, int] = {}
+        """The moment of the last fetch response. The next request is later."""
+        self._restamped: set[TopicPartition] = set()
+        self._lookups: dict[int, tuple[Operation, int]] = {}
+        self._commits: dict[int, tuple[Operation, list[Commit]]] = {}
+        self._results: dict[int, CallResult] = {}
+        session_ms = SESSION_MS * around.transport.time_scale
+        super().__init__(
+            around,
+            name,
+            Consumer,
+            group_id=None if group is None else around.transport.prefix + group,
+            group_protocol=protocol,
+            session_timeout_ms=session_ms,
+            max_poll_interval_ms=session_ms,
+            api_timeout_ms=RETRY_MS,
+            auto_offset_reset="earliest",
+            committed_only=True,
+            **{"heartbeat_interval_ms": 500} | options,
+        )
+        self._node.fetcher.on_data = self._fetched
+
+    def assign(self, places: Sequence[TopicPartition]) -> None:
+        """Read these partitions."""
+        self._history.whole(self.process, "assign", [(place, None) for place in places])
+        real_places = list(map(self._real, places))
+        self._node.fetcher.markers = {real: set() for real in real_places}
+        self._act(lambda now: self._node.assign(now, real_places))
+
+    @property
+    def markers(self) -> dict[TopicPartition, list[int]]:
+        """The offsets of the transaction markers that it has passed in the partitions of `assign`."""
+        return {self._place(real): sorted(offsets) for real, offsets in self._node.fetcher.markers.items()}
+
+    def subscribe(self, topics: Sequence[str]) -> None:
+        """Join the group. The member takes part in rebalances between its calls, too, as a running application does."""
+
+        def stay() -> None:
+            if not self.in_transaction:
+                self._node.poll(self._node.now, 0)
+            if not self.has_left:
+                self._node.after(POLL_MS, stay)
+
+        def subscribe(now: Instant) -> None:
+            self._node.subscribe(now, [self._prefix + topic for topic in topics])
+            stay()
+
+        self.topics = topics
+        self._model.groups.joins(str(self.group), self.protocol)
+        self._act(subscribe)
+
+    @property
+    def is_member(self) -> bool:
+        """Whether it runs, and has not left its group."""
+        return self.is_alive and not self.has_left
+
+    @property
+    def is_idle(self) -> bool:
+        """Whether each commit has ended."""
+        return not self._results
+
+    @property
+    def has_records(self) -> bool:
+        """Whether a poll would return records."""
+        return any(position.buffered for position in self._node.positions.values())
+
+    @property
+    def has_uncommitted(self) -> bool:
+        """Whether it has polled records since its last commit."""
+        return bool(self._uncommitted)
+
+    def has_reached(self, place: TopicPartition, offset: int) -> bool:
+        """Whether the consumer owns the partition, and has no record below the offset left to read."""
+        position = self._node.positions.get(self._real(place))
+        return position is not None and position.next_offset >= offset
+
+    def poll(self, max_records: int, transform: Callable[[list[NumberedRecord]], object] | None = None) -> CallResult:
+        """Take the records that have arrived. In a group, they count as processed. `transform` gets them before any rebalance."""
+        result = CallResult()
+
+        def poll(now: Instant) -> None:
+            self._node.poll(now, 0)
+            self._look()  # a rebalance comes before the records
+            records = [self._take(consumed) for consumed in self._node.poll(now, max_records)]
+            result.status, result.value = "ok", records
+            parts = [((record.topic, record.partition), record) for record in records]
+            self._history.whole(self.process, "poll", parts, **({} if self.group is None else {"group": self.group}))
+            for place, record in parts if self.group is not None else ():
+                self._history.whole(self.process, "process", [(place, record.offset)], group=self.group)
+            if records and transform is not None:
+                transform(records)
+
+        self._act(poll)
+        return result
+
+    def _take(self, consumed: Consumed) -> NumberedRecord:
+        place = self._place((consumed.topic, consumed.partition))
+        headers = tuple((name, _copy(value)) for name, value in consumed.headers)
+        timestamp_ms = None if place in self._restamped else consumed.timestamp_ms
+        content = Content(_copy(consumed.key), _copy(consumed.value), headers, timestamp_ms)
+        record, position = content.record(place, consumed.offset), self._next[place] or 0
+        self._model.records.polled(record, content, position)
+        self._uncommitted.setdefault(place, position)
+        self._next[place] = consumed.offset + 1
+        return record
+
+    def polled(self, places: Collection[TopicPartition] | None = None) -> Polled:
+        """The positions in the partitions with uncommitted records, or in those of `places` that it owns."""
+        wanted = [place for place in self.owned if place in (self._uncommitted if places is None else places)]
+        offsets = {self.owned[place]: offset for place in wanted if (offset := self._next.get(place)) is not None}
+        return Polled(offsets, self._node.membership.assigned_generation, self._node.membership.member_id)
+
+    def commit(self, places: Collection[TopicPartition] | None = None) -> CallResult:
+        """Commit the offsets after the polled records, or the positions in `places`."""
+        result = CallResult()
+
+        def commit(now: Instant) -> None:
+            chosen = {self._real(owner.place): offset for owner, offset in self.polled(places).offsets.items()}
+            self._results[self._node.commit(now, None if places is None else chosen)] = result
+            self._uncommitted.clear()
+
+        self._act(commit)
+        return result
+
+    def transaction_ended(self, status: Status) -> None:
+        """After an abort, read the records of the transaction again. If the outcome is unknown, only the group knows where to go on."""
+
+        def go_on(now: Instant) -> None:
+            self._node.now = now
+            if status == "unknown":
+                self._node.membership.leave()
+                self._node.on_lost()
+            for place, offset in self._uncommitted.items() if status == "refused" else ():
+                self._history.whole(self.process, "seek", [(place, None)])
+                self._node.seek(now, self._real(place), offset)
+                self._next[place] = offset
+            self._uncommitted.clear()
+            self.in_transaction = False
+
+        if self.is_alive:
+            self.host.act(go_on)
+
+    def close(self) -> None:
+        """Leave the group, and read no more."""
+        self.has_left = True
+        self._act(self._node.close)
+
+    def _place(self, real: TopicPartition) -> TopicPartition:
+        return real[0].removeprefix(self._prefix), real[1]
+
+    def _real(self, place: TopicPartition) -> TopicPartition:
+        return self._prefix + place[0], place[1]
+
+    def _fetched(self, real: TopicPartition, data: PartitionData) -> None:
+        place, records = self._place(real), self._node.positions[real].buffered
+        self._responded[place], self.last_stable_offsets[place] = self._model.moment(), data.last_stable_offset
+        if not records or self._node.fetcher.errors:
+            return
+        if any(batch.log_append_time for batch in batches(data.records or b"")):
+            self._restamped.add(place)
+        for name, limit in (("high watermark", data.high_watermark), ("last stable offset", data.last_stable_offset)):
+            if 0 <= limit <= records[-1].offset:
+                text = f"a fetch returned offset {records[-1].offset} of {key_of(place)} with the {name} {limit}"
+                self._model.violations.append(Violation("wrong-offset", text, place))
+
+    def _look(self) -> None:
+        for event in self._node.take_events():
+            match event:
+                case events.Assigned() | events.Revoked():
+                    self._rebalanced(event)
+                case events.Looking():
+                    asked = [(self._place(real), None) for real in event.partitions]
+                    operation = self._history.begin(self.name, "committed", asked, group=self.group)
+                    self._lookups[event.ticket] = operation, self._model.moment()
+                case events.Found():
+                    self._found(event)
+                case events.Committing():
+                    self._committing(event)
+                case events.Committed():
+                    self._committed(event)
+                case events.Trouble():
+                    self._troubled(self._place(event.partition), event)
+        for real, position in self._node.positions.items():
+            place = self._place(real)
+            if position.resetting:
+                self._next[place] = None
+            elif position.fetch_offset >= 0 and self._next.get(place) is None:
+                if place in self._next:
+                    self._model.records.begins_at(place, position.fetch_offset)
+                self._next[place] = position.fetch_offset
+
+    def _troubled(self, place: TopicPartition, event: events.Trouble) -> None:
+        if event.error == ErrorCode.OFFSET_OUT_OF_RANGE:
+            self._history.whole(self.process, "seek", [(place, None)])
+            self._model.records.out_of_range(place, self._next.get(place) or 0, self._responded.get(place, self._began))
+        elif event.error == ErrorCode.CORRUPT_MESSAGE:
+            text = f"a fetch of {key_of(place)} returned a corrupt batch: {event.text}"
+            self._model.violations.append(Violation("changed-record", text, place))
+
+    def _rebalanced(self, event: events.Assigned | events.Revoked) -> None:
+        fields = {"group": self.group, "member": self._node.membership.member_id}
+        for place in map(self._place, event.partitions):
+            self._next.pop(place, None)
+            self._uncommitted.pop(place, None)
+            if isinstance(event, events.Revoked):
+                del self.owned[place]
+            else:
+                self.owned[place] = Owner(self.name, str(self.group), place, -1, self._began, self._model.moment())
+        if isinstance(event, events.Assigned):
+            self.started.status = "ok"
+            fields |= self._generation(event.generation)
+            for owner in self.owned.values():
+                self._model.groups.assigned(owner, event.generation)
+        self._history.whole(self.process, "assigned", [(self._place(real), None) for real in event.held], **fields)
+
+    def _generation(self, generation: int) -> dict[str, int]:
+        """The checkers know only the generations of the classic protocol, and expect that they never start again."""
+        is_comparable = self.protocol == "classic" and self.group not in self._model.groups.renumbered
+        return {"generation": generation} if is_comparable else {}
+
+    def _found(self, event: events.Found) -> None:
+        operation, asked = self._lookups.pop(event.ticket)
+        if event.offsets is not None:
+            offsets = {self._place(real): offset for real, offset in event.offsets.items()}
+            operation.parts = [(place, offsets.get(place)) for place, _ in operation.parts]
+            for place, offset in operation.parts:
+                self._model.groups.fetched_offset(str(self.group), place, offset, asked)
+        self._history.end(operation, "fail" if event.offsets is None else "ok")
+
+    def _committing(self, event: events.Committing) -> None:
+        parts = [(self._place(real), offset) for real, offset in event.offsets.items()]
+        operation = self._history.begin(
+            self.name, "commit", parts, group=self.group, **self._generation(event.generation)
+        )
+        commits = [self._model.groups.commit(self.owned[place], offset) for place, offset in parts]
+        self._commits[event.ticket] = operation, commits
+
+    def _committed(self, event: events.Committed) -> None:
+        (operation, commits), result = self._commits.pop(event.ticket), self._results.pop(event.ticket)
+        result.status, result.value = STATUS_OF[event.outcome], dict(operation.parts)
+        result.error = "" if result.ok else error_name(event.error) or "no response"
+        self._around.counts["commits"] += result.ok and bool(commits)
+        for commit in commits:
+            self._model.groups.committed(commit, result.status, may_arrive_again=event.unanswered)
+        self._history.end(operation, event.outcome)
+        if result.ok and event.unanswered:  # the first attempt is a commit of its own, whose result is unknown
+            self._history.end(self._history.begin(self.name, "commit", operation.parts, **operation.fields), "info")
+
+
+def _copy(data: bytes | None) -> bytes | None:
+    """A decoded field can be a view of the response."""
+    return None if data is None else bytes(data)

@@ -1,0 +1,162 @@
+"""The committed offsets of each group, and the members that own its partitions.
+
+A *generation* is that of the classic protocol, or the member epoch of the consumer protocol (KIP-848). In both, a member gets the
+partition of another member only in a higher generation.
+"""
+
+from __future__ import annotations
+
+from collections import defaultdict
+from collections.abc import Callable
+from math import inf
+
+import attrs
+
+from tautolog.protocol.topic_partition import TopicPartition
+from tautolog.testing.stateful.history import key_of
+from tautolog.testing.stateful.model.records import RecordsModel
+from tautolog.testing.stateful.model.transactions import Transaction
+from tautolog.testing.stateful.model.violations import Suspicion, Violation
+from tautolog.testing.stateful.results import Status
+
+
+@attrs.define(eq=False)
+class Owner:
+    """A member that was assigned a partition, as the member itself sees it. Its times are moments of the model."""
+
+    client: str
+    group: str
+    place: TopicPartition
+    generation: int
+    started: int
+    """When the process of the member started."""
+    assigned: int
+
+
+@attrs.define(eq=False)
+class Commit:
+    """A commit of one offset. Its times are moments of the model, and `inf` means not yet."""
+
+    offset: int | None
+    began: float
+    confirmed: float = inf
+    ended: float = inf
+    """The moment from which no attempt of this commit can reach a broker."""
+    owner: Owner | None = None
+    successor: Owner | None = None
+    """A member that had taken the partition over before this commit began."""
+    transaction: Transaction | None = None
+
+
+@attrs.define
+class Progress:
+    """One partition in one group."""
+
+    commits: list[Commit] = attrs.field(factory=lambda: [Commit(None, 0, 0, 0)])
+    owners: list[Owner] = attrs.field(factory=list)
+    by_generation: dict[int, Owner] = attrs.field(factory=dict)
+    jumps: list[tuple[range, Violation]] = attrs.field(factory=list)
+    """The offsets that a wrong committed offset has skipped or repeated."""
+
+
+class GroupsModel:
+    """All groups of a run."""
+
+    def __init__(self, violations: list[Violation], moment: Callable[[], int], records: RecordsModel) -> None:
+        self.progress: dict[tuple[str, TopicPartition], Progress] = defaultdict(Progress)
+        self.renumbered: set[str] = set()
+        """The groups whose generations may have started again: an empty group can be deleted, or replaced by one of the other protocol."""
+        self._protocols: dict[str, str] = {}
+        self._violations, self._moment, self._records = violations, moment, records
+
+    # members
+
+    def joins(self, group: str, protocol: str) -> None:
+        """A new member asks to join."""
+        if self._protocols.setdefault(group, protocol) != protocol:
+            self.renumbered.add(group)
+
+    def assigned(self, owner: Owner, generation: int) -> None:
+        """A member has got a partition, or keeps it in a new generation."""
+        progress, owner.generation = self.progress[owner.group, owner.place], generation
+        if owner not in progress.owners:
+            progress.owners.append(owner)
+        other = progress.by_generation.setdefault(generation, owner)
+        if other.started != owner.started and owner.group not in self.renumbered:
+            text = f"{other.client} and {owner.client} both own {key_of(owner.place)} in generation {generation}"
+            self._violated("two-owners", text, owner.place)
+
+    def _has_replaced(self, other: Owner, owner: Owner) -> bool:
+        """A member can hear late of an old assignment, so the order of the responses alone proves nothing."""
+        is_higher = owner.group not in self.renumbered and other.generation > owner.generation
+        is_later = other.started > owner.assigned or (other.assigned > owner.assigned and is_higher)
+        return is_later and other.started != owner.started
+
+    # committed offsets
+
+    def commit(self, owner: Owner, offset: int, transaction: Transaction | None = None) -> Commit:
+        """A member asks to commit an offset, perhaps as a part of a transaction."""
+        progress = self.progress[owner.group, owner.place]
+        successor = next((other for other in progress.owners if self._has_replaced(other, owner)), None)
+        progress.commits.append(Commit(offset, self._moment(), inf, inf, owner, successor, transaction))
+        if transaction is not None:
+            transaction.topics.add(owner.place[0])
+        return progress.commits[-1]
+
+    def committed(self, commit: Commit, status: Status, *, may_arrive_again: bool = False) -> None:
+        """A commit has ended. An attempt without a response can still replace a later commit, because commits have no sequence."""
+        if status == "refused":
+            commit.ended = -inf
+        elif status == "ok":
+            commit.confirmed = self._moment()
+            commit.ended = inf if may_arrive_again else commit.confirmed
+            if (owner := commit.owner) and commit.successor:
+                text = f"{owner.client} has committed offset {commit.offset} of {key_of(owner.place)}"
+                self._violated("zombie-commit", f"{text} after {commit.successor.client} got it", owner.place)
+
+    def fetched_offset(self, group: str, place: TopicPartition, offset: int | None, asked: int) -> None:
+        """A client has asked for the stable committed offset at the moment `asked`."""
+        progress = self.progress[group, place]
+        last = max((commit for commit in progress.commits if commit.confirmed < asked), key=lambda commit: commit.began)
+        sources = [commit for commit in progress.commits if commit.offset == offset]
+        for commit in sources:
+            if commit.ended >= last.began and (commit.transaction is None or commit.transaction.may_commit):
+                return
+        suspicions: list[Suspicion] = []
+        for commit in progress.commits:
+            if commit.transaction is not None:
+                suspicions += commit.transaction.if_visible() if commit in sources else ()
+                suspicions += commit.transaction.if_missing() if commit is last else ()
+        for source in (commit.transaction for commit in sources if commit.transaction is not None):
+            if "offsets" in source.unanswered:  # it takes effect in any later transaction with offsets of the group
+                suspicions += [(number, "offsets") for number in self._transactions_since(group, last.began)]
+        text = f"group {group} has committed {last.offset} for {key_of(place)}, but got back {offset}"
+        violation = self._violated("lost-commit", text, place, tuple(suspicions))
+        progress.jumps.append((range(*sorted([offset or 0, last.offset or 0])), violation))
+
+    def _transactions_since(self, group: str, moment: float) -> list[int]:
+        commits = [commit for (name, _), known in self.progress.items() if name == group for commit in known.commits]
+        return [commit.transaction.number for commit in commits if commit.transaction and commit.began >= moment]
+
+    def resumes_at(self, group: str, place: TopicPartition, offset: int, end: int) -> None:
+        """Without a fault, a group has this committed offset, and afterwards the partition has this end.
+
+        A member that runs during an accepted loss keeps its position, so it may itself commit an offset beyond the end.
+        """
+        topic = self._records.topics[place[0]]
+        is_its_own_doing = any(
+            commit.owner and commit.owner.assigned < ended and began < commit.ended and (commit.offset or 0) >= offset
+            for commit in self.progress[group, place].commits
+            for began, ended in topic.losses
+        )
+        if offset > end and topic.loses_in_order and not topic.was_deleted and not is_its_own_doing:
+            text = f"group {group} resumes at offset {offset} of {key_of(place)}, which ends at {end}"
+            self._violations.append(Violation("commit-beyond-end", text, place))
+
+    def _violated(
+        self, name: str, text: str, place: TopicPartition, suspicions: tuple[Suspicion, ...] = ()
+    ) -> Violation:
+        violation = Violation(name, text, place, suspicions=suspicions)
+        if not self._records.topics[place[0]].reuses_offsets:
+            self._violations.append(violation)
+        return violation

@@ -1,0 +1,377 @@
+"""The records of each partition: what was sent, where clients have seen it, and what may have removed it."""
+
+from __future__ import annotations
+
+from bisect import bisect
+from collections import defaultdict
+from collections.abc import Callable, Collection, Iterable, Mapping, Sequence
+from math import inf
+from typing import Final
+
+import attrs
+
+from tautolog.protocol.topic_partition import TopicPartition
+from tautolog.testing.stateful.contents import Content
+from tautolog.testing.stateful.history import key_of
+from tautolog.testing.stateful.model.transactions import Transaction
+from tautolog.testing.stateful.model.violations import Suspicion, Violation
+from tautolog.testing.stateful.results import NumberedRecord, Status
+
+CLOCK_ERROR_MS: Final = 60_000
+"""Retention compares the clock of a broker with that of a producer. They may differ by this much."""
+
+
+@attrs.define(eq=False)
+class Sent:
+    """A record that a producer has sent."""
+
+    place: TopicPartition
+    number: int
+    content: Content
+    producer: int
+    transaction: Transaction | None
+    moment: int
+    sent_ms: int
+    least_offset: int
+    """The end of the partition, as far as clients knew it when the record was sent."""
+    tracked: bool
+    """False if the record may belong to a deleted topic of the same name, or to an accepted loss. Then its offset means nothing."""
+    is_of_zombie: bool
+    status: Status = "unknown"
+    offset: int | None = None
+    deleted: bool = False
+
+    @property
+    def is_durable(self) -> bool:
+        """Whether consumers must get it."""
+        committed = self.transaction is None or self.transaction.state == "committed"
+        return self.tracked and self.offset is not None and committed
+
+    @property
+    def is_void(self) -> bool:
+        """Whether consumers must never get it."""
+        return self.status == "refused" or (self.transaction is not None and self.transaction.state == "aborted")
+
+
+@attrs.define
+class Partition:
+    """The records that were sent, by number and by key, and in `log` those that clients have seen at an offset."""
+
+    sent: dict[int, Sent] = attrs.field(factory=dict)
+    by_key: dict[bytes | None, list[Sent]] = attrs.field(factory=lambda: defaultdict(list))
+    log: dict[int, Sent] = attrs.field(factory=dict)
+    end: int = 0
+    acknowledged: dict[int, list[tuple[int, int, int]]] = attrs.field(factory=lambda: defaultdict(list))
+    """For each producer, the moments, offsets and numbers of its acknowledged records, in the order of the sends."""
+    gaps: dict[tuple[int, int], int] = attrs.field(factory=dict)
+    """The offset ranges that a consumer has passed without getting a record, and the first moment of that."""
+    listed_end: int = 0
+    """The highest end offset that a leader has reported while there was no fault."""
+
+
+@attrs.define
+class Topic:
+    """Everything that may ever have removed records of a topic. A broker may learn late that a config was taken back."""
+
+    partitions: dict[int, Partition] = attrs.field(factory=lambda: defaultdict(Partition))
+    retention_ms: float = inf
+    delete_retention_ms: float = inf
+    compacted: bool = False
+    was_deleted: bool = False
+    in_doubt: bool = False
+    """From a deletion until all brokers know the next topic of this name, a request can reach either of the two."""
+    losses: list[tuple[float, float]] = attrs.field(factory=list)
+    """The periods, in moments, during which the test accepts that the topic loses records."""
+    loses_in_order: bool = True
+    """Whether each accepted loss must keep transactions whole, and committed offsets within the log."""
+
+    @property
+    def reuses_offsets(self) -> bool:
+        """Whether an offset may rightly have had two records. Then the position of a consumer means nothing."""
+        return self.was_deleted or bool(self.losses)
+
+    @property
+    def removes_records(self) -> bool:
+        """Whether retention, compaction or a deletion may have removed records."""
+        return self.retention_ms < inf or self.compacted or self.was_deleted
+
+
+class RecordsModel:
+    """All topics of a run."""
+
+    def __init__(self, violations: list[Violation], moment: Callable[[], int], now_ms: Callable[[], int]) -> None:
+        self.topics: dict[str, Topic] = defaultdict(Topic)
+        self.healthy_since: float = 0
+        """The moment from which there was no fault. Before it, a deposed leader or coordinator may respond with old state."""
+        self._violations, self._moment, self._now_ms = violations, moment, now_ms
+
+    # topics
+
+    def configure(self, name: str, config: Mapping[str, str]) -> Topic:
+        """A client asks for these configs. Return the topic as it was, for `refused`."""
+        topic, before = self.topics[name], attrs.evolve(self.topics[name])
+        limits = {key: int(value) for key, value in config.items() if value.strip().isdecimal()}
+        topic.compacted |= "compact" in config.get("cleanup.policy", "")
+        retention_ms = 0 if "retention.bytes" in limits else limits.get("retention.ms", inf)
+        topic.retention_ms = min(topic.retention_ms, retention_ms)
+        topic.delete_retention_ms = min(topic.delete_retention_ms, limits.get("delete.retention.ms", inf))
+        return before
+
+    def refused(self, name: str, before: Topic) -> None:
+        """The brokers have refused the configs, so these remove no record."""
+        self.topics[name] = attrs.evolve(before, loses_in_order=self.topics[name].loses_in_order)
+
+    def delete(self, name: str) -> None:
+        """A client asks to delete the topic."""
+        self._forget(name)
+        self.topics[name].was_deleted = self.topics[name].in_doubt = True
+
+    def _forget(self, name: str) -> None:
+        self.check_gaps([name])
+        partitions = self.topics[name].partitions
+        for index, partition in partitions.items():
+            partitions[index] = Partition(partition.sent, partition.by_key)
+            for sent in partition.sent.values():
+                sent.tracked = False
+
+    def acknowledged_records(self, name: str) -> list[Sent]:
+        """The records of a topic that no producer will send again."""
+        partitions = self.topics[name].partitions.values()
+        return [sent for partition in partitions for sent in partition.sent.values() if sent.status == "ok"]
+
+    def created(self, name: str, earlier: Iterable[Sent]) -> None:
+        """All brokers know a new topic. The `earlier` records were acknowledged before a client asked for it."""
+        self.topics[name].in_doubt = False
+        for sent in earlier:
+            sent.deleted = True
+
+    def shortened_topics(self) -> set[str]:
+        """The topics that may rightly lack records."""
+        return {name for name, topic in self.topics.items() if topic.removes_records or topic.losses}
+
+    # faults
+
+    def may_lose(self, name: str, *, in_order: bool) -> None:
+        """The test accepts that the topic loses any of its records, and those that are sent until the cluster is healthy again."""
+        self._forget(name)
+        self.topics[name].losses.append((self._moment(), inf))
+        self.topics[name].loses_in_order &= in_order
+
+    def healed(self) -> None:
+        """All faults have ended, and the cluster is whole."""
+        self.healthy_since = min(self.healthy_since, self._moment())
+        for topic in self.topics.values():
+            topic.losses[:] = [(began, min(ended, self.healthy_since)) for began, ended in topic.losses]
+
+    # producers
+
+    def send(self, record: NumberedRecord, content: Content, producer: int, transaction: Transaction | None) -> Sent:
+        """A producer sends a record."""
+        place, topic, moment = (record.topic, record.partition), self.topics[record.topic], self._moment()
+        partition = self._partition(place)
+        tracked = not topic.in_doubt and all(ended < moment for _, ended in topic.losses)
+        is_fenced = bool(transaction and transaction.ownership and transaction.ownership.is_fenced)
+        sent = partition.sent[record.number] = Sent(
+            place, record.number, content, producer, transaction, moment, self._now_ms(), partition.end, tracked, is_fenced
+        )  # fmt: skip
+        partition.by_key[content.key].append(sent)
+        if transaction is not None:
+            transaction.topics.add(record.topic)
+        return sent
+
+    def sent(self, sent: Sent, status: Status, offset: int | None) -> None:
+        """A send has ended."""
+        sent.status = status
+        if not sent.tracked:
+            return
+        if status == "refused" and sent.offset is not None:
+            self._violated("forbidden-record", sent, "was refused after a consumer got it")
+        if status == "ok" and sent.is_of_zombie and not self.topics[sent.place[0]].reuses_offsets:
+            self._violated("zombie-write", sent, "was acknowledged, although its producer had been replaced")
+        if status == "ok" and offset is not None:
+            self._seen_at(sent, offset)
+            acknowledged = self._partition(sent.place).acknowledged[sent.producer]
+            index = bisect(acknowledged, (sent.moment,))
+            for moment, its_offset, number in acknowledged[max(0, index - 1) : index + 1]:
+                if (moment < sent.moment) != (its_offset < offset):
+                    self._violated("reordered-record", sent, f"and record {number} have swapped their order")
+            acknowledged.insert(index, (sent.moment, offset, sent.number))
+
+    def _seen_at(self, sent: Sent, offset: int) -> None:
+        partition = self._partition(sent.place)
+        other = partition.log.setdefault(offset, sent)
+        if other is not sent:
+            self._violated("moved-record", other, f"was at offset {offset}, and now record {sent.number} is there")
+        elif sent.offset not in {None, offset}:
+            self._violated("moved-record", sent, f"is at the offsets {sent.offset} and {offset}")
+        elif offset < sent.least_offset:
+            self._violated("reordered-record", sent, f"is at offset {offset}, before records that were written earlier")
+        sent.offset, partition.end = offset, max(partition.end, offset + 1)
+
+    # consumers, which all have `read_committed`
+
+    def polled(self, record: NumberedRecord, content: Content, position: int) -> None:
+        """A consumer at `position` gets a record."""
+        assert record.offset is not None
+        place = record.topic, record.partition
+        partition = self._partition(place)
+        sent = partition.sent.get(record.number) or partition.log.get(record.offset)
+        if sent is None:
+            text = f"offset {record.offset} of {key_of(place)} has a record that nobody has sent there"
+            self._violations.append(Violation("forbidden-record", text, place))
+            return
+        if difference := sent.content.difference(content):
+            self._violated("changed-record", sent, f"was read with {difference}")
+            return
+        if sent.transaction is not None and not sent.transaction.may_commit:
+            if self.topics[record.topic].loses_in_order:  # otherwise the marker of its abort may be lost
+                text = f"was read, but its transaction is {sent.transaction.state}"
+                self._violated("forbidden-record", sent, text, sent.transaction.if_visible())
+        elif sent.is_void and sent.tracked:
+            self._violated("forbidden-record", sent, "was read, but it was refused")
+        elif sent.transaction is not None:
+            sent.transaction.state = "committed"
+        if sent.tracked:
+            self._seen_at(sent, record.offset)
+        if record.offset < position and not self.topics[record.topic].reuses_offsets:
+            self._violated("skipped-record", sent, f"was read again by a consumer at offset {position}")
+        self.passed(place, position, record.offset)
+
+    def passed(self, place: TopicPartition, first: int, end: int) -> None:
+        """A consumer has passed these offsets without getting a record."""
+        if first < end and not self.topics[place[0]].reuses_offsets:
+            self._partition(place).gaps.setdefault((first, end), self._moment())
+
+    def check_gaps(self, names: Iterable[str]) -> None:
+        """Check what consumers have passed. This comes last, because a record in a gap can still be acknowledged or committed."""
+        for name in names:
+            for index, partition in self.topics[name].partitions.items():
+                for (first, end), moment in partition.gaps.items():
+                    for sent in self.durable((name, index), first, end):
+                        if not self._may_be_compacted(sent, moment):
+                            text = f"is at offset {sent.offset}, but a consumer at offset {first} went on to {end}"
+                            self._missing("skipped-record", sent, text)
+
+    def begins_at(self, place: TopicPartition, offset: int) -> None:
+        """A consumer has asked for the first offset of a partition."""
+        if not self.topics[place[0]].reuses_offsets:
+            for sent in self.durable(place, 0, offset):
+                if not self.may_be_removed(sent):
+                    text = f"was at offset {sent.offset}, but the partition begins at offset {offset}"
+                    self._missing("lost-record", sent, text)
+
+    def out_of_range(self, place: TopicPartition, position: int, asked: int) -> None:
+        """A leader says that it lacks the position of a consumer, which then reads everything again. It was asked after `asked`."""
+        if self.healthy_since < asked and place[0] not in self.shortened_topics():
+            text = f"a consumer was told that offset {position} of {key_of(place)} is out of range"
+            self._violations.append(Violation("wrong-offset", text, place))
+
+    def seen_records(self, names: Iterable[str]) -> list[Sent]:
+        """The records of these topics that a client has seen at an offset."""
+        partitions = [partition for name in names for partition in self.topics[name].partitions.values()]
+        return [sent for partition in partitions for sent in partition.log.values()]
+
+    def read(self, seen: Iterable[Sent], records: Sequence[NumberedRecord], ends: Mapping[TopicPartition, int]) -> None:
+        """Without a fault, a new consumer has got `records` up to the `ends`. Clients had `seen` records before it began."""
+        found = {record.number for record in records}
+        for sent in seen:
+            if sent.is_durable and sent.number not in found:
+                if (end := ends.get(sent.place, 0)) <= (sent.offset or 0):  # neither retention nor compaction lowers it
+                    self._violated("lost-record", sent, f"was at offset {sent.offset}, but the partition ends at {end}")
+                elif not self.may_be_removed(sent):
+                    text = f"was at offset {sent.offset}, but a new consumer did not find it"
+                    self._missing("lost-record", sent, text)
+        for place, end in ends.items():
+            partition = self._partition(place)
+            if end < partition.listed_end and not self.topics[place[0]].reuses_offsets:
+                text = f"the end of {key_of(place)} has gone back from {partition.listed_end} to {end}"
+                self._violations.append(Violation("wrong-offset", text, place))
+            partition.listed_end = end
+
+    def last_read(self, records: Sequence[NumberedRecord], duration_ms: int) -> None:
+        """Check the read of all topics after all other clients have stopped."""
+        found: dict[Sent, int | None] = {}
+        for record in records:
+            if (sent := self._partition((record.topic, record.partition)).sent.get(record.number)) is None:
+                continue
+            if found.setdefault(sent, record.offset) != record.offset:
+                self._violated("moved-record", sent, f"is at the offsets {found[sent]} and {record.offset}")
+            if sent.deleted:
+                self._violated("forbidden-record", sent, "was deleted with its topic, but the last read found it")
+        visible = {sent.transaction: sent for sent in found if sent.transaction is not None}
+        for name, topic in self.topics.items():
+            # A slow read may get a value, and then miss its tombstone.
+            if topic.compacted and duration_ms < topic.delete_retention_ms:
+                for partition in topic.partitions.values():
+                    for versions in partition.by_key.values():
+                        self._check_last_version(versions, found)
+            elif topic.loses_in_order and not topic.removes_records:
+                for sent in self.acknowledged_records(name):
+                    if sent not in found and sent.transaction in visible:
+                        text = f"is missing, but record {visible[sent.transaction].number} of its transaction was read"
+                        self._missing("torn-transaction", sent, text)
+
+    def _check_last_version(self, versions: Sequence[Sent], found: Collection[Sent]) -> None:
+        """Compaction keeps the last record of a key. It removes a tombstone only after the earlier records."""
+        last = max((sent for sent in versions if sent.is_durable), key=lambda sent: sent.offset or 0, default=None)
+        if last is None or last in found or last.content.key is None or not all(sent.tracked for sent in versions):
+            return
+        if stale := [sent for sent in versions if sent in found]:
+            text = f"was the last one of its key, but the last read found record {stale[-1].number} instead"
+            self._missing("lost-record", last, text)
+        elif not self._may_have_expired(last) and not any(map(self._is_old_tombstone, [last, *self._later(last)])):
+            self._missing("lost-record", last, "was the last one of its key, but the last read did not find that key")
+
+    def durable(self, place: TopicPartition, first: int, end: int) -> list[Sent]:
+        """The durable records in an offset range."""
+        log = self._partition(place).log
+        offsets = range(first, end) if end - first < len(log) else log
+        return [log[at] for at in offsets if first <= at < end and at in log and log[at].is_durable]
+
+    def may_be_removed(self, sent: Sent) -> bool:
+        """Whether retention or compaction may have removed it."""
+        return self._may_have_expired(sent) or self._may_be_compacted(sent)
+
+    def _age_ms(self, sent: Sent) -> int:
+        """The highest age that a broker may compute."""
+        return self._now_ms() - sent.sent_ms + CLOCK_ERROR_MS
+
+    def _may_have_expired(self, sent: Sent) -> bool:
+        return self._age_ms(sent) >= self.topics[sent.place[0]].retention_ms
+
+    def _is_old_tombstone(self, sent: Sent) -> bool:
+        is_old = self._age_ms(sent) >= self.topics[sent.place[0]].delete_retention_ms
+        return sent.content.value is None and is_old and not sent.is_void
+
+    def _later(self, sent: Sent) -> list[Sent]:
+        """The records of its key that may come after it in the log."""
+        return [
+            other
+            for other in self._partition(sent.place).by_key[sent.content.key]
+            if not other.deleted and (other.offset is None or not other.tracked or other.offset > (sent.offset or 0))
+        ]
+
+    def _may_be_compacted(self, sent: Sent, moment: float = inf) -> bool:
+        """Whether compaction may have removed it until that moment."""
+        return self.topics[sent.place[0]].compacted and (
+            sent.content.key is None
+            or self._is_old_tombstone(sent)
+            or any(not other.is_void and other.moment < moment for other in self._later(sent))
+        )
+
+    def _partition(self, place: TopicPartition) -> Partition:
+        return self.topics[place[0]].partitions[place[1]]
+
+    def if_missing(self, sent: Sent) -> tuple[Suspicion, ...]:
+        """A stray abort can remove a record. So can compaction, after a stray commit of a later record with its key."""
+        suspicions = () if sent.transaction is None else sent.transaction.if_missing()
+        for other in self._later(sent) if self.topics[sent.place[0]].compacted else ():
+            suspicions += () if other.transaction is None else other.transaction.if_visible()
+        return suspicions
+
+    def _missing(self, name: str, sent: Sent, text: str) -> None:
+        self._violated(name, sent, text, self.if_missing(sent))
+
+    def _violated(self, name: str, sent: Sent, text: str, suspicions: tuple[Suspicion, ...] = ()) -> None:
+        text = f"record {sent.number} of {key_of(sent.place)} {text}"
+        self._violations.append(Violation(name, text, sent.place, sent.number, suspicions))

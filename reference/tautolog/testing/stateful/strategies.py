@@ -1,0 +1,92 @@
+"""What `KafkaMachine` draws for its background workload and its aimed faults. The first value of each list is the simplest one."""
+
+from __future__ import annotations
+
+from typing import Any, Final
+
+import attrs
+from attrs.validators import ge, in_, instance_of, optional
+from hypothesis import strategies as st
+
+from tautolog.testing.stateful.transport import BROKERS
+from tautolog.testing.stateful.workload import PREFIX
+
+_POSITIVE: Final = optional((instance_of(int), ge(1)))
+
+
+@attrs.frozen(kw_only=True)
+class Workload:
+    """The background work of a `KafkaMachine`. Each example draws what is None, from what the brokers offer.
+
+    Attributes:
+        replicas, min_insync_replicas, compacted: the configs of its topics.
+        group_protocol, library, transaction_version, every_ms: as for `Cluster.start_workload`.
+
+    """
+
+    replicas: int | None = attrs.field(default=None, validator=_POSITIVE)
+    min_insync_replicas: int | None = attrs.field(default=None, validator=_POSITIVE)
+    compacted: bool | None = attrs.field(default=None, validator=optional(instance_of(bool)))
+    group_protocol: str | None = attrs.field(default=None, validator=optional(in_(("classic", "consumer"))))
+    library: str | None = attrs.field(default=None, validator=optional(in_(("java", "librdkafka"))))
+    transaction_version: int | None = attrs.field(default=None, validator=optional(in_((1, 2))))
+    every_ms: int | None = attrs.field(default=None, validator=_POSITIVE)
+
+
+@st.composite
+def workloads(draw: st.DrawFn, chosen: Workload, brokers: int, highest_version: int) -> Workload:
+    """Fill in what the user has left open."""
+
+    def either(value: Any, *options: Any) -> Any:
+        return draw(st.sampled_from(options)) if value is None else value
+
+    least = chosen.min_insync_replicas or 1
+    replicas = either(chosen.replicas, *(max(least, min(count, brokers)) for count in (3, 3, 2)))
+    library = either(chosen.library, "java", *["librdkafka"] * (chosen.transaction_version != 2))
+    return Workload(
+        replicas=replicas,
+        min_insync_replicas=either(chosen.min_insync_replicas, min(2, replicas), 1),
+        compacted=either(chosen.compacted, False, True),  # noqa: FBT003  # the options
+        group_protocol=either(chosen.group_protocol, "classic", "consumer"),
+        library=library,
+        transaction_version=either(chosen.transaction_version, *[highest_version] * 3 * (library == "java"), 1),
+        every_ms=either(chosen.every_ms, 1000, 1000, 400),
+    )
+
+
+AFTER_REQUESTS: Final = (
+    ("coordinator", "EndTxn"),
+    ("coordinator", "OffsetCommit"),
+    ("coordinator", "TxnOffsetCommit"),
+    ("leader", "Produce"),
+    ("follower", "Produce"),
+    ("controller", "Produce"),
+)
+"""A role and a moment, on any Kafka."""
+AFTER_EVENTS: Final = (
+    ("leader", "unreplicated"),
+    ("followers", "unreplicated"),
+    ("receiver", "WriteTxnMarkers"),
+    ("leader", "transaction-record"),
+    ("leader", "group-record"),
+    ("leader", "leader-elected"),
+    ("leader", "isr-grows"),
+    ("leader", "isr-shrinks"),
+    ("receiver", "metadata-appended"),
+    ("receiver", "vote"),
+    ("receiver", "segment-rolled"),
+    ("receiver", "swap"),
+)
+"""Those that only the simulator can see."""
+HELD_OF_CLIENTS: Final = (
+    ("EndTxn", f"{PREFIX}transactor-1"),
+    ("Produce", f"{PREFIX}transactor-1"),
+    ("Produce", f"{PREFIX}writer"),
+    ("EndTxn", f"{PREFIX}processor-1"),
+    ("TxnOffsetCommit", f"{PREFIX}processor-1"),
+    ("OffsetCommit", f"{PREFIX}reader-1"),
+)
+"""A request and its sender."""
+HELD_OF_BROKERS: Final = tuple(
+    (request, BROKERS) for request in ("WriteTxnMarkers", "AddPartitionsToTxn", "AlterPartition", "Fetch")
+)

@@ -1,0 +1,54 @@
+"""What a `Cluster` tells a test of Hypothesis. It also works without Hypothesis, so this module never imports that."""
+
+from __future__ import annotations
+
+import sys
+import warnings
+from collections.abc import Mapping
+from datetime import timedelta
+from typing import Any, Final
+
+from tautolog.testing.stateful.model.late_requests import FLAW
+
+_DEFAULT_DEADLINE: Final = timedelta(milliseconds=200)
+_ADVICE: Final = "; fail_on_known_flaws=True makes it a failure with its steps"
+
+
+def _running_hypothesis() -> Any:
+    """The package, if it is running an example."""
+    hypothesis = sys.modules.get("hypothesis")
+    return hypothesis if hypothesis is not None and hypothesis.currently_in_test_context() else None
+
+
+def deadline_problem() -> str:
+    """Why the settings of the running test would fail a healthy example, or an empty text."""
+    hypothesis = _running_hypothesis()
+    if hypothesis is None or (hypothesis.settings().deadline or timedelta.max) > _DEFAULT_DEADLINE:
+        return ""
+    return "these settings have Hypothesis's deadline, which is too short for a cluster: add deadline=None to settings(...)"
+
+
+def record_statistics(counts: Mapping[str, int], known_flaw: str | None) -> None:
+    """For `--hypothesis-show-statistics`, which counts the examples with equal texts. So each count is rounded to a range."""
+    if (hypothesis := _running_hypothesis()) is not None:
+        for name, count in counts.items():
+            least = 10 ** (len(str(count)) - 1)
+            hypothesis.event(name, f"{least} to {10 * least - 1}" if count else "none")
+        if known_flaw is not None:
+            hypothesis.event(FLAW)
+
+
+def warn_of_known_flaw(finding: str) -> None:
+    """A search can meet the flaw in many examples, whose details would only fill the report."""
+    if _running_hypothesis() is None:
+        warnings.warn(finding + _ADVICE, stacklevel=3)
+    else:
+        warn_without_failing(f"an example has met {FLAW}{_ADVICE}")
+
+
+def warn_without_failing(text: str) -> None:
+    """Warn, but raise nothing where warnings are errors."""
+    try:
+        warnings.warn(text, stacklevel=1)
+    except UserWarning as warning:
+        warnings.showwarning(warning, UserWarning, __file__, 0)

@@ -1,0 +1,321 @@
+"""Clients that work in the background during all calls of a `Cluster`, because a fault of an idle cluster shows nothing.
+
+The seed decides what they do, so a replay needs only the call that has started them. Each has a random stream of its own, so it
+goes on much as before when Hypothesis removes a fault.
+
+They work in rounds of a few milliseconds. So their requests are in flight together, which finds races, and they share the fetches
+and the syncs of the brokers, which saves CPU time.
+"""
+
+from __future__ import annotations
+
+from collections.abc import Callable
+from functools import partial
+from itertools import count
+from typing import Final, Literal, NamedTuple
+
+from tautolog.protocol.topic_partition import TopicPartition
+from tautolog.sim.choices import Choices
+from tautolog.testing.stateful.consumers import Polled, RecordedConsumer
+from tautolog.testing.stateful.contents import content_of
+from tautolog.testing.stateful.producers import RecordedProducer, RecordedTransactions
+from tautolog.testing.stateful.results import CallResult, NumberedRecord
+from tautolog.testing.stateful.session import Session
+
+PREFIX: Final = "background-"
+INPUT, OUTPUT = PREFIX + "input", PREFIX + "output"
+PARTITIONS: Final = {INPUT: 2, OUTPUT: 1}
+READERS, PROCESSORS = PREFIX + "readers", PREFIX + "processors"
+FIRST_NUMBER: Final = 1_000_001
+"""So the records of the test's own calls keep the numbers 1, 2, 3."""
+CLIENT_FAULTS: Final = ("kill", "stop", "pause", "replace")
+FETCH_BYTES: Final = 4096
+"""Small, so that a few records are a backlog that needs several fetches."""
+TRANSACTION_MS: Final = 5000
+"""Shorter than a long fault, so that transactions also time out."""
+_PLACES: Final = [(topic, index) for topic, partitions in PARTITIONS.items() for index in range(partitions)]
+_ROUND_MS: Final = 3
+_HURRIED_MS: Final = 200
+_MOST_IN_FLIGHT: Final = 20
+_RECORDS_FOR_A_KEY: Final = 4
+
+
+class Style(NamedTuple):
+    """How the clients work. See `Cluster.start_workload`."""
+
+    group_protocol: str
+    library: str
+    transaction_version: int
+    every_ms: int
+    choices: Choices
+
+
+class _Shared:
+    """What the applications of a workload have in common."""
+
+    def __init__(self, session: Session, style: Style) -> None:
+        self.session, self.style = session, style
+        self.next_number = count(FIRST_NUMBER).__next__
+        self.sent = dict.fromkeys(_PLACES, 0)
+        self.assignor = style.choices.stream(PREFIX).pick(("range", "cooperative-sticky"))
+
+
+class _Application:
+    """One process with a producer, a consumer, or both. `name` is that of its main client."""
+
+    needs = ""
+    """The feature without which it is left out."""
+
+    def __init__(self, shared: _Shared, name: str, transactional_id: str) -> None:
+        self.name, self.transactional_id = name, transactional_id
+        self.state: Literal["running", "paused", "down"] = "down"
+        self.clients: list[RecordedProducer | RecordedConsumer] = []
+        self.chance = shared.style.choices.stream(name)
+        self._shared, self._session = shared, shared.session
+
+    def start(self) -> None:
+        """Start the clients."""
+
+    def work(self) -> None:
+        """Make a few calls, without waiting for their results."""
+
+    def wind_down(self) -> None:
+        """End the open transaction."""
+        for client in self.clients:
+            if isinstance(client, RecordedTransactions):
+                client.end(commit=False)
+
+    def _one_in(self, times: int) -> bool:
+        return not self.chance.below(times)
+
+    def _send(self, producer: RecordedProducer, place: TopicPartition, padding: int = 0) -> None:
+        """Keys go out of use, because a later record with the same key would excuse the loss of an earlier one."""
+        self._shared.sent[place] += 1
+        key = f"key-{self._shared.sent[place] // _RECORDS_FOR_A_KEY + self.chance.below(2)}"
+        headers = [("sender", self.name), ("empty", ""), ("null", None), ("sender", "again")] * self._one_in(4)
+        value, tombstone = "" if self._one_in(16) else None, self._one_in(8)
+        number = self._shared.next_number()
+        producer.send(
+            place, content_of(number, key, padding=padding, value=value, headers=headers, tombstone=tombstone)
+        )
+
+    def _start_transactional(self) -> RecordedTransactions:
+        style, timeout_ms = self._shared.style, TRANSACTION_MS * self._session.transport.time_scale
+        return self._session.start_transactional(
+            self.name,
+            self.transactional_id,
+            style.library,
+            style.transaction_version,
+            transaction_timeout_ms=timeout_ms,
+            linger_ms=1,
+        )
+
+    def _start_consumer(self, name: str, group: str, topics: list[str]) -> RecordedConsumer:
+        options = {
+            "max_partition_bytes": FETCH_BYTES,
+            "assignors": [self._shared.assignor],
+            "heartbeat_interval_ms": 1000,
+            "max_wait_ms": 1000,
+        }
+        return self._session.start_consumer(name, group, topics, self._shared.style.group_protocol, **options)
+
+
+class _Writer(_Application):
+    """Sends a few records, and sometimes a backlog in several batches that are in flight together."""
+
+    def start(self) -> None:
+        self._producer = self._session.start_producer(
+            self.name,
+            idempotent="idempotence" not in self._session.admin.lacks,
+            compression=self.chance.pick(("uncompressed", "uncompressed", "gzip")),
+            batch_size=FETCH_BYTES // 2,
+            linger_ms=1,
+        )
+        self.clients = [self._producer]
+
+    def work(self) -> None:
+        place = self.chance.pick(_PLACES)
+        records, padding = (self.chance.between(6, 12), 900) if self._one_in(8) else (self.chance.between(1, 3), 0)
+        for _ in range(min(records, _MOST_IN_FLIGHT - self._producer.in_flight)):
+            self._send(self._producer, place, padding)
+
+
+class _Transactor(_Application):
+    """Commits and aborts transactions, which often stay open for a while."""
+
+    needs = "transactions"
+
+    def start(self) -> None:
+        self._producer = self._start_transactional()
+        self.clients = [self._producer]
+
+    def work(self) -> None:
+        producer = self._producer
+        if producer.is_ending or not producer.started.ok:
+            return
+        was_open = producer.transaction is not None
+        if not was_open or self._one_in(2):
+            for _ in range(self.chance.between(1, 2)):
+                self._send(producer, self.chance.pick(_PLACES))
+        if self._one_in(4) != was_open:
+            producer.end(commit=not was_open or not self._one_in(2))
+
+
+class _Reader(_Application):
+    """Commits its records a turn after it has polled them, so a pause leaves it with an outdated commit."""
+
+    needs = "groups"
+
+    def start(self) -> None:
+        self._consumer = self._start_consumer(self.name, READERS, list(PARTITIONS))
+        self.clients = [self._consumer]
+
+    def work(self) -> None:
+        if self._consumer.is_idle and self._consumer.has_uncommitted:
+            self._consumer.commit()
+        if self._consumer.has_records:
+            self._consumer.poll(self.chance.pick((500, 500, 2)))
+
+
+class _Processor(_Application):
+    """A consume-transform-produce loop. It may wait after its outputs and after its offsets, so that faults fall between them."""
+
+    needs = "offsets in transactions"
+    _unsent: Polled | None = None
+
+    def start(self) -> None:
+        self._producer, self._unsent = self._start_transactional(), None
+        self._consumer = self._start_consumer(f"{self.name}-consumer", PROCESSORS, [INPUT])
+        self.clients = [self._consumer, self._producer]
+
+    def work(self) -> None:
+        if self._producer.is_idle:
+            if self._consumer.has_records and not self._consumer.in_transaction:
+                self._consumer.poll(500, self._transform)
+        elif self._unsent is not None:
+            self._producer.send_offsets(self._consumer, self._unsent)
+            self._unsent = None
+            if self._one_in(2):
+                self._producer.end(commit=True)
+        else:
+            self._producer.end(commit=not self._one_in(3))
+
+    def _transform(self, records: list[NumberedRecord]) -> None:
+        for record in records:
+            self._producer.send_output(self._consumer, record, (OUTPUT, 0), self._shared.next_number())
+        self._unsent = self._consumer.polled()
+        if self._one_in(2):
+            self.work()
+
+    def wind_down(self) -> None:
+        self._unsent = None
+        super().wind_down()
+
+
+APPLICATIONS: Final[dict[str, type[_Application]]] = {
+    f"{PREFIX}writer": _Writer,
+    **{f"{PREFIX}transactor-{number}": _Transactor for number in (1, 2)},
+    **{f"{PREFIX}reader-{number}": _Reader for number in (1, 2)},
+    **{f"{PREFIX}processor-{number}": _Processor for number in (1, 2)},
+}
+
+
+class BackgroundWork:
+    """The applications that work on the topics `PARTITIONS`."""
+
+    def __init__(self, session: Session, style: Style) -> None:
+        self.is_suspended = False
+        self._session, self._shared = session, _Shared(session, style)
+        self.applications = {
+            name: kind(self._shared, name, name)
+            for name, kind in APPLICATIONS.items()
+            if kind.needs not in session.admin.lacks
+        }
+        self._recoveries: dict[str, Callable[[], None]] = {}
+        """What ends the fault of each application that has one."""
+        for application in self.applications.values():
+            self._start(application)
+        self._chance = style.choices.stream(f"{PREFIX}rounds")
+        self._plan_round()
+
+    def _start(self, application: _Application) -> None:
+        application.start()
+        application.state = "running"
+
+    def _plan_round(self) -> None:
+        delay_ms = self._chance.between(1, 2 * self._shared.style.every_ms)
+        self._session.clock.after(delay_ms, self._begin_round)
+        self._session.clock.after(delay_ms, self._plan_round)
+
+    def _begin_round(self) -> None:
+        """Give most applications a turn now."""
+        for application in () if self.is_suspended else self.applications.values():
+            if application.chance.below(4):
+                self._session.clock.after(application.chance.below(_ROUND_MS), partial(self._turn, application))
+
+    def _turn(self, application: _Application) -> None:
+        if application.state == "running" and not self.is_suspended:
+            application.work()
+
+    def bring_about(self, moment: CallResult, timeout_ms: int) -> None:
+        """Begin more rounds than usual, until a fault or a hold has met its moment."""
+        for left_ms in range(timeout_ms, 0, -_HURRIED_MS):
+            if moment.status == "unknown":
+                self._begin_round()
+                self._session.outcome(moment, min(left_ms, _HURRIED_MS))
+
+    def disturb(self, name: str, fault: str, for_ms: int) -> None:
+        """Inject one of `CLIENT_FAULTS`. An earlier fault of the application ends first."""
+        self._recover(name)
+        application = self.applications[name]
+        self._session.nemesis.note(fault, name)
+        if fault in {"kill", "stop"}:
+            self._end(application, orderly=fault == "stop")
+            recovery = partial(self._start, application)
+        else:
+            application.state = "paused"
+            for client in application.clients:
+                client.host.pause()
+            recovery = partial(self._resume, application)
+        if fault == "replace":
+            spare = f"{name}-spare" if application.name == name else name
+            self.applications[name] = type(application)(self._shared, spare, application.transactional_id)
+            self._start(self.applications[name])
+        self._recoveries[name] = recovery
+        self._session.clock.after(for_ms, partial(self._recover, name, recovery))
+
+    def _end(self, application: _Application, *, orderly: bool) -> None:
+        application.state = "down"
+        if orderly:
+            application.wind_down()
+        for client in application.clients:
+            if not orderly:
+                client.kill()
+            elif isinstance(client, RecordedConsumer):
+                self._session.leave_group(client)
+
+    def _resume(self, application: _Application) -> None:
+        """The application goes on before it hears what has happened meanwhile. One that was replaced tries to commit, and ends."""
+        application.state = "running"
+        application.work()
+        for client in application.clients:
+            client.host.resume()
+        if application not in self.applications.values():
+            application.work()
+            self._end(application, orderly=True)
+
+    def _recover(self, name: str, only: Callable[[], None] | None = None) -> None:
+        if name in self._recoveries and only in {None, self._recoveries[name]}:
+            self._recoveries.pop(name)()
+
+    def wind_down(self) -> bool:
+        """End the faults and the open transactions of the suspended applications. Return whether all their calls have ended."""
+        for name in self.applications:
+            self._recover(name)
+            self.applications[name].wind_down()
+        return all(client.is_idle for application in self.applications.values() for client in application.clients)
+
+    def stop(self) -> None:
+        """Make no more calls, and start no application again."""
+        self.is_suspended = True
+        self._recoveries.clear()
