@@ -47,12 +47,15 @@ def _options() -> tuple[argparse.Namespace, BugSet]:
     parser.add_argument(
         "--tests", action="store_true", help="the unit and property tests of its folder, instead of its runs"
     )
+    parser.add_argument("--machine", action="store_true", help="examples of KafkaMachine, instead of its runs")
     parser.add_argument("--shrink", action="store_true", help="also make each failure of a profile smaller")
     options = parser.parse_intermixed_args()
     if not 0 < options.seconds < math.inf or options.jobs < 1 or (options.first_seed or 0) < 0:
         parser.error("--seconds and --jobs must be positive, and --first-seed must not be negative")
     if options.tests and (options.profiles or options.shrink or options.first_seed or options.set == "known"):
         parser.error("--tests runs no seed, and needs bugs that edit the source")
+    if options.machine and (options.profiles or options.shrink or options.tests):
+        parser.error("--machine excludes --profiles, --tests and --shrink")
     options.profiles = [] if options.profiles is None else options.profiles.split(",")
     if unknown := set(options.profiles) - PROFILES.keys():
         parser.error(f"there is no profile {min(unknown)!r}; the names are: {', '.join(PROFILES)}")
@@ -81,7 +84,7 @@ def _tests_of(bug: Bug) -> str:
 def _order(bug: Bug, options: argparse.Namespace) -> Order:
     if options.tests:
         return Order([Runs(test=_tests_of(bug))], 0, options.seconds, most=1)
-    runs = [Runs(profile=name) for name in options.profiles] or [bug.run]
+    runs = [Runs(profile=name) for name in options.profiles] or [Runs(machine=True) if options.machine else bug.run]
     seed = runs[0].seed if options.first_seed is None else options.first_seed
     return Order(runs, seed * len(runs), options.seconds, shrink=options.shrink)
 

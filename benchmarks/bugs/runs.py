@@ -8,6 +8,7 @@ import re
 import subprocess
 import sys
 from collections.abc import Sequence
+from contextlib import chdir
 from pathlib import Path
 from tempfile import TemporaryDirectory
 from typing import Any, NamedTuple
@@ -52,6 +53,8 @@ def run(runs: Runs, seed: int, without: Sequence[str] = ()) -> Finding:
         return _test(runs.test, seed)
     if runs.workers:
         return _workers(seed)
+    if runs.machine:
+        return _machine(seed, without)
     result = prepare(runs, seed, without=without).execute()
     return Finding(result.outcome, result.verdict.reason, result)
 
@@ -84,3 +87,36 @@ def _workers(seed: int) -> Finding:
         in_a_process()
         broken = json.loads(path.read_text(encoding="utf-8"))
     return Finding(Outcome.VIOLATED if broken else Outcome.HOLDS, ", ".join(broken))
+
+
+class _Found(BaseException):
+    """Ends a run of Hypothesis at once. After an `Exception`, it would repeat the example."""
+
+
+def _machine(seed: int, without: Sequence[str]) -> Finding:
+    """From its tenth example on, Hypothesis mostly varies earlier ones. A new seed is worth more."""
+    import hypothesis.stateful  # only this kind needs it
+
+    from tautolog.testing import KafkaMachine, SimulatedKafka
+
+    @hypothesis.seed(seed)
+    class Machine(KafkaMachine):
+        target = SimulatedKafka(without=without)
+
+        def teardown(self) -> None:
+            error = sys.exception()
+            try:
+                super().teardown()
+            except AssertionError as failure:
+                error = failure
+            if isinstance(error, AssertionError):
+                raise _Found(str(error).splitlines()[:2][-1])
+
+    phases = [hypothesis.Phase.generate]
+    options = hypothesis.settings(KafkaMachine.TestCase.settings, max_examples=9, database=None, phases=phases)
+    try:
+        with TemporaryDirectory() as folder, chdir(folder):
+            hypothesis.stateful.run_state_machine_as_test(Machine, settings=options)
+    except _Found as found:
+        return Finding(Outcome.VIOLATED, str(found))
+    return Finding(Outcome.HOLDS)

@@ -56,6 +56,8 @@ class Runs(NamedTuple):
     """
     workers: bool = False
     """Only workers with bad handlers run (`support.unruly`), instead of a profile."""
+    machine: bool = False
+    """Nine examples of the stock `KafkaMachine` run, instead of a profile."""
 
 
 class Bug(NamedTuple):

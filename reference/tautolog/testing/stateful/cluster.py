@@ -477,7 +477,7 @@ class Cluster:
         require_among("broker", broker, self.brokers if type(broker) is int else aiming.ROLES)
         require(not delay_us or self._simulated, "only the simulator can delay a fault by microseconds")
         if after is not None:
-            if not (self._simulated and isinstance(after, str) and after in aiming.SIMULATED_MOMENTS):
+            if not (self._simulated and str(after) in aiming.SIMULATED_MOMENTS):
                 require_among("moment", after, aiming.OF_CLIENTS)
             return self._await(session.nemesis.aim(fault, aiming.Aim(broker, after, delay_us), for_ms), timeout_ms)
         require(

@@ -340,6 +340,7 @@ class Session:
 
     def clean(self) -> list[str]:
         """End the faults, and delete the topics and groups of this run. Return the real names of those that are left."""
+        left: list[tuple[str, Callable[[str], bool], str]]
         left = [(name, self._topic_is_gone, "delete topics") for name in self.partitions]
         left += [(group, self.admin.delete_group, "delete groups") for group in self.groups()]
         is_usable, self.unusable = self.unusable is None, None
