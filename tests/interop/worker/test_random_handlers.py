@@ -12,11 +12,12 @@ from typing import NamedTuple
 
 import pytest
 import sqlalchemy
-from hypothesis import example, given, settings
+from hypothesis import HealthCheck, example, given, settings
 from hypothesis import strategies as st
 from sqlalchemy.ext.asyncio import AsyncSession
 from sqlalchemy.orm import Session
 
+from support.django_process import django_process
 from support.sizes import size
 from tautolog.worker import TestClient, Worker
 from tautolog.worker import sqlalchemy as engines
@@ -153,7 +154,7 @@ def check(url, handler):
         rows = message.transaction.execute("DELETE FROM effects RETURNING number").fetchall()
         current["rows"] = sorted(number for (number,) in rows)
 
-    @settings(max_examples=size(60, 1500), deadline=None, database=None)
+    @settings(max_examples=size(60, 1500), deadline=None, database=None, suppress_health_check=list(HealthCheck))
     @given(HANDLERS)
     @example(["send", Transaction(["write", "send named"], "commit"), "send"])
     @example(["send", Transaction([], "raise")])
@@ -186,3 +187,14 @@ def test_sqlite(tmp_path):
 
 def test_redis(empty_redis):
     check(f"redis://127.0.0.1:{empty_redis.port}", with_redis)
+
+
+def check_django(url, after_block):
+    check(url, partial(with_django, after_block=after_block))
+
+
+def test_django(postgresql):
+    url = postgresql.schema().url
+    with django_process(url) as call:
+        for after_block in (False, True):
+            call(check_django, url, after_block)

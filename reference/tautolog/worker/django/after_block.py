@@ -1,8 +1,11 @@
 """Django's database from the end of an `atomic(message)` block to the end of its handler.
 
-The writes of the block are not committed before the handler has returned. Django's own connection would not see them, and would wait
-for ever for their locks, because PostgreSQL cannot know that both sessions belong to one thread. So the database stays in the transaction
-of the message. A savepoint stands for each transaction of Django, also for that of a single statement, so a handler can catch an error.
+The writes of the block are not committed before the handler has returned, so no meaning of the later code suits all programs. A mark
+after a sent mail must outlive a failure, and a fee must not, though their statements look the same. So the user chooses:
+
+* "autocommit": Django's own connection, which neither sees the rows of the block nor can get their locks (`lock_waits.py`).
+* "transaction": the transaction of the message. A savepoint stands for each transaction of Django, also for that of a single statement,
+  so a handler can catch an error.
 """
 
 from __future__ import annotations
@@ -10,24 +13,32 @@ from __future__ import annotations
 import contextlib
 import logging
 import re
+import sys
 from collections.abc import Callable, Iterator
 from contextlib import AbstractContextManager, ExitStack
 from functools import partial
 from typing import Any
+from weakref import WeakKeyDictionary
 
 import psycopg
 from django.db import connections
-from psycopg.rows import tuple_row
 
+from tautolog.worker.django.lock_waits import LockWatch, is_watched
+from tautolog.worker.django.session import Session, discard, rows_of
+from tautolog.worker.django.statements import is_write, statements_of, text_of, wrapped
 from tautolog.worker.errors import UsageError
+from tautolog.worker.message import CURRENT_ATTEMPT, Message, names
 from tautolog.worker.store import StoreError
+from tautolog.worker.store.outbox import follows
 from tautolog.worker.store.postgresql_connection import Connection
 
 log = logging.getLogger("tautolog.worker")
 
 Block = Callable[[], AbstractContextManager[None]]
 
-_WRITE = re.compile(r"\s*(INSERT|UPDATE|DELETE)\b|.*\bFOR (NO KEY )?UPDATE\b", re.IGNORECASE | re.DOTALL)
+_ROW_LOCK = re.compile(r"\bFOR (NO KEY )?UPDATE\b", re.IGNORECASE)
+_TRANSACTION_IDS = "SELECT count(*) FROM pg_locks WHERE pid = pg_backend_pid() AND locktype = 'transactionid'"
+"""A savepoint gets an id with its first write, also within a function."""
 _LOCKED_TABLES = """
 WITH locked AS (SELECT relation FROM pg_locks WHERE pid = pg_backend_pid() AND mode IN ('RowShareLock', 'RowExclusiveLock'))
 SELECT relname FROM pg_class WHERE relkind IN ('r', 'p') AND oid IN (
@@ -40,53 +51,126 @@ IN_OWN_TRANSACTION = (
 )
 UNDONE = (
     "%s: the handler has failed, so its writes after atomic(message) are undone with those of the block; "
-    "for a write that must stay, such as a note of the failure, use a second alias in DATABASES"
+    'for a write that must stay, such as a note of the failure, choose after="autocommit", or use a second alias in DATABASES'
 )
+NO_CHOICE = (
+    "%s: %s after atomic(message) joins the transaction of the message, so it waits for that commit, and a failure undoes it; "
+    'choose atomic(message, after="transaction") to keep that, or after="autocommit" for the behaviour of plain Django; '
+    "the setting TAUTOLOG_AFTER_ATOMIC chooses for a whole project"
+)
+_WARNED: WeakKeyDictionary[Any, set[str]] = WeakKeyDictionary()
+"""For each worker or test client, the topics whose handlers have got `NO_CHOICE`."""
 
 
-@contextlib.contextmanager
-def after_block(
-    name: str, database: Any, connection: Connection, with_types: Block, with_settings: Block
-) -> Iterator[None]:
-    """Keep the `database` of a block in the place of the usual one. The two functions give `connection` what Django expects.
+class AfterBlock:
+    """The rest of a handler. Each public method is a block that lasts until the handler ends."""
 
-    `name` is that of the message, for the log.
-    """
-    usual = connections[database.alias]
-    if usual.connection is connection:  # an outer or an earlier block
-        yield
-    elif usual.connection is not None and not usual.autocommit:  # its end needs the usual database
-        rows = psycopg.Cursor(connection, row_factory=tuple_row).execute(_LOCKED_TABLES)
-        with usual.execute_wrapper(partial(_refuse_write, [table for (table,) in rows])):
+    def __init__(self, message: Message[Any], connection: Connection, session: Session) -> None:
+        self._message = message
+        self._connection = connection
+        self._session = session
+        self._own = session.own
+        self._warns = False
+        self._has_written = False
+        self._handled: list[BaseException] = []  # the exceptions in whose `except` or `finally` it has written
+
+    @contextlib.contextmanager
+    def in_autocommit(self) -> Iterator[None]:
+        """Leave Django on its own connections. Each alias for the same database can wait for the block's locks."""
+        same = [
+            database
+            for database in connections.all(initialized_only=True)
+            if _address(database) == _address(self._own) and not is_watched(database)
+        ]
+        with self._noting_cleanup(), ExitStack() as watches:
+            for database in same:
+                ((holder,),) = rows_of(self._connection, "SELECT pg_backend_pid()")
+                watches.enter_context(LockWatch(database, holder, self._note_write).running())
             yield
-    else:
-        savepoints = _Savepoints(database, connection, with_types, with_settings)
+
+    @contextlib.contextmanager
+    def in_own_transaction(self) -> Iterator[None]:
+        """Django cannot leave an open transaction of its own connection, so refuse the writes that need the block's rows."""
+        tables = [table for (table,) in rows_of(self._connection, _LOCKED_TABLES)]
+        with self._noting_cleanup(), wrapped(self._own, partial(self._refuse_write, tables)):
+            yield
+
+    @contextlib.contextmanager
+    def in_transaction(self, database: Any, with_types: Block, *, warns: bool) -> Iterator[None]:
+        """Keep the `database` of the block in the place of Django's own. `with_types` gives the connection Django's conversions."""
+        self._warns = warns
+        savepoints = _Savepoints(database, self._connection, with_types, self._session.applied, self._note_write)
+        database.on_commit = partial(self._on_commit, database.on_commit)
         connections[database.alias] = database
         try:
-            yield
+            with self._noting_cleanup():
+                yield
         except BaseException:
-            if savepoints.has_written:  # outside of a block, Django's users take a write for committed
-                log.warning(UNDONE, name)
+            if self._has_written:  # outside of a block, Django's users take a write for committed
+                log.warning(UNDONE, names([self._message]))
             raise
         finally:
-            connections[database.alias] = usual
+            connections[database.alias] = self._own
             with contextlib.suppress(psycopg.Error, StoreError):  # then the attempt cannot commit either
                 savepoints.rollback()
+            if self._session.has_diverged():  # or else the next handler would get a tenant that this one has left
+                discard(self._own)
+
+    @contextlib.contextmanager
+    def _noting_cleanup(self) -> Iterator[None]:
+        try:
+            yield
+        except BaseException as error:
+            if any(follows(error, handled) for handled in self._handled):
+                self._connection.attempt.journal.has_cleanup = True
+            raise
+
+    def _note_write(self) -> None:
+        """The handler makes a write that will not outlive a failure of its attempt."""
+        self._has_written = True
+        self._warn("a write")
+        if (handled := sys.exception()) is not None:
+            self._handled.append(handled)
+        # A `finally` also runs without an exception, and the attempt can still fail later, for example at its commit.
+        if statements_of(self._own).has_written:
+            self._connection.attempt.journal.has_cleanup = True
+
+    def _on_commit(self, on_commit: Callable[..., None], *args: object, **kwargs: object) -> None:
+        self._warn("a function of on_commit")
+        on_commit(*args, **kwargs)
+
+    def _warn(self, what: str) -> None:
+        if self._warns and (attempt := CURRENT_ATTEMPT.get()) is not None:
+            topics = _WARNED.setdefault(attempt.owner, set())
+            if self._message.topic not in topics:
+                topics.add(self._message.topic)
+                log.warning(NO_CHOICE, names([self._message]), what)
+
+    def _refuse_write(self, tables: list[str], execute: Callable[..., Any], statement: object, *others: object) -> Any:
+        if is_write(text := text_of(statement)) or _ROW_LOCK.search(text):
+            for table in tables:
+                if re.search(rf"\b{re.escape(table)}\b", text, re.IGNORECASE):
+                    self._note_write()
+                    raise UsageError(IN_OWN_TRANSACTION.format(table))
+        return execute(statement, *others)
 
 
-def _refuse_write(tables: list[str], execute: Callable[..., Any], statement: object, *others: object) -> Any:
-    if _WRITE.match(text := str(statement)):
-        for table in tables:
-            if re.search(rf"\b{re.escape(table)}\b", text, re.IGNORECASE):
-                raise UsageError(IN_OWN_TRANSACTION.format(table))
-    return execute(statement, *others)
+def _address(database: Any) -> list[object]:
+    return [database.vendor, *(database.settings_dict[name] for name in ("HOST", "PORT", "NAME"))]
 
 
 class _Savepoints:
     """Replaces the methods with which a database of Django begins and ends its transactions."""
 
-    def __init__(self, database: Any, connection: Connection, with_types: Block, with_settings: Block) -> None:
-        self.has_written = False
+    def __init__(
+        self,
+        database: Any,
+        connection: Connection,
+        with_types: Block,
+        with_settings: Block,
+        note_write: Callable[[], None],
+    ) -> None:
+        self._note_write = note_write
         self._database = database
         self._connection = connection
         self._with_types = with_types
@@ -124,17 +208,39 @@ class _Savepoints:
 
     def _cursor(self, name: str | None = None) -> Any:
         with self._with_types():
-            return self._create_cursor(name)
+            cursor = self._create_cursor(name)
+        if name is None:
+            cursor.copy = partial(self._copy, cursor.copy)  # no execute wrapper sees it
+        return cursor
+
+    @contextlib.contextmanager
+    def _copy(self, copy: Callable[..., Any], statement: object, *args: object, **kwargs: object) -> Iterator[Any]:
+        with self._statement(text_of(statement)), copy(statement, *args, **kwargs) as copying:
+            yield copying
 
     def _execute(self, execute: Callable[..., Any], statement: object, *others: object) -> Any:
-        self.has_written = self.has_written or bool(_WRITE.match(str(statement)))
-        self._begin()
-        if not self._database.autocommit:
+        with self._statement(text_of(statement)):
             return execute(statement, *others)
+
+    @contextlib.contextmanager
+    def _statement(self, text: str) -> Iterator[None]:
+        if is_write(text):
+            self._note_write()
+        self._begin()
+        # Only the server knows whether a function writes. The ORM's reads quote their tables, and need not pay for that question.
+        asks = text.lstrip()[:6].upper() == "SELECT" and 'FROM "' not in text and not _ROW_LOCK.search(text)
         try:
-            result = execute(statement, *others)
+            before = self._transaction_ids() if asks else 0
+            yield
+            if asks and self._transaction_ids() > before:
+                self._note_write()
         except BaseException:
-            self.rollback()
+            if self._database.autocommit:
+                self.rollback()
             raise
-        self.commit()
-        return result
+        if self._database.autocommit:
+            self.commit()
+
+    def _transaction_ids(self) -> int:
+        with self._database.wrap_database_errors:
+            return int(rows_of(self._connection, _TRANSACTION_IDS)[0][0])

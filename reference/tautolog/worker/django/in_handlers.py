@@ -5,61 +5,74 @@ Django has no public way to use a given connection. `tests/unit/worker/test_priv
 
 from __future__ import annotations
 
-import re
-from collections.abc import Callable, Iterator, Mapping
+from collections.abc import Callable, Iterator
 from contextlib import contextmanager
-from functools import partial
-from typing import Any
+from functools import cache, partial
+from typing import Any, Literal
 
+from django.conf import settings
 from django.db import DEFAULT_DB_ALIAS, connections, transaction
+from django.db.backends.postgresql.base import DatabaseWrapper
 from django.db.backends.signals import connection_created
-from psycopg import Cursor, IsolationLevel
-from psycopg.rows import tuple_row
 
-from tautolog.worker.django.after_block import after_block
+from tautolog.worker.django.after_block import AfterBlock
+from tautolog.worker.django.session import Session, release_locks
 from tautolog.worker.errors import UsageError
 from tautolog.worker.handling.django_connections import rest_of_handler
-from tautolog.worker.message import Message, names
+from tautolog.worker.message import Message
 from tautolog.worker.store.postgresql_connection import Connection
+
+SETTING = "TAUTOLOG_AFTER_ATOMIC"
+MIXED = (
+    'after="autocommit" cannot follow a block that has left Django in the transaction of the message: '
+    "give all blocks of a handler the same after="
+)
 
 
 @contextmanager
-def atomic(message: Message[Any], using: str = DEFAULT_DB_ALIAS) -> Iterator[None]:
+def atomic(
+    message: Message[Any], using: str = DEFAULT_DB_ALIAS, *, after: Literal["autocommit", "transaction"] | None = None
+) -> Iterator[None]:
     """Like Django's `atomic`, but the database `using` is `message.transaction` in this block, so the worker commits it.
 
-    The handler must be a plain function. The block has Django's `OPTIONS` and types. The functions of `transaction.on_commit` run
-    after the worker's commit. When the block has succeeded, the database stays in that transaction until the handler returns.
+    The handler must be a plain function. The block has the types and the settings of Django's connection. Its functions of
+    `transaction.on_commit` run after the worker's commit.
+
+    Args:
+        message: The message of the handler.
+        using: The alias of the database.
+        after: What the code after the block belongs to. With "autocommit", it uses Django's own connection, which does not see the
+            block's rows yet. With "transaction", it is committed or undone with the block. The default is Django's setting
+            `TAUTOLOG_AFTER_ATOMIC`. Without both, "transaction" applies, and a write after the block logs a warning.
+
     """
-    connection = message.transaction
+    choice, connection = _choice(after), message.transaction
     if not isinstance(connection, Connection):
         raise UsageError("Django needs a plain handler (def), guarantee='inbox' and store='postgresql://...'")
-    database = connections.create_connection(using)
-    if database.vendor != "postgresql":
-        raise UsageError(f"Django's database {using} is {database.display_name}, but the store is PostgreSQL")
-    parameters, options = database.get_connection_params(), database.settings_dict["OPTIONS"]
-    settings = _settings_in(options.get("options", ""))
-    _isolate(connection, settings.pop("default_transaction_isolation", None), options.get("isolation_level"))
-    if database.timezone_name not in {None, connection.info.parameter_status("TimeZone")}:
-        settings["timezone"] = database.timezone_name
-    if role := options.get("assume_role"):
-        settings["role"] = role
-
-    def on_commit(func: Callable[[], object], robust: bool = False) -> None:  # noqa: ARG001, FBT001, FBT002  # Django's signature
-        if not callable(func):
-            raise TypeError("on_commit()'s callback must be a callable.")
-        if connection.attempt.failed_at is None:  # or else a rollback follows, which spares only records
-            connection.attempt.journal.entries.append(func)
-
-    database.settings_dict = {**database.settings_dict, "OPTIONS": {**options, "pool": None}}
-    database.connection, database.autocommit, database.on_commit = connection, False, on_commit
-    usual, connections[using] = connections[using], database
+    usual, rest = connections[using], rest_of_handler()
+    if usual.vendor != "postgresql":
+        raise UsageError(f"Django's database {using} is {usual.display_name}, but the store is PostgreSQL")
+    parameters, is_own = usual.get_connection_params(), usual.connection is not connection
+    if not is_own and usual.autocommit and choice == "autocommit":
+        raise UsageError(MIXED)
+    connection.attempt.journal.entered.add(message)
+    connection.attempt.resets_session = True
+    if is_own and rest is not None:
+        rest.callback(release_locks, usual)
+    session = Session(usual, connection, parameters.get("user")) if is_own else usual.tautolog_session
+    # The end of an open transaction of Django's own connection needs that connection.
+    joins = is_own and rest is not None and choice != "autocommit" and (usual.connection is None or usual.autocommit)
+    database = connections[using] = _database_on(connection, usual, session)
     try:
         with (
             connection.configured(parameters["context"], parameters["cursor_factory"]),
             transaction.atomic(using),
-            _changed(connection, settings),
+            session.applied(stays=joins or not is_own),
         ):
-            connection_created.send(sender=type(database), connection=database)  # it registers types such as hstore
+            with (
+                session.preserved()
+            ):  # the signal registers types such as hstore, but a receiver may also set a default schema
+                connection_created.send(sender=type(database), connection=database)
             with_types = partial(connection.configured, connection.adapters, parameters["cursor_factory"])
             yield
             if transaction.get_rollback(using):
@@ -70,51 +83,47 @@ def atomic(message: Message[Any], using: str = DEFAULT_DB_ALIAS) -> Iterator[Non
                 )
     finally:
         connections[using] = usual
-    if (rest := rest_of_handler()) is not None:
-        with_settings = partial(_changed, connection, settings)
-        rest.enter_context(after_block(names([message]), database, connection, with_types, with_settings))
+        if not is_own:
+            _copy_backend_state(database, usual)
+    if is_own and rest is not None:
+        following = AfterBlock(message, connection, session)
+        if joins:
+            rest.callback(_copy_backend_state, database, usual)
+            rest.enter_context(following.in_transaction(database, with_types, warns=choice is None))
+        else:
+            rest.enter_context(following.in_autocommit() if choice == "autocommit" else following.in_own_transaction())
 
 
-@contextmanager
-def _changed(connection: Connection, settings: Mapping[str, str | None]) -> Iterator[None]:
-    """Change settings for a block in a savepoint. After an exception, the rollback restores them."""
-    before = _set(connection, settings)
-    yield
-    _set(connection, before)
+def _choice(after: str | None) -> str | None:
+    of_project: str | None = getattr(settings, SETTING, None)
+    for name, value in (("after", after), (SETTING, of_project)):
+        if value not in (None, "autocommit", "transaction"):
+            raise UsageError(f'{name}={value!r}: choose "autocommit" or "transaction"')
+    return after or of_project
 
 
-def _isolate(connection: Connection, default: str | None, level: int | None) -> None:
-    wanted = default if level is None else IsolationLevel(level).name.replace("_", " ")
-    if wanted and not connection.attempt.isolate(wanted.lower()):
-        raise UsageError(
-            f"Django's OPTIONS ask for the isolation level {wanted.lower()}, but the handler has already used its transaction: "
-            "begin with atomic(message), or give the store's URL this level"
-        )
+def _database_on(connection: Connection, usual: Any, session: Session) -> Any:
+    """A database of Django like the `usual` one, in an open transaction on this connection."""
+
+    def on_commit(func: Callable[[], object], robust: bool = False) -> None:  # noqa: ARG001, FBT001, FBT002  # Django's signature
+        if not callable(func):
+            raise TypeError("on_commit()'s callback must be a callable.")
+        if connection.attempt.failed_at is None:  # or else a rollback follows, which spares only records
+            connection.attempt.journal.entries.append(func)
+
+    database = connections.create_connection(usual.alias)
+    _copy_backend_state(usual, database)
+    database.settings_dict = {**usual.settings_dict, "OPTIONS": {**usual.settings_dict["OPTIONS"], "pool": None}}
+    database.connection, database.autocommit, database.on_commit = connection, False, on_commit
+    database.tautolog_session = session
+    return database
 
 
-def _settings_in(options: str) -> dict[str, str | None]:
-    r"""The settings in libpq's `options`.
-
-    >>> _settings_in(r"-c search_path=live,public -cDateStyle=ISO,\ DMY --lock-timeout=5")
-    {'search_path': 'live,public', 'datestyle': 'ISO, DMY', 'lock_timeout': '5'}
-    """
-    words = iter(re.sub(r"\\(.)", r"\1", word) for word in re.findall(r"(?:\\.|\S)+", options))
-    settings: dict[str, str | None] = {}
-    for word in words:
-        name, equals, value = (word[2:] or next(words, "")).partition("=")
-        if not word.startswith(("-c", "--")) or not equals:
-            raise UsageError(f"atomic(message) cannot apply {word} of Django's OPTIONS: write -c NAME=VALUE")
-        settings[name.lower().replace("-", "_")] = value
-    return settings
+def _copy_backend_state(source: Any, target: Any) -> None:
+    """A backend for tenants keeps the tenant in attributes of its own, and sets the `search_path` by them for each cursor."""
+    vars(target).update({name: value for name, value in vars(source).items() if name not in _usual_attributes()})
 
 
-def _set(connection: Connection, settings: Mapping[str, str | None]) -> dict[str, str | None]:
-    """Change settings until the transaction ends, because the next attempt may not use Django. Return their earlier values."""
-    if not settings:
-        return {}
-    statement = (
-        "SELECT name, current_setting(name, true), set_config(name, value, true) "
-        "FROM unnest(%s::text[], %s::text[]) AS given (name, value)"
-    )
-    rows = Cursor(connection, row_factory=tuple_row).execute(statement, [list(settings), list(settings.values())])
-    return {name: before for name, before, _ in reversed(rows.fetchall())}
+@cache
+def _usual_attributes() -> frozenset[str]:
+    return frozenset({*dir(DatabaseWrapper({})), "tautolog_session"})

@@ -13,6 +13,8 @@ from contextlib import ExitStack
 from contextvars import ContextVar
 from typing import TYPE_CHECKING, Any
 
+from tautolog.worker.store.base import RUNNING
+
 if TYPE_CHECKING:
     from tautolog.worker.handling.steps import Proceed, Step
     from tautolog.worker.message import Message
@@ -29,11 +31,21 @@ def call_and_tidy(handler: Callable[[Any], object], argument: object) -> object:
         if not _is_set_up():
             return handler(argument)
         _close_old()
+        if RUNNING.get() is not None:
+            from tautolog.worker.django.statements import begin_handler  # noqa: PLC0415  # it needs Django
+
+            begin_handler()
         with ExitStack() as rest:
             _REST.set((threading.get_ident(), rest))
             return handler(argument)
     finally:
         _close_old()
+
+
+def close_connections() -> None:
+    """Close the connections of a thread that ends. Django cannot drop a test database while one is open."""
+    if _is_set_up():
+        sys.modules["django.db"].connections.close_all()
 
 
 def rest_of_handler() -> ExitStack | None:

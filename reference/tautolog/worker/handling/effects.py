@@ -28,6 +28,7 @@ from tautolog.worker.handling.django_connections import call_and_tidy
 from tautolog.worker.handling.handler_task import HandlerTask
 from tautolog.worker.handling.ids import Claim, Identity, Ids
 from tautolog.worker.handling.retries import FIRST_ATTEMPT
+from tautolog.worker.handling.undone_cleanups import UndoneCleanups
 from tautolog.worker.message import Message, Outbox, Record
 from tautolog.worker.monitoring.counters import Counters
 from tautolog.worker.sending.delivering import Refused
@@ -91,6 +92,7 @@ class Effects:
         self._outgoing = outgoing
         self._threads = threads
         self._counters = counters
+        self._cleanups = UndoneCleanups(store)
 
     async def run(self, job: Job, messages: list[Message], found: Mapping[Message, Identity] | None) -> None:
         """Call the handler for the messages that are no copies of finished ones. `found` has the messages with an id."""
@@ -216,6 +218,8 @@ class EffectsInStore(Effects):
                 _raise_if_revoked(partition)  # SQLite lets one transaction wait for the other
                 outbox, journal = Outbox(self._outgoing, transaction), transaction.journal
                 await self._call_with(job, claim.messages, transaction, outbox)
+                if self._cleanups.may_concern(claim.messages):
+                    await self._cleanups.check(restored(claim.messages), journal)
                 if journal.entries:
                     await transaction.settle_journal()
                     await self._add_records(job, progress, journal, claim.messages)
@@ -225,10 +229,12 @@ class EffectsInStore(Effects):
             await self._store.wait(error)
             known = await self._store.load([partition.log])
             if not known[partition.log].is_finished(finished[0].start):
+                await self._cleanups.note(partition, restored(claim.messages), journal)
                 raise (NotCommitted() if is_outage else RolledBack(error)) from None
         except PartlyRefused as refusal:
             raise PartlyCommitted(claim, progress, refusal) from None
         except Exception as error:
+            await self._cleanups.note(partition, restored(claim.messages), journal)
             if called and not isinstance(error, LeaseLost | RolledBack):
                 raise AttemptFailed(error) from None  # the store refuses what the handler has written
             raise
@@ -237,7 +243,15 @@ class EffectsInStore(Effects):
         if progress.sent and self._store.outbox:
             self._store.outbox.added()
         for function in filter(callable, journal.entries):
+            await self._call_after_commit(job.runner, function)
+
+    async def _call_after_commit(self, runner: HandlerTask, function: Callable[[], object]) -> None:
+        """The function occupies the runner as a handler does, so `hangs.py` must see it as an attempt."""
+        runner.attempt, runner.seconds, runner.hangs = Outbox(), None, False
+        try:
             await asyncio.get_running_loop().run_in_executor(self._threads, Context().run, _after_commit, function)
+        finally:
+            runner.attempt = None
 
     async def _add_records(self, job: Job, progress: Progress, journal: Journal, messages: list[Message]) -> None:
         """Put the records of an attempt into its transaction."""

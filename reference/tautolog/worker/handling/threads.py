@@ -13,6 +13,8 @@ from queue import SimpleQueue
 from threading import Thread
 from typing import Any, TypeAlias
 
+from tautolog.worker.handling.django_connections import close_connections
+
 Call: TypeAlias = tuple["Future[Any]", Callable[[], Any]]
 
 
@@ -51,3 +53,4 @@ class HandlerThreads(Executor):
                 end = partial(future.set_exception, error)
             self._idle.append(calls)
             end()
+        close_connections()

@@ -160,6 +160,8 @@ class Journal:
         ambiguous: The part of `after_commit` that a rollback has spared. "Insert, commit, send" and "send, insert, commit" make the same
             calls in the middle of a loop, and only the first wants these records, so the log names them.
         discarded_at: The number of entries at the beginning of the first transaction whose changes a close has discarded.
+        entered: The messages for which the handler has entered Django's `atomic(message)`.
+        has_cleanup: A write after that block may release what the handler has claimed before it (`handling/undone_cleanups.py`).
 
     """
 
@@ -173,6 +175,8 @@ class Journal:
         self.after_commit: set[int] = set()
         self.ambiguous: set[int] = set()
         self.discarded_at: int | None = None
+        self.entered: set[object] = set()
+        self.has_cleanup = False
 
     @property
     def unmarked(self) -> int:

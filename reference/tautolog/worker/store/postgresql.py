@@ -91,6 +91,11 @@ RETRY_SECONDS = 0.5
 CLEAN_SECONDS, CLEAN_IDS = 60.0, 10_000
 """How often expired rows are deleted, and how many ids at once."""
 
+UNLOCK = "SELECT pg_advisory_unlock_all()"
+"""A lock of the session outlives a rollback, and a handler cannot release it in a transaction that has failed."""
+RESET_SESSION = f"BEGIN;RESET ROLE;RESET ALL;{UNLOCK};COMMIT"
+"""It has a transaction of its own, because it would otherwise be rolled back with a spare one."""
+
 LEASE_LOST, WRITES_LOST, READ_ONLY, NO_CURSOR = "TL001", "TL002", "25006", "34000"
 PASSING = ("08", "40", "53", "57P", "58", READ_ONLY)
 """The SQLSTATEs that say nothing about the statement: connection, deadlock or serialisation, resources, shutdown, disk, standby."""
@@ -274,6 +279,8 @@ class PostgresqlStore(Store):
             _check_end(attempt)
             sent = time.monotonic()
             statements = self._committing(progress, held, leases)
+            if attempt.resets_session:
+                statements += f";{RESET_SESSION}"
             if backlog and self._last_begun is committed and self._spares.allowed(link):
                 following = next(self._tickets)  # the next attempt is probably of this partition, too
                 spare = Spare(link, following, ";".join(["BEGIN", *self._beginning([following, *locks], None)]), sent)
@@ -292,7 +299,7 @@ class PostgresqlStore(Store):
                 committed.held = None
             if not attempt.revoked and not attempt.busy:
                 with contextlib.suppress(psycopg.Error):
-                    await link.ask("ROLLBACK", ANSWER_SECONDS)
+                    await link.ask(f"ROLLBACK;{UNLOCK}", ANSWER_SECONDS)
             raise
         finally:
             attempt.seal()

@@ -80,6 +80,7 @@ class Attempt(Revocable):
     Attributes:
         error: The last error that the handler got from PostgreSQL.
         revoked: Nothing may be committed.
+        resets_session: Code that takes the connection for its own has used it, so its settings and locks must end with the attempt.
         was_reset: The number for the journal is lost.
         borrower: The result of `borrow`, until it is closed.
         failed_at: The number of entries at the failure of a statement, until its rollback.
@@ -103,6 +104,7 @@ class Attempt(Revocable):
         self.error: psycopg.Error | None = None
         self.revoked = False
         self.open = True
+        self.resets_session = False
         self.was_reset = self._began_with_reset = False
         self.borrower: _OfAttempt | None = None
         self.failed_at: int | None = None

@@ -1,0 +1,357 @@
+"""Django's code before and after `atomic(message)`. The handlers run in a process with Django, and the tests check the outcome."""
+
+from __future__ import annotations
+
+import asyncio
+import contextlib
+import logging
+import threading
+from functools import partial
+from logging.handlers import BufferingHandler
+from types import SimpleNamespace
+from unittest import mock
+
+import pytest
+
+from support.django_process import django_process
+from tautolog.worker import Retry, TestClient, Worker
+from tautolog.worker.handling import hangs
+from tautolog.worker.worker import health_of
+
+TABLES = """
+CREATE TABLE jobs (name text PRIMARY KEY, state text, parent text REFERENCES jobs DEFERRABLE INITIALLY DEFERRED);
+CREATE FUNCTION set_state(text) RETURNS void LANGUAGE sql AS $$ UPDATE jobs SET state = $1 WHERE name = 'job' $$;
+CREATE FUNCTION log_in() RETURNS text LANGUAGE sql AS $$ SELECT set_config('app.member', 'ada', false) $$;
+CREATE SCHEMA tenant; CREATE TABLE tenant.jobs (LIKE jobs); CREATE ROLE tenant_clerk;
+CREATE ROLE limited_worker LOGIN PASSWORD 'test'; GRANT ALL ON SCHEMA {0} TO limited_worker; GRANT ALL ON jobs TO limited_worker;
+ALTER DEFAULT PRIVILEGES IN SCHEMA {0} GRANT ALL ON TABLES TO limited_worker"""
+BOOK = "INSERT INTO jobs VALUES ('booking', 'made')"
+
+
+@pytest.fixture(scope="module")
+def project(postgresql):
+    schema = postgresql.schema()
+    schema.ask(TABLES.format(schema.name))
+    with TestClient(Worker("shop"), store=schema.url):  # the administrator creates the tables of the store
+        pass
+    with django_process(schema.url) as call:
+        yield schema, call
+    schema.ask("DROP SCHEMA tenant CASCADE; DROP OWNED BY limited_worker; DROP ROLE tenant_clerk, limited_worker")
+
+
+@pytest.fixture
+def handle(project):
+    """Runs a handler for messages with these values, and returns the outcome."""
+    schema, call = project
+    schema.ask("DELETE FROM jobs; DELETE FROM tenant.jobs; INSERT INTO jobs VALUES ('job', 'new')")
+
+    def handle(handler, *values, after=None, setting=None, user="postgres"):
+        outcome = call(
+            run_handler, f"{schema.url}&user={user}&password=test", handler.__name__, values or ["any"], after, setting
+        )
+        outcome.jobs = dict(schema.ask("SELECT name, state FROM jobs"))
+        outcome.of_tenant = sorted(name for (name,) in schema.ask("SELECT name FROM tenant.jobs"))
+        return outcome
+
+    return handle
+
+
+def sql(statement, *values, using="default"):
+    from django.db import connections
+
+    with connections[using].cursor() as cursor:
+        cursor.execute(statement, values or None)
+        return cursor.fetchone()[0] if cursor.description else cursor.rowcount
+
+
+def context_of(message, after=None):
+    from django.db import connection, transaction
+
+    from tautolog.worker.django import atomic
+
+    block = partial(atomic, message, after=after)
+    return SimpleNamespace(
+        block=block,
+        attempt=message.attempt,
+        value=message.value.decode(),
+        connection=connection,
+        transaction=transaction,
+    )
+
+
+def run_handler(url, name, values, after, setting):
+    from django.conf import settings
+
+    settings.TAUTOLOG_AFTER_ATOMIC = setting
+    worker, seen, log = Worker("shop", guarantee="inbox"), [], BufferingHandler(1000)
+    worker.on("jobs", retries=1, timeout=60)(lambda message: globals()[name](context_of(message, after), seen))
+    with (
+        mock.patch.object(logging.getLogger("tautolog.worker"), "handlers", [log]),
+        TestClient(worker, store=url) as client,
+    ):
+        for value in values:
+            client.send("jobs", value)
+        locks = sql("SELECT count(*) FROM pg_locks WHERE locktype = 'advisory' AND classid = 0 AND objid = 77")
+    settings.TAUTOLOG_AFTER_ATOMIC = None
+    dead = "".join(letter.reason for letter in client.dead_letters)
+    return SimpleNamespace(seen=seen, dead=dead, locks=locks, log="\n".join(line.getMessage() for line in log.buffer))
+
+
+def claims(task, _seen):
+    if sql("SELECT state FROM jobs WHERE name = 'job'") != "new":
+        return
+    change = "SELECT set_state(%s)" if task.value == "function" else "UPDATE jobs SET state = %s WHERE name = 'job'"
+    sql(change, "running")
+    try:
+        with task.block():
+            sql(BOOK)
+            if task.attempt == 1 and task.value == "commit":
+                sql("INSERT INTO jobs VALUES ('orphan', 'new', 'missing')")
+        if task.attempt == 1 and task.value != "commit":
+            raise Retry(after=1)
+    finally:
+        sql(change, "new")
+
+
+@pytest.mark.parametrize("how", ["statement", "function", "commit"])
+@pytest.mark.parametrize("after", [None, "transaction"])
+def test_job_whose_release_was_undone_is_a_dead_letter(handle, how, after):
+    outcome = handle(claims, how, after=after)
+    assert outcome.jobs == {"job": "running"}
+    assert "the job would be lost" in outcome.dead
+
+
+@pytest.mark.parametrize("choice", [{"after": "autocommit", "setting": "transaction"}, {"setting": "autocommit"}])
+def test_autocommit_keeps_the_release_of_a_claim(handle, choice):
+    outcome = handle(claims, **choice)
+    assert (outcome.jobs, outcome.dead) == ({"job": "new", "booking": "made"}, "")
+
+
+def retry_in_another_worker(url, bootstrap):
+    async def run_until(topic, handler, group):
+        worker = Worker(group, guarantee="inbox", store=url, bootstrap=bootstrap)
+
+        @worker.on(topic)
+        def handle_and_stop(message):
+            worker.stop()
+            handler(message)
+
+        await asyncio.wait_for(worker.run(), 60)
+
+    async def scenario():
+        for _ in range(2):
+            await run_until("jobs", lambda message: claims(context_of(message), []), "restarted")
+        await run_until("jobs.dead", letters.append, "reader")
+
+    letters = []
+    Worker("sender", bootstrap=bootstrap).send("jobs", "statement")
+    asyncio.run(scenario())
+    return str([letter.headers for letter in letters])
+
+
+@pytest.mark.usefixtures("handle")
+def test_next_owner_knows_of_the_undone_release(project, broker):
+    schema, call = project
+    assert "the job would be lost" in call(retry_in_another_worker, schema.url, broker.bootstrap)
+
+
+def is_cancelled_meanwhile(task, _seen):
+    if task.attempt == 1:
+        with task.block():
+            pass
+        try:
+            int("as get_or_create does")
+        except ValueError:
+            sql(BOOK)
+        raise OSError
+
+
+def test_retry_may_skip_the_block_if_no_cleanup_was_undone(handle):
+    outcome = handle(is_cancelled_meanwhile)
+    assert (outcome.jobs, outcome.dead) == ({"job": "new"}, "")
+
+
+def mails(task, seen):
+    with task.block():
+        sql(BOOK)
+    for customer in "abc":
+        if (customer, task.attempt) == ("c", 1):
+            raise Retry
+        with task.transaction.atomic():
+            if sql("INSERT INTO jobs VALUES (%s, 'mailed') ON CONFLICT DO NOTHING", customer):
+                task.transaction.on_commit(lambda: seen.append(customer))  # noqa: B023  # plain Django calls it in this turn
+
+
+def test_autocommit_gives_each_customer_one_mail(handle):
+    assert handle(mails, after="autocommit").seen == ["a", "b", "c"]
+
+
+def continues(task, _seen):
+    with task.block():
+        pass
+    if task.value == "on_commit":
+        task.transaction.on_commit(int)
+    elif task.value == "copy":
+        with task.connection.cursor().copy("COPY jobs FROM STDIN"):
+            pass
+    else:
+        sql(task.value)
+
+
+@pytest.mark.parametrize(
+    "step", ["on_commit", "copy", "/* note */ UPDATE jobs SET state = 'x'", "SELECT set_state('x')"]
+)
+def test_first_write_without_a_choice_warns_and_names_both_forms(handle, step):
+    log = handle(continues, step, step).log
+    assert (log.count('after="transaction"'), log.count('after="autocommit"')) == (1, 1)
+    assert handle(continues, step, after="transaction").log == handle(continues, step, setting="autocommit").log == ""
+
+
+def test_read_needs_no_choice(handle):
+    assert handle(continues, "SELECT count(*) FROM jobs").log == ""
+
+
+def mixes(task, _seen):
+    for after in ("transaction", "autocommit"):
+        with task.block(after=after):
+            pass
+
+
+def test_wrong_choice_is_refused(handle):
+    assert "after='commit': choose" in handle(continues, after="commit").dead
+    assert "TAUTOLOG_AFTER_ATOMIC=True: choose" in handle(continues, setting=True).dead
+    assert "the same after=" in handle(mixes).dead
+
+
+def waits_for_the_block(task, _seen):
+    with task.block():
+        sql("SELECT 1 FROM jobs FOR UPDATE")
+    if task.value == "commit":
+        with task.transaction.atomic():
+            sql("INSERT INTO jobs VALUES ('child', 'new', 'job')")
+    elif task.value == "hidden process":  # as behind PgBouncer
+        with mock.patch("psycopg.ConnectionInfo.backend_pid", -1):
+            sql("UPDATE jobs SET state = %s", "late")
+    else:
+        sql("UPDATE jobs SET state = 'late'", using=task.value)
+
+
+@pytest.mark.parametrize("how", ["default", "second", "commit", "hidden process"])
+def test_wait_for_a_lock_of_the_block_fails_with_the_reason(handle, how):
+    outcome = handle(waits_for_the_block, how, after="autocommit")
+    assert "would wait for ever for a lock of atomic(message)" in outcome.dead
+    assert outcome.jobs == {"job": "new"}
+
+
+def waits_for_another_session(task, _seen):
+    with task.block(), task.transaction.atomic():
+        sql(BOOK)
+    with task.transaction.atomic("second"), task.transaction.atomic():
+        sql("UPDATE jobs SET state = 'held'", using="second")
+        sql("SET LOCAL lock_timeout = 900; UPDATE jobs SET state = 'late'")
+
+
+def test_wait_for_another_session_is_not_interrupted(handle):
+    assert "due to lock timeout" in handle(waits_for_another_session, after="autocommit").dead
+
+
+def locks(task, _seen):
+    if task.value == "around":
+        sql("SELECT pg_advisory_lock(77)")
+    with task.block():
+        if task.value != "around":
+            sql("SELECT pg_advisory_lock(77)")
+        if task.value == "fails":
+            sql("SELECT 1 / 0")
+    sql("SELECT pg_advisory_unlock(77)")
+
+
+@pytest.mark.parametrize(("how", "after"), [("around", None), ("inside", "autocommit"), ("fails", None)])
+def test_no_lock_outlives_its_attempt(handle, how, after):
+    outcome = handle(locks, how, after=after)
+    assert (outcome.locks, bool(outcome.dead)) == (0, how == "fails")
+
+
+def of_tenant(task, _seen):
+    if task.value == "before":
+        sql("SET search_path = tenant, " + sql("SHOW search_path"))
+    with task.block():
+        if task.value == "inside":
+            sql("SET search_path = tenant")
+        sql("INSERT INTO jobs VALUES (%s)", f"{task.value} 1")
+    if task.value != "inside":
+        sql("INSERT INTO jobs VALUES (%s)", f"{task.value} 2")
+        sql("RESET search_path")
+        sql("INSERT INTO jobs VALUES (%s)", f"{task.value} 3")
+
+
+@pytest.mark.parametrize("after", [None, "autocommit"])
+def test_tenant_holds_from_its_choice_to_its_reset_and_for_no_later_message(handle, after):
+    outcome = handle(of_tenant, "before", "inside", "none", after=after)
+    assert outcome.of_tenant == ["before 1", "before 2", "inside 1"]
+    assert sorted(outcome.jobs) == ["before 3", "job", "none 1", "none 2", "none 3"]
+
+
+def changes_settings(task, seen):
+    from django.db.backends.signals import connection_created
+
+    def set_default(**_):
+        sql("SET statement_timeout = '66s'")
+
+    connection_created.connect(set_default)  # weakly, so it ends with this call
+    sql("SET app.tenant = 'acme'; SET statement_timeout = '77s'; SELECT log_in()")
+    sql("SELECT set_config(%s, %s, false)", "app.region", "north")
+    sql(task.value)
+    task.connection.schema_name = "as a backend for tenants keeps it"
+    with task.block():
+        names = "app.tenant", "statement_timeout", "app.member", "app.region", "role"
+        seen += [sql("SELECT current_setting(%s)", name) for name in names]
+        assert task.connection.schema_name
+
+
+def test_block_has_the_settings_of_djangos_connection(handle):
+    outcome = handle(changes_settings, "SET ROLE tenant_clerk")
+    assert (outcome.seen, outcome.dead) == (["acme", "77s", "ada", "north", "tenant_clerk"], "")
+
+
+def test_only_a_schema_or_a_role_that_cannot_be_kept_fails_the_attempt(handle):
+    outcome = handle(of_tenant, "before", user="limited_worker")
+    assert ("cannot keep the schema" in outcome.dead, outcome.jobs) == (True, {"job": "new"})
+    assert "cannot keep the role" in handle(changes_settings, "SET ROLE tenant_clerk", user="limited_worker").log
+    outcome = handle(changes_settings, "SET log_statement = 'ddl'", user="limited_worker")
+    assert (outcome.seen, outcome.dead) == (["acme", "77s", "ada", "north", "none"], "")
+    assert "cannot keep the log_statement" in outcome.log
+
+
+def health_while_on_commit_hangs(url, bootstrap):
+    worker, released = Worker("hanging", guarantee="inbox", store=url, bootstrap=bootstrap), threading.Event()
+
+    def webhook():
+        with mock.patch.object(hangs, "HANG_SECONDS", 0):
+            released.wait()
+
+    @worker.on("hooks")
+    def handler(message):
+        task = context_of(message)
+        with task.block():
+            task.transaction.on_commit(webhook)
+
+    async def scenario():
+        await worker.send("hooks", 1)
+        running, problem = asyncio.create_task(worker.run()), None
+        with contextlib.suppress(TimeoutError):
+            async with asyncio.timeout(60):
+                while "hangs" not in str(problem):
+                    await asyncio.sleep(0.05)
+                    problem = health_of(worker).vitals("worker").not_alive
+        released.set()
+        worker.stop()
+        await running
+        return problem
+
+    return asyncio.run(scenario())
+
+
+def test_function_of_on_commit_that_hangs_fails_the_health_probe(project, broker):
+    schema, call = project
+    assert "a handler hangs: hooks-0 offset 0" in call(health_while_on_commit_hangs, schema.url, broker.bootstrap)
