@@ -9,11 +9,14 @@ from __future__ import annotations
 import contextlib
 import importlib
 import importlib.util
+import inspect
 import logging
 import os
 import re
 import sys
+import traceback
 from collections.abc import Callable
+from contextvars import ContextVar
 from pathlib import Path
 from typing import TypeVar
 
@@ -24,12 +27,25 @@ log = logging.getLogger("tautolog.worker")
 Result = TypeVar("Result")
 VARIABLE = "DJANGO_SETTINGS_MODULE"
 _DEFAULT = re.compile(rf"""^\s*os\.environ\.setdefault\(\s*["']{VARIABLE}["'],\s*["']([\w.]+)["']""", re.MULTILINE)
+_REGISTERED: ContextVar[list[tuple[str, Callable[[], object]]] | None] = ContextVar(
+    "tautolog.worker.registered", default=None
+)
+"""During the first import: what each module has registered with a worker, as a function that takes it back."""
+
+
+def undo_if_imported_again(undo: Callable[[], object]) -> None:
+    """The module that is being imported has registered something. If its import fails, Python runs it again, but keeps the worker."""
+    if (registered := _REGISTERED.get()) is not None:
+        for frame, _ in traceback.walk_stack(inspect.currentframe()):
+            if frame.f_code.co_name == "<module>" and "__spec__" in frame.f_globals:
+                registered.append((frame.f_globals["__name__"], undo))
+                return
 
 
 def with_django(load: Callable[[], Result]) -> Result:
     """Call `load`, which imports code of the application. Raises its error, or `UsageError` if Django has no settings."""
     try:
-        result = load()
+        result = _first_import(load)
     except Exception as error:
         if not _asks_for_setup(error):
             raise
@@ -42,6 +58,19 @@ def with_django(load: Callable[[], Result]) -> Result:
         return result
     importlib.import_module("django").setup()
     return load()
+
+
+def _first_import(load: Callable[[], Result]) -> Result:
+    token = _REGISTERED.set([])
+    try:
+        return load()
+    except Exception:
+        for module, undo in _REGISTERED.get() or ():
+            if module not in sys.modules:
+                undo()
+        raise
+    finally:
+        _REGISTERED.reset(token)
 
 
 def _set_up_for_handlers() -> None:

@@ -12,6 +12,8 @@ from collections.abc import Iterator
 
 from tautolog.worker.errors import UsageError
 
+RUNNING = "this worker is already running: stop it and wait for run(), or create another Worker"
+
 
 class Stopping:
     """The requests to stop one worker. `request` may be called from any thread."""
@@ -20,12 +22,29 @@ class Stopping:
         self._current: tuple[asyncio.AbstractEventLoop, asyncio.Event] | None = None
         self._has_run = False
         self._early = False
+        self._is_in_test = False
+
+    @contextlib.contextmanager
+    def in_test(self) -> Iterator[None]:
+        """A test client has the worker in this block. A run that the application begins meanwhile ends with it."""
+        if self._is_in_test or self._is_running():
+            raise UsageError(RUNNING)
+        self._is_in_test, self._has_run, self._early = True, True, False
+        try:
+            yield
+        finally:
+            self._is_in_test = False
+            if self._current:
+                self.request()
+
+    def _is_running(self) -> bool:
+        return self._current is not None and not self._current[0].is_closed()
 
     @contextlib.contextmanager
     def run(self) -> Iterator[asyncio.Event]:
         """Return the event that stops the run in this block."""
-        if self._current is not None and not self._current[0].is_closed():
-            raise UsageError("this worker is already running: stop it and wait for run(), or create another Worker")
+        if self._is_running():
+            raise UsageError(RUNNING)
         event = asyncio.Event()
         current = self._current = asyncio.get_running_loop(), event
         if self._early:

@@ -22,6 +22,7 @@ from tautolog.worker.handling.attempt_threads import AttemptThreads
 from tautolog.worker.handling.calls import AttemptFailed
 from tautolog.worker.handling.chain import composed
 from tautolog.worker.handling.dead_letters import PREFIX, DeadLetters, reason
+from tautolog.worker.handling.django_connections import is_django_test
 from tautolog.worker.handling.ids import Ids
 from tautolog.worker.handling.processing import Processor
 from tautolog.worker.handling.runners import Runners
@@ -131,6 +132,10 @@ class WithoutKafka:
         """Start the worker. It has a task of its own, because a lifespan must begin and end in the same one."""
         if self._serving is not None:
             raise UsageError("a test client runs once: create another one")
+        if is_django_test():
+            from tautolog.worker.django.real_databases import store_for_test  # noqa: PLC0415  # it needs Django
+
+            self._store = store_for_test(self._store, self._worker.store)
         self._serving = asyncio.create_task(self._serve())
         try:
             await self._until_idle()
@@ -243,7 +248,7 @@ class WithoutKafka:
     async def _serve(self) -> None:
         worker, kafka = self._worker, _Kafka(self._written, self._dead)
         async with contextlib.AsyncExitStack() as resources:
-            resources.enter_context(worker._stopping.run())  # noqa: SLF001  # it refuses a worker that runs
+            resources.enter_context(worker._stopping.in_test())  # noqa: SLF001  # it refuses a worker that runs
             resources.callback(vars(worker).update, outgoing=worker.outgoing, store=worker.store)
             worker.outgoing = Outgoing(lambda: cast("Sender", kafka), lambda: LEASE_SECONDS, self.now_ms)
             worker.outgoing.group, worker.store = worker.group, self._store

@@ -15,7 +15,8 @@ from typing import Any, TypeVar
 
 import attrs
 
-from tautolog.worker import running
+from tautolog.worker import environment, running
+from tautolog.worker.django_setup import undo_if_imported_again
 from tautolog.worker.errors import UsageError
 from tautolog.worker.group.owned import Occupied
 from tautolog.worker.guarantees import GuaranteeName, guarantee_named
@@ -35,6 +36,8 @@ from tautolog.worker.values.hints import local_types
 
 log = logging.getLogger("tautolog.worker")
 
+_BOOTSTRAP, _STORE = environment.Default("127.0.0.1:9092"), environment.Default(DEFAULT_STORE)
+
 AnyHandler = TypeVar("AnyHandler", bound=Handler)
 AnyMiddleware = TypeVar("AnyMiddleware", bound=Step)
 
@@ -44,12 +47,13 @@ class Worker:
 
     Args:
         group: The consumer group. All workers with this name share the partitions.
-        bootstrap: Addresses of the cluster, HOST:PORT, separated by commas.
+        bootstrap: Addresses of the cluster, HOST:PORT, separated by commas. `TAUTOLOG_BOOTSTRAP` replaces the default.
         store: The store for finished messages: "sqlite:///FILE", "postgresql://USER@HOST/DATABASE", "redis://HOST:PORT/N" or "memory:".
+            `TAUTOLOG_STORE` replaces the default.
         guarantee: "at-least-once", "lease", "inbox" or "transactional". `docs/how-to/choose-a-guarantee.md` has them.
         lifespan: As in FastAPI: a function that gets the worker and returns a context manager. Each process enters it before its
             first handler, and leaves it after its last one. What it yields is `Message.state`.
-        scale: The number of processes for `tautolog work`: a number, or "MIN..MAX". `run` always uses one process.
+        scale: The number of processes for `tautolog work`: a number, or "MIN..MAX". `run` always uses one process, and warns.
         metrics: HOST:PORT for Prometheus metrics and the probes `/health` and `/ready`, or None.
         concurrency: The number of messages (or batches) that are processed at the same time.
         in_flight: The maximum number of unfinished messages of a partition. Above it, the partition is paused.
@@ -64,8 +68,8 @@ class Worker:
         self,
         group: str,
         *,
-        bootstrap: str = "127.0.0.1:9092",
-        store: str = DEFAULT_STORE,
+        bootstrap: str = _BOOTSTRAP,
+        store: str = _STORE,
         guarantee: GuaranteeName = "at-least-once",
         lifespan: Callable[[Any], object] | None = None,
         scale: int | str = 1,
@@ -87,8 +91,8 @@ class Worker:
         if lifespan is not None:
             check_lifespan(lifespan)
         self.group = group
-        self.bootstrap = bootstrap
-        self.store = store
+        self.bootstrap = environment.chosen(bootstrap, environment.BOOTSTRAP)
+        self.store = environment.chosen(store, environment.STORE)
         self.guarantee = guarantee
         self.lifespan = lifespan
         self.scale = scale
@@ -109,6 +113,7 @@ class Worker:
         self._stopping = Stopping()
         self._occupied = Occupied()
         self._health = Health()
+        self._is_from_command = False
 
     def on(
         self,
@@ -183,6 +188,7 @@ class Worker:
                 timeout=None if timeout is None else _seconds(timeout),
                 local_types=local_types(sys._getframe(1)),  # noqa: SLF001  # documented, and pydantic does the same
             )
+            undo_if_imported_again(partial(self.subscriptions.pop, topic))
             return handler
 
         return register
@@ -195,6 +201,7 @@ class Worker:
         """
         check_middleware(function)
         self.middlewares.append(function)
+        undo_if_imported_again(partial(self.middlewares.remove, function))
         return function
 
     def _check_free(self, topic: str) -> None:
@@ -239,9 +246,15 @@ class Worker:
         """Join the group and process messages until `stop` is called, SIGTERM arrives, or the call is cancelled.
 
         Then the worker starts no more handlers, and waits up to `stop_seconds` for the running ones. `ready` gets one line with a
-        description of the worker when it has joined the group.
+        description of the worker when it has joined the group. Within a `TestClient`, which runs the handlers, it only waits for `stop`.
         """
         with self._stopping.run() as stopping:
+            if self.outgoing.in_test is not None:
+                ready(f"{self.group} is ready: a test client runs its handlers")
+                await stopping.wait()
+                return
+            if not self._is_from_command:
+                environment.check_own_start(options_of(self))
             await running.run(options_of(self), stopping, ready, self._occupied, self._health)
 
     def stop(self) -> None:
@@ -251,6 +264,14 @@ class Worker:
 
 def _seconds(time: float | timedelta) -> float:
     return time.total_seconds() if isinstance(time, timedelta) else time
+
+
+def apply_command_line(worker: Worker, settings: Mapping[str, str | None]) -> None:
+    """Overrule the worker's arguments with the options and variables that a command has been given."""
+    for name, value in settings.items():
+        if value is not None:
+            setattr(worker, name, value)
+    worker._is_from_command = True  # noqa: SLF001  # a function, because the methods of `Worker` are public
 
 
 def health_of(worker: Worker) -> Health:

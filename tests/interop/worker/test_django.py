@@ -131,7 +131,7 @@ def with_settings(message):
 
 @worker.on("sent_on_commit", retries=0)
 def with_send_on_commit(message):
-    with atomic(message):
+    with atomic(message, after="transaction"):
         pass
     transaction.on_commit(lambda: worker.send("out", "late"))
 
@@ -327,3 +327,58 @@ def test_project_can_test_what_it_sends(request, tmp_path, kind, apps):
     url = f"sqlite:///{tmp_path}/db" if kind == "sqlite" else request.getfixturevalue("postgresql").url
     done = subprocess.run([sys.executable, "-c", PROJECT, url, *apps], capture_output=True, text=True, check=False)
     assert (done.returncode, f"Ran {4 if apps else 1} test" in done.stderr) == (0, True), done.stderr
+
+
+WITH_REAL_STORE = """
+import sqlite3, sys
+import django, psycopg, pytest
+from django.conf import settings
+from django.core.management import call_command
+from django.db import connection
+
+url, other, test_name, *apps = sys.argv[1:]
+given = psycopg.conninfo.conninfo_to_dict(url)
+database = {"ENGINE": "django.db.backends.postgresql", **{name.upper(): given[name] for name in ("user", "host", "port")}}
+database |= {"NAME": given["dbname"], "TEST": {"NAME": test_name}, "CONN_MAX_AGE": 600}
+settings.configure(INSTALLED_APPS=apps, DATABASES={"default": database})
+django.setup()
+from django.test import SimpleTestCase, TransactionTestCase
+from tautolog.worker import TestClient, UsageError, Worker
+from tautolog.worker.django import atomic
+
+worker = Worker("shop", guarantee="inbox", store=url)
+
+@worker.on("orders", retries=0)
+def book(message):
+    connection.ensure_connection()  # the test database cannot be dropped while it stays open
+    with atomic(message):
+        connection.cursor().execute("CREATE TABLE booked ()")
+
+class WithoutDatabase(SimpleTestCase):
+    def test_real_databases_are_refused(self):
+        sqlite3.connect("real.db").execute("CREATE TABLE django_migrations (name)")
+        for store in (url, "sqlite:///real.db"):
+            with pytest.raises(UsageError, match="real database"), TestClient(worker, store=store):
+                pass
+
+class WithDatabase(TransactionTestCase):
+    def test_block_writes_to_the_test_database(self):
+        with TestClient(worker, store=worker.store) as client:
+            client.send("orders", 1)
+        assert "booked" in connection.introspection.table_names()
+        with TestClient(worker, store=other) as client:
+            client.send("orders", 1)
+        assert "would write to postgres" in client.dead_letters[0].reason
+
+for name in ("WithoutDatabase", "WithDatabase"):
+    call_command("test", f"__main__.{name}", interactive=False)
+"""
+
+
+@pytest.mark.parametrize(("test_name", "apps"), [("", []), ("trial", []), ("trial", ["tautolog.worker.django"])])
+def test_client_never_writes_to_the_real_database(postgresql, tmp_path, test_name, apps):
+    other = postgresql.schema()
+    postgresql.ask(f"CREATE DATABASE real_{other.name}")
+    real = f"{postgresql.url.rpartition('/')[0]}/real_{other.name}"
+    subprocess.run([sys.executable, "-c", WITH_REAL_STORE, real, other.url, test_name, *apps], cwd=tmp_path, check=True)
+    assert postgresql.ask("SELECT tablename FROM pg_tables WHERE schemaname = 'public'", url=real) == []

@@ -171,6 +171,17 @@ def test_retry_may_skip_the_block_if_no_cleanup_was_undone(handle):
     assert (outcome.jobs, outcome.dead) == ({"job": "new"}, "")
 
 
+def fails_once(task, seen):
+    seen.append(task.attempt)
+    if task.attempt == 1:
+        raise Retry
+
+
+def test_question_for_an_undone_cleanup_does_not_wait_for_the_sole_connection_of_sqlite(project, tmp_path):
+    _, call = project
+    assert call(run_handler, f"sqlite:///{tmp_path}/store", "fails_once", ["any"], None, None).seen == [1, 2]
+
+
 def mails(task, seen):
     with task.block():
         sql(BOOK)

@@ -142,6 +142,22 @@ def test_django_project_is_set_up_and_its_logging_hides_no_dead_letter(broker, t
             process.terminate()
 
 
+def test_module_that_needs_django_halfway_registers_everything_once(tmp_path):
+    head = "from shop.worker import worker\n"
+    files = DJANGO_PROJECT | {
+        "shop/worker.py": "from tautolog.worker import Worker\nworker = Worker('shop')\n",
+        "shop/early.py": f"{head}worker.on('early')(print)\n",
+        "shop/late.py": f"{head}import shop.models\nworker.on('late')(print)\n",
+        "shop/tasks.py": f"{head}import shop.early\nworker.on('own')(print)\n"
+        "@worker.middleware\nasync def timed(messages, call_next): ...\nimport shop.late\n",
+    }
+    (tmp_path / "shop").mkdir()
+    for name, text in files.items():
+        (tmp_path / name).write_text(text)
+    program = "from tautolog.cli.workers.work import load; w = load('shop.tasks:worker'); print(*w.subscriptions, len(w.middlewares))"
+    assert subprocess.check_output([sys.executable, "-c", program], cwd=tmp_path, text=True) == "early own late 1\n"
+
+
 def test_store_comes_from_a_variable_and_its_password_is_not_shown(refused, monkeypatch):
     monkeypatch.setenv("TAUTOLOG_STORE", "host=127.0.0.1 port=1 password=hunter2")
     said = refused("app:worker")

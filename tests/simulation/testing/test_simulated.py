@@ -198,3 +198,36 @@ def test_hosts_have_the_database_of_pytest_django(pytester, database):
     pytester.makepyfile(test_shop=DJANGO_TEST, **files)
     assert "1 passed" in run(pytester)
     assert not Path("shop.db").exists()
+
+
+WORK_TEST = """
+import pytest
+from tautolog.testing import simulated
+from tautolog.worker import Worker
+
+pytest.register_assert_rewrite("tautolog.__main__")  # as pytest does for an installed package with a plugin
+
+@simulated(seeds=1, faults=())
+async def test_work(world):
+    kafka = await world.kafka(topics={"orders": 1})
+    host = world.host("shop")
+    host.run("tautolog", "work", "shop:worker", "--bootstrap", kafka.bootstrap)
+    for name in ("first", "after a restart"):
+        await Worker("test", bootstrap=kafka.bootstrap).send("orders", name)
+        assert await world.until((world.folder / name).exists, 120)
+        host.kill()
+        host.restart()
+"""
+WORKER = """
+from pathlib import Path
+from tautolog.worker import Worker
+
+worker = Worker("shop")
+worker.on("orders")(lambda message: Path(message.value.decode()).write_text("handled"))
+"""
+
+
+@pytest.mark.slow
+def test_host_runs_the_work_command(pytester):
+    pytester.makepyfile(test_shop=WORK_TEST, shop=WORKER)
+    assert "1 passed" in run(pytester)

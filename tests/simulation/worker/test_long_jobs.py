@@ -25,7 +25,6 @@ from support.sizes import seeds, size
 from tautolog.testing import simulated
 from tautolog.worker import Worker
 from tautolog.worker.group import membership
-from tautolog.worker.handling.attempt_threads import DefaultThreads
 
 pytestmark = pytest.mark.slow
 
@@ -74,7 +73,6 @@ class Jobs:
         return self.world.host(host).run(lambda: self.work(host))
 
     async def work(self, host):
-        asyncio.get_running_loop().set_default_executor(DefaultThreads())  # as `tautolog work` does
         await self.worker(host).run()
 
     def worker(self, host):

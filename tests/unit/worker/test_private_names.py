@@ -1,4 +1,4 @@
-"""The names of psycopg, Django and fakeredis that we use though their manuals lack them, because no public way exists.
+"""The names of libraries that we use though their manuals lack them, because no public way exists.
 
 `pyproject.toml` has an upper bound for each library. Before you raise one, run this file and the tests that it names.
 """
@@ -43,6 +43,48 @@ NAMES = {
         "django.db.backends.sqlite3.base:DatabaseWrapper": ["self.transaction_mode"],
         "django.db.transaction:Atomic": ["self._from_testcase", "connection.atomic_blocks"],
         "django.db.utils:ConnectionHandler": ["def create_connection"],
+        "django.utils.connection:BaseConnectionHandler": ["def settings"],
+    },
+    # No event says why a transaction ends, or who asks for a row: tests/interop/worker/test_sqlalchemy.py and test_random_handlers.py
+    "sqlalchemy": {
+        "sqlalchemy.engine.base:Transaction": ["def rollback", "def close", "self._do_close()"],
+        "sqlalchemy.engine.util:TransactionalContext": ["def __enter__", "self.rollback()"],
+        "sqlalchemy.orm.session:Session": ["self.expunge_all()", "def get(", "self.get("],
+        "sqlalchemy.orm.query:Query": ["def get("],
+        "sqlalchemy.sql.selectable:GenerativeSelect": ["self._for_update_arg ="],
+        "sqlalchemy.ext.asyncio.session:AsyncSession": ["self.close()"],
+        "sqlalchemy.ext.asyncio.engine:AsyncConnection": ["self.close()"],
+        "sqlalchemy.ext.asyncio.engine:AsyncTransaction": [".__enter__()"],
+        "sqlalchemy.dialects.postgresql.psycopg": ['cparams["context"]'],
+    },
+    # The transaction of a handler is a pipeline that only queues: tests/interop/worker/test_redis_store.py and test_redis_failovers.py
+    "redis": {
+        "redis.asyncio.client:Pipeline": [
+            "response_callbacks",
+            "shard_hint",
+            "self.scripts",
+            "def pipeline_execute_command",
+            "def reset",
+        ],
+        "redis.asyncio.client:Redis": ["self.response_callbacks", "self.connection_pool"],
+        "redis.asyncio.connection:ConnectionPool": [
+            "def make_connection",
+            "inuse_connections",
+            "self.connection_kwargs",
+        ],
+        "redis.commands.core:AsyncScript": ["client.scripts.add"],
+        "redis.crc": ["def key_slot"],
+    },
+    # A producer hides that it has repeated a request: tests/simulation/worker/test_late_requests.py
+    # The members of a group agree through their assignors: tests/interop/worker/test_transactional_worker.py
+    "aiokafka": {
+        "aiokafka.producer.producer:AIOKafkaProducer": ["self.client ="],
+        "aiokafka.producer.sender": ["self._sender.client.send(node_id, req", "self._client.send(node_id, request"],
+        "aiokafka.client:AIOKafkaClient": ["async def send(self, node_id, request", "raise NodeNotReadyError"],
+        "aiokafka.protocol.transaction:EndTxnRequest": ["API_KEY = 26"],
+        "aiokafka.coordinator.assignors.abstract": ["def assign", "def metadata", "def on_assignment"],
+        "aiokafka.coordinator.protocol": ["user_data"],
+        "aiokafka.partitioner": ["class DefaultPartitioner"],
     },
     # Its own server needs threads and real sockets: tests/simulation/testing/test_applications.py
     "fakeredis": {

@@ -4,6 +4,7 @@ from __future__ import annotations
 
 import asyncio
 import io
+import os
 import signal
 import sys
 from collections.abc import Callable, Sequence
@@ -87,11 +88,14 @@ def launch(
     if isinstance(sys.stdout, io.TextIOWrapper):
         sys.stdout.reconfigure(line_buffering=True)  # in a pipe, Python would hold back what handlers print
     logs.start_beside_application(log_level)
-    worker = load()
+    worker = load()  # it comes first, because it explains a missing extra
+    from tautolog.worker.supervisor import STORE_VARIABLE
+    from tautolog.worker.worker import apply_command_line
+
+    if supervisor is not None:
+        settings["store"] = os.environ.get(STORE_VARIABLE, settings["store"])
     _configure(worker, client_config.read(command_config), settings["bootstrap"])
-    for name, value in settings.items():
-        if value is not None:
-            setattr(worker, name, value)
+    apply_command_line(worker, settings)
     if status:
         from tautolog.cli.workers.work_status import show
 
@@ -138,7 +142,6 @@ def _configure(worker: Worker, from_file: dict[str, str], bootstrap: str | None 
 async def run(worker: Worker, supervisor: int | None, command: list[str]) -> int:
     """Run the worker here, or `command` in several processes, until a signal. Return the exit code."""
     from tautolog.worker import UsageError, WorkerError
-    from tautolog.worker.handling.attempt_threads import DefaultThreads
     from tautolog.worker.supervisor import follow_supervisor, limits, supervise
 
     try:
@@ -146,7 +149,6 @@ async def run(worker: Worker, supervisor: int | None, command: list[str]) -> int
             require_posix("a scale above 1")
             return DONE if await supervise(worker, command, printing.line) else USAGE
         loop = asyncio.get_running_loop()
-        loop.set_default_executor(DefaultThreads(thread_name_prefix="asyncio"))  # only here is the loop our own
         for number in (signal.SIGTERM, signal.SIGINT):
             try:
                 loop.add_signal_handler(number, worker.stop)

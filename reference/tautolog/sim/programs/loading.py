@@ -7,12 +7,13 @@ the compiled parser of PyYAML would return nodes that a new PyYAML does not know
 from __future__ import annotations
 
 import os
+import runpy
 import sys
 import tempfile
-from collections.abc import Callable, Iterable
+from collections.abc import Callable, Iterable, Sequence
 from contextlib import suppress
 from functools import partial
-from importlib.machinery import ExtensionFileLoader, ModuleSpec, SourceFileLoader
+from importlib.machinery import ExtensionFileLoader, ModuleSpec, PathFinder, SourceFileLoader
 from io import FileIO
 from pathlib import Path
 from types import CodeType, ModuleType
@@ -56,6 +57,23 @@ def prepare(spec: ModuleSpec, on_copy: Callable[[str], object]) -> None:
     elif type(spec.loader) is ExtensionFileLoader and spec.origin in _compiled:
         on_copy(spec.name)
         spec.loader = _CopyLoader(spec.name, spec.origin)
+
+
+def run_module(name: str, run_name: str) -> None:
+    """Do what `python -m` does. Each start has its own `sys.meta_path`."""
+    sys.meta_path.insert(0, _MainFinder(name))
+    runpy.run_module(name, run_name=run_name, alter_sys=True)
+
+
+class _MainFinder:
+    """Finds a main module before pytest does. pytest claims each package that has a plugin, and `runpy` cannot use its loader."""
+
+    def __init__(self, name: str) -> None:
+        self._names = name, f"{name}.__main__"
+
+    def find_spec(self, name: str, path: Sequence[str] | None, _target: object = None) -> ModuleSpec | None:
+        spec = PathFinder.find_spec(name, path) if name in self._names else None
+        return spec if spec is not None and spec.submodule_search_locations is None else None
 
 
 class _CopyLoader(ExtensionFileLoader):

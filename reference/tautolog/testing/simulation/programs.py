@@ -15,6 +15,7 @@ from typing import Any, Final
 
 import attrs
 
+from tautolog.sim.programs import loading
 from tautolog.sim.programs.application import Launch
 from tautolog.sim.programs.folder import Folder
 from tautolog.sim.programs.libraries import library_of
@@ -220,7 +221,7 @@ class Launcher:
             )
         self.modules.add_program(module)
         if ":" not in name:
-            return partial(self._run_main, partial(runpy.run_module, name, alter_sys=True), name)
+            return partial(self._run_main, partial(loading.run_module, name), name)
 
         def call() -> Any:
             crossing = self._guests[self.modules.current].crossing

@@ -16,9 +16,10 @@ from django.db.backends.postgresql.base import DatabaseWrapper
 from django.db.backends.signals import connection_created
 
 from tautolog.worker.django.after_block import AfterBlock
+from tautolog.worker.django.real_databases import check_block
 from tautolog.worker.django.session import Session, release_locks
 from tautolog.worker.errors import UsageError
-from tautolog.worker.handling.django_connections import rest_of_handler
+from tautolog.worker.handling.django_connections import is_django_test, rest_of_handler
 from tautolog.worker.message import Message
 from tautolog.worker.store.postgresql_connection import Connection
 
@@ -52,6 +53,8 @@ def atomic(
     usual, rest = connections[using], rest_of_handler()
     if usual.vendor != "postgresql":
         raise UsageError(f"Django's database {using} is {usual.display_name}, but the store is PostgreSQL")
+    if is_django_test():
+        check_block(usual.settings_dict, connection.info.dbname)
     parameters, is_own = usual.get_connection_params(), usual.connection is not connection
     if not is_own and usual.autocommit and choice == "autocommit":
         raise UsageError(MIXED)

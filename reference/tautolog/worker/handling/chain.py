@@ -12,6 +12,7 @@ from collections.abc import AsyncIterator
 import attrs
 
 from tautolog.worker.delay.delays import with_original_offsets
+from tautolog.worker.handling.attempt_threads import note_default_threads
 from tautolog.worker.handling.django_connections import async_step
 from tautolog.worker.handling.lifespan import living
 from tautolog.worker.handling.pool import HandlerPool
@@ -29,6 +30,7 @@ async def composed(options: Options, stopping: asyncio.Event) -> AsyncIterator[O
 
     The lifespan comes first, because it may set up what the steps use. `stopping` interrupts its start with `Stopped`.
     """
+    note_default_threads()
     async with contextlib.AsyncExitStack() as resources:
         state = await resources.enter_async_context(living(options.lifespan, stopping))
         subscriptions = {

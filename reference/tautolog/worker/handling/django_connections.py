@@ -28,7 +28,7 @@ _REST: ContextVar[tuple[int, ExitStack] | None] = ContextVar("tautolog.worker.dj
 def call_and_tidy(handler: Callable[[Any], object], argument: object) -> object:
     """Call a plain handler. `CONN_MAX_AGE` and `CONN_HEALTH_CHECKS` decide what happens to the connections of this thread."""
     try:
-        if not _is_set_up():
+        if not is_set_up():
             return handler(argument)
         _close_old()
         if RUNNING.get() is not None:
@@ -44,8 +44,13 @@ def call_and_tidy(handler: Callable[[Any], object], argument: object) -> object:
 
 def close_connections() -> None:
     """Close the connections of a thread that ends. Django cannot drop a test database while one is open."""
-    if _is_set_up():
+    if is_set_up():
         sys.modules["django.db"].connections.close_all()
+
+
+def is_django_test() -> bool:
+    """Whether Django's test runner or pytest-django runs. Both create this attribute."""
+    return hasattr(sys.modules.get("django.core.mail"), "outbox")
 
 
 def rest_of_handler() -> ExitStack | None:
@@ -56,7 +61,7 @@ def rest_of_handler() -> ExitStack | None:
 
 def async_step() -> Step | None:
     """The step for async code, or None without Django. As under ASGI, the ORM of each attempt has a thread and a connection of its own."""
-    if not _is_set_up():
+    if not is_set_up():
         return None
     from asgiref.sync import ThreadSensitiveContext, sync_to_async  # noqa: PLC0415  # it comes with Django
     from django.db import connections  # noqa: PLC0415  # it is optional
@@ -82,7 +87,8 @@ def _note(connection: Any, **_: object) -> None:
         opened.append(connection)
 
 
-def _is_set_up() -> bool:
+def is_set_up() -> bool:
+    """Whether the application uses Django's databases."""
     # Another thread may be in the middle of importing the module.
     return (
         hasattr(sys.modules.get("django.db"), "close_old_connections")
@@ -91,6 +97,6 @@ def _is_set_up() -> bool:
 
 
 def _close_old() -> None:
-    if _is_set_up():
+    if is_set_up():
         sys.modules["django.db"].reset_queries()
         sys.modules["django.db"].close_old_connections()

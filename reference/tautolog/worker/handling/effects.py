@@ -28,7 +28,7 @@ from tautolog.worker.handling.django_connections import call_and_tidy
 from tautolog.worker.handling.handler_task import HandlerTask
 from tautolog.worker.handling.ids import Claim, Identity, Ids
 from tautolog.worker.handling.retries import FIRST_ATTEMPT
-from tautolog.worker.handling.undone_cleanups import UndoneCleanups
+from tautolog.worker.handling.undone_cleanups import UndoneCleanups, require_blocks
 from tautolog.worker.message import Message, Outbox, Record
 from tautolog.worker.monitoring.counters import Counters
 from tautolog.worker.sending.delivering import Refused
@@ -212,14 +212,14 @@ class EffectsInStore(Effects):
         progress = Progress(finished={partition.log: finished}, ids=list(claim.keys))
         if job.together and not claim.held:  # or else it may have waited for another attempt since then
             progress.ready = job.ready
+        at_risk = await self._cleanups.among(claim.messages) if self._cleanups.may_concern(claim.messages) else ()
         called, journal = False, Journal()
         try:
             async with self._store.transaction(progress, {**partition.held, **claim.held}) as transaction:
                 _raise_if_revoked(partition)  # SQLite lets one transaction wait for the other
                 outbox, journal = Outbox(self._outgoing, transaction), transaction.journal
                 await self._call_with(job, claim.messages, transaction, outbox)
-                if self._cleanups.may_concern(claim.messages):
-                    await self._cleanups.check(restored(claim.messages), journal)
+                require_blocks(at_risk, journal)
                 if journal.entries:
                     await transaction.settle_journal()
                     await self._add_records(job, progress, journal, claim.messages)

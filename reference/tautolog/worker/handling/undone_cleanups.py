@@ -9,13 +9,13 @@ The retry may run in another worker, so the store keeps the fact, as an id. Work
 
 from __future__ import annotations
 
-import sys
 from collections.abc import Sequence
 from weakref import WeakSet
 
 from tautolog.worker.errors import Reject
 from tautolog.worker.group.assigned import Assigned
 from tautolog.worker.handling.calls import AttemptFailed
+from tautolog.worker.handling.django_connections import is_set_up
 from tautolog.worker.message import Message
 from tautolog.worker.store import Progress
 from tautolog.worker.store.outbox import Journal
@@ -45,15 +45,20 @@ class UndoneCleanups:
         await self._store.save(progress, partition.held)
 
     def may_concern(self, messages: Sequence[Message]) -> bool:
-        """Whether an attempt needs `check`."""
-        return "django.db" in sys.modules and (messages[0].attempt > 1 or messages[0] in self._messages)
+        """Whether an attempt needs `among`."""
+        return is_set_up() and (messages[0].attempt > 1 or messages[0] in self._messages)
 
-    async def check(self, messages: Sequence[Message], journal: Journal) -> None:
-        """Raise `AttemptFailed` if the handler has returned without the block of such a message."""
-        skipped = [_id_of(message) for message in messages if message not in journal.entered]
-        if skipped and await self._store.seen(skipped):
-            journal.has_cleanup = True  # the other messages of a batch get no chance to release their claims
-            raise AttemptFailed(Reject(WOULD_BE_LOST))
+    async def among(self, messages: Sequence[Message]) -> list[Message]:
+        """Those whose clean-up was undone. Ask before the attempt's transaction, which may occupy the store's last connection."""
+        found = await self._store.seen(list(map(_id_of, messages)))
+        return [message for message in messages if _id_of(message) in found]
+
+
+def require_blocks(messages: Sequence[Message], journal: Journal) -> None:
+    """Raise `AttemptFailed` if the handler has returned without the block of one of these messages."""
+    if not journal.entered.issuperset(messages):
+        journal.has_cleanup = True  # the other messages of a batch get no chance to release their claims
+        raise AttemptFailed(Reject(WOULD_BE_LOST))
 
 
 def _id_of(message: Message) -> str:

@@ -8,13 +8,13 @@ which keeps all its records in the order of the calls.
 from __future__ import annotations
 
 import contextlib
-import sys
 import uuid
 from collections.abc import Coroutine, Iterator
 from typing import Any, NamedTuple
 
 from tautolog.worker.errors import SendError
 from tautolog.worker.handling.dead_letters import ID_HEADER, ID_TOPIC_HEADER, REDRIVEN_HEADER
+from tautolog.worker.handling.django_connections import is_django_test
 from tautolog.worker.message import CURRENT_ATTEMPT, Record
 from tautolog.worker.monitoring import tracing
 from tautolog.worker.sending import own_stores
@@ -100,8 +100,7 @@ class _Insertion(NamedTuple):
         is_test = self.outgoing.in_test is not None and self.store == "memory:"
         if database := django_database(transaction):
             check_django(database)
-            # Django's test runner creates this attribute, and replaces each database by one that is not the store.
-            is_test |= hasattr(sys.modules.get("django.core.mail"), "outbox")
+            is_test |= is_django_test()  # its runner replaces each database by one that is not the store
             if self.outgoing.in_test is not None and CURRENT_ATTEMPT.get() is None:
                 self.outgoing.in_test(database, entry_of(self.record))
         if link.is_async:
