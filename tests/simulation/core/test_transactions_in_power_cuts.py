@@ -146,3 +146,18 @@ def test_transaction_waits_for_no_sync_with_fsync_never():
     bank.processes[1].sync_ms = lambda: 60_000
     bank.transfer()
     assert bank.run(10, lambda: bank.is_acknowledged)
+
+
+def test_commit_on_a_single_broker_is_visible_with_its_response():
+    bank = Bank()
+    bank.transfer(1)
+    assert bank.run(100, lambda: bank.is_acknowledged)
+    assert [bank.partition(topic).last_stable_offset for topic in OUTPUTS] == [2, 2]
+
+
+def test_durable_decision_gets_its_response_although_the_markers_are_slow():
+    bank = Bank()
+    bank.transfer(WRITES - 1)
+    bank.processes[1].sync_ms = lambda: 60_000
+    assert bank.run(2000, lambda: bank.is_acknowledged)
+    assert bank.partition("debits").flushing

@@ -47,6 +47,8 @@ from tautolog.protocol.topic_partition import TopicPartition
 
 CHANGES = Part.TRANSACTIONS
 
+MARKERS_WAIT_MS: Final = 1000
+"""The longest time for which a response waits for markers."""
 _WRITE: Final = 10 * RECORD
 """The cost of one write, or of one request for markers."""
 
@@ -75,6 +77,7 @@ class TransactionCoordinator:
         producer_ids: ProducerIds,
     ) -> None:
         self._runtime = runtime
+        self._metadata = metadata
         self._config = config
         self._highest_epoch = runtime.limits.highest_producer_epoch
         self._producer_ids = producer_ids
@@ -369,9 +372,29 @@ class TransactionCoordinator:
             then(ProducerIdentity(error))
             return
         # The answer need not wait for the markers: when the decision is committed, each later coordinator carries it out.
-        self._write_markers(decided)
         following = decided.completed(now_ms=now_ms)
-        then(ProducerIdentity(ErrorCode.NONE, following.producer_id, following.epoch))
+        identity = ProducerIdentity(ErrorCode.NONE, following.producer_id, following.epoch)
+        if self._runtime.syncs_at_intervals and len(self._metadata.image.brokers) == 1:
+            self._respond_after_markers(decided, identity, then)
+        else:
+            self._write_markers(decided)
+            then(identity)
+
+    def _respond_after_markers(self, decided: Transaction, identity: ProducerIdentity, then: Then) -> None:
+        """On a single broker, a client sees the end of its transaction as soon as it has the response, and users' tests rely on that.
+
+        With `--fsync interval` the markers wait for a sync, so the response does, too. The next transaction would wait for it anyway.
+        """
+        waiting = [then]
+
+        def respond() -> None:
+            timer.cancel()
+            if waiting:
+                is_current = self.transactions.get(decided.transactional_id) is decided
+                waiting.pop()(identity if is_current else ProducerIdentity(ErrorCode.NOT_COORDINATOR))
+
+        timer = self._runtime.after(MARKERS_WAIT_MS, respond)
+        self._write_markers(decided, respond)
 
     def _time_out(self, transaction: Transaction) -> None:
         if self.transactions.get(transaction.transactional_id) is transaction:
@@ -401,7 +424,7 @@ class TransactionCoordinator:
             fenced = attrs.evolve(transaction, last_epoch=NO_EPOCH, new_epochs=False)
         self._prepare(fenced, decided, commit=False)
 
-    def _write_markers(self, transaction: Transaction) -> None:
+    def _write_markers(self, transaction: Transaction, written: Action = lambda: None) -> None:
         """Write the end of a transaction into its partitions, when the decision is committed and durable.
 
         Before that, the next coordinator might not find the decision, and could abort what some partitions have committed.
@@ -410,12 +433,17 @@ class TransactionCoordinator:
         partition = self.journal.partition(name)
         if partition is None:
             return
+
+        def complete() -> None:
+            written()
+            self._complete(transaction)
+
         write = partial(
             self._markers.write,
             transaction,
             partition.leader_epoch,
             lambda: self.transactions.get(name) is transaction,
-            partial(self._complete, transaction),
+            complete,
         )
 
         def committed(error: ErrorCode) -> None:
