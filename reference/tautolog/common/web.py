@@ -1,27 +1,76 @@
 """The HTTP server for metrics, the console and the schema registry of tests: the WSGI server of Python, with limits.
 
-Each connection has a thread and serves one request. The number of connections is limited. At the limit, a new connection replaces
-the oldest one, so silent peers cannot keep a health check out.
+Each connection has a thread and serves one request. The number of connections is limited, and further ones wait in the kernel's backlog.
+To make room for them, the server closes only a connection whose peer keeps it waiting. So a burst loses no request, and silent peers
+cannot keep a health check out. That is why this is not waitress, which accepts nobody at its limit until an idle connection times out.
 """
 
 from __future__ import annotations
 
 import contextlib
+import io
+import selectors
 import socket
-import sys
 import threading
-from collections.abc import Iterator
-from socketserver import TCPServer, ThreadingMixIn
-from typing import Any, Final
-from wsgiref.simple_server import WSGIRequestHandler, WSGIServer
+from collections.abc import Callable, Iterator
+from time import monotonic  # noqa: TID251  # it waits for real peers
+from typing import Any, Final, Self, TypeVar, cast
+from wsgiref.simple_server import WSGIRequestHandler
 from wsgiref.types import StartResponse, WSGIApplication
 
+from tautolog.common.binding import bind
+
 MOST_CONNECTIONS: Final = 64
+BACKLOG: Final = 1024
+TIMEOUT_S: Final = 30.0
+GRACE_S: Final = 2.0
+"""How long a peer may keep its connection waiting, in total, while others wait for room."""
+POLL_S: Final = 0.05
 STOP_SECONDS: Final = 0.2
+
+Result = TypeVar("Result")
+
+
+class _Connection(io.RawIOBase):
+    """A socket that measures how long it waits for its peer. The time of the application does not count."""
+
+    def __init__(self, link: socket.socket) -> None:
+        self.link = link
+        self.evicted = False
+        self._waited_s = 0.0
+        self._waiting_since: float | None = None
+
+    def stalled_s(self) -> float:
+        """The sum of all waits, so that a byte now and then does not help. It is 0 unless the connection waits now."""
+        since = self._waiting_since
+        return 0.0 if since is None else monotonic() - since
+
+    def readable(self) -> bool:
+        return True
+
+    def readinto(self, buffer: Any) -> int:
+        return self._wait(self.link.recv_into, buffer)
+
+    def write(self, data: Any) -> int:
+        self._wait(self.link.sendall, data)
+        return len(data)
+
+    def _wait(self, call: Callable[[Any], Result], data: Any) -> Result:
+        self._waiting_since = monotonic() - self._waited_s
+        try:
+            result = call(data)
+        except TimeoutError:
+            raise ConnectionAbortedError from None  # wsgiref prints no traceback for this one
+        finally:
+            self._waited_s, self._waiting_since = self.stalled_s(), None
+        if self.evicted:  # or the beginning of a request would be served as a whole one
+            raise ConnectionAbortedError
+        return result
 
 
 class _Handler(WSGIRequestHandler):
-    timeout = 30
+    def setup(self) -> None:
+        self.rfile, self.wfile = io.BufferedReader(self.request), self.request
 
     def get_environ(self) -> dict[str, Any]:
         """Add the target as it was sent, because `PATH_INFO` does not tell `%2F` from `/`."""
@@ -31,16 +80,32 @@ class _Handler(WSGIRequestHandler):
         """Log nothing, because requests arrive every few seconds."""
 
 
-class WebServer(ThreadingMixIn, WSGIServer):
-    """A server that listens on an address. Port 0 takes a free port. Raises `OSError` if the address cannot be used."""
+class WebServer:
+    """A server that listens on all addresses of a host. Port 0 takes a free port. Raises `OSError` if the address cannot be used.
 
-    daemon_threads = True
-    request_queue_size = 2 * MOST_CONNECTIONS
+    `server_name` is one of these addresses. It is a loopback address only if all are.
+    """
 
     def __init__(self, host: str, port: int) -> None:
-        self.address_family = socket.AF_INET6 if ":" in host else socket.AF_INET
-        self._connections: dict[socket.socket, None] = {}
-        super().__init__((host, port), _Handler)
+        with contextlib.ExitStack() as stack:
+            self._listeners = [stack.enter_context(listener) for listener in bind(host, port)]
+            self._selector = stack.enter_context(selectors.DefaultSelector())
+            for listener in self._listeners:
+                listener.listen(BACKLOG)
+                self._selector.register(listener, selectors.EVENT_READ, listener)
+            self._resources = stack.pop_all()
+        address: tuple[str, int] = self._listeners[0].getsockname()[:2]
+        self.server_name, self.server_port = address
+        self.base_environ = {"SERVER_NAME": self.server_name, "SERVER_PORT": str(self.server_port), "SCRIPT_NAME": ""}
+        self._connections: list[_Connection] = []
+        self._evictions_in_a_row = 0
+        self._changed = threading.Condition()
+
+    def __enter__(self) -> Self:
+        return self
+
+    def __exit__(self, *error: object) -> None:
+        self._resources.close()
 
     @property
     def url(self) -> str:
@@ -48,40 +113,66 @@ class WebServer(ThreadingMixIn, WSGIServer):
         host = f"[{self.server_name}]" if ":" in self.server_name else self.server_name
         return f"http://{host}:{self.server_port}"
 
+    def set_app(self, application: WSGIApplication) -> None:
+        self._application = application
+
+    def get_app(self) -> WSGIApplication:
+        return self._application
+
     @contextlib.contextmanager
     def serving(self, application: WSGIApplication) -> Iterator[None]:
         """Serve in a thread until the block ends."""
         self.set_app(application)
-        threading.Thread(target=self.serve_forever, args=(STOP_SECONDS,), name="http", daemon=True).start()
+        stopped = threading.Event()
+        thread = threading.Thread(target=self._run, args=(stopped,), name="http", daemon=True)
+        thread.start()
         try:
             yield
         finally:
-            self.shutdown()
+            stopped.set()
+            thread.join()
 
-    def server_bind(self) -> None:
-        """Bind without the DNS request of the base class, which can take seconds."""
-        TCPServer.server_bind(self)
-        self.server_name, self.server_port = self.socket.getsockname()[:2]
-        self.setup_environ()
+    def _run(self, stopped: threading.Event) -> None:
+        while not stopped.is_set():
+            for key, _ in self._selector.select(STOP_SECONDS):
+                try:
+                    if self._make_room():
+                        self._accept(key.data)
+                except (OSError, RuntimeError):  # the peer has left, or no descriptor or thread is free
+                    stopped.wait(POLL_S)
 
-    def verify_request(self, request: Any, _address: Any) -> bool:
-        """Accept a connection, unless the threads of too many replaced connections still work."""
-        others = list(self._connections)
-        for oldest in others[: 1 - MOST_CONNECTIONS]:
-            with contextlib.suppress(OSError):
-                oldest.shutdown(socket.SHUT_RDWR)
-        self._connections[request] = None
-        return len(others) < 2 * MOST_CONNECTIONS
+    def _make_room(self) -> bool:
+        """Return whether another connection fits, after a short wait."""
+        with self._changed:
+            if len(self._connections) >= MOST_CONNECTIONS:
+                # If each peer in a backlog of silent ones got its grace period, a health check behind them would time out.
+                grace_s = GRACE_S if self._evictions_in_a_row < MOST_CONNECTIONS else POLL_S
+                slowest = max(self._connections, key=_Connection.stalled_s)
+                if slowest.stalled_s() > grace_s:
+                    slowest.evicted = True
+                    slowest.link.shutdown(socket.SHUT_RDWR)
+                self._changed.wait(POLL_S)
+            return len(self._connections) < MOST_CONNECTIONS
 
-    def close_request(self, request: Any) -> None:
-        """Forget a connection that has ended."""
-        self._connections.pop(request, None)
-        super().close_request(request)
+    def _accept(self, listener: socket.socket) -> None:
+        link, peer = listener.accept()
+        link.settimeout(TIMEOUT_S)
+        connection = _Connection(link)
+        with self._changed:
+            threading.Thread(target=self._serve, args=(connection, peer), name="http request", daemon=True).start()
+            self._connections.append(connection)
 
-    def handle_error(self, request: Any, client_address: Any) -> None:
-        """Print an error, unless the peer has caused it."""
-        if not isinstance(sys.exception(), OSError):
-            super().handle_error(request, client_address)
+    def _serve(self, connection: _Connection, peer: Any) -> None:
+        try:
+            with contextlib.suppress(OSError):  # the peer has caused it
+                _Handler(cast("Any", connection), peer, cast("Any", self))
+                connection.link.shutdown(socket.SHUT_WR)  # a fork may have a copy of the socket
+        finally:
+            with self._changed:
+                self._connections.remove(connection)
+                connection.link.close()
+                self._evictions_in_a_row = self._evictions_in_a_row + 1 if connection.evicted else 0
+                self._changed.notify()
 
 
 def health(start_response: StartResponse, problem: str | None) -> list[bytes]:

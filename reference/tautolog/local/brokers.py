@@ -285,7 +285,7 @@ def _listeners(plan: Plan) -> dict[int, dict[str, Address]]:
     with contextlib.ExitStack() as stack:
 
         def available(host: str, port: int, step: int) -> Address:
-            return host, stack.enter_context(listen(host, port and port + step)).getsockname()[1]
+            return host, stack.enter_context(listen(host, port and port + step))[0].getsockname()[1]
 
         return {
             step + 1: {name: available(*address, step) for name, address in first.items()}

@@ -19,6 +19,7 @@ from pathlib import Path
 from typing import TYPE_CHECKING, NamedTuple
 
 from tautolog.common import advice
+from tautolog.common.binding import bind
 from tautolog.common.descriptors import raise_limit
 from tautolog.core import api
 from tautolog.core.broker import Broker
@@ -155,7 +156,8 @@ class _Listeners:
         if options.node_listen is not None:
             wanted[options.node_listener] = options.node_listen
         self._sockets = {name: stack.enter_context(listen(*address)) for name, address in wanted.items()}
-        self.bound: dict[str, Address] = {name: one.getsockname()[:2] for name, one in self._sockets.items()}
+        self.bound: dict[str, Address] = {name: sockets[0].getsockname()[:2] for name, sockets in self._sockets.items()}
+        self.descriptors = sum(map(len, self._sockets.values()))
         if len({port for _, port in self.bound.values()}) < len(wanted):
             raise Refused(f"listeners={write_listeners(wanted)}: each listener needs its own port")
         self.advertised: dict[str, Address] = {}
@@ -178,7 +180,7 @@ class _Listeners:
         """The listeners for the server. `limits` apply to clients. `of_nodes` is the most connections of other nodes."""
         endpoints = []
         for name, bound in self._sockets.items():
-            accept = partial(asyncio.get_running_loop().create_server, sock=bound, backlog=1024)
+            accept = partial(_accept, bound)
             endpoint = Endpoint(name, accept, limits, connections_of(self.security.policies[name]))
             endpoints.append(
                 endpoint._replace(name=CONTROLLERS, limits=Limits(of_nodes=of_nodes))
@@ -188,10 +190,10 @@ class _Listeners:
         return endpoints
 
     def while_searching(self) -> list[Endpoint]:
-        """The listener for nodes, for a server that ends before the broker starts. It gets a copy of the socket, and closes that."""
+        """The listener for nodes, for a server that ends before the broker starts. It gets copies of the sockets, and closes those."""
         if self._nodes is None:
             return []
-        accept = partial(asyncio.get_running_loop().create_server, sock=self._sockets[self._nodes].dup())
+        accept = partial(_accept, [bound.dup() for bound in self._sockets[self._nodes]])
         limits = Limits(of_nodes=SEARCH_CONNECTIONS)
         return [Endpoint(CONTROLLERS, accept, limits, connections_of(self.security.policies[self._nodes]))]
 
@@ -238,7 +240,7 @@ def run(options: Options, ready: Callable[[str], None]) -> BaseException | None:
         identity, _lock = _claim(options, found)
         if object_store is not None:
             note_use(options.data, options.settings[URL])
-        shares = divide(descriptors, len(listeners.bound), cluster=options.node_listen is not None)
+        shares = divide(descriptors, listeners.descriptors, cluster=options.node_listen is not None)
         try:
             storage = ReservingStorage(options.data, descriptors=shares.files)
         except (StorageError, SyncFailed) as failure:
@@ -488,23 +490,24 @@ def _place_of(root: Path) -> DirectoryPlace:
     return DirectoryPlace(status.st_ino, location, 0 if volume == status.st_dev else volume, status.st_dev)
 
 
-def listen(host: str, port: int) -> socket.socket:
-    """Return a socket that is bound to the address. Port 0 chooses a free port. Raises `Refused` if the address cannot be used."""
+@contextlib.contextmanager
+def listen(host: str, port: int) -> Iterator[list[socket.socket]]:
+    """Yield a bound socket for each address of the host. Port 0 chooses a free port. Raises `Refused` if the address cannot be used."""
     try:
-        family, kind, protocol, _, address = socket.getaddrinfo(
-            host or None, port, type=socket.SOCK_STREAM, flags=socket.AI_PASSIVE
-        )[0]
-        listener = socket.socket(family, kind, protocol)
+        sockets = bind(host, port)
     except OSError as error:
-        raise Refused(f"cannot listen on {host}:{port}: {error.strerror or error}") from None
-    try:
-        listener.setsockopt(socket.SOL_SOCKET, socket.SO_REUSEADDR, 1)
-        listener.bind(address)
-    except OSError as error:
-        listener.close()
         raise Refused(f"cannot listen on {host}:{port}: {(error.strerror or str(error)).lower()}") from None
-    listener.setblocking(False)  # noqa: FBT003  # the socket's own signature
-    return listener
+    with contextlib.ExitStack() as stack:
+        yield [stack.enter_context(bound) for bound in sockets]
+
+
+async def _accept(sockets: list[socket.socket], protocol: Callable[[], asyncio.BaseProtocol]) -> contextlib.ExitStack:
+    """Accept connections on all these sockets, until the result is closed."""
+    with contextlib.ExitStack() as servers:
+        for bound in sockets:
+            server = await asyncio.get_running_loop().create_server(protocol, sock=bound, backlog=1024)
+            servers.callback(server.close)
+        return servers.pop_all()
 
 
 def _say(level: str, text: str) -> None:

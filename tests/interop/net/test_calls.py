@@ -13,9 +13,9 @@ import uvloop
 
 from support.broker.small_server import API_VERSIONS, ENVELOPE, FETCH, HEARTBEAT, KNOWN, SmallServer, until
 from support.cycles import no_exception_in_a_cycle
+from tautolog.common.binding import bind
 from tautolog.core.quorum.discovery import OFFERED
 from tautolog.core.runtime.node import CONTROLLERS, ITSELF, Answer, Call, FailureKind, Peer
-from tautolog.net.run import listen
 from tautolog.net.server.calls import Calls, Secured
 from tautolog.net.server.listener import Limits
 from tautolog.protocol.codec import encode_response
@@ -282,7 +282,7 @@ def test_idle_connections_make_room_for_a_node(run):
 
 def test_refused_connection_and_unknown_host(run):
     async def scenario():
-        with listen("127.0.0.1", 0) as socket:
+        with bind("127.0.0.1", 0)[0] as socket:
             address = socket.getsockname()
         caller = Caller(address)
         assert (await caller.outcome(caller.heartbeat(1))).kind is FailureKind.REFUSED
@@ -297,7 +297,7 @@ def test_refused_connection_and_unknown_host(run):
 
 def test_connection_that_the_kernel_accepts_for_an_ending_process(run):
     async def scenario():
-        with listen("127.0.0.1", 0) as socket:
+        with bind("127.0.0.1", 0)[0] as socket:
             socket.listen()
             caller = Caller(socket.getsockname())
             call = caller.heartbeat(1)

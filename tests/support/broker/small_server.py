@@ -5,10 +5,10 @@ import threading
 from functools import partial
 from types import SimpleNamespace
 
+from tautolog.common.binding import bind
 from tautolog.core.runtime.node import Durable, Left, Ready, Reply, Report
 from tautolog.core.runtime.ports import Instant
 from tautolog.net import clock
-from tautolog.net.run import listen
 from tautolog.net.server.listener import Limits
 from tautolog.net.server.node import Fsync
 from tautolog.net.server.server import Endpoint, Server
@@ -174,7 +174,7 @@ class SmallServer:
     async def __aenter__(self):
         endpoints = []
         for name, limits in self.listeners.items():
-            socket = listen("127.0.0.1", 0)
+            socket = bind("127.0.0.1", 0)[0]
             self.addresses[name] = socket.getsockname()
             endpoints.append(Endpoint(name, self._accept(socket), limits))
         self.server = Server(

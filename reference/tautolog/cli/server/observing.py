@@ -220,7 +220,7 @@ def free_addresses(option: str, first: str, count: int) -> list[str]:
         raise Usage(f"{option} {first}: {count} brokers need ports up to {port + count - 1}; take a lower port")
     with contextlib.ExitStack() as stack:
         try:
-            sockets = [stack.enter_context(listen(host, port and port + number)) for number in range(count)]
+            sockets = [stack.enter_context(listen(host, port and port + number))[0] for number in range(count)]
         except Refused as refusal:
             raise Usage(f"{option}: {refusal}") from None
         return [f"{first.rpartition(':')[0]}:{bound.getsockname()[1]}" for bound in sockets]

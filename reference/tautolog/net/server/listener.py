@@ -112,7 +112,14 @@ class Served(Protocol):
         """End at once."""
 
 
-Accept = Callable[[Callable[[], asyncio.BaseProtocol]], Awaitable[asyncio.AbstractServer]]
+class Acceptor(Protocol):
+    """What a listener needs of a server of asyncio."""
+
+    def close(self) -> None:
+        """Accept no more connections."""
+
+
+Accept = Callable[[Callable[[], asyncio.BaseProtocol]], Awaitable[Acceptor]]
 """Starts to accept connections. For example `loop.create_server` with an address."""
 
 
@@ -138,7 +145,7 @@ class Listener:
         self._limits = limits
         self._newest: OrderedDict[Served, None] = OrderedDict()
         self._connections: dict[int, Served] = {}
-        self._server: asyncio.AbstractServer | None = None
+        self._server: Acceptor | None = None
         self._next_sweep: asyncio.TimerHandle | None = None
         self._none_left = asyncio.Event()
         self._warnings = self._warn_again_ms = 0
