@@ -3,12 +3,11 @@
 A `ChildProcess` runs a command. A `Fork` runs a function; it starts twice as fast, because it need not import Python's modules again.
 
 Each process leads a session of its own. So Ctrl-C reaches only its owner, which stops it in order, and a signal also reaches a server
-that a script has started. An owner that is killed stops nothing, so on Linux the system sends the process a signal in that case.
+that a script has started. An owner that is killed stops nothing, so a `Watchdog` sends the process a signal in that case.
 """
 
 from __future__ import annotations
 
-import ctypes
 import math
 import os
 import re
@@ -16,7 +15,6 @@ import select
 import signal
 import subprocess
 import sys
-import threading
 import time
 import traceback
 from abc import ABC, abstractmethod
@@ -24,6 +22,8 @@ from collections.abc import Callable, Mapping, Sequence
 from contextlib import suppress
 from pathlib import Path
 from typing import IO, Final, NoReturn
+
+from tautolog.local.watchdog import Watchdog
 
 READY: Final = "tautolog: ready on "
 """The begin of the line that a broker prints when it is ready. Its addresses follow."""
@@ -33,8 +33,6 @@ STOP_S: Final = 60.0
 POLL_S: Final = 0.005
 LOG_LINES: Final = 5
 """How many lines of its log explain why a program did not start."""
-PR_SET_PDEATHSIG: Final = 1
-"""Linux's option for the signal that a process gets when its parent ends."""
 
 
 class StartError(OSError):
@@ -69,7 +67,8 @@ def until(condition: Callable[[], object], seconds: float) -> bool:
 class Process(ABC):
     """A child of this process. `output` is its standard output, if that is a pipe."""
 
-    def __init__(self, pid: int, output: IO[str] | None) -> None:
+    def __init__(self, pid: int, output: IO[str] | None, orphan_signal: signal.Signals | None) -> None:
+        self._watchdog = None if orphan_signal is None else Watchdog(pid, orphan_signal)
         self.pid = pid
         self.output = output
         self.code: int | None = None
@@ -82,6 +81,8 @@ class Process(ABC):
     def ended(self) -> bool:
         if self.code is None:
             self.code = self._reap()
+            if self.code is not None and self._watchdog is not None:
+                self._watchdog.cancel()
         return self.code is not None
 
     def send(self, number: signal.Signals) -> None:
@@ -150,9 +151,8 @@ class ChildProcess(Process):
                 cwd=folder,
                 env={**os.environ, **(environment or {})},
                 start_new_session=True,
-                preexec_fn=_follow_parent(signal.SIGTERM),  # noqa: PLW1509  # one system call, which takes no lock
             )
-        super().__init__(self._popen.pid, self._popen.stdout)
+        super().__init__(self._popen.pid, self._popen.stdout, signal.SIGTERM)
 
     def _reap(self) -> int | None:
         return self._popen.poll()
@@ -204,7 +204,6 @@ class Fork(Process):
     output: IO[str]
 
     def __init__(self, main: Callable[[], object], orphan_signal: signal.Signals | None) -> None:
-        follow_parent = _follow_parent(orphan_signal)
         reading, writing = os.pipe()
         for stream in (sys.stdout, sys.stderr):
             stream.flush()  # or both processes would write what is buffered
@@ -212,8 +211,6 @@ class Fork(Process):
         if pid == 0:
             try:
                 os.setsid()
-                if follow_parent is not None:
-                    follow_parent()
                 os.dup2(writing, 1)
                 os.close(writing)
                 os.close(reading)
@@ -222,7 +219,7 @@ class Fork(Process):
             finally:
                 os._exit(1)  # a fork must never return into the code of its parent
         os.close(writing)
-        super().__init__(pid, os.fdopen(reading, encoding="utf-8"))
+        super().__init__(pid, os.fdopen(reading, encoding="utf-8"), orphan_signal)
 
     def _reap(self) -> int | None:
         pid, status = os.waitpid(self.pid, os.WNOHANG)
@@ -243,20 +240,3 @@ def _exit_code(main: Callable[[], object]) -> int:
             with suppress(OSError):
                 stream.flush()
     return 0
-
-
-def _follow_parent(number: signal.Signals | None) -> Callable[[], object] | None:
-    """Return the call with which a child asks for a signal at the end of this process, or None if that is not possible.
-
-    Linux sends the signal when the *thread* ends that has started the child. So only the main thread asks for it.
-    """
-    if number is None or sys.platform != "linux" or threading.current_thread() is not threading.main_thread():
-        return None
-    prctl, parent = ctypes.CDLL(None).prctl, os.getpid()
-
-    def follow() -> None:
-        prctl(PR_SET_PDEATHSIG, int(number))
-        if os.getppid() != parent:  # it has ended before the call
-            os._exit(1)
-
-    return follow

@@ -77,7 +77,6 @@ with Served(pathlib.Path(sys.argv[1]), brokers=2) as brokers:
 """
 
 
-@pytest.mark.skipif(sys.platform != "linux", reason="only Linux tells a process that its parent has ended")
 def test_brokers_end_when_their_owner_is_killed(tmp_path):
     with Owner([sys.executable, "-c", OWNER, tmp_path], stdin=subprocess.PIPE, stdout=subprocess.PIPE) as owner:
         pids = [int(pid) for pid in owner.stdout.readline().split()]
