@@ -16,6 +16,7 @@ from kafka import KafkaConsumer, KafkaProducer, TopicPartition
 from kafka.admin import KafkaAdminClient
 from kafka.errors import KafkaError, KafkaTimeoutError
 
+from tautolog.common.stray_files import is_stray
 from tautolog.demo.orders import worker
 from tautolog.demo.workers import Workers
 from tautolog.history.file import HistoryFile
@@ -79,7 +80,11 @@ def run(folder: Path, progress: Progress, defect: str | None = None, count: int 
 
     """
     silence_client_log()
-    if folder.exists() and any(folder.iterdir()) and not (folder / HISTORY).exists():
+    if (
+        folder.exists()
+        and not all(is_stray(path.name) for path in folder.iterdir())
+        and not (folder / HISTORY).exists()
+    ):
         raise ForeignFolderError(f"{folder} is not empty and holds no earlier demo; choose another folder")
     for name in ("data", "store.sqlite", "store.sqlite-wal", "store.sqlite-shm", "broker.log", "workers.log"):
         target = folder / name

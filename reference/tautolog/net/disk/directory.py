@@ -17,8 +17,10 @@ from collections.abc import Callable, Mapping
 from pathlib import Path
 from typing import NamedTuple
 
+from tautolog.common.stray_files import is_stray
 from tautolog.core.log import manifest
 from tautolog.core.metadata import data_version
+from tautolog.core.runtime.node import METADATA_FOLDER
 from tautolog.net.disk.system import REAL, System, missing_folders, read_file, write_file
 from tautolog.net.refused import Refused as Refused  # noqa: PLC0414  # `check` and `claim` raise it
 
@@ -45,6 +47,15 @@ OVERHEAD_BYTES = 32 << 10
 """The space that a write may need besides its bytes: for whole blocks, a name and a folder."""
 OWN = frozenset({LOCK, RESERVE, MARKER, REPLACING, CONFIG, PID, LAST_RUN, REMOTE, NEW_NODE, SCHEMAS, "lost+found"})
 """Names at the root that are not files of the core. `lost+found` is in every new ext4 file system."""
+
+
+def is_hidden(folder: str, name: str) -> bool:
+    """Whether the core must not see this entry of a folder. The root is "".
+
+    A stray file must not conceal that the metadata log is gone. In the folder of a partition it is visible, so that it is deleted with it.
+    """
+    name = name.rstrip("/")
+    return (not folder and name in OWN) or (folder in {"", METADATA_FOLDER} and is_stray(name))
 
 
 class Identity(NamedTuple):
@@ -156,11 +167,15 @@ def _identity(root: Path, node_id: int | None, cluster_id: str | None, system: S
         return None
     except OSError as error:
         raise Refused(f"the data directory {root} cannot be used: {error.strerror}") from None
-    if names - (OWN - {MARKER}) and (written is None or written.get("written.by") != "tautolog"):
+    others = sorted(name for name in names if name == MARKER or not is_hidden("", name))
+    if others and (written is None or written.get("written.by") != "tautolog"):
         if _holds_brokers(root, names, system):
             advice = "start it with --brokers and their number, or start one of them with --config and its node.toml"
             raise Refused(f"{root} holds the directories of several brokers: {advice}")
-        raise Refused(f"{root} is not empty and was not written by Tautolog; nothing was changed in it")
+        shown = ", ".join(others[:3]) + (", …" if others[3:] else "")
+        raise Refused(
+            f"{root} is not empty and was not written by Tautolog; nothing was changed in it (it has {shown})"
+        )
     if written is None:
         return None
     version = written.get(VERSION, str(data_version.FIRST))

@@ -12,7 +12,7 @@ from pathlib import Path
 from typing import NamedTuple, TypeAlias, TypeVar
 
 from tautolog.core.runtime.ports import StorageError
-from tautolog.net.disk.directory import OWN
+from tautolog.net.disk.directory import is_hidden
 from tautolog.net.disk.storage import replacements
 from tautolog.protocol.messages._base import Buffer
 
@@ -34,7 +34,7 @@ class Overlay:
     """The files under `root`. Raises `OSError` if they cannot be listed."""
 
     def __init__(self, root: Path) -> None:
-        self._root = _listed(root, OWN)
+        self._root = _listed(root, "")
 
     def append(self, path: str, data: Buffer) -> int:
         file = self._find(path) or _OverlaidFile()
@@ -118,11 +118,12 @@ class Overlay:
         return folder
 
 
-def _listed(folder: Path, hidden: frozenset[str] = frozenset()) -> _Folder:
+def _listed(folder: Path, own_name: str) -> _Folder:
     """Return the files as `FileStorage` sees them after its start."""
-    paths = (path for path in folder.iterdir() if path.name not in hidden)
+    paths = (path for path in folder.iterdir() if not is_hidden(own_name, path.name))
     files: _Folder = {
-        path.name: _listed(path) if path.is_dir() else _OverlaidFile(path, path.stat().st_size) for path in paths
+        path.name: _listed(path, path.name) if path.is_dir() else _OverlaidFile(path, path.stat().st_size)
+        for path in paths
     }
     for name, target in replacements(files, lambda name: (folder / name).read_bytes()):
         file = files.pop(name)

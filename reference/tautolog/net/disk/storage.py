@@ -38,7 +38,7 @@ from tautolog.core.quorum import state
 from tautolog.core.runtime.limits import SHIPPED, NodeLimits
 from tautolog.core.runtime.ports import Extent, NotCached, StorageError, StorageFull, SyncFailed
 from tautolog.net.disk.cold_reads import ColdRead, KeptReads
-from tautolog.net.disk.directory import OWN
+from tautolog.net.disk.directory import is_hidden
 from tautolog.net.disk.system import NO_NOWAIT, REAL, System, missing_folders, read_file, write_all, write_file
 from tautolog.net.disk.unsynced import SYNC_THREADS, Unsynced, parent
 from tautolog.protocol.messages._base import Buffer
@@ -409,7 +409,7 @@ class FileStorage:
             raise _refusal(folder, error) from error
         if self._replacements:
             names = set(map(final_name, names))
-        return sorted(name for name in names if folder or name.rstrip("/") not in OWN)
+        return sorted(name for name in names if not is_hidden(folder, name))
 
     def mark_dirty(self, path: str) -> None:
         """Let the next sync cover the bytes and the name of this file, although an earlier process wrote the file."""
