@@ -11,14 +11,16 @@ import json
 from collections.abc import Iterable
 from http import HTTPStatus
 from typing import Any, Final, NamedTuple
-from urllib.parse import parse_qsl, unquote
+from urllib.parse import parse_qs, parse_qsl, unquote
 
-from tautolog.registry.errors import Code, Refused, unsupported
+from tautolog.registry.errors import CannotCheck, Code, Refused, unsupported
 from tautolog.registry.formats import FORMATS
 from tautolog.registry.store import MOST_ID, Content, Store, Version, is_set
 
 MOST_BYTES: Final = 16 << 20
 _LACKING_PARAMETERS: Final = frozenset({"deletedOnly", "deleted_only", "findTags", "referenceFormat", "ruleType"})
+_FLAGS: Final = frozenset({"deleted", "permanent", "latestOnly", "defaultToGlobal", "verbose"})
+_OFF: Final = frozenset({"false", "0", "no", "off", "none", "null", "undefined"})
 _OF_JAVA: Final = "fetchMaxId"
 """Only Java's client sends this parameter. It gets a schema as it was registered: it reads each form, but does not count the entry type of
 `map<K, V>` among the nested messages. So with a printed text it would take the index in a record for that of another message."""
@@ -50,6 +52,8 @@ def respond(store: Store, method: str, target: str, body: bytes | None) -> Respo
     >>> respond(Store(), "GET", "/schemas/ids/7", b"").body
     b'{"error_code": 40403, "message": "Schema 7 not found"}'
     """
+    if method == "HEAD":
+        return respond(store, "GET", target, body)._replace(body=b"")
     try:
         if body is None:
             raise unsupported(f"a body without Content-Length or valid chunks, or with more than {MOST_BYTES} bytes")
@@ -71,16 +75,15 @@ def _response(status: HTTPStatus, document: Any) -> Response:
 
 def _route(store: Store, method: str, target: str, body: bytes) -> Any:
     path, _, rest = target.partition("?")
-    query = {name: value for name, value in parse_qsl(rest) if value.lower() != "false" or name == _OF_JAVA}
-    if lacking := sorted(query.keys() & _LACKING_PARAMETERS):
-        raise unsupported(f"the parameter {lacking[0]}")
+    query = _query(rest)
     deleted, permanent = "deleted" in query, "permanent" in query
     match method, *(unquote(part) for part in path.split("/") if part):
         case ("GET" | "POST",):
             return {}
         case "POST", "subjects", subject, "versions":
             version = store.register(subject, _content(store, body))
-            return {"id": version.id, "guid": version.guid, "version": version.number}
+            found = {"id": version.id, "guid": version.guid, "version": version.number}
+            return found | _schema(version, query) if version.content.metadata else found
         case "POST", "subjects", subject:
             store.of_subject(subject, deleted=deleted)
             return _version(store.look_up(subject, _content(store, body), deleted=deleted), query)
@@ -99,6 +102,8 @@ def _route(store: Store, method: str, target: str, body: bytes) -> Any:
         case "GET", "subjects", subject, "versions", number, "referencedby":
             referring = store.referring(store.version(subject, _number(number), deleted=True))
             return _page(sorted({version.id for version in referring}), query)
+        case "GET", "subjects", subject, "metadata":
+            return _version(store.with_properties(subject, _properties(rest), deleted=deleted), query)
         case "GET", "schemas":
             first = -1 if "latestOnly" in query else 0
             subjects = _subjects(store.listed(deleted=deleted), query)
@@ -120,24 +125,62 @@ def _route(store: Store, method: str, target: str, body: bytes) -> Any:
             return ["."]
         case "GET", "mode", *subjects if len(subjects) < 2:
             return {"mode": "READWRITE"}
+        case "PUT", "mode", *subjects if len(subjects) < 2:
+            if (mode := str(_document(body, ()).get("mode")).upper()) != "READWRITE":
+                raise unsupported(f"the mode {mode}")
+            return {"mode": mode}
+        case "DELETE", "mode", _:
+            return {"mode": "READWRITE"}
         case "GET", "config", *subjects if len(subjects) < 2:
             subject = "".join(subjects)
-            if subject not in store.levels and "defaultToGlobal" not in query:
+            if not store.levels.has_config(subject) and "defaultToGlobal" not in query:
                 raise Refused(Code.NO_COMPATIBILITY, f"Subject '{subject}' has no compatibility level of its own")
-            return {"compatibilityLevel": store.levels.get(subject, store.levels[""])}
+            return store.levels.config(subject)
         case "PUT", "config", *subjects if len(subjects) < 2:
-            subject, document = "".join(subjects), _document(body, _LACKING_CONFIGS)
-            if document.get("compatibility") is None and document.get("normalize"):
-                return {"normalize": True}
-            store.set_level(subject, document.get("compatibility"))
-            return {"compatibility": store.levels[subject]}
-        case "DELETE", "config", subject:
-            if subject not in store.levels:
+            return _configure(store, "".join(subjects), _document(body, _LACKING_CONFIGS))
+        case "DELETE", "config", *subjects if len(subjects) < 2:
+            subject = "".join(subjects)
+            if not store.levels.has_config(subject):
                 raise Refused(Code.NO_SUBJECT, f"Subject '{subject}' not found.")
-            return {"compatibilityLevel": store.levels.pop(subject)}
-        case _, "compatibility", *_:
-            raise unsupported("checks of compatibility")
+            config = store.levels.config(subject)
+            store.levels.reset(subject)
+            return config
+        case "POST", "compatibility", "subjects", subject, "versions", *numbers if len(numbers) < 2:
+            try:
+                problems = store.incompatibilities(subject, store.parse(_document(body, ())), *map(_number, numbers))
+            except CannotCheck as error:  # python-schema-registry-client would take 422 for "incompatible"
+                raise unsupported(f"checks of compatibility for {error}", Code.BAD_REQUEST) from None
+            return {"is_compatible": not problems} | ({"messages": problems} if "verbose" in query else {})
     raise unsupported(f"{method} {path}")
+
+
+def _query(text: str) -> dict[str, str]:
+    """The parameters, without the flags that are off."""
+    query = {}
+    for name, value in parse_qsl(text):
+        if name not in _FLAGS | _LACKING_PARAMETERS or value.lower() not in _OFF:
+            if name in _LACKING_PARAMETERS:
+                raise unsupported(f"the parameter {name}")
+            query[name] = value
+    return query
+
+
+def _properties(query: str) -> dict[str, str]:
+    keys, values = (parse_qs(query, keep_blank_values=True).get(name, []) for name in ("key", "value"))
+    if len(keys) != len(values):
+        raise Refused(Code.BAD_REQUEST, "Each key needs one value")
+    return dict(zip(keys, values, strict=True))
+
+
+def _configure(store: Store, subject: str, document: dict[str, Any]) -> dict[str, Any]:
+    level, normalize = document.get("compatibility"), document.get("normalize")
+    changed: dict[str, Any] = {}
+    if level is not None or normalize is None:
+        store.levels.choose(subject, level)
+        changed["compatibility"] = store.levels.of(subject)
+    if normalize is not None:
+        changed["normalize"] = store.levels.normalize[subject] = str(normalize).lower() not in _OFF
+    return changed
 
 
 def _document(body: bytes, lacking: Iterable[str]) -> dict[str, Any]:
@@ -195,6 +238,8 @@ def _schema(version: Version, query: dict[str, str]) -> dict[str, Any]:
         found["schemaType"] = content.format
     if content.references:
         found["references"] = [one._asdict() for one in content.references]
+    if content.metadata:
+        found["metadata"] = content.metadata
     return found
 
 

@@ -9,6 +9,7 @@ class Code(IntEnum):
     """The first three digits are the status of HTTP."""
 
     BAD_REQUEST = 400
+    INCOMPATIBLE = 409
     NO_SUBJECT = 40401
     NO_VERSION = 40402
     NO_SCHEMA = 40403
@@ -34,6 +35,10 @@ class Refused(ValueError):  # noqa: N818  # named after what happened
         self.code = code
 
 
-def unsupported(what: str) -> Refused:
+class CannotCheck(Exception):  # noqa: N818  # named after what happened
+    """It is unknown whether two schemas are compatible. The message names what the registry cannot check."""
+
+
+def unsupported(what: str, code: Code = Code.NOT_PERMITTED) -> Refused:
     """The refusal of a thing that a real registry does. Clients would take 404 for "there is none", and would retry after 5xx."""
-    return Refused(Code.NOT_PERMITTED, f"Tautolog's schema registry for development and tests does not support {what}")
+    return Refused(code, f"Tautolog's schema registry for development and tests does not support {what}")

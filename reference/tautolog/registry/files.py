@@ -10,14 +10,16 @@ import json
 import logging
 from collections.abc import Sequence
 from pathlib import Path
-from typing import Any, Final
+from typing import Any
 from uuid import UUID
 
 from tautolog.common.durable import full_sync, sync_name
 from tautolog.net.disk.directory import SCHEMAS
+from tautolog.registry.levels import Levels
 from tautolog.registry.store import Content, Reference, Store, Version
 
-FORMAT: Final = 1
+FORMAT, WITH_METADATA = 1, 2
+"""Release 0.6 reads only the first format, so a file keeps it until a schema has metadata."""
 _log = logging.getLogger("tautolog.registry")
 
 
@@ -34,11 +36,12 @@ class SchemaFiles:
         for path in self._paths:
             try:
                 document = json.loads(path.read_bytes())
-                if document["format"] != FORMAT:
+                if document["format"] not in (FORMAT, WITH_METADATA):
                     raise ValueError("a newer Tautolog has written it")  # noqa: TRY301  # it gets the same prefix as the others
                 versions = [_version(**fields) for fields in document["versions"]]
                 if document["revision"] > self._revision:
-                    self._revision, store.versions, store.levels = document["revision"], versions, document["levels"]
+                    self._revision, store.versions = document["revision"], versions
+                    store.levels = Levels(document["levels"], document.get("chosen", {}), document.get("normalize", {}))
                 revisions.append(document["revision"])
             except FileNotFoundError:
                 revisions.append(0)
@@ -51,7 +54,13 @@ class SchemaFiles:
     def save(self, store: Store) -> None:
         """Replace all copies durably. Raises `OSError` if none was written; a broker with a failed disk does not stop the registry."""
         self._revision += 1
-        document = {"format": FORMAT, "revision": self._revision, "levels": store.levels}
+        document = {
+            "format": WITH_METADATA if any(version.content.metadata for version in store.versions) else FORMAT,
+            "revision": self._revision,
+            "levels": store.levels.reported,
+            "chosen": store.levels.chosen,
+            "normalize": store.levels.normalize,
+        }
         data = json.dumps(document | {"versions": [_fields(version) for version in store.versions]}, indent=1).encode()
         failures = []
         for path in self._paths:
@@ -78,6 +87,8 @@ def _replace(path: Path, data: bytes) -> None:
 def _fields(version: Version) -> dict[str, Any]:
     """The file has the results of protoc, so that a start need not run it for each schema."""
     content = version.content._asdict() | {"fingerprint": version.content.fingerprint.hex}
+    if content["metadata"] is None:
+        del content["metadata"]
     return version._asdict() | {"content": content}
 
 

@@ -9,6 +9,7 @@ from __future__ import annotations
 
 import base64
 import json
+import re
 from collections.abc import Iterable
 from functools import partial
 from typing import Any, Final
@@ -19,6 +20,17 @@ from tautolog.registry.errors import Code, Refused
 
 FORMATS: Final = ("JSON", "PROTOBUF", "AVRO")
 _PRIMITIVES: Final = ("null", "boolean", "int", "long", "float", "double", "bytes", "string")
+_STRING_OR_COMMENT: Final = re.compile(r'"(?:[^"\\]|\\.)*+"?|(//[^\n]*|/\*.*?\*/)|/\*.*', re.DOTALL)
+"""It also matches those without an end, so that the search takes linear time."""
+
+
+def without_comments(text: str) -> str:
+    """Avro for Java allows comments in a schema, but the clients that get its text do not.
+
+    >>> without_comments('/* a */"http://b"// c')
+    ' "http://b" '
+    """
+    return _STRING_OR_COMMENT.sub(lambda found: " " if found[1] else found[0], text)
 
 
 def read(schema: Schema) -> tuple[str, str]:

@@ -9,6 +9,7 @@ from __future__ import annotations
 
 import json
 from collections.abc import Callable, Iterable, Iterator, Sequence
+from contextlib import suppress
 from functools import cache
 from typing import Any, Final
 
@@ -159,8 +160,9 @@ class _Printer:
 
     def _options(self, options: Any) -> Iterator[str]:
         if len(unknown_fields.UnknownFieldSet(options)):
-            kind = self._imports().FindMessageTypeByName(options.DESCRIPTOR.full_name)
-            options = message_factory.GetMessageClass(kind).FromString(options.SerializeToString())
+            with suppress(KeyError):  # Kafka Connect does not import the file that defines its options
+                kind = self._imports().FindMessageTypeByName(options.DESCRIPTOR.full_name)
+                options = message_factory.GetMessageClass(kind).FromString(options.SerializeToString())
         for field, given in options.ListFields():
             name = f"({field.full_name})" if field.is_extension else field.name
             for value in given if isinstance(given, Sequence) and not isinstance(given, str | bytes) else [given]:

@@ -5,6 +5,7 @@ from __future__ import annotations
 import threading
 from collections.abc import Callable, Iterator, Sequence
 from contextlib import contextmanager
+from copy import deepcopy
 from pathlib import Path
 from wsgiref.types import InputStream, StartResponse, WSGIApplication, WSGIEnvironment
 
@@ -20,14 +21,14 @@ class CannotStart(Exception):  # noqa: N818  # named after what happened
 
 
 @contextmanager
-def serving(address: tuple[str, int], nodes: Sequence[Path]) -> Iterator[str]:
-    """Serve the schemas in these data directories until the block ends, and yield the URL. Raises `CannotStart`."""
+def serving(address: tuple[str, int], nodes: Sequence[Path]) -> Iterator[WebServer]:
+    """Serve the schemas in these data directories until the block ends. Raises `CannotStart`."""
     store, files, lock = Store(), SchemaFiles(nodes), threading.Lock()
 
     def respond(method: str, target: str, body: bytes | None) -> api.Response:
         """A client gets an id only when its schema is durable, because it then writes records with this id."""
         with lock:
-            before = list(store.versions), dict(store.levels)
+            before = list(store.versions), deepcopy(store.levels)
             response = api.respond(store, method, target, body)
             if before != (store.versions, store.levels):
                 try:
@@ -43,7 +44,7 @@ def serving(address: tuple[str, int], nodes: Sequence[Path]) -> Iterator[str]:
     except (OSError, ValueError) as error:
         raise CannotStart(str(error)) from None
     with server, server.serving(application(respond)):
-        yield server.url.replace("//0.0.0.0:", "//127.0.0.1:").replace("//[::]:", "//[::1]:")
+        yield server
 
 
 def application(respond: Callable[[str, str, bytes | None], api.Response]) -> WSGIApplication:

@@ -9,15 +9,18 @@ from __future__ import annotations
 import hashlib
 import json
 import logging
+from collections.abc import Iterator, Mapping
 from typing import Any, Final, NamedTuple
 from uuid import UUID
 
 from tautolog.client.schemas.registry import Schema
-from tautolog.registry.errors import Code, Refused, unsupported
-from tautolog.registry.formats import FORMATS, read
+from tautolog.registry import avro_schemas
+from tautolog.registry.errors import CannotCheck, Code, Refused, unsupported
+from tautolog.registry.formats import FORMATS, read, without_comments
+from tautolog.registry.levels import GLOBAL, Levels
 
 MOST_ID: Final = 2**31 - 1
-LEVELS: Final = ("NONE", *(way + more for way in ("BACKWARD", "FORWARD", "FULL") for more in ("", "_TRANSITIVE")))
+Metadata = Mapping[str, object]
 
 
 class Reference(NamedTuple):
@@ -29,7 +32,10 @@ class Reference(NamedTuple):
 
 
 class Content(NamedTuple):
-    """A valid schema. All its spellings have the same `fingerprint`. `source` is as it was registered, and `text` as clients get it."""
+    """A valid schema. All its spellings have the same `fingerprint`. `source` is as it was registered, and `text` as clients get it.
+
+    As with Confluent, other `metadata` makes another schema, because clients get the metadata by the id.
+    """
 
     format: str
     source: str
@@ -37,6 +43,13 @@ class Content(NamedTuple):
     references: tuple[Reference, ...]
     canonical: str
     fingerprint: UUID
+    metadata: Metadata | None = None
+
+    def has_schema_of(self, other: Content) -> bool:
+        """Whether they differ at most in their metadata."""
+        return self.fingerprint == other.fingerprint or (
+            (self.format, self.canonical, {*self.references}) == (other.format, other.canonical, {*other.references})
+        )
 
 
 class Version(NamedTuple):
@@ -53,20 +66,19 @@ class Version(NamedTuple):
 class Store:
     """Each method raises `Refused` for what is missing or invalid.
 
-    The store cannot check compatibility. A test that chooses a `level` other than NONE relies on a check, so it gets a refusal of
-    each new version. Clients set levels by themselves, so theirs only cause one warning.
+    The store can check only the compatibility of Avro. A test that chooses a `level` other than NONE relies on a check, so it gets a
+    refusal of each new version in another format. Clients set levels by themselves, so theirs only cause a warning for these formats.
     """
 
     def __init__(self, level: str | None = None) -> None:
         self.versions: list[Version] = []
-        self.levels: dict[str, str] = {"": "BACKWARD"}
-        """The level of compatibility of each subject that has its own. The empty name has the default, which is Confluent's."""
+        self.levels = Levels()
         self._read: dict[tuple[str, ...], tuple[str, str]] = {}
         """Each start of a program registers its schemas again, and protoc is slow."""
         if level is not None:
-            self.set_level("", level)
-        self._needs_checks = level is not None and self.levels[""] != "NONE"
-        self._has_warned = False
+            self.levels.choose(GLOBAL, level)
+        self._needs_checks = level is not None and self.levels.of(GLOBAL) != "NONE"
+        self._warned: set[str] = set()
 
     def listed(self, *, deleted: bool = False) -> list[Version]:
         """All versions. Here and below, `deleted` includes those after a soft deletion."""
@@ -96,9 +108,16 @@ class Store:
 
     def look_up(self, subject: str, content: Content, *, deleted: bool = False) -> Version:
         """The latest version of a subject that has this schema."""
-        for one in reversed(self.of_subject(subject, deleted=deleted)):
-            if one.content.fingerprint == content.fingerprint:
-                return one
+        if found := _find(self.of_subject(subject, deleted=deleted), content):
+            return found
+        raise Refused(Code.NO_SCHEMA, "Schema not found")
+
+    def with_properties(self, subject: str, wanted: dict[str, str], *, deleted: bool = False) -> Version:
+        """The latest version of a subject whose metadata has these properties."""
+        for version in reversed(self.of_subject(subject, deleted=deleted)):
+            properties = (version.content.metadata or {}).get("properties")
+            if isinstance(properties, dict) and wanted.items() <= properties.items():
+                return version
         raise Refused(Code.NO_SCHEMA, "Schema not found")
 
     def referring(self, target: Version) -> list[Version]:
@@ -127,19 +146,15 @@ class Store:
             if not (permanent and version in chosen)
         ]
         if all(version.subject != subject for version in self.listed()):
-            self.levels.pop(subject, None)
+            self.levels.reset(subject)
         return [version.number for version in (chosen if permanent else live)]
 
-    def set_level(self, subject: str, level: object) -> None:
-        if str(level).upper() not in LEVELS:
-            raise Refused(
-                Code.INVALID_COMPATIBILITY, f"Invalid compatibility level {level}: choose {', '.join(LEVELS)}"
-            )
-        self.levels[subject] = str(level).upper()
+    def parse(self, document: dict[str, Any], *, validate: bool = True) -> Content:
+        """Read a schema in the form of the REST interface. Its references must be registered.
 
-    def parse(self, document: dict[str, Any]) -> Content:
-        """Read a schema in the form of the REST interface. Its references must be registered."""
-        for name in ("metadata", "ruleSet", "schemaTagsToAdd", "schemaTagsToRemove"):
+        A stored schema is not validated again, because programs register their schemas at each start, and older releases accepted more.
+        """
+        for name in ("ruleSet", "schemaTagsToAdd", "schemaTagsToRemove"):
             if is_set(document.get(name)):
                 raise unsupported(f"the field {name}")
         kind, text = document.get("schemaType") or "AVRO", document.get("schema")
@@ -147,16 +162,22 @@ class Store:
             raise Refused(Code.INVALID_SCHEMA, f"Invalid schema type {kind}: choose {', '.join(FORMATS)}")
         if not isinstance(text, str) or not text.strip():
             raise Refused(Code.INVALID_SCHEMA, "Empty schema")
+        text = without_comments(text) if kind == "AVRO" else text
         named = {one.name: self._referenced(one) for one in references_of(document)}
         references = tuple(Reference(name, one.subject, one.number) for name, one in named.items())
-        texts = self._texts(references, {})
+        texts = {name: content.source for name, content in self._needed(references, {}).items()}
         key = (kind, text, *(part for pair in texts.items() for part in pair))
         if key not in self._read:
             self._read[key] = read(Schema(kind, text, texts))
         shown, canonical = self._read[key]
         others = sorted((name, one.subject, one.content.fingerprint.hex) for name, one in named.items())
-        digest = hashlib.sha256(json.dumps([kind, canonical, others]).encode()).digest()
-        return Content(kind, text, shown, references, canonical, UUID(bytes=digest[:16]))
+        metadata = _metadata_of(document)
+        identity = [kind, canonical, others, *([metadata] if metadata else [])]
+        digest = hashlib.sha256(json.dumps(identity, sort_keys=True).encode()).digest()
+        content = Content(kind, text, shown, references, canonical, UUID(bytes=digest[:16]), metadata)
+        if validate and kind == "AVRO" and not any(content.has_schema_of(stored.content) for stored in self.versions):
+            avro_schemas.validate(text, canonical)
+        return content
 
     def _referenced(self, reference: Reference) -> Version:
         try:
@@ -164,29 +185,89 @@ class Store:
         except Refused as error:
             raise Refused(Code.INVALID_SCHEMA, f"Invalid reference {reference.name}: {error}") from None
 
-    def _texts(self, references: tuple[Reference, ...], found: dict[str, str]) -> dict[str, str]:
-        """Add the texts of these references to `found`, each after its own references."""
-        for one in references:
-            if one.name not in found:
-                content = self._referenced(one).content
-                self._texts(content.references, found)[one.name] = content.source
+    def _needed(self, references: tuple[Reference, ...], found: dict[str, Content]) -> dict[str, Content]:
+        """Add the schemas of these references to `found`, each after its own references."""
+        for reference in references:
+            if reference.name not in found:
+                content = self._referenced(reference).content
+                self._needed(content.references, found)[reference.name] = content
         return found
+
+    def _live(self, subject: str) -> list[Version]:
+        return self.of_subject(subject) if any(version.subject == subject for version in self.listed()) else []
+
+    def incompatibilities(self, subject: str, content: Content, number: int | None = None) -> list[str]:
+        """Say why a schema is not compatible with this version, or with those that the level names. Raises `CannotCheck`."""
+        level, earlier = self.levels.of(subject), self._live(subject)
+        if number is not None and number != -1:
+            earlier = [version for version in earlier if version.number == number]
+            if not earlier:
+                raise Refused(Code.NO_VERSION, f"Version {number} not found.")
+        elif number == -1 or not level.endswith("_TRANSITIVE"):
+            earlier = earlier[-1:]
+        problems: list[str] = []
+        unknown = None
+        for version in reversed(earlier) if level != "NONE" else ():
+            try:
+                problems += self._compare(content, version, level)
+            except CannotCheck as error:
+                unknown = error
+        if unknown is not None and not problems:
+            raise unknown
+        return problems
+
+    def _compare(self, content: Content, version: Version, level: str) -> Iterator[str]:
+        if content.has_schema_of(version.content):
+            return
+        if content.format != version.content.format:
+            yield f"the new schema is {content.format}, but version {version.number} is {version.content.format}"
+            return
+        if content.format != "AVRO":
+            raise CannotCheck(f"{content.format} schemas")
+        new, old = (
+            [part.canonical for part in (schema, *self._needed(schema.references, {}).values())]
+            for schema in (content, version.content)
+        )
+        if not level.startswith("FORWARD") and (problem := avro_schemas.read_problem(new, old)):
+            yield f"the new schema cannot read the data of version {version.number}: {problem}"
+        if not level.startswith("BACKWARD") and (problem := avro_schemas.read_problem(old, new)):
+            yield f"version {version.number} cannot read the data of the new schema: {problem}"
 
     def register(self, subject: str, content: Content) -> Version:
         """Register a schema for a client."""
-        known = {version.content.fingerprint for version in self.listed() if version.subject == subject}
-        level = self.levels.get(subject, self.levels[""])
-        if known and content.fingerprint not in known and level != "NONE":
+        earlier = self._live(subject)
+        if known := _find(earlier, content):
+            return known
+        if earlier and self.levels.of(subject) != "NONE":
+            self._enforce_level(subject, content)
+        return self.add(subject, content)
+
+    def _enforce_level(self, subject: str, content: Content) -> None:
+        level = self.levels.of(subject)
+        if not self.levels.is_enforced(subject):
+            self._warn(subject, "until a level is set" if content.format == "AVRO" else f"for {content.format} schemas")
+            return
+        try:
+            problems = self.incompatibilities(subject, content)
+        except CannotCheck as error:
             if self._needs_checks:
                 raise unsupported(
-                    f"checks of compatibility, which a new version of {subject} needs at the level {level}. "
+                    f"checks of compatibility for {error}, which a new version of {subject} needs at the level {level}. "
                     "To accept it unchecked, let the test choose the level NONE, or no level"
-                )
-            if not self._has_warned:
-                self._has_warned = True
-                text = "the schema registry does not check compatibility: it accepts the new version of %r, and each later one"
-                logging.getLogger("tautolog.registry").warning(text, subject)
-        return self.add(subject, content)
+                ) from None
+            self._warn(subject, f"for {error}")
+            return
+        if problems:
+            text = f'Schema being registered is incompatible with an earlier schema for subject "{subject}"'
+            raise Refused(Code.INCOMPATIBLE, f"{text} at the level {level}, details: {'; '.join(problems)}")
+
+    def _warn(self, subject: str, case: str) -> None:
+        if case not in self._warned:
+            self._warned.add(case)
+            text = (
+                "the schema registry does not check compatibility %s: it accepts the new version of %r, and later ones"
+            )
+            logging.getLogger("tautolog.registry").warning(text, case, subject)
 
     def add(
         self, subject: str, content: Content, schema_id: int | None = None, number: int | None = None, guid: str = ""
@@ -219,6 +300,40 @@ class Store:
         number = number or max(numbers, default=0) + 1
         self.versions.append(Version(subject, number, schema_id, guid or str(content.fingerprint), content))
         return self.versions[-1]
+
+
+def _find(versions: list[Version], content: Content) -> Version | None:
+    """The last version with this schema. A serializer knows no metadata, so a schema without any also finds a version that has some."""
+    found = [version for version in versions if version.content.fingerprint == content.fingerprint]
+    if not found and content.metadata is None:
+        found = [version for version in versions if version.content.has_schema_of(content)]
+    return found[-1] if found else None
+
+
+def _metadata_of(document: dict[str, Any]) -> Metadata | None:
+    """The parts of the metadata that are not empty. As with Confluent, its lists are sorted sets, and its values are strings."""
+
+    def text(value: object) -> str:
+        if isinstance(value, dict | list):
+            raise TypeError
+        return value if isinstance(value, str) else json.dumps(value)
+
+    def texts(values: object) -> list[str]:
+        if not isinstance(values, list):
+            raise TypeError
+        return sorted(set(map(text, values)))
+
+    given = document.get("metadata") or {}
+    try:
+        parts = {
+            "tags": {path: texts(tags) for path, tags in (given.get("tags") or {}).items()},
+            "properties": {name: text(value) for name, value in (given.get("properties") or {}).items()},
+            "sensitive": texts(given.get("sensitive") or []),
+        }
+    except (AttributeError, TypeError):
+        form = '{"tags": {PATH: [TAG]}, "properties": {NAME: VALUE}, "sensitive": [NAME]}'
+        raise Refused(Code.INVALID_SCHEMA, f"Invalid metadata: expected {form}") from None
+    return {name: part for name, part in parts.items() if part} or None
 
 
 def is_set(value: object) -> bool:

@@ -22,7 +22,10 @@ def test_serializers_find_the_texts_that_the_test_has_registered(kafka):
     registry.register("shop/money.proto", MONEY, "PROTOBUF")
     own = registry.register("proto-value", PRICE, "PROTOBUF", references={"shop/money.proto": "shop/money.proto"})
     assert round_trips(registry.url)[2][1:5] == own.to_bytes(4)
-    with SchemaRegistryClient({"url": registry.url}) as client, pytest.raises(SchemaRegistryError, match="NONE"):
+    with (
+        SchemaRegistryClient({"url": registry.url}) as client,
+        pytest.raises(SchemaRegistryError, match="incompatible"),
+    ):
         client.register_schema("avro-value", Schema('"long"'))
 
 

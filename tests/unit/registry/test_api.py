@@ -2,12 +2,18 @@
 
 import base64
 import json
+import shutil
+from io import BytesIO
+from pathlib import Path
 
 import pytest
 from google.protobuf import struct_pb2
 
 from support.servers.schema_registry import ORDER
+from tautolog.client.schemas import protobuf
+from tautolog.client.schemas.registry import Schema
 from tautolog.registry.api import MOST_BYTES, body_size
+from tautolog.registry.files import SchemaFiles
 from tautolog.testing.schema_registry.registry import SchemaRegistry
 
 MONEY = {"type": "fixed", "name": "shop.Money", "size": 8}
@@ -63,11 +69,7 @@ def test_each_route_finds_what_was_registered(registry):
         assert ask(registry, request, ORDER) == expected, request
 
 
-@pytest.mark.parametrize("level", [None, "NONE"])
-def test_new_versions_are_accepted_with_one_warning_also_after_a_client_has_set_a_level(level, caplog):
-    registry = SchemaRegistry(level)
-    registry.register("orders", ORDER)
-    ask(registry, "PUT /config/orders", compatibility="BACKWARD")
+def test_without_a_chosen_level_new_versions_are_accepted_with_one_warning(registry, caplog):
     assert [ask(registry, f"POST {VERSIONS}", schema)["version"] for schema in ('"long"', '"int"')] == [2, 3]
     assert caplog.text.count("does not check compatibility") == 1
 
@@ -95,10 +97,10 @@ def test_deletion_is_soft_first_and_spares_what_has_a_reference(registry):
     assert ask(registry, f"GET /schemas/ids/{price}")["error_code"] == 40403
 
 
-def test_level_of_the_test_refuses_new_versions_until_no_check_is_needed():
+def test_level_of_the_test_holds_until_a_client_chooses_another():
     registry = SchemaRegistry("BACKWARD")
     registry.register("orders", ORDER)
-    assert "checks of compatibility" in ask(registry, f"POST {VERSIONS}", '"long"')["message"]
+    assert "is incompatible" in ask(registry, f"POST {VERSIONS}", '"long"')["message"]
     ask(registry, "PUT /config", compatibility="NONE")
     ask(registry, "PUT /config/orders", compatibility="FULL")
     assert "level FULL" in ask(registry, f"POST {VERSIONS}", '"long"')["message"]
@@ -130,7 +132,8 @@ def test_level_of_the_test_refuses_new_versions_until_no_check_is_needed():
         (f"POST {VERSIONS}", {"schema": ORDER, "ruleSet": {"domainRules": [{}]}}, 42205),
         (f"POST {VERSIONS}", {"schema": ORDER, "id": 7}, 42205),
         ("POST /subjects/:.test:orders/versions", {"schema": ORDER}, 42205),
-        (f"POST /compatibility{VERSIONS}/latest", {"schema": ORDER}, 42205),
+        (f"POST /compatibility{VERSIONS}/2", {"schema": ORDER}, 40402),
+        (f"POST {VERSIONS}", {"schema": ORDER, "metadata": {"tags": {"a": "PII"}}}, 42201),
         (f"GET {VERSIONS}/1?format=resolved", {}, 42205),
         ("GET /subjects?deletedOnly=true", {}, 42205),
         ("DELETE /subjects/orders?permanent=true", {}, 40405),
@@ -194,9 +197,157 @@ def test_file_of_another_registry_keeps_ids_and_versions(registry, tmp_path):
         ([saved[1] | {"schema": '"long"'}], "version 3 of money: Another schema has the id 7"),
         ([saved[1] | {"schema": '"long"', "id": 9}], "Another schema is version 3 of money"),
         ([saved[1] | {"references": [reference]}], "form a circle"),
-        ([saved[1] | {"metadata": {"tags": {"a": ["PII"]}}}], "does not support the field metadata"),
+        ([saved[1] | {"ruleSet": {"domainRules": [{}]}}], "does not support the field ruleSet"),
         ({"error_code": 401}, "expected a list of schemas"),
     ):
         path.write_text(json.dumps(content))
         with pytest.raises(ValueError, match=text):
             registry.load(path)
+
+
+def row(**fields):
+    """A tuple has the type and the default of a field."""
+    typed = {name: kind if isinstance(kind, tuple) else (kind,) for name, kind in fields.items()}
+    listed = [dict(zip(("name", "type", "default"), (name, *rest), strict=False)) for name, rest in typed.items()]
+    return {"type": "record", "name": "shop.Row", "fields": listed}
+
+
+def enum(*symbols, **more):
+    return {"type": "enum", "name": "State", "symbols": symbols, **more}
+
+
+@pytest.mark.parametrize(
+    ("history", "new", "accepting"),
+    [
+        ([row(a="int")], row(a="long"), "B BT"),
+        ([row(a="int")], row(a="string"), ""),
+        ([row()], row(a="int"), "F FT"),
+        ([row()], row(next=(["null", "Row"], None)), "B BT F FT"),
+        ([row(), row(a=("int", 0))], row(a="int"), "B F FT"),
+        ([row(a="int"), row(a=("int", 0))], row(), "B BT F"),
+        ([enum("A")], enum("A", "B"), "B BT"),
+        ([enum("A", default="A")], enum("A", "B"), "B BT F FT"),
+        ([row()], row() | {"name": "shop.Line", "aliases": ["Row"]}, "B BT"),
+        ([row() | {"type": "error"}], row(a="int") | {"type": "error"}, "F FT"),
+        ([row(a="int")], row(a={"type": "long", "logicalType": "local-timestamp-millis"}), "B BT"),
+        ([row(a=enum("A", namespace=""))], row(a=enum("A", namespace=""), b={"type": "State"}), "F FT"),
+        ([row()], row(größe="int") | {"name": "my-server.Row"}, "F FT"),
+    ],
+)
+def test_each_level_is_enforced_and_the_check_predicts_it(history, new, accepting):
+    needs = {"NONE": "", "BACKWARD": "B", "FORWARD": "F", "FULL": "B F"}
+    needs |= {"BACKWARD_TRANSITIVE": "BT", "FORWARD_TRANSITIVE": "FT", "FULL_TRANSITIVE": "BT FT"}
+    for level, needed in needs.items():
+        registry, expected = SchemaRegistry(None), {*needed.split()} <= {*accepting.split()}
+        for schema in history:
+            registry.register("orders", schema)
+        ask(registry, "PUT /config", compatibility=level)
+        check = ask(registry, f"POST /compatibility{VERSIONS}?verbose=true", new)
+        assert (check["is_compatible"], not check["messages"]) == (expected, expected), level
+        assert ask(registry, f"POST {VERSIONS}", new).get("error_code") == (None if expected else 409), level
+
+
+def test_check_follows_references_and_skips_deleted_versions():
+    registry = SchemaRegistry("FULL_TRANSITIVE")
+    registry.register("money", MONEY)
+    registry.register("orders", PRICE, references={"shop.Money": "money"})
+    registry.register("money", MONEY | {"size": 4})
+    references = [{"name": "shop.Money", "subject": "money", "version": 2}]
+    assert "FIXED_SIZE_MISMATCH" in ask(registry, f"POST {VERSIONS}", PRICE, references=references)["message"]
+    assert ask(registry, f"POST /compatibility{VERSIONS}/1", row(sum=MONEY) | {"name": "Price"}) == {
+        "is_compatible": True
+    }
+    ask(registry, f"DELETE {VERSIONS}/1")
+    assert ask(registry, f"POST {VERSIONS}", PRICE, references=references)["version"] == 2
+
+
+@pytest.mark.parametrize("of_test", [None, "BACKWARD"])
+def test_other_formats_get_no_verdict(of_test, caplog):
+    registry = SchemaRegistry(of_test)
+    registry.register("orders", {}, "JSON")
+    ask(registry, "PUT /config/orders", compatibility="FULL")
+    new = {"schema": {"type": "string"}, "schemaType": "JSON"}
+    assert ask(registry, f"POST /compatibility{VERSIONS}/latest", {}, schemaType="JSON")["is_compatible"]
+    assert ask(registry, f"POST /compatibility{VERSIONS}/latest", **new)["error_code"] == 400
+    assert ask(registry, f"POST {VERSIONS}", **new).get("error_code") == (42205 if of_test else None)
+    assert ("does not check compatibility for JSON" in caplog.text) == (not of_test)
+
+
+@pytest.mark.parametrize(
+    "schema",
+    [
+        ["int", "int"],
+        ["null", ["int"]],
+        enum("A", "A"),
+        enum("A B"),
+        enum("A", default="B"),
+        enum("A") | {"symbols": "AB"},
+        row(a=enum("A"), b=enum("B")),
+        row() | {"name": "a-b"},
+        row() | {"fields": {}},
+        row() | {"fields": row(a="int")["fields"] * 2},
+        MONEY | {"size": -1},
+        MONEY | {"size": "8"},
+    ],
+)
+def test_invalid_avro_is_refused(registry, schema):
+    assert ask(registry, f"POST {VERSIONS}", schema)["error_code"] == 42201
+
+
+def test_metadata_is_returned_and_finds_its_version(registry):
+    first, second = ({"properties": {"owner": owner}, "tags": {"Row.a": ["PII"]}} for owner in "ab")
+    ids = [ask(registry, f"POST {VERSIONS}", row(), metadata=metadata)["id"] for metadata in (first, second)]
+    assert [ask(registry, f"GET /schemas/ids/{number}")["metadata"] for number in ids] == [first, second]
+    assert ask(registry, "GET /subjects/orders/metadata?key=owner&value=a")["id"] == ids[0]
+    assert ask(registry, "GET /subjects/orders/metadata?key=owner&value=c")["error_code"] == 40403
+    assert ask(registry, "POST /subjects/orders", row())["id"] == ids[1]
+
+
+def test_requests_of_scripts(registry):
+    assert registry._respond("HEAD", "/subjects", b"")[::2] == ("200 OK", b"")
+    assert ask(registry, "PUT /mode", mode="READWRITE") == {"mode": "READWRITE"}
+    schema = row() | {"doc": "http://a /* b */"}
+    number = ask(registry, f"POST {VERSIONS}", f"/* a */ {json.dumps(schema)} // b")["id"]
+    assert ask(registry, f"GET /schemas/ids/{number}/schema") == schema
+    ask(registry, "PUT /config", compatibility="FULL", normalize=True)
+    assert ask(registry, "DELETE /config") == {"compatibilityLevel": "FULL", "normalize": True}
+    assert ask(registry, f"POST {VERSIONS}", '"int"')["version"] == 3
+    assert ask(registry, "DELETE /subjects/orders?permanent=0") == [1, 2, 3]
+
+
+def test_file_of_release_0_6_opens_and_only_a_level_chosen_since_then_is_enforced(tmp_path):
+    def start():
+        started, files = SchemaRegistry(None), SchemaFiles([tmp_path])
+        files.load(started._store)
+        return started, files
+
+    (tmp_path / "schema-registry").mkdir()
+    old = Path(shutil.copy(Path(__file__).with_name("schemas-0.6.json"), tmp_path / "schema-registry" / "schemas.json"))
+    registry, files = start()
+    for stored in json.loads(old.read_bytes())["versions"]:
+        again = ask(registry, f"POST /subjects/{stored['subject']}/versions", stored["content"]["source"])
+        assert again == {"id": stored["id"], "guid": stored["guid"], "version": 1}
+    ask(registry, "POST /subjects/new/versions", '"int"', metadata={"sensitive": ["a"]})
+    for subject in ("new", "invalid"):
+        ask(registry, f"PUT /config/{subject}", compatibility="FULL")
+    files.save(registry._store)
+
+    registry, _ = start()
+    assert ask(registry, "GET /config/orders") == {"compatibilityLevel": "FULL"}
+    assert ask(registry, "GET /subjects/new/versions/1")["metadata"] == {"sensitive": ["a"]}
+    responses = [ask(registry, f"POST /subjects/{name}/versions", '"string"') for name in ("orders", "invalid", "new")]
+    assert [response.get("error_code") for response in responses] == [None, None, 409]
+
+
+@pytest.mark.slow
+def test_protobuf_of_kafka_connect_needs_no_import_for_its_options(registry):
+    text = """syntax = "proto3"; package io.confluent.shop;
+        import "confluent/type/decimal.proto";
+        message Row {
+          option (confluent.message_meta) = { doc: "a row" };
+          int32 floor = 1 [(confluent.field_meta) = { params: [ { key: "connect.type", value: "int16" } ] }];
+          confluent.type.Decimal price = 2;
+        }"""
+    number = registry.register("rows", text, "PROTOBUF")
+    assert ask(registry, f"GET /schemas/ids/{number}")["schema"] == text
+    assert protobuf.reader(Schema("PROTOBUF", text, {}))(BytesIO(b"\0"), BytesIO(b"\x08\x07"))[0] == {"floor": 7}

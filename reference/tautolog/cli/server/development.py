@@ -12,6 +12,7 @@ import os
 import signal
 from collections.abc import Callable, Mapping, Sequence
 from contextlib import ExitStack, suppress
+from ipaddress import ip_address
 from pathlib import Path
 from typing import TYPE_CHECKING, Any, Final
 
@@ -130,10 +131,17 @@ class DevelopmentOptions:
             listen = "127.0.0.1:0"
         return data, listen
 
-    def ready(self, observing: ObservingOptions, data: Path, nodes: Sequence[Path], bootstrap: str) -> None:
+    def ready(
+        self,
+        observing: ObservingOptions,
+        settings: Mapping[str, str],
+        data: Path,
+        nodes: Sequence[Path],
+        bootstrap: str,
+    ) -> None:
         """Start the registry and the console, and tell the addresses. `nodes` has the data directory of each broker."""
         try:
-            registry = self._start_registry(nodes)
+            registry = self._start_registry(nodes, settings)
         except Usage as failure:
             self.failure = failure
             os.kill(os.getpid(), signal.SIGTERM)  # an exception would skip the clean stop of the broker
@@ -152,17 +160,35 @@ class DevelopmentOptions:
             self._parent.follow()  # only now, because the brokers of --brokers are forks, and a fork must have no threads
             printing.line(json.dumps(addresses))
 
-    def _start_registry(self, nodes: Sequence[Path]) -> str | None:
+    def _start_registry(self, nodes: Sequence[Path], settings: Mapping[str, str]) -> str | None:
         if not self.registry:
             return None
         from tautolog.registry.server import CannotStart, serving
 
         try:
-            url = self.cleanup.enter_context(serving(parse_address("--registry", self.registry), nodes))
+            server = self.cleanup.enter_context(serving(parse_address("--registry", self.registry), nodes))
         except CannotStart as error:
             raise Usage(f"--registry: {error}") from None
-        _log.info("schema registry at %s", url)
-        return url
+        _log.info("schema registry at %s", server.url)
+        if not ip_address(server.server_name).is_loopback and _restricts_clients(settings):
+            _log.warning(
+                "the schema registry at %s has no authentication, unlike the broker: anybody who can reach it can read, "
+                "add and delete schemas; --registry 127.0.0.1:%d limits it to this machine",
+                server.url,
+                server.server_port,
+            )
+        return server.url.replace("//0.0.0.0:", "//127.0.0.1:").replace("//[::]:", "//[::1]:")
+
+
+def _restricts_clients(settings: Mapping[str, str]) -> bool:
+    """Whether a broker that has started with these configs authenticates or authorizes its clients."""
+    from tautolog.net.options import read_listeners
+    from tautolog.net.run import check_security
+
+    configs = {name: text for name, text in settings.items() if name != "cluster.id"}
+    listeners, _, _ = read_listeners(configs, None, None, clients=False)
+    policies = check_security(configs, [listener.name for listener in listeners], None).policies
+    return bool(configs.get("authorizer.class.name")) or any(policy.needs_login for policy in policies.values())
 
 
 def _remove(file: Path) -> None:

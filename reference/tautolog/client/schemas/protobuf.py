@@ -43,6 +43,10 @@ PRINTED: Final = "// Printed from a descriptor."
 """Tautolog's registry begins a text so if a client has registered the schema as a descriptor."""
 _ROOT: Final = "tautolog-schema.proto"
 _BUILT_IN: Final = {"google/type": Path(date_pb2.__file__).parent, "confluent": Path(__file__).parent / "confluent"}
+_IMPLICIT: Final = {
+    "confluent/meta.proto": r"confluent\.(?:file|message|field|enum|enum_value)_meta",
+    "confluent/type/decimal.proto": r"confluent\.type\.Decimal",
+}
 _WELL_KNOWN: Final = (any_pb2, duration_pb2, empty_pb2, field_mask_pb2, struct_pb2, timestamp_pb2, wrappers_pb2)
 """The types that an `Any` may contain although its schema does not import them."""
 _WARNING: Final = re.compile(r"(?m)^(WARNING:|W\d{4} |.*: warning: ).*")
@@ -109,6 +113,29 @@ def _is_descriptor(text: str) -> bool:
 
 def _compile(schema: Schema, timeout_s: float | None) -> Any:
     """Return the descriptors of the root and of its imports. Each comes after its own imports."""
+    try:
+        return _run_protoc(schema, timeout_s)
+    except ValueError:
+        references = {name: _with_built_ins(text) for name, text in schema.references.items()}
+        completed = Schema(schema.format, _with_built_ins(schema.text), references)
+        if completed == schema:
+            raise
+        return _run_protoc(completed, timeout_s)
+
+
+def _with_built_ins(text: str) -> str:
+    """Kafka Connect uses Confluent's options without an import, and registries accept that.
+
+    The names become absolute, because in a package such as `io.confluent.shop`, protoc would look for them in `io.confluent`.
+    """
+    for file, names in _IMPLICIT.items():
+        text, uses = re.subn(rf"(?<![\w.\"'])\.?({names})\b", r".\1", text)
+        if uses and not re.search(rf"""(?m)(?:^|;)[ \t]*import\s*(?:public\s*)?["']{file}""", text):
+            text += f'\nimport "{file}";'  # at the end, so that an error names the right line
+    return text
+
+
+def _run_protoc(schema: Schema, timeout_s: float | None) -> Any:
     if find_spec("grpc_tools") is None:
         raise ModuleNotFoundError("No module named 'grpc_tools'", name="grpc_tools")
     with TemporaryDirectory(prefix="tautolog-") as temporary:

@@ -69,7 +69,8 @@ class SchemaRegistry:
                 for one in sorted(documents, key=lambda one: order[one["subject"], one["version"]]):
                     place = f"version {one['version']} of {one['subject']}: "
                     guid = str(one.get("guid") or "")
-                    self._store.add(one["subject"], self._store.parse(one), one["id"], one["version"], guid)
+                    content = self._store.parse(one, validate=False)  # its registry has accepted it
+                    self._store.add(one["subject"], content, one["id"], one["version"], guid)
         except CycleError:
             raise ValueError(f"{path}: the references form a circle") from None
         except Refused as error:

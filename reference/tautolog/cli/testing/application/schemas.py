@@ -13,6 +13,7 @@ import click
 
 from tautolog.cli import option_types
 from tautolog.cli.errors import Usage
+from tautolog.registry.levels import LEVELS
 
 PLACEHOLDER: Final = "{schema_registry}"
 
@@ -35,8 +36,8 @@ def with_schema_registry(test: Callable[..., int]) -> Callable[..., int]:
     )
     @click.option(
         "--schema-compatibility",
-        type=click.Choice(["NONE", "BACKWARD", "FORWARD", "FULL"]),
-        help="Start it with this level. It cannot check a level, so each one but NONE refuses new versions of a subject.",
+        type=click.Choice(LEVELS),
+        help="Start it with this level. Only Avro is checked, so each level but NONE refuses new versions in other formats.",
     )
     @wraps(test)
     def command(
