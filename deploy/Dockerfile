@@ -16,8 +16,9 @@ RUN apt-get update \
     && rm -rf /var/lib/apt/lists/*
 COPY deploy/image /opt/image
 # The user id and the folders are those of the image apache/kafka, so the mounts of its compose files still fit.
+# A new volume gets the owner of the image's folder, so those of Bitnami's and wurstmeister's images exist, too. Group 0 is for `user: 1001`.
 RUN useradd --uid 1000 --no-create-home tautolog \
-    && install -d -o tautolog /var/lib/kafka/data \
+    && install -d -o tautolog -g 0 -m 775 /var/lib/kafka /var/lib/kafka/data /bitnami /bitnami/kafka /bitnami/kafka/data /kafka \
     && sh /opt/image/install \
     && chown -R tautolog /etc/confluent/docker
 COPY --from=build /opt/tautolog /opt/tautolog

@@ -32,3 +32,20 @@ jobs:
       - name: Allow user namespaces, because the tests with small disks and several hosts need them
         run: sudo sysctl -w kernel.apparmor_restrict_unprivileged_userns=0
       - run: .ci/run
+
+  macos: # what a laptop needs: the broker for development, its processes and its registry
+    runs-on: macos-15
+    timeout-minutes: 30
+    steps:
+      - uses: actions/checkout@v4
+      - uses: actions/setup-python@v5
+        with:
+          python-version: "3.11"
+      - run: make .venv/.ready
+      - run: >-
+          ulimit -n 4096 && .venv/bin/python -m pytest
+          tests/interop/local/test_process.py
+          tests/interop/net/test_development.py
+          tests/interop/net/test_listening.py
+          tests/interop/net/test_serve_with_command.py
+          tests/unit/registry

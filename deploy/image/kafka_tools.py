@@ -39,7 +39,9 @@ class Parser(ArgumentParser):
         self.add_argument("--bootstrap-server", "--broker-list", "-b", required=True)
         self.add_argument("--command-config", *config_names)
         given = self.parse_args()
-        addresses = [address.strip().rpartition("://")[2] for address in given.bootstrap_server.split(",")]
+        if sum(word.partition("=")[0] == "--topic" for word in sys.argv) > 1:
+            self.error("give --topic only once")
+        addresses = [address.strip().rpartition("://")[2] for address in given.bootstrap_server.strip(", ").split(",")]
         given.addresses = [f"localhost{address}" if address.startswith(":") else address for address in addresses]
         given.cluster = ["--bootstrap", ",".join(given.addresses), *option("--command-config", given.command_config)]
         return given

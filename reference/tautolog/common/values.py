@@ -40,6 +40,11 @@ def has_unit(text: str) -> bool:
     return re.fullmatch(f"(?:{_PART})+", text.strip()) is not None
 
 
+def is_unit(word: str) -> bool:
+    """Whether the word is a unit of time or of size."""
+    return word.lower() in _MILLISECONDS or word.lower() in _BYTES
+
+
 def amount(text: str, unit: str) -> Fraction:
     """Return a duration or a size with a unit as a number of `unit`, which is one of time, or `bytes`, or `MB`.
 

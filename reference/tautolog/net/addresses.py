@@ -17,7 +17,10 @@ def read_address(option: str, text: str) -> Address:
     host, colon, port = text.rpartition(":")
     if not colon or not port.isdecimal() or int(port) > 65_535 or (":" in host and not host.startswith("[")):
         raise Refused(f"{option} {text}: an address is HOST:PORT, for example 127.0.0.1:9092")
-    return host.strip("[]"), int(port)
+    # Such a host would be advertised as it is: `${HOST}`, `"kafka"`, or the first port of Docker's `9092:9092`.
+    if re.search(r"[^\w.:%*-]|^\d{2,5}$", host := host.strip().strip("[]")):
+        raise Refused(f"{option} {text}: {host} is not a host name or an IP address")
+    return host, int(port)
 
 
 def join(host: str, port: int) -> str:

@@ -1,11 +1,12 @@
 """The image fits where Kafka's images stand: it runs what the modules of Testcontainers and public compose files run."""
 
 import json
+import re
 
 import pytest
 import yaml
 
-from support.containers import DEPLOY, HEALTH_CHECK, IMAGE_COMMAND, Site
+from support.containers import DEPLOY, DOCKERFILE, HEALTH_CHECK, IMAGE_COMMAND, Site
 
 pytestmark = pytest.mark.slow
 
@@ -135,3 +136,21 @@ def test_compose_file_for_development(tmp_path):
         site.await_line("kafka", process, "console at")
         assert "<html" in get("http://kafka:8080/")
         site.run("kafka", "test", "-f", f"{service['volumes'][0].partition(':')[2]}/meta.properties")
+
+
+def test_user_of_the_image_owns_the_folders_at_which_volumes_are_mounted():
+    """Docker gives a new volume the owner of the image's folder, and root if the image lacks the folder."""
+    owned = re.search(r"install -d -o tautolog (.*)", DOCKERFILE)[1].split()
+    assert {"/var/lib/kafka/data", "/bitnami", "/bitnami/kafka", "/bitnami/kafka/data"} <= {*owned}
+
+
+def test_open_registry_beside_a_broker_with_authentication_gets_a_warning(tmp_path):
+    variables = {
+        "KAFKA_CFG_LISTENERS": "SASL_PLAINTEXT://:9092",
+        "KAFKA_CFG_SASL_ENABLED_MECHANISMS": "PLAIN",
+        "KAFKA_CLIENT_PASSWORDS": "example",
+    }
+    with Site(tmp_path, {"kafka": ["kafka"]}) as site:
+        process = site.start("kafka", [*IMAGE_COMMAND, "--registry=0.0.0.0:8081"], variables)
+        log = site.await_line("kafka", process, "ready on")
+    assert re.search(r"WARN.* registry at http://0.0.0.0:8081 has no authentication", log)

@@ -172,3 +172,43 @@ def test_child_ends_if_its_parent_has_ended_before_it_began():
 def test_wrong_option_is_refused_before_anything_is_written(options, text, tmp_path):
     result = CliRunner().invoke(tautolog, ["serve", "--data", str(tmp_path / "data"), *options])
     assert (result.exit_code, text in result.output, list(tmp_path.iterdir())) == (64, True, []), result.output
+
+
+def test_brokers_of_a_killed_child_end_even_if_they_are_paused():
+    with Program([*CHILD, "--brokers=2"], stdout=subprocess.PIPE) as cluster:
+        data = Path(json.loads(cluster.stdout.readline())["data"])
+        pids = [int((data / number / "pid").read_text()) for number in "12"]
+        os.kill(pids[0], signal.SIGSTOP)
+        cluster.kill()
+    wait_for(lambda: not any(map(is_alive, pids)) and not data.exists())
+
+
+def test_stray_files_stop_no_start_and_stay(tmp_path):
+    strays = [tmp_path / ".gitkeep", tmp_path / ".DS_Store", tmp_path / ".fseventsd" / "log"]
+    for file in (*strays, tmp_path / ".profile"):
+        file.parent.mkdir(exist_ok=True)
+        file.write_text("mine")
+    assert "(it has .profile)" in refusal("--data", tmp_path)
+    (tmp_path / ".profile").unlink()
+    with child("--data", tmp_path, "--topic=orders") as line:
+        subprocess.run([*TAUTOLOG, "produce", "orders", "--bootstrap", line["bootstrap"]], input=b"tea", check=True)
+    for path in list(tmp_path.rglob("*")):
+        (path / ".DS_Store" if path.is_dir() else path.with_name(f"._{path.name}")).write_text("of macOS")
+    with child("--data", tmp_path) as line:
+        assert subprocess.check_output([*TAUTOLOG, "consume", "orders", "--bootstrap", line["bootstrap"]]) == b"tea\n"
+    assert "ERROR" not in line["log"]
+    assert [file.read_text() for file in strays] == ["mine"] * 3
+
+
+def test_old_name_of_the_authorizer_enforces_acls_and_lists_may_end_with_a_comma(tmp_path):
+    variables = {
+        "KAFKA_AUTHORIZER_CLASS_NAME": "kafka.security.authorizer.AclAuthorizer",
+        "KAFKA_LISTENERS": "A://127.0.0.1:0,CONTROLLER://127.0.0.1:0,",
+        "KAFKA_ADVERTISED_LISTENERS": "A://127.0.0.1:0,",
+        "KAFKA_LISTENER_SECURITY_PROTOCOL_MAP": "A:PLAINTEXT,CONTROLLER:PLAINTEXT,",
+        "KAFKA_CONTROLLER_LISTENER_NAMES": "CONTROLLER,",
+        "KAFKA_PROCESS_ROLES": "broker,controller,",
+    }
+    with child("--from-env", "--data", tmp_path, "--topic=secret", "--registry=127.0.0.1:0", **variables) as line:
+        assert listed(line) == {}
+    assert "has no authentication" not in line["log"]

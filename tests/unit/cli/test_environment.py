@@ -3,8 +3,9 @@
 import pytest
 from click.testing import CliRunner
 
+from tautolog.cli.errors import Usage
 from tautolog.cli.main import tautolog
-from tautolog.cli.server import bitnami, environment
+from tautolog.cli.server import bitnami, environment, spellings, topics
 from tautolog.client.errors import InvalidInput
 from tautolog.net.disk.directory import Refused
 from tautolog.net.options import combine
@@ -183,10 +184,13 @@ def test_one_user_of_bitnami_also_has_scram_and_its_password_may_be_in_a_file(tm
     assert logins(settings, "client") == {"user_user": "s3cret"}
 
 
-def test_defaults_of_bitnami_keep_the_data_in_its_volume():
+@pytest.mark.parametrize("volume", ["", "kafka", "kafka/data"])
+def test_defaults_of_bitnami_keep_the_data_in_its_volume(volume, monkeypatch):
     variables = {"KAFKA_CFG_PROCESS_ROLES": "broker,controller", "KAFKA_INITIAL_CONTROLLERS": "0@a:1:x-y,1@b:1:z"}
+    (bitnami.VOLUME / "kafka" / "data").mkdir(parents=True)  # as in the image
     assert read(**variables)["log.dir"] == "/var/lib/kafka/data"
-    bitnami.VOLUME.mkdir()
+    monkeypatch.setattr("os.path.ismount", lambda path: path == bitnami.VOLUME / volume)
+    assert read(KAFKA_BROKER_ID="1")["log.dir"] == str(bitnami.VOLUME / "kafka" / "data")
     settings = read(**variables, KAFKA_CFG_ADVERTISED_LISTENERS="PLAINTEXT://a:9092")
     assert settings["log.dir"] == str(bitnami.VOLUME / "kafka" / "data")
     assert settings["listeners"] == "PLAINTEXT://:9092,CONTROLLER://:9093"
@@ -240,3 +244,52 @@ def test_refusal_names_the_variable_with_each_listener_that_has_no_login():
     with pytest.raises(Refused) as refusal:
         check_security(settings, ["INTERNAL", "EXTERNAL"], "CONTROLLER", replicates=False)
     assert "KAFKA_ALLOW_ANONYMOUS_LISTENERS=CONTROLLER,INTERNAL" in environment.with_variables(str(refusal.value), {})
+
+
+def test_node_in_the_folder_of_bitnami_is_found_without_a_mount():
+    data = bitnami.VOLUME / "kafka" / "data"
+    data.mkdir(parents=True)
+    (data / "meta.properties").touch()
+    assert read(KAFKA_CFG_NODE_ID="1")["log.dir"] == str(data)
+
+
+def test_quotes_that_compose_keeps_are_removed_except_from_passwords_and_ids():
+    settings = read(
+        KAFKA_LOG_DIRS='"/data"', KAFKA_ADVERTISED_HOST_NAME="'a'", KAFKA_SSL_KEY_PASSWORD='"b"', CLUSTER_ID='"c"'
+    )
+    names = "log.dirs", "advertised.listeners", "ssl.key.password", "cluster.id"
+    assert [settings[name] for name in names] == ["/data", "PLAINTEXT://a:9092", '"b"', '"c"']
+
+
+@pytest.mark.parametrize("host", ["${HOST}", "_{HOSTNAME_COMMAND}", "<your ip>", "9092", "a,b"])
+def test_placeholder_is_not_advertised_as_a_host(host):
+    with pytest.raises(Refused, match="is not a host name"):
+        combine({}, None, None, f"{host}:9092")
+
+
+def test_super_users_with_a_comma_get_a_warning():
+    warnings = []
+    for text in ("User:a, User:b", "User:CN=a, O=b; User:c"):
+        spellings.config("super.users", text, warnings.append)
+    assert ["User:a, User:b" in warning for warning in warnings] == [True]
+
+
+@pytest.mark.parametrize(
+    ("typed", "meant"),
+    [
+        ("a: 3: 1, b : 2", ["a:3:1", "b:2"]),
+        ("a:1:1: compact", ["a:1:1:compact"]),
+        ("a:1:1: b:1:1\nc", ["a:1:1", "b:1:1", "c"]),
+        ("a:1:1:retention.ms=7 days b", ["a:1:1:retention.ms=7d", "b"]),
+        ("a:1:1:retention.ms=7 b:1:1", ["a:1:1:retention.ms=7", "b:1:1"]),
+        ("a:1:1:retention.bytes=1 GB:compact", ["a:1:1:retention.bytes=1GB:compact"]),
+    ],
+)
+def test_spaces_in_the_variable_for_topics(typed, meant):
+    assert topics.read(topics.of_variables({topics.VARIABLE: typed})) == topics.read(meant)
+
+
+@pytest.mark.parametrize("typed", ["a 3 1", "a:3,1", "a:1:1 compact", "a:1:1,compact", "a:1:1:compact:delete"])
+def test_mistyped_topic_does_not_become_other_topics(typed):
+    with pytest.raises(Usage):
+        topics.read(topics.of_variables({topics.VARIABLE: typed}))

@@ -6,6 +6,7 @@ knows them. No message quotes a value, because it may be a password.
 
 from __future__ import annotations
 
+import os
 import re
 from collections.abc import Mapping
 from pathlib import Path
@@ -41,20 +42,30 @@ def is_meant(variables: Mapping[str, str]) -> bool:
     return any(variable.startswith(PREFIX) for variable in variables)
 
 
-def defaults(settings: Mapping[str, str], usual_directory: str) -> dict[str, str]:
-    """The defaults of that image. A compose file mounts its volume at `VOLUME`, so data in another place would end with the container."""
-    found = {}
-    if "controller" in settings.get("process.roles", ""):
+def defaults(variables: Mapping[str, str], settings: Mapping[str, str], usual_directory: str) -> dict[str, str]:
+    """The defaults of that image. The data goes where the compose file has its volume, or it would end with the container.
+
+    Our image has the folders of `VOLUME`, because Docker gives their owner to a new volume. So only a mount shows that there is a volume.
+    """
+    found, meant = {}, is_meant(variables)
+    if meant and "controller" in settings.get("process.roles", ""):
         clients = "PLAINTEXT://:9092," if "broker" in settings["process.roles"] else ""
         found["listeners"] = f"{clients}CONTROLLER://:9093"
-    if VOLUME.is_dir() and not Path(usual_directory, "meta.properties").exists():
-        found["log.dir"] = str(VOLUME / "kafka" / "data")
+    data = VOLUME / "kafka" / "data"
+    mounts = filter(os.path.ismount, (VOLUME, data.parent, data))
+    has_volume = any(meant or os.access(folder, os.W_OK) for folder in mounts)
+    if (has_volume or (meant and _has_node(data))) and not _has_node(Path(usual_directory)):
+        found["log.dir"] = str(data)
     return found
+
+
+def _has_node(folder: Path) -> bool:
+    return os.path.lexists(folder / "meta.properties")
 
 
 def configs(variables: Mapping[str, str], settings: Mapping[str, str]) -> dict[str, str]:
     """Return the configs that the variables in `OWN` add to `settings`. Raises `InvalidInput` for one that cannot be followed."""
-    nodes = settings.get("controller.listener.names", "CONTROLLER").strip().lower()
+    nodes = settings.get("controller.listener.names", "CONTROLLER").strip(", \n").lower()
     with_sasl = jaas_file.with_sasl(settings)
     for_clients = [listener for listener in with_sasl if listener != nodes]
     found = _first_controllers(variables.get(_FIRST_CONTROLLERS, ""), settings)
@@ -81,7 +92,7 @@ def _first_controllers(text: str, settings: Mapping[str, str]) -> dict[str, str]
     """The bootstrap servers found a cluster, and choose their directory ids themselves."""
     if not text or settings.get("controller.quorum.voters") or settings.get("controller.quorum.bootstrap.servers"):
         return {}
-    entries = [re.fullmatch(r"\d+@(.+:\d+):[\w-]+", entry.strip()) for entry in text.split(",")]
+    entries = [re.fullmatch(r"\d+@(.+:\d+):[\w-]+", entry.strip()) for entry in text.split(",") if entry.strip()]
     if not all(entries):
         raise InvalidInput(f"{_FIRST_CONTROLLERS}: write ID@HOST:PORT:DIRECTORY-ID,…")
     return {"controller.quorum.bootstrap.servers": ",".join(entry[1] for entry in entries if entry)}
@@ -92,7 +103,7 @@ def _users(variables: Mapping[str, str], pair: tuple[str, str]) -> dict[str, str
     if not names and not passwords:
         return {}
     names = names or _DEFAULT_USERS[pair]
-    listed, secrets = (re.split("[,;]", text) if pair == _CLIENTS else [text] for text in (names, passwords))
+    listed, secrets = (re.split(r"[,;]\s*", text) if pair == _CLIENTS else [text] for text in (names, passwords))
     if len(listed) != len(secrets) or not all(secrets):
         raise InvalidInput(f"{pair[1]} needs one password for each user in {pair[0]}; there is no default password")
     if not all(re.fullmatch(r"[\w.$-]+", name.strip()) for name in listed):

@@ -7,12 +7,13 @@ logins, permissions or a cluster is followed or refused, because nobody reads th
 
 from __future__ import annotations
 
+import os
 import re
 from collections.abc import Callable, Collection, Mapping
 from pathlib import Path
 from typing import Final
 
-from tautolog.cli.server import bitnami, jaas_file, topics
+from tautolog.cli.server import bitnami, jaas_file, spellings, topics
 from tautolog.client.config_files import read_properties, read_settings
 from tautolog.client.errors import InvalidInput
 from tautolog.core.configs import definitions
@@ -70,11 +71,11 @@ def config_name(variable: str) -> str:
 
 def read_environment(variables: Mapping[str, str], config: Path | None, warn: Callable[[str], None]) -> dict[str, str]:
     """Return the configs of the file, or of the mounted file, overridden by those of the variables. Raises `InvalidInput`."""
-    variables = _with_files(variables)
+    variables = _with_files({variable: _unquoted(variable, text) for variable, text in variables.items()})
     given, unused = _configs(variables)
     if not given.get("advertised.listeners"):
         given.pop("advertised.listeners", None)
-    defaults = _DEFAULTS | (bitnami.defaults(given, _DEFAULTS["log.dir"]) if bitnami.is_meant(variables) else {})
+    defaults = _DEFAULTS | bitnami.defaults(variables, given, _DEFAULTS["log.dir"])
     if (
         "advertised.listeners" in given
         and not given.get("listeners")
@@ -138,6 +139,12 @@ def with_variables(refusal: str, variables: Mapping[str, str]) -> str:
 
 def _is_config(name: str) -> bool:
     return name in _OF_SERVE or definitions.base_name(name) in definitions.broker()
+
+
+def _unquoted(variable: str, text: str) -> str:
+    """Quotes stay in a password, and in an id or a path under which a broker may have stored data."""
+    stays = re.search(r"PASSWORDS?$|SECRET$|CLUSTER_ID$", variable) or os.path.lexists(text)
+    return text if stays else spellings.unquoted(text)
 
 
 def _with_files(variables: Mapping[str, str]) -> dict[str, str]:

@@ -71,7 +71,7 @@ def with_sasl(settings: Mapping[str, str]) -> list[str]:
     """The listeners with SASL, as the names of configs have them. A broker may call the controllers without having their listener."""
     config = BrokerConfig({name: text for name, text in settings.items() if name == "listener.security.protocol.map"})
     given = f"{settings.get('listeners', '')},{settings.get('controller.listener.names', '')}"
-    names = dict.fromkeys(entry.partition(":")[0].strip().upper() for entry in given.split(","))
+    names = dict.fromkeys(entry.partition(":")[0].strip().upper() for entry in given.split(",") if entry.strip())
     return [name.lower() for name in names if name and protocol_of(config, name, for_nodes=True).sasl]
 
 

@@ -25,7 +25,31 @@ POLICIES = ("never", "interval", "always")
 """The values of `--fsync`."""
 
 
-@click.command()
+class _Serve(click.Command):
+    """Only the words after `--` are a command, so that a stray word is not run as one."""
+
+    def collect_usage_pieces(self, ctx: click.Context) -> list[str]:
+        return [*super().collect_usage_pieces(ctx), "[-- COMMAND...]"]
+
+    def parse_args(self, ctx: click.Context, args: list[str]) -> list[str]:
+        if "--" in args:
+            end = args.index("--")
+            ctx.meta[__name__] = args[:end], args[end + 1 :]
+            args = args[:end]
+        return super().parse_args(ctx, args)
+
+    def invoke(self, ctx: click.Context) -> object:
+        if __name__ not in ctx.meta:
+            return super().invoke(ctx)
+        options, command = ctx.meta.pop(__name__)
+        if not command:
+            raise Usage("a command must follow --, as in: tautolog serve --dev -- npm test")
+        from tautolog.cli.server import with_command
+
+        return with_command.run(options, command, child=ctx.params["child"])
+
+
+@click.command(cls=_Serve)
 @click.option("--data", type=option_types.Path(path_type=Path), help="Data directory.  [default: ./tautolog-data]")
 @click.option(
     "--listen", metavar="HOST:PORT", help="Address to listen on. Port 0 takes a free port.  [default: 127.0.0.1:9092]"
@@ -92,10 +116,14 @@ def serve(
 
     When the broker is ready, it prints one line with its address on standard output. The log goes to standard error. Ctrl-C
     or SIGTERM stops the broker. Exit codes: 0 stopped, 64 wrong usage, 70 a bug in tautolog, 74 the disk failed.
+
+    With `-- COMMAND`, the broker runs as long as this command, by default on a free port, with temporary data and with --log-level
+    warning. The command finds it in KAFKA_BOOTSTRAP_SERVERS, and the registry in SCHEMA_REGISTRY_URL, or in the place of {bootstrap}
+    and {schema_registry}. Signals go to the command, and the exit code is that of the command.
     """
     development.begin()
     with without_collections():
-        from tautolog.cli.server import topics
+        from tautolog.cli.server import spellings, topics
         from tautolog.cli.server.environment import read_environment
         from tautolog.core import forgotten_configs
         from tautolog.core.configs.broker import BrokerConfig
@@ -118,12 +146,12 @@ def serve(
                 written = node_file.placed(config, written, chosen, printing.problem)
         overridden = {name: written[name] for name in given if name in written and name in forgotten_configs.NAMES}
         written |= given
-        settings = {name: values.config(name, text) for name, text in written.items()}
+        settings = {name: spellings.config(name, text, printing.problem) for name, text in written.items()}
     except ValueError as error:
         raise Usage(str(error)) from None
     for name, text in overridden.items():
         with suppress(ValueError):  # the next start refuses such a line
-            overridden[name] = values.config(name, text)
+            overridden[name] = spellings.config(name, text, lambda _warning: None)
     settings |= development.defaults(settings, brokers or 1)
     topic_texts = topics.of_variables(os.environ) if from_env or development.dev else []
     optional_topics: set[str] = set()
@@ -158,7 +186,7 @@ def serve(
         observing.check_console(settings, first.name)
         host, port = first.address
         place = Path(data or "tautolog-data").absolute()
-        in_racks = tuple(filter(None, (racks or "").split(",")))
+        in_racks = tuple(filter(None, map(str.strip, (racks or "").split(","))))
         addresses = tuple(parse_address("--advertise", one) for one in advertise.split(",")) if advertise else ()
         if addresses and len(addresses) != brokers:
             raise Usage(f"--advertise {advertise}: --brokers {brokers} needs {brokers} addresses, separated by commas")
@@ -176,7 +204,7 @@ def serve(
             return serve_all(
                 plan,
                 partial(errors.run, click.get_current_context().find_root().command),
-                partial(development.ready, observing, place, nodes),
+                partial(development.ready, observing, settings, place, nodes),
             )
     if racks is not None:
         raise Usage("--racks needs --brokers")
@@ -193,7 +221,7 @@ def serve(
     observing.start_log(options.node_id if options.voters or options.bootstrap_servers else None)
     development.tell_defaults()
     with _refusals(from_env=from_env):
-        ended = run(options, partial(development.ready, observing, options.data, [options.data]))
+        ended = run(options, partial(development.ready, observing, settings, options.data, [options.data]))
     if isinstance(ended, DiskTooSlow):
         os._exit(DONE)  # Python would wait for the sync thread, which cannot be stopped
     if isinstance(ended, (StorageError, SyncFailed)):

@@ -7,6 +7,7 @@ from collections.abc import Callable, Iterable, Mapping
 from typing import Final
 
 from tautolog.cli.errors import Usage
+from tautolog.cli.server.spellings import unquoted
 from tautolog.common import values
 from tautolog.core.configs import definitions
 from tautolog.core.metadata import names
@@ -26,21 +27,47 @@ def of_variables(variables: Mapping[str, str]) -> list[str]:
     >>> of_variables({VARIABLE: "a:1:1:delete --config=retention.ms=5 --config segment.ms=9,b"})
     ['a:1:1:delete:retention.ms=5:segment.ms=9', 'b']
     """
-    separator = variables.get(SEPARATOR) or ","
+    separator = unquoted(variables.get(SEPARATOR, "")) or ","
     separator = "\n" if separator in {"$'\\n'", "\\n"} else separator  # that image lets a shell read it
     texts: list[str] = []
     listed = variables.get(VARIABLE, "").strip("\"'")  # Compose keeps the quotes of `- NAME="VALUE"`
     listed = re.sub(r"\s+--config[=\s]+", ":", listed)  # that image passes such words on to kafka-topics.sh
-    for text in listed.replace(separator, " ").split():
+    for text in (text for entry in listed.split(separator.strip(" ") or "\n") for text in _split_at_spaces(entry)):
         if (
             text in _POLICIES
             and texts
             and texts[-1].endswith(tuple(f"{sign}{word}" for sign in ":=" for word in _POLICIES))
         ):
             texts[-1] += f",{text}"
+        elif texts and _continues(texts[-1], text):
+            texts[-1] += f",{text}"  # `read` refuses it
         else:
             texts.append(text)
     return texts
+
+
+def _split_at_spaces(entry: str) -> list[str]:
+    """A space separates two topics, unless it is beside a colon, or the next word is clearly a part of the same topic.
+
+    >>> _split_at_spaces("a: 3 :1 b:1:1:retention.ms = 7 days c"), _split_at_spaces("a 3 1")
+    (['a:3:1', 'b:1:1:retention.ms=7 days', 'c'], ['a 3 1'])
+    """
+    texts: list[str] = []
+    entry = re.sub(r"\s+(?=[:=])|(?<=[:=]) +(?=\d|-1|compact\b|delete\b|[\w.]+ *=)|(?<==) +", "", entry)
+    for word in entry.split():
+        if texts and (
+            _continues(texts[-1], word)
+            or (re.search(r"=.*\d$", texts[-1]) and values.is_unit(re.sub(r":\D.*", "", word)))
+        ):
+            texts[-1] += f" {word}"
+        else:
+            texts.append(word)
+    return texts
+
+
+def _continues(topic: str, word: str) -> bool:
+    """Whether a word is a number, a policy or a config of the topic before it, as in `a:3,1` or `a:1:1 compact`."""
+    return word.isdecimal() or "=" in word.partition(":")[0] or (word in _POLICIES and ":" in topic)
 
 
 def readable(texts: Iterable[str], warn: Callable[[str], None]) -> list[str]:
@@ -79,7 +106,7 @@ def check_replicas(topics: Iterable[CreatableTopic], settings: Mapping[str, str]
 
 
 def _topic(text: str) -> CreatableTopic:
-    name, *fields = text.split(":")
+    name, *fields = (part.strip() for part in text.split(":"))
     if problem := names.problem(name):
         raise ValueError(problem)
     numbers = [-1, -1]  # the defaults of the broker
@@ -88,8 +115,8 @@ def _topic(text: str) -> CreatableTopic:
             numbers[place] = int(number)
             if not 0 < numbers[place] <= most:
                 raise ValueError(f"{number} is not a number from 1 to {most}")
-    configs = {}
-    for field in fields:
+    configs: dict[str, str] = {}
+    for field in filter(None, fields):
         config, equals, value = (f"cleanup.policy={field}" if {*field.split(",")} <= _POLICIES else field).partition(
             "="
         )
@@ -97,6 +124,8 @@ def _topic(text: str) -> CreatableTopic:
             raise ValueError(_FORM)
         if config not in definitions.topic():
             raise ValueError(f"{config} is no config of a topic")
-        configs[config] = values.config(config, value)
+        value = values.config(config, value)
+        if configs.setdefault(config, value) != value:
+            raise ValueError(f"{config} has two values, {configs[config]} and {value}")
         definitions.topic()[config].read(configs[config])
     return CreatableTopic(name, numbers[0], numbers[1], [], [CreatableTopicConfig(*item) for item in configs.items()])

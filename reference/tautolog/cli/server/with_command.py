@@ -1,0 +1,129 @@
+"""`tautolog serve -- COMMAND`: a broker that lives as long as a command.
+
+The broker is a fork that runs `serve --child` in its own session. So Ctrl-C reaches only the command, which still has its broker while it
+shuts down. The standard input and output belong to the command.
+"""
+
+from __future__ import annotations
+
+import json
+import os
+import re
+import shutil
+import signal
+import subprocess
+import sys
+from collections.abc import Mapping, Sequence
+from contextlib import suppress
+from functools import partial
+from typing import Any, Final
+
+import click
+
+from tautolog.cli import errors, printing
+from tautolog.cli.server.child import Parent
+from tautolog.local.process import Fork
+from tautolog.local.watchdog import Watchdog
+from tautolog.testing.application import shell
+
+CANNOT_RUN, NOT_FOUND = 126, 127
+"""The exit codes of a shell."""
+_OF_KEYBOARD: Final = frozenset({signal.SIGINT, signal.SIGQUIT})
+_AWAITED: Final = _OF_KEYBOARD | {signal.SIGTERM, signal.SIGHUP, signal.SIGUSR1, signal.SIGUSR2, signal.SIGCHLD}
+
+
+def run(options: Sequence[str], command: Sequence[str], *, child: bool) -> int:
+    """Return the exit code of the command, or that of a broker that does not start. `options` are those of `serve`."""
+    if "/" not in command[0] and shutil.which(command[0]) is None:
+        advice = "; for a line of the shell, write -- sh -c 'LINE'" if re.search(r"[\s=]", command[0]) else ""
+        printing.problem(f"{command[0]}: command not found{advice}")
+        return NOT_FOUND
+    parent = Parent() if child else None
+    signal.signal(signal.SIGCHLD, lambda *_: None)  # macOS discards this signal unless it has a handler
+    broker = Fork(partial(_serve, options), signal.SIGTERM)
+    try:
+        line = broker.output.readline()
+        if not line:
+            return _as_in_a_shell(broker.wait()) or errors.BUG
+        if child:
+            printing.line(line.rstrip())
+        return _run_command(*_with_addresses(command, json.loads(line)), broker, parent)
+    finally:
+        broker.end()
+
+
+def _serve(options: Sequence[str]) -> None:
+    os.dup2(os.open(os.devnull, os.O_RDONLY), 0)  # or `--child` would stop at the end of the command's input
+    sys.argv = ["tautolog", "serve", "--child", "--log-level=warning", *options]
+    errors.run(click.get_current_context().find_root().command)
+
+
+def _with_addresses(command: Sequence[str], addresses: Mapping[str, Any]) -> tuple[list[str], dict[str, str]]:
+    """Return the words and the environment of the command, with the placeholders and variables of `tautolog test`."""
+    bootstrap, registry = addresses["bootstrap"], addresses["schema_registry"]
+
+    def address(placeholder: re.Match[str]) -> str:
+        if addresses[placeholder[1]] is None:
+            raise errors.Usage(f"{placeholder[0]} needs --registry 127.0.0.1:0")
+        return str(addresses[placeholder[1]])
+
+    words = [re.sub(r"(?<!\$)\{(bootstrap|schema_registry)\}", address, word) for word in command]
+    given = dict.fromkeys((shell.REGISTRY, "TAUTOLOG_SCHEMA_REGISTRY"), registry) if registry else {}
+    for name in shell.other_clusters(given):
+        if f"{name}={bootstrap}" not in words and not os.environ[name].endswith(f":{bootstrap.rpartition(':')[2]}"):
+            printing.problem(f"{name} names another Kafka; to replace it, write -- env {name}={{bootstrap}} COMMAND")
+    return words, shell.environment(bootstrap, given)
+
+
+def _run_command(words: list[str], environment: dict[str, str], broker: Fork, parent: Parent | None) -> int:
+    """Pass signals on until the command ends. They stay blocked afterwards, so that none interrupts the cleanup.
+
+    With a terminal, the command stays in this process group, because only that group may read the keyboard. Otherwise it gets
+    its own, so that a signal also reaches the processes that a script has started.
+    """
+    has_terminal = _has_terminal()
+    mask = signal.pthread_sigmask(signal.SIG_BLOCK, _AWAITED)
+    try:
+        process = subprocess.Popen(  # noqa: S603  # the user's own command
+            words,
+            env=environment,
+            close_fds=False,  # such as those of make's jobserver; the files that Python opens are not inherited
+            process_group=None if has_terminal else 0,
+            preexec_fn=partial(signal.pthread_sigmask, signal.SIG_SETMASK, mask),  # noqa: PLW1509  # there is no thread yet
+        )
+    except OSError as error:
+        printing.problem(f"{words[0]} cannot be run: {error.strerror}")
+        return NOT_FOUND if isinstance(error, FileNotFoundError) else CANNOT_RUN
+    watchdog = Watchdog(process.pid, signal.SIGTERM)
+    if parent is not None:
+        parent.follow()
+    while process.poll() is None:
+        number, from_keyboard = _next_signal()
+        if number != signal.SIGCHLD and not (has_terminal and from_keyboard):  # a second Ctrl-C aborts many teardowns
+            with suppress(ProcessLookupError, PermissionError):
+                (os.kill if has_terminal else os.killpg)(process.pid, number)
+        if broker.code is None and broker.ended():
+            printing.problem(f"the broker has ended before the command (exit code {_as_in_a_shell(broker.wait())})")
+    watchdog.cancel()
+    return _as_in_a_shell(process.wait())
+
+
+def _next_signal() -> tuple[int, bool]:
+    """Wait for a signal. Also return whether a terminal may have sent it, which sends it to the command, too."""
+    if hasattr(signal, "sigwaitinfo"):
+        received = signal.sigwaitinfo(_AWAITED)
+        return received.si_signo, received.si_signo in _OF_KEYBOARD and received.si_code > 0  # from the kernel
+    number = signal.sigwait(_AWAITED)  # macOS does not tell the sender
+    return number, number in _OF_KEYBOARD
+
+
+def _has_terminal() -> bool:
+    try:
+        os.close(os.open(os.ctermid(), os.O_RDONLY))
+    except OSError:
+        return False
+    return True
+
+
+def _as_in_a_shell(code: int) -> int:
+    return 128 - code if code < 0 else code
