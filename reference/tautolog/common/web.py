@@ -13,6 +13,7 @@ import selectors
 import socket
 import threading
 from collections.abc import Callable, Iterator
+from ipaddress import ip_address
 from time import monotonic  # noqa: TID251  # it waits for real peers
 from typing import Any, Final, Self, TypeVar, cast
 from wsgiref.simple_server import WSGIRequestHandler
@@ -112,6 +113,11 @@ class WebServer:
         """The address for a browser, without a path."""
         host = f"[{self.server_name}]" if ":" in self.server_name else self.server_name
         return f"http://{host}:{self.server_port}"
+
+    @property
+    def is_local(self) -> bool:
+        """Whether only this machine can reach the server."""
+        return ip_address(self.server_name).is_loopback
 
     def set_app(self, application: WSGIApplication) -> None:
         self._application = application

@@ -93,7 +93,7 @@ def former_after(monkeypatch, *starts):
     """The former addresses after these starts. Each has the host, the port and the advertised host of two brokers."""
     monkeypatch.setattr(socket, "gethostname", lambda: "machine")
     monkeypatch.setattr(
-        brokers, "listen", lambda *address: nullcontext(SimpleNamespace(getsockname=lambda: address))
+        brokers, "listen", lambda *address: nullcontext([SimpleNamespace(getsockname=lambda: address)])
     )  # nothing is bound
     for host, port, shown in starts:
         advertised = ((shown, port), (shown, port + 1)) if shown else ()

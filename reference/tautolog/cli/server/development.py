@@ -12,7 +12,6 @@ import os
 import signal
 from collections.abc import Callable, Mapping, Sequence
 from contextlib import ExitStack, suppress
-from ipaddress import ip_address
 from pathlib import Path
 from typing import TYPE_CHECKING, Any, Final
 
@@ -170,7 +169,7 @@ class DevelopmentOptions:
         except CannotStart as error:
             raise Usage(f"--registry: {error}") from None
         _log.info("schema registry at %s", server.url)
-        if not ip_address(server.server_name).is_loopback and _restricts_clients(settings):
+        if not server.is_local and _restricts_clients(settings):
             _log.warning(
                 "the schema registry at %s has no authentication, unlike the broker: anybody who can reach it can read, "
                 "add and delete schemas; --registry 127.0.0.1:%d limits it to this machine",
