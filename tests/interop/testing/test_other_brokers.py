@@ -5,17 +5,23 @@ import threading
 import time
 
 import pytest
+from hypothesis import HealthCheck, settings
+from hypothesis.stateful import run_state_machine_as_test
 
 from support.wire.other_broker import OtherBroker
 from support.wire.secured import Secured
 from tautolog.protocol.messages import api_keys as keys
-from tautolog.testing import Cluster, ExternalKafka, Kafka
+from tautolog.testing import Cluster, ExternalKafka, Kafka, KafkaMachine
 from tautolog.testing.stateful import features, unusable
-from tautolog.testing.stateful.real import health, transport
+from tautolog.testing.stateful.real import health, responses, transport
 
 pytestmark = pytest.mark.filterwarnings("ignore:.*were not deleted", "ignore:this Kafka lacks")
 LONG = {"timeout_ms": 60_000}
 OLDEST = {key: lowest for key, (lowest, _) in keys.VERSIONS.items()} | features.ESSENTIAL | {keys.FIND_COORDINATOR: 1}
+
+
+class Quick(KafkaMachine):
+    wait = cut_off = lose_responses = deliver_late = disturb_application = None
 
 
 @pytest.fixture(scope="module")
@@ -78,6 +84,29 @@ def test_oldest_version_of_each_api_is_enough(other):
 def test_broker_without_create_topics_creates_them_by_itself(other):
     other.highest = {keys.CREATE_TOPICS: None}
     do_each_kind_of_work(ExternalKafka(other.bootstrap))
+
+
+def test_fetch_may_end_within_a_batch(other):
+    def add_partial_batch(key, response):
+        for partition in responses.entries(response, "responses.partitions") if key == keys.FETCH else ():
+            partition.records = bytes(partition.records or b"") + bytes(partition.records or b"")[:30]
+
+    other.on_response = add_partial_batch
+    do_each_kind_of_work(ExternalKafka(other.bootstrap))
+
+
+@pytest.mark.parametrize(
+    ("hidden", "lacks", "idle"),
+    [
+        ([keys.INIT_PRODUCER_ID, keys.DELETE_TOPICS], "delete topics, idempotence, .*transactions", "transactions"),
+        ([keys.OFFSET_COMMIT, keys.INCREMENTAL_ALTER_CONFIGS], "alter configs, consumer protocol, groups", "commits"),
+    ],
+)
+def test_machine_names_and_leaves_out_what_a_broker_lacks(other, hidden, lacks, idle):
+    other.highest = dict.fromkeys(hidden)
+    with pytest.warns(UserWarning, match=f"lacks these features.*: {lacks}"):
+        counts = Quick.search(ExternalKafka(other.bootstrap), seconds=0.1, steps=40, seed=0)
+    assert (counts["examples"], counts[idle]) == (1, 0)
 
 
 def test_changes_of_topics_go_to_the_controller(broker, other):
@@ -167,6 +196,30 @@ def test_broker_that_does_not_come_back_is_named(monkeypatch, fault):
         with pytest.raises(unusable.DeadBrokerError, match=f"broker 1 at {kafka.bootstrap} is dead"):
             cluster.assert_holds()
         kafka.kill()
+
+
+def test_unusable_broker_is_not_shrunk(other):
+    machines = []
+    other.on_response = lambda key, response: key == keys.CREATE_TOPICS and response.topics.clear()
+    options = settings(deadline=None, suppress_health_check=list(HealthCheck))
+    with pytest.raises(unusable.MalformedResponseError) as caught:
+        run_state_machine_as_test(lambda: machines.append(1) or Quick(ExternalKafka(other.bootstrap)), settings=options)
+    assert len(machines) == 1
+    assert "create_topic(topic='orders'" in caught.value.__notes__[0]
+
+
+def test_unusable_broker_does_not_hide_an_earlier_violation(other):
+    def reuse_offset(key, response):
+        if key == keys.PRODUCE:
+            response.responses[0].partition_responses[0].base_offset = 0
+        elif key == keys.LIST_OFFSETS:
+            response.topics.clear()
+
+    cluster = with_a_record(ExternalKafka(other.bootstrap))
+    other.on_response = reuse_offset
+    cluster.send("plain", "orders", **LONG)
+    with pytest.raises(AssertionError, match=r"(?s)broken guarantee.*malformed response to ListOffsets"):
+        cluster.assert_holds()
 
 
 # TLS and SASL

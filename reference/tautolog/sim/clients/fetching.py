@@ -334,7 +334,7 @@ class Fetcher:
 def unpack(
     topic: str, partition: int, records: Buffer, aborted: Sequence[AbortedTransaction]
 ) -> Iterator[tuple[int, list[Consumed]]]:
-    """For each batch, return the offset after it and its records. An incomplete last batch is skipped.
+    """For each batch, return the offset after it and its records. An incomplete batch raises `RecordsError`.
 
     Control records and records of aborted transactions are left out. A transaction ends with its control record.
     """

@@ -107,6 +107,13 @@ class ClusterAdmin:
     def _why_silent(self) -> str:
         return self._transport.why_unreachable() or "requests time out"
 
+    def await_brokers(self, timeout_ms: int) -> None:
+        """Ask until each broker responds, so that the transport can diagnose one that does not."""
+        end_ns = self._transport.now_ns() + timeout_ms * 1_000_000
+        for broker in self.brokers:
+            while self._metadata(broker, []) is None and self._transport.now_ns() < end_ns:
+                self._wait(REQUEST_MS // 4, lambda: False)
+
     def require(self, feature: str) -> None:
         """Raise `MissingApiError` if the brokers lack a feature."""
         if feature in self.lacks:

@@ -39,6 +39,7 @@ from tautolog.testing.stateful.session import LAST_PRODUCER, READER, Session
 from tautolog.testing.stateful.simulator import SimulatorTransport
 from tautolog.testing.stateful.targets import ExternalKafka, SimulatedKafka
 from tautolog.testing.stateful.transport import BROKERS, Part, Transport
+from tautolog.testing.stateful.unusable import UnusableKafkaError
 
 P = ParamSpec("P")
 STEPS: Final[set[str]] = set()
@@ -99,6 +100,8 @@ class Cluster:
     Attributes:
         brokers: the node ids of the brokers.
         faults: the names of the faults that this target has.
+        lacks: the features that the brokers do not offer, such as `transactions`. A call that needs one raises a `ConnectionError`,
+            and so does a broker that is dead, too slow, or sends a malformed response.
 
     """
 
@@ -109,10 +112,14 @@ class Cluster:
         seed: int = 0,
         fail_on_known_flaws: bool = False,
     ) -> None:
+        __tracebackhide__ = True
         if problem := under_hypothesis.deadline_problem():
             under_hypothesis.warn_without_failing(problem)
         self._fail_on_known_flaws = fail_on_known_flaws
-        self._begin(SimulatedKafka() if target is None else target, seed, None)
+        try:
+            self._begin(SimulatedKafka() if target is None else target, seed, None)
+        except UnusableKafkaError as error:
+            raise under_hypothesis.ending_the_search(error) from None
 
     def _begin(self, target: SimulatedKafka | Kafka | ExternalKafka, seed: int, watch: Watch | None) -> None:
         require(type(seed) is int and seed >= 0, f"seed={seed!r}: expected a whole number from 0 on")
@@ -129,6 +136,7 @@ class Cluster:
             raise
         self.brokers = tuple(self._session.admin.brokers)
         self.faults = tuple(transport.faults)
+        self.lacks = self._session.admin.lacks
         self._simulated = (target, seed) if isinstance(target, SimulatedKafka) else None
         self._steps: list[failures.TakenStep] = []
         self._work: workload.BackgroundWork | None = None
@@ -406,6 +414,7 @@ class Cluster:
         library: str = "java",
         transaction_version: int | None = None,
         every_ms: int = 400,
+        late_percent: int = 0,
         seed: int | None = None,
     ) -> CallResult:
         """Let seven applications work during all later calls, each about once in `every_ms`. `seed` replaces that of the cluster.
@@ -413,6 +422,7 @@ class Cluster:
         `background-writer` sends, and `background-transactor-1` and `-2` commit and abort transactions. `background-reader-1` and `-2`
         poll and commit. `background-processor-1` and `-2` copy the topic `background-input` to `background-output` exactly once.
         The call creates these topics with `config` and `replicas`. It leaves out an application if the brokers lack its APIs.
+        In `late_percent` of its turns, a request of an application is held for some seconds, as by `hold`.
         """
         session, configs = self._session, topic_config({} if config is None else config)
         names = [*session.producers, *session.consumers, *session.partitions, *session.groups()]
@@ -420,6 +430,7 @@ class Cluster:
         require(is_free, f"a cluster has one workload, and only its names may begin with {workload.PREFIX}")
         require_among("group_protocol", group_protocol, ("classic", "consumer"))
         require(every_ms, "every_ms=0: expected at least 1")
+        require(late_percent <= 100, f"late_percent={late_percent}: expected at most 100")
         version = self._transaction_version(library, transaction_version)
         if group_protocol == "consumer":
             session.admin.require("consumer protocol")
@@ -429,7 +440,7 @@ class Cluster:
                 session.require(f"the topic {topic} was not created: {created.error}")
                 return created
         choices = session.around.choices if seed is None else Seeded(seed)
-        style = workload.Style(group_protocol, library, version, every_ms, choices)
+        style = workload.Style(group_protocol, library, version, every_ms, late_percent, choices)
         self._work = workload.BackgroundWork(session, style)
         return CallResult("ok")
 
@@ -567,9 +578,16 @@ class Cluster:
         if error is not None and not failures.is_failure(error):
             self._close()
             return
-        findings = self._finish(
-            None if error is None else f"{type(error).__name__}: {error}".splitlines()[0].removesuffix(": ")
-        )
+        if isinstance(error, UnusableKafkaError):
+            self._session.unusable = error
+        try:
+            findings = self._finish(
+                None if error is None else f"{type(error).__name__}: {error}".splitlines()[0].removesuffix(": ")
+            )
+        except UnusableKafkaError as unusable:
+            diagnosis = under_hypothesis.ending_the_search(unusable)
+            diagnosis.add_note("\n".join(["steps:", *map(str, self._steps)]))  # they may have crashed the broker
+            raise diagnosis from None
         under_hypothesis.record_statistics(self.counts, findings.known_flaw)
         if findings.is_violated:
             raise AssertionError(self._report(findings))
@@ -603,7 +621,11 @@ class Cluster:
             self._work.stop()
         try:
             if self._simulated is None and (left := self._session.clean()):
-                warnings.warn(f"these topics and groups of the test were not deleted: {', '.join(left)}", stacklevel=3)
+                problem = f"these topics and groups of the test were not deleted: {', '.join(left)}"
+                if sys.exception() is None:
+                    warnings.warn(problem, stacklevel=3)
+                else:
+                    under_hypothesis.warn_without_failing(problem)
         finally:
             self._session.transport.close()
 

@@ -13,6 +13,7 @@ from tautolog.testing.stateful.history import key_of
 from tautolog.testing.stateful.producers import RecordedProducer, RecordedTransactions
 from tautolog.testing.stateful.results import CallResult
 from tautolog.testing.stateful.session import LAST_PRODUCER, RECOVERY_MS, Session
+from tautolog.testing.stateful.unusable import UnusableKafkaError
 from tautolog.testing.stateful.workload import BackgroundWork
 
 ONCE_MORE_MS: Final = 30_000
@@ -75,7 +76,22 @@ def _committed_offsets(session: Session, topics: Sequence[str]) -> dict[tuple[st
 
 
 def finish(session: Session, work: BackgroundWork | None) -> CallResult:
-    """End the faults, let the clients finish their work, read everything, and try each kind of work once more. Return that read."""
+    """End the faults, let the clients finish their work, read everything, and try each kind of work once more. Return that read.
+
+    Raises `UnusableKafkaError`, unless the brokers had broken a guarantee before they became unusable.
+    """
+    try:
+        last_read = _finish(session, work)
+        if session.unfinished and session.transport.diagnoses_brokers:
+            session.admin.await_brokers(RECOVERY_MS)  # the work may have failed because a broker has just died
+    except UnusableKafkaError as error:
+        if not session.model.blame().of_brokers:
+            raise
+        return CallResult(value=[], error=str(error))
+    return last_read
+
+
+def _finish(session: Session, work: BackgroundWork | None) -> CallResult:
     topics, model = list(session.partitions), session.model
     for consumer in session.consumers.values():
         consumer.host.resume()

@@ -7,7 +7,7 @@ from __future__ import annotations
 
 import warnings
 from collections.abc import Callable, Collection, Sequence
-from typing import Any, Final
+from typing import Any, Final, TypeVar
 
 import attrs
 from hypothesis import strategies as st
@@ -19,12 +19,15 @@ from tautolog.testing.stateful import strategies
 from tautolog.testing.stateful.cluster import Cluster
 from tautolog.testing.stateful.real.transport import faults_of
 from tautolog.testing.stateful.results import CallResult
+from tautolog.testing.stateful.search import search
 from tautolog.testing.stateful.simulator import EFFECTS
 from tautolog.testing.stateful.strategies import Workload
 from tautolog.testing.stateful.targets import ExternalKafka, SimulatedKafka
-from tautolog.testing.stateful.under_hypothesis import deadline_problem
+from tautolog.testing.stateful.under_hypothesis import deadline_problem, warn_without_failing
+from tautolog.testing.stateful.unusable import UnusableKafkaError
 from tautolog.testing.stateful.workload import APPLICATIONS, CLIENT_FAULTS
 
+_Rule = TypeVar("_Rule", bound=Callable[..., None])
 PARTITIONS: Final = st.sampled_from([("orders", 0), ("orders", 1), ("events", 0)])
 PRODUCERS: Final = st.sampled_from(["idempotent", "plain"])
 CONSUMERS: Final = st.sampled_from(["member-1", "member-2"])
@@ -38,6 +41,8 @@ DELAYS_US: Final = (0, 300, 1500, 5000)
 MOMENT_MS: Final = 1000
 """How long a rule waits for the moment of its fault."""
 FAILOVERS: Final = ("kill", "stop", "power-off", "isolate", "pause")
+REAL_EVERY_MS: Final = 200
+"""Real brokers cost time and not CPU, so the applications work more often there, and hold requests without waiting for a rule."""
 SETUP_MS: Final = 30_000
 FIRST_TRANSACTIONAL: Final = "transactional-1"
 """The setup must not read the state of the machine, because the rule that starts the cluster may have changed it already."""
@@ -72,7 +77,11 @@ def _aims(machine: KafkaMachine) -> Sequence[tuple[str, str]]:
 
 
 def _lacks(machine: KafkaMachine) -> Collection[str]:
-    return () if _is_simulated(machine) else machine._connected()._session.admin.lacks  # noqa: SLF001  # a part of the machine
+    return () if _is_simulated(machine) else machine._connected().lacks  # noqa: SLF001  # a part of the machine
+
+
+def _needs(feature: str) -> Callable[[_Rule], _Rule]:
+    return precondition(lambda machine: feature not in _lacks(machine))
 
 
 def _applications(machine: KafkaMachine) -> list[str]:
@@ -100,6 +109,9 @@ def _workloads(machine: KafkaMachine) -> st.SearchStrategy[Workload | None]:
     else:
         admin = machine._connected()._session.admin  # noqa: SLF001  # a part of the machine
         brokers, version = len(admin.brokers), admin.transaction_version
+        chosen = attrs.evolve(chosen, every_ms=chosen.every_ms or REAL_EVERY_MS)
+    if _is_simulated(machine) or type(machine).deliver_late is not KafkaMachine.deliver_late:
+        chosen = attrs.evolve(chosen, late_percent=chosen.late_percent or 0)
     owners = [machine, *(kind for kind in type(machine).__mro__ if kind is not KafkaMachine)]
     if any("group_protocol" in vars(owner) for owner in owners) or "consumer protocol" in _lacks(machine):
         chosen = attrs.evolve(chosen, group_protocol=chosen.group_protocol or machine.group_protocol)
@@ -204,20 +216,28 @@ class KafkaMachine(RuleBasedStateMachine):
             config["delete.retention.ms"] = 2000
         options = attrs.asdict(drawn, filter=attrs.filters.exclude("min_insync_replicas", "compacted"))
         started = self.cluster.start_workload(config, seed=self._seed, **options)
-        assert started.ok, f"the workload has not started: {started}"
+        self._require_created("the topics of the workload", started)
 
     def _set_up(self, cluster: Cluster) -> None:
         for topic, partitions in (("orders", 2), ("events", 1)):
-            created = cluster.create_topic(topic, partitions)
-            assert created.ok, f"the topic {topic} was not created: {created}"
-        cluster.start_producer("idempotent")
-        cluster.start_producer("plain", idempotent=False)
-        for started in (
-            cluster.start_producer(FIRST_TRANSACTIONAL, transactional_id="payments", timeout_ms=SETUP_MS),
-            self._start_consumer("member-1", SETUP_MS),
-            self._start_consumer("member-2", SETUP_MS),
-        ):
-            assert started.ok, "a client has not started, although there was no fault"
+            self._require_created(f"the topic {topic}", cluster.create_topic(topic, partitions))
+        started = [self._start_producer("idempotent"), self._start_producer("plain")]
+        if "transactions" not in cluster.lacks:
+            started.append(
+                cluster.start_producer(FIRST_TRANSACTIONAL, transactional_id="payments", timeout_ms=SETUP_MS)
+            )
+        if "groups" not in cluster.lacks:
+            started += [self._start_consumer(member, SETUP_MS) for member in ("member-1", "member-2")]
+        assert all(result.ok for result in started), "a client has not started, although there was no fault"
+
+    def _require_created(self, topics: str, result: CallResult) -> None:
+        if result.status == "refused" and not _is_simulated(self):  # by its ACLs, or by its policy for configs
+            raise UnusableKafkaError(f"this Kafka refuses to create {topics}: {result.error}")
+        assert result.ok, f"{topics} could not be created: {result}"
+
+    def _start_producer(self, producer: str) -> CallResult:
+        idempotent = producer == "idempotent" and "idempotence" not in self.cluster.lacks
+        return self.cluster.start_producer(producer, idempotent=idempotent)
 
     def _start_consumer(self, consumer: str, timeout_ms: int) -> CallResult:
         topics = ["orders", "events"]
@@ -239,6 +259,24 @@ class KafkaMachine(RuleBasedStateMachine):
             warnings.warn(
                 f"this Kafka lacks the faults of these rules, so they are left out: {', '.join(left_out)}", stacklevel=1
             )
+        if lacks := ", ".join(sorted(_lacks(self))):
+            warn_without_failing(f"this Kafka lacks these features, so the test leaves them out: {lacks}")
+
+    @classmethod
+    def search(
+        cls,
+        target: SimulatedKafka | Kafka | ExternalKafka | None = None,
+        *,
+        seconds: float,
+        steps: int = 25,
+        seed: int | None = None,
+    ) -> dict[str, int]:
+        """Begin fresh examples of `steps` rules for this time, and raise the first failure without shrinking it. This suits real brokers.
+
+        Return the number of `examples`, and the sums of `Cluster.counts`. The same `seed` draws the same rules.
+        """
+        __tracebackhide__ = True
+        return search(cls, [] if target is None else [target], seconds, steps, seed)
 
     def teardown(self) -> None:
         """Check the run with `Cluster.assert_holds`."""
@@ -269,10 +307,11 @@ class KafkaMachine(RuleBasedStateMachine):
     @rule(producer=PRODUCERS)
     def restart_producer(self, producer: str) -> None:
         """Kill a producer, and start it again."""
-        self.cluster.start_producer(producer, idempotent=producer == "idempotent")
+        self._start_producer(producer)
 
     # transactions
 
+    @_needs("transactions")
     @rule(to=PARTITIONS, key=KEYS, timeout_ms=TIMEOUTS_MS)
     def send_in_transaction(self, to: tuple[str, int], key: str, timeout_ms: int) -> None:
         """Send a record in the open transaction, or in a new one."""
@@ -293,6 +332,7 @@ class KafkaMachine(RuleBasedStateMachine):
         self._in_transaction = False
         self.cluster.abort_transaction(self.transactional, timeout_ms=timeout_ms)
 
+    @_needs("transactions")
     @rule(to=st.lists(PARTITIONS, min_size=1, max_size=3), commit=st.booleans())
     def transaction(self, to: list[tuple[str, int]], *, commit: bool) -> None:
         """Send records in a transaction, and end it."""
@@ -300,6 +340,7 @@ class KafkaMachine(RuleBasedStateMachine):
             self.send_in_transaction(place, "b", 0)
         (self.commit_transaction if commit else self.abort_transaction)(2000)
 
+    @_needs("transactions")
     @rule(to=PARTITIONS)
     def replace_transactional_producer(self, to: tuple[str, int]) -> None:
         """Start another producer with the transactional id. The old one does not know it, and tries to send and commit."""
@@ -311,16 +352,19 @@ class KafkaMachine(RuleBasedStateMachine):
 
     # consumers
 
+    @_needs("groups")
     @rule(consumer=CONSUMERS, max_records=st.sampled_from([500, 1]))
     def poll(self, consumer: str, max_records: int) -> None:
         """Process records without a commit."""
         self.cluster.poll(consumer, max_records, timeout_ms=500)
 
+    @_needs("groups")
     @rule(consumer=CONSUMERS, timeout_ms=TIMEOUTS_MS)
     def commit(self, consumer: str, timeout_ms: int) -> None:
         """Commit what a consumer has processed."""
         self.cluster.commit(consumer, timeout_ms=timeout_ms)
 
+    @_needs("groups")
     @rule(to=PARTITIONS, consumer=CONSUMERS)
     def send_poll_and_commit(self, to: tuple[str, int], consumer: str) -> None:
         """Send a record, and let a consumer process and commit what it has got."""
@@ -328,11 +372,13 @@ class KafkaMachine(RuleBasedStateMachine):
         self.cluster.poll(consumer, timeout_ms=500)
         self.cluster.commit(consumer)
 
+    @_needs("groups")
     @rule(consumer=CONSUMERS)
     def pause_consumer(self, consumer: str) -> None:
         """Freeze a consumer until its next rule, so that its group may remove it."""
         self.cluster.pause_consumer(consumer)
 
+    @_needs("groups")
     @rule(consumer=CONSUMERS)
     def restart_consumer(self, consumer: str) -> None:
         """Kill a consumer, and start it again."""
@@ -340,11 +386,13 @@ class KafkaMachine(RuleBasedStateMachine):
 
     # topics
 
+    @_needs("alter configs")
     @rule(retention_ms=st.sampled_from([-1, 3_600_000, 1000]))
     def set_retention(self, retention_ms: int) -> None:
         """Let the records of `events` expire, or keep them."""
         self.cluster.configure_topic("events", {"retention.ms": retention_ms, "segment.ms": 100})
 
+    @_needs("alter configs")
     @rule(policy=st.sampled_from(["compact", "delete", "compact,delete"]))
     def set_cleanup_policy(self, policy: str) -> None:
         """Switch the compaction of `events` on or off."""
@@ -352,11 +400,13 @@ class KafkaMachine(RuleBasedStateMachine):
             "events", {"cleanup.policy": policy, "segment.ms": 100, "min.cleanable.dirty.ratio": 0.01}
         )
 
+    @_needs("alter configs")
     @rule(topic=st.sampled_from(["orders", "events"]), replicas=st.integers(1, 3))
     def set_min_insync_replicas(self, topic: str, replicas: int) -> None:
         """Change `min.insync.replicas`."""
         self.cluster.configure_topic(topic, {"min.insync.replicas": min(replicas, len(self.cluster.brokers))})
 
+    @_needs("delete topics")
     @rule(topic=st.just("events"))
     def delete_topic(self, topic: str) -> None:
         """Delete `events`."""

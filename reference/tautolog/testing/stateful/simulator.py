@@ -94,6 +94,7 @@ class SimulatorTransport:
     prefix = ""
     faults: Collection[str] = tuple(EFFECTS)
     starts_need_majority = False
+    diagnoses_brokers = False
     time_scale = 1
 
     def __init__(self, target: SimulatedKafka, seed: int, watch: Watch | None = None) -> None:

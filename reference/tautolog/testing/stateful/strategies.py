@@ -20,7 +20,7 @@ class Workload:
 
     Attributes:
         replicas, min_insync_replicas, compacted: the configs of its topics.
-        group_protocol, library, transaction_version, every_ms: as for `Cluster.start_workload`.
+        group_protocol, library, transaction_version, every_ms, late_percent: as for `Cluster.start_workload`.
 
     """
 
@@ -31,6 +31,7 @@ class Workload:
     library: str | None = attrs.field(default=None, validator=optional(in_(("java", "librdkafka"))))
     transaction_version: int | None = attrs.field(default=None, validator=optional(in_((1, 2))))
     every_ms: int | None = attrs.field(default=None, validator=_POSITIVE)
+    late_percent: int | None = attrs.field(default=None, validator=optional(in_(range(101))))
 
 
 @st.composite
@@ -50,6 +51,7 @@ def workloads(draw: st.DrawFn, chosen: Workload, brokers: int, highest_version: 
         group_protocol=either(chosen.group_protocol, "classic", "consumer"),
         library=library,
         transaction_version=either(chosen.transaction_version, *[highest_version] * 3 * (library == "java"), 1),
+        late_percent=either(chosen.late_percent, 0, 5, 10, 20),
         every_ms=either(chosen.every_ms, 1000, 1000, 400),
     )
 

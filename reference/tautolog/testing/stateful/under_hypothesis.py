@@ -6,9 +6,10 @@ import sys
 import warnings
 from collections.abc import Mapping
 from datetime import timedelta
-from typing import Any, Final
+from typing import Any, Final, cast
 
 from tautolog.testing.stateful.model.late_requests import FLAW
+from tautolog.testing.stateful.unusable import UnusableKafkaError
 
 _DEFAULT_DEADLINE: Final = timedelta(milliseconds=200)
 _ADVICE: Final = "; fail_on_known_flaws=True makes it a failure with its steps"
@@ -26,6 +27,15 @@ def deadline_problem() -> str:
     if hypothesis is None or (hypothesis.settings().deadline or timedelta.max) > _DEFAULT_DEADLINE:
         return ""
     return "these settings have Hypothesis's deadline, which is too short for a cluster: add deadline=None to settings(...)"
+
+
+def ending_the_search(error: UnusableKafkaError) -> UnusableKafkaError:
+    """The error without the frames of the event loop. Under Hypothesis it is also a failed health check, which is not shrunk."""
+    if (hypothesis := _running_hypothesis()) is None or isinstance(error, hypothesis.errors.FailedHealthCheck):
+        return error.with_traceback(None)
+    kind = type(error)
+    both = type(kind.__name__, (kind, hypothesis.errors.FailedHealthCheck), {"__module__": kind.__module__})
+    return cast("UnusableKafkaError", both(*error.args))
 
 
 def record_statistics(counts: Mapping[str, int], known_flaw: str | None) -> None:

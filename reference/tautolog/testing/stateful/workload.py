@@ -14,8 +14,10 @@ from functools import partial
 from itertools import count
 from typing import Final, Literal, NamedTuple
 
+from tautolog.protocol.messages import api_keys as keys
 from tautolog.protocol.topic_partition import TopicPartition
 from tautolog.sim.choices import Choices
+from tautolog.testing.stateful.clients import REQUEST_MS
 from tautolog.testing.stateful.consumers import Polled, RecordedConsumer
 from tautolog.testing.stateful.contents import content_of
 from tautolog.testing.stateful.producers import RecordedProducer, RecordedTransactions
@@ -47,6 +49,7 @@ class Style(NamedTuple):
     library: str
     transaction_version: int
     every_ms: int
+    late_percent: int
     choices: Choices
 
 
@@ -65,6 +68,8 @@ class _Application:
 
     needs = ""
     """The feature without which it is left out."""
+    writes: tuple[int, ...] = (keys.PRODUCE,)
+    """The API keys with which its main client changes something."""
 
     def __init__(self, shared: _Shared, name: str, transactional_id: str) -> None:
         self.name, self.transactional_id = name, transactional_id
@@ -72,6 +77,7 @@ class _Application:
         self.clients: list[RecordedProducer | RecordedConsumer] = []
         self.chance = shared.style.choices.stream(name)
         self._shared, self._session = shared, shared.session
+        self._hold = CallResult("ok")
 
     def start(self) -> None:
         """Start the clients."""
@@ -84,6 +90,13 @@ class _Application:
         for client in self.clients:
             if isinstance(client, RecordedTransactions):
                 client.end(commit=False)
+
+    def perhaps_hold(self) -> None:
+        """Let one of the next requests arrive after its timeout, when the application has gone on."""
+        percent = self._shared.style.late_percent
+        if percent and self._hold.status != "unknown" and self.chance.below(100) < percent:
+            for_ms = self.chance.between(REQUEST_MS, 2 * REQUEST_MS)
+            self._hold = self._session.nemesis.hold(self.chance.pick(self.writes), "request", self.name, for_ms)
 
     def _one_in(self, times: int) -> bool:
         return not self.chance.below(times)
@@ -144,6 +157,7 @@ class _Transactor(_Application):
     """Commits and aborts transactions, which often stay open for a while."""
 
     needs = "transactions"
+    writes = (keys.PRODUCE, keys.END_TXN)
 
     def start(self) -> None:
         self._producer = self._start_transactional()
@@ -165,6 +179,7 @@ class _Reader(_Application):
     """Commits its records a turn after it has polled them, so a pause leaves it with an outdated commit."""
 
     needs = "groups"
+    writes = (keys.OFFSET_COMMIT,)
 
     def start(self) -> None:
         self._consumer = self._start_consumer(self.name, READERS, list(PARTITIONS))
@@ -181,6 +196,7 @@ class _Processor(_Application):
     """A consume-transform-produce loop. It may wait after its outputs and after its offsets, so that faults fall between them."""
 
     needs = "offsets in transactions"
+    writes = (keys.PRODUCE, keys.TXN_OFFSET_COMMIT, keys.END_TXN)
     _unsent: Polled | None = None
 
     def start(self) -> None:
@@ -255,6 +271,7 @@ class BackgroundWork:
 
     def _turn(self, application: _Application) -> None:
         if application.state == "running" and not self.is_suspended:
+            application.perhaps_hold()
             application.work()
 
     def bring_about(self, moment: CallResult, timeout_ms: int) -> None:

@@ -9,10 +9,13 @@ from tautolog.core.runtime.node import Request
 from tautolog.protocol.codec import decode_response
 from tautolog.protocol.errors import ErrorCode, ProtocolError
 from tautolog.protocol.messages import api_keys as keys
+from tautolog.protocol.messages._base import Buffer
 from tautolog.protocol.messages.api_versions import ApiVersionsResponse
 from tautolog.protocol.records.errors import RecordsError
 from tautolog.sim.clients.fetching import unpack
 
+_LENGTH_AT, _LENGTH_END = 8, 12
+"""Where a batch has the number of its remaining bytes."""
 _RESULTS: Final[dict[int, list[tuple[str, str]]]] = {
     keys.PRODUCE: [("topic_data.partition_data", "responses.partition_responses")],
     keys.LIST_OFFSETS: [("topics.partitions", "topics.partitions")],
@@ -36,6 +39,16 @@ def entries(message: Any, path: str) -> list[Any]:
     return found
 
 
+def _whole_batches(records: Buffer) -> Buffer:
+    """Apache Kafka cuts its log at the size limit of a fetch, even within a batch. Tautolog does not, so the clients refuse that."""
+    end = 0
+    while (following := end + _LENGTH_END + int.from_bytes(records[end + _LENGTH_AT : end + _LENGTH_END])) <= len(
+        records
+    ):
+        end = following
+    return records[:end]
+
+
 def decode(request: Request, frame: bytes) -> Any:
     """Return the response to a request. Raises `ProtocolError`."""
     if (correlation_id := int.from_bytes(frame[:4])) != request.token:
@@ -51,8 +64,9 @@ def decode(request: Request, frame: bytes) -> Any:
         if found < expected:
             raise ProtocolError(f"it has {found} entries in {results}, and the request has {expected}")
     for partition in entries(response, "responses.partitions") if request.key == keys.FETCH else ():
+        partition.records = _whole_batches(partition.records or b"")
         try:
-            deque(unpack("", 0, partition.records or b"", []), maxlen=0)
+            deque(unpack("", 0, partition.records, []), maxlen=0)
         except RecordsError as error:
             raise ProtocolError(str(error)) from None
     return response

@@ -104,6 +104,7 @@ class SocketTransport:
     """The clients of one run with real brokers. See `Transport` for the methods."""
 
     starts_need_majority = True
+    diagnoses_brokers = True
     syncs_in_order = False
 
     def __init__(self, target: Kafka | ExternalKafka) -> None:

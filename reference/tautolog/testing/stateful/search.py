@@ -1,0 +1,77 @@
+"""Runs examples for a given time. Hypothesis has no such setting, and its habits do not suit brokers that run in real time.
+
+It begins with tiny examples, varies earlier ones, and repeats a failure, which it calls flaky if the race does not recur. So each
+example here is the only one of its own run, and the first failure ends the search as it is.
+"""
+
+from __future__ import annotations
+
+import sys
+import time
+from collections import Counter
+from random import Random
+from typing import TYPE_CHECKING, Any
+
+import hypothesis
+from hypothesis import strategies as st
+from hypothesis.stateful import initialize, run_state_machine_as_test
+
+from tautolog.testing.stateful.failures import is_failure
+
+if TYPE_CHECKING:
+    from tautolog.testing.stateful.machine import KafkaMachine
+
+
+class _Found(BaseException):
+    """Carries a failure past Hypothesis."""
+
+
+def search(
+    machine: type[KafkaMachine], arguments: list[Any], seconds: float, steps: int, seed: int | None
+) -> dict[str, int]:
+    """Return the sums of the counts, or raise the first failure."""
+    __tracebackhide__ = True
+    if not seconds > 0 or type(steps) is not int or steps < 1:
+        raise ValueError(f"seconds={seconds!r}, steps={steps!r}: expected positive numbers")
+    totals: Counter[str] = Counter()
+    began, seeds = time.monotonic(), Random(seed)  # noqa: S311  # not for secrets
+
+    class Searching(machine):  # type: ignore[valid-type, misc]  # the class of the user
+        @initialize(number=st.integers(0, 2**32))
+        def _skip_the_simplest_example(self, number: int) -> None:
+            hypothesis.assume(number)
+
+        def teardown(self) -> None:
+            __tracebackhide__ = True
+            error = None if sys.exception() is earlier_error else sys.exception()
+            try:
+                super().teardown()
+            except Exception as raised:  # noqa: BLE001  # it is raised again below
+                raise _Found(raised) from None
+            finally:
+                if self._is_set_up and self._cluster is not None:
+                    totals.update(examples=1, **self._cluster.counts)
+            if error is not None and is_failure(error):
+                raise _Found(error)
+
+    earlier_error = sys.exception()
+    options = hypothesis.settings(
+        max_examples=1,
+        stateful_step_count=steps + 2,  # two steps only initialize
+        phases=[hypothesis.Phase.generate],
+        deadline=None,
+        database=None,
+        suppress_health_check=list(hypothesis.HealthCheck),
+    )
+    try:
+        while True:
+            run_state_machine_as_test(
+                hypothesis.seed(seeds.getrandbits(64))(lambda: Searching(*arguments)), settings=options
+            )
+            if time.monotonic() - began >= seconds:
+                return dict(totals)
+    except _Found as found:
+        (failure,) = found.args
+    work = ", ".join(f"{name}: {count}" for name, count in totals.items())
+    failure.add_note(f"the search has ended after {time.monotonic() - began:.0f} s ({work or 'no example'})")
+    raise failure
