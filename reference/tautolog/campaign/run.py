@@ -234,7 +234,7 @@ class Run:
         if self.mix is None:  # such a run is many times longer, and would spend most of its time in loads
             loads = [Seldom(check, max(self.profile.seconds // 5, 1)) for check in loads]
         servers = Connections(self.participants.brokers)
-        self._observer = steps.observer(self.fsync, self.world.store, Interruptions)
+        self._observer = steps.observer(self.fsync, self.world, Interruptions)
         return [self._observer, *loads, RemoteObjects(self.world.store), servers]
 
     def _watched(self, make_broker: Callable[..., Broker], disk: SimDisk, *arguments: Any, **options: Any) -> Broker:

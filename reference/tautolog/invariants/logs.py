@@ -23,6 +23,7 @@ from tautolog.protocol.records.batch import Batch, parse
 from tautolog.protocol.records.control import ControlType, read_end_marker
 from tautolog.protocol.records.record import Record, batch_records
 from tautolog.sim.disk import SimDisk
+from tautolog.sim.losses import Cause, Place
 
 _END: Final = attrgetter("end")
 
@@ -39,6 +40,11 @@ class Entry:
         self.path = path
         self.position = position
         self._records: list[Record] | None = None
+
+    @property
+    def place(self) -> Place:
+        """What identifies the batch in its partition."""
+        return self.base, self.epoch
 
     @property
     def records(self) -> list[Record]:
@@ -135,16 +141,27 @@ class LogCopy(Entries):
         super().__init__()
         self.log = log
         self.disk = disk
+        self._corruptions = len(disk.losses.of(Cause.CORRUPTION, log.folder))
         self.start, self.end = log.start_offset, log.end_offset
         self.durable_end = log.recovery_point
         """All batches below it were found on the durable part of the disk."""
         self.replace(entry for segment in log.segments for entry in self.read(segment) if entry.end > self.start)
 
+    @property
+    def has_losses(self) -> bool:
+        """Whether a fault has changed synced files of this log."""
+        return bool(self.disk.losses.of(Cause.OF_SYNCED_DATA, self.log.folder))
+
+    @property
+    def is_damaged(self) -> bool:
+        """Whether the broker may have read wrong bytes of this log."""
+        return self.disk.is_damaged(self.log.folder)
+
     def read(self, segment: Segment) -> list[Entry]:
         """Read the file of a segment."""
         with self.disk.without_faults():
             path = segment.log_path
-            if not self.disk.damaged_anywhere and not self.disk.exchanged:
+            if not self.has_losses:
                 found = scan(self.disk, path, 0, segment.size, verify=False)
                 return [Entry(batch, chunk, path, position) for position, batch, chunk in found]
             whole = intact(self.disk, path, 0)
@@ -171,12 +188,20 @@ class LogCopy(Entries):
 
     def is_durable(self, end_offset: int) -> bool:
         """Whether each power cut leaves the batches below an offset. It asks the disk, and not the broker."""
-        if end_offset > self.durable_end and not self.disk.damaged_anywhere:
+        if end_offset > self.durable_end:
             for entry in self.between(self.durable_end, end_offset):
-                if self.disk.durable_read(entry.path, entry.position, len(entry.data)) != entry.data:
+                is_stored = self.disk.durable_read(entry.path, entry.position, len(entry.data)) == entry.data
+                if not is_stored and not self._is_corrupted(entry):
                     return False
                 self.durable_end = entry.end
         return True
+
+    def _is_corrupted(self, entry: Entry) -> bool:
+        """Only a fault after the opening counts. A batch that the log has fetched again since must become durable again."""
+        return any(
+            entry.place in loss.destroyed
+            for loss in self.disk.losses.of(Cause.CORRUPTION, self.log.folder)[self._corruptions :]
+        )
 
 
 def _in_order(entries: list[Entry], start: int, end: int) -> list[Entry]:

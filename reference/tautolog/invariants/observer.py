@@ -6,11 +6,12 @@ compares one subject with them.
 
 from __future__ import annotations
 
-from collections.abc import Callable, Iterable, Sequence
+from collections.abc import Callable, Collection, Iterable, Sequence
 from typing import Any, NoReturn, TypeAlias, TypeVar
 
 from tautolog.core.broker import Broker
 from tautolog.core.metadata.image import Image, Topic
+from tautolog.core.partition.folders import folder_of
 from tautolog.core.partition.partition import Partition
 from tautolog.core.repair import copies
 from tautolog.core.runtime.node import Call, Effect, Peer, Reply, Request
@@ -25,6 +26,9 @@ from tautolog.protocol.topic_partition import TopicIdPartition, TopicPartition
 from tautolog.sim import probes
 from tautolog.sim.disk import SimDisk
 from tautolog.sim.guarantees import CheckFailed, Guarantee
+from tautolog.sim.losses import Cause
+from tautolog.sim.process import Process
+from tautolog.sim.server_process import ServerProcess
 
 Due: TypeAlias = tuple[str, int]
 """Work that is due, as a sentence that stays the same while it is due, and the time in which it must be done."""
@@ -202,6 +206,16 @@ class Node:
         """Report a broken invariant."""
         raise CheckFailed(self.node_id, text, guarantee)
 
+    @property
+    def is_stopping(self) -> bool:
+        """Whether its process has got SIGTERM. The broker itself learns of that later."""
+        servers = (process for process in self.observer.processes if isinstance(process, ServerProcess))
+        return any(server.node is self.broker and server.is_stopping for server in servers)
+
+    def has_losses(self, topic: Topic, index: int) -> bool:
+        """Whether a fault has changed synced files of its replica of a partition. The log need not be open."""
+        return bool(self.disk.losses.of(Cause.OF_SYNCED_DATA, folder_of(topic.name, topic.topic_id, index)))
+
     def replica(self, topic: str, index: int, topic_id: bytes = b"") -> Replica | None:
         """A partition that is open here. A request names its topic either by name or by id."""
         if not topic:
@@ -370,7 +384,10 @@ _HOOKS = [name for name, value in vars(Rule).items() if callable(value) and not 
 class Observer(Check):
     """Runs rules on all brokers of a cluster. `nodes` has the last process of each broker, also if it has ended."""
 
-    def __init__(self, fsync: Fsync, rules: Sequence[Callable[[Observer], Rule]]) -> None:
+    def __init__(
+        self, fsync: Fsync, rules: Sequence[Callable[[Observer], Rule]], processes: Collection[Process] = ()
+    ) -> None:
+        self.processes = processes
         self.always = fsync is Fsync.ALWAYS
         self.nodes: dict[int, Node] = {}
         self.committed: dict[TopicIdPartition, Committed] = {}

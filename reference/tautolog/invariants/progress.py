@@ -242,10 +242,14 @@ class Progress(Rule):
                     config("broker.session.timeout.ms"),
                 )
         active = [known.node_id for known in image.brokers.values() if known.active]
-        whole = [one for one in active if one not in nodes or not nodes[one].disk.lost_records]
         for topic in image.topics.values():
             for index, state in enumerate(topic.partitions):
-                if state.leader < 0 and (live := [one for one in whole if one in (*state.isr, *state.elr)]):
+                eligible = (node_id for node_id in active if state.leader < 0 and node_id in (*state.isr, *state.elr))
+                if live := [
+                    node_id
+                    for node_id in eligible
+                    if node_id not in nodes or not nodes[node_id].has_losses(topic, index)
+                ]:
                     # A report may have to be sent again, and then the election waits for the replicas that are away.
                     # An in-sync replica whose broker stops is one of those.
                     by_logs = set(live).isdisjoint(state.isr)

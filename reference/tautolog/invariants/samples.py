@@ -24,10 +24,12 @@ from tautolog.core.groups.loading import read_key
 from tautolog.core.groups.records import OffsetKey, read_offset
 from tautolog.core.metadata.names import OFFSETS_TOPIC
 from tautolog.core.partition.partition import Partition
+from tautolog.core.runtime.node import METADATA_FOLDER
 from tautolog.invariants.coordinators.owners import partitions_have_one_owner
 from tautolog.protocol.topic_partition import TopicIdPartition
 from tautolog.sim.disk import SimDisk
 from tautolog.sim.guarantees import CheckFailed, Guarantee
+from tautolog.sim.losses import Cause
 
 
 @attrs.define
@@ -119,7 +121,9 @@ class Invariants:
     def _committed_metadata_is_equal(self, checked: Checked) -> None:
         """Logs that have a record with the same offset and epoch have the same records before it."""
         quorum = checked.broker.quorum
-        if quorum.conflict and not any(one.disk.exchanged for one in self._checked.values()):
+        if quorum.conflict and not any(
+            other.disk.losses.ever(Cause.MISTAKE, METADATA_FOLDER) for other in self._checked.values()
+        ):
             raise CheckFailed(quorum.node_id, quorum.conflict, Guarantee.METADATA_SURVIVES)
         log, end = quorum.log, quorum.high_watermark
         # The epoch before the start of the log is known only if the snapshot ends there. A crash can leave a later snapshot.

@@ -37,7 +37,7 @@ from tautolog.invariants.replicas.terms import LeaderEpochs, Proposals
 from tautolog.invariants.requests.fatal_errors import FatalErrors
 from tautolog.invariants.requests.permissions import Permissions
 from tautolog.net.server.node import Fsync
-from tautolog.sim.object_store import Objects
+from tautolog.sim.world import World
 
 RULES: Final = (
     Decisions,  # it notes the unclean elections
@@ -99,6 +99,6 @@ NEED_ALL_HISTORY: Final = (
 """The rules that an older copy of a directory makes untrue. Seeds with the focus `healing` run all others."""
 
 
-def observer(fsync: Fsync, store: Objects, *more: Callable[[Observer], Rule]) -> Observer:
+def observer(fsync: Fsync, world: World, *more: Callable[[Observer], Rule]) -> Observer:
     """The checks of one run. All of them stay on when a protection is off."""
-    return Observer(fsync, [*RULES, partial(DurableRecords, store=store), *more])
+    return Observer(fsync, [*RULES, partial(DurableRecords, store=world.store), *more], world.processes.values())

@@ -17,7 +17,7 @@ from tautolog.core.log.compaction import SWAP
 from tautolog.core.log.segment import LOG, file_name, offsets_of
 from tautolog.core.quorum import losses
 from tautolog.core.runtime.node import METADATA_FOLDER
-from tautolog.protocol.records.batch import CHECKED_FROM, HEADER_SIZE, Batch, batches, parse
+from tautolog.protocol.records.batch import CHECKED_FROM, HEADER_SIZE, Batch, batches
 from tautolog.protocol.records.errors import RecordsError
 from tautolog.sim.disk import SimDisk
 
@@ -36,6 +36,12 @@ def notes_on(disk: SimDisk) -> dict[str, manifest.Note]:
     """The notes in the files of the manifest."""
     with disk.without_faults():
         return manifest.read(disk.list(""), lambda name: disk.read(name, 0, disk.size(name)))[0]
+
+
+def noted_end(disk: SimDisk, folder: str) -> int:
+    """The offset below which the files of a disk say that a log was synced. A start cannot tell later damage from a torn write."""
+    with disk.without_faults():
+        return notes_on(disk).get(folder, manifest.Note()).synced_end_with(checkpoint_of(disk, folder))
 
 
 def _verified_at_start(disk: SimDisk) -> list[_Stored]:
@@ -71,14 +77,7 @@ def flip_stored_bit(disk: SimDisk, choice: int) -> None:
     if stored := _verified_at_start(disk):
         choice, number = divmod(choice, len(stored))
         path, position, data = stored[number]
-        disk.rot(path, position + HEADER_SIZE + choice % (len(data) - HEADER_SIZE), 1 << choice % 8, repairable=True)
-        folder, offset = path.partition("/")[0], parse(data).base_offset
-        with disk.without_faults():
-            synced_end = notes_on(disk).get(folder, manifest.Note()).synced_end_with(checkpoint_of(disk, folder))
-        if offset >= synced_end:
-            disk.like_torn.add((folder, offset))
-        else:
-            disk.like_torn.discard((folder, offset))
+        disk.rot(path, position + HEADER_SIZE + choice % (len(data) - HEADER_SIZE), 1 << choice % 8)
 
 
 def flip_metadata_bit(disk: SimDisk, choice: int) -> None:
@@ -97,9 +96,7 @@ def flip_metadata_bit(disk: SimDisk, choice: int) -> None:
         path, batch = stored[number]
         choice, anywhere = divmod(choice, 3)
         choice, at = divmod(choice, batch.size if anywhere else CHECKED_FROM)
-        lost_records = disk.lost_records
-        disk.rot(path, batch.position + at, 1 << choice % 8, repairable=True)
-        disk.lost_records = lost_records  # the checks of partitions must stay as strict as they were
+        disk.rot(path, batch.position + at, 1 << choice % 8)
 
 
 def misdirect_last_write(disk: SimDisk, choice: int) -> None:
@@ -115,8 +112,7 @@ def misdirect_last_write(disk: SimDisk, choice: int) -> None:
 def _overwrite(disk: SimDisk, path: str, position: int, data: bytes) -> None:
     with disk.without_faults():
         before = bytes(disk.read(path, position, len(data)))
-    for at, (old, new) in enumerate(zip(before, data, strict=True), position):
-        disk.rot(path, at, old ^ new, repairable=True)
+    disk.rot(path, position, *(old ^ new for old, new in zip(before, data, strict=True)))
 
 
 def byte_of_a_record(data: bytes, choice: int) -> int | None:

@@ -11,15 +11,16 @@ from fnmatch import fnmatchcase
 from tautolog.net.disk.directory import LOCK, PID
 from tautolog.sim.disk import ROOT, Directory
 from tautolog.sim.inodes import File, FolderInode
+from tautolog.sim.losses import Cause
 from tautolog.sim.machine import Machine
 
 
-def put(machine: Machine, directory: Directory | None) -> Directory:
+def put(machine: Machine, directory: Directory | None, cause: Cause = Cause.OLDER_COPY) -> Directory:
     """Give a machine a copy of this directory, or an empty one with a new disk. Return the directory that it had."""
     for process in machine.processes:
         process.kill()
     before = machine.disk.directory()
-    machine.disk.exchange(directory)
+    machine.disk.exchange(directory, cause)
     return before
 
 
@@ -42,7 +43,7 @@ def remove(machine: Machine, pattern: str) -> None:
     for path, node in _entries(directory.files).items():
         if fnmatchcase(path, pattern) and node.folder is not None:
             del node.folder.entries[node.name], node.folder.durable[node.name]
-    put(machine, directory)
+    put(machine, directory, Cause.MISSING_FOLDER if folders(machine, pattern) else Cause.CHANGED_FILE)
 
 
 def rewrite(machine: Machine, path: str, content: bytes) -> None:
@@ -51,7 +52,7 @@ def rewrite(machine: Machine, path: str, content: bytes) -> None:
     file = _entries(directory.files)[path]
     assert file.folder is not None
     file.folder.add(file.name, File(content))
-    put(machine, directory)
+    put(machine, directory, Cause.CHANGED_FILE)
 
 
 def add_missing(machine: Machine, older: Directory) -> None:
@@ -60,7 +61,7 @@ def add_missing(machine: Machine, older: Directory) -> None:
         process.kill()
     directory = machine.disk.directory()
     _add_missing(directory.files, older.files)
-    put(machine, directory)
+    put(machine, directory, Cause.CHANGED_FILE)
 
 
 def _add_missing(folder: FolderInode, older: FolderInode) -> None:

@@ -14,6 +14,8 @@ random decision, so the same calls with the same chance leave the same bytes.
 | cold reads | `system.page_cache` | some reads would wait for the disk, so a thread does them (`tautolog.sim.page_cache`) |
 | misdirected write | `misdirect(pattern)` | the next matching append lands somewhere in its file, with zeros where it should be |
 
+`losses` records what each fault has destroyed (`tautolog.sim.losses`).
+
 A sync takes no time here. The simulated machine decides when its parts are done (`Machine.schedule`), and so how slow its disk is.
 Several syncs may run at the same time, and end in any order.
 """
@@ -39,6 +41,7 @@ from tautolog.protocol.records.batch import batches
 from tautolog.sim.disk_faults import ROOT, DiskFault, DiskFaults, path_of
 from tautolog.sim.file_system import FileSystem, Fsync
 from tautolog.sim.inodes import SECTOR, File, FolderInode, RandomNumbers, bytes_of
+from tautolog.sim.losses import TOP, Cause, Losses, top_folder
 from tautolog.sim.storage_checks import Covered, StorageChecks
 
 __all__ = ["ROOT", "SECTOR", "Directory", "Event", "Operation", "RandomNumbers", "SimDisk", "Sync"]
@@ -47,6 +50,7 @@ Operation: TypeAlias = Literal["append", "read", "truncate", "replace", "remove"
 Event: TypeAlias = Literal["create", "truncate", "replace", "remove", "rename", "sync-begin", "fsync", "sync-end"]
 
 _ROOT: Final = str(ROOT)
+_WRONG_BYTES: Final = Cause.CORRUPTION | Cause.WRONG_READ
 
 T = TypeVar("T")
 
@@ -165,20 +169,8 @@ class SimDisk:
         """The first disk of the machine is 1. `wipe` replaces it by the next one."""
         self.last_number = 1
         """The number of the newest disk. An older one may have returned."""
-        self.exchanged = False
-        """Whether somebody has changed the directory behind the back of its broker (`tautolog.sim.directories`)."""
-        self.damaged_anywhere = False
-        """Whether the disk was told to return wrong bytes that a broker may not notice. Checks then read only the
-        intact batches of the disk."""
-        self.lost_records = False
-        """Whether `rot` has changed stored bytes, so that a start may cut off records that were durable."""
-        self.like_torn: set[tuple[str, int]] = set()
-        """The folder and the offset of each batch that `bit-rot` has damaged before the manifest knew it as synced."""
-        self.broker_stops = False
-        """Whether its broker has got SIGTERM. It may still serve, but no longer looks at its disk."""
-        self.was_spoiled = False
-        """Whether `spoil` has ever changed bytes. A copy of the directory may still have them."""
-        self._damaged = False
+        self.losses = Losses(lambda: self.number)
+        """What each fault has destroyed."""
         self._spoiled: list[Spoiled] = []
         self._repairs: list[Spoiled] = []  # the batches that were written over spoiled bytes
         self.observers: list[Callable[[Event, str], None]] = []
@@ -188,6 +180,8 @@ class SimDisk:
         self.system = FileSystem(self._chance, DiskFaults())
         self.system.capacity = capacity
         self.system.on_fsync = self._fsynced
+        self.system.on_wrong_read = lambda file: self.losses.note(Cause.WRONG_READ, path_of(file))
+        self.system.on_misdirected = self._misdirected
         self.storage: ReservingStorage | None = None
         """The storage of the current process."""
         self.checks: StorageChecks | None = None
@@ -233,7 +227,9 @@ class SimDisk:
         if self.checks:
             true = max(min(length, self.checks.length(path) - position), 0)
             self.checks.agrees(path, "the length of a read", len(data), true)
-            may_differ = self.system.page_cache is None or self._damaged or self._spoiled
+            may_differ = self.system.page_cache is None or self.losses.of(
+                _WRONG_BYTES | Cause.SPOILING, top_folder(path)
+            )
             if not may_differ and data != self._file(path).content[position : position + length]:
                 raise InvariantBroken(f"a read of {path} at position {position} has returned bytes that are not there")
         return data
@@ -392,8 +388,23 @@ class SimDisk:
         self.close()
         repairs = [one for one in self._repairs if self._checks_read(one.file, one.position, one.original)]
         self._repairs.clear()
-        self.system.power_cut(self._chance if chance is None else chance)
+        with self._recording(Cause.POWER_CUT):
+            self.system.power_cut(self._chance if chance is None else chance)
         self._spoiled += [one for one in repairs if not self._checks_read(one.file, one.position, one.original)]
+
+    @contextmanager
+    def _recording(self, cause: Cause, folder: str = TOP) -> Iterator[None]:
+        """Record what a fault does to a folder, by default to all."""
+        before = self._contents(folder)
+        yield
+        self.losses.compare(cause, before, self._contents(folder))
+
+    def _contents(self, folder: str) -> dict[str, bytes]:
+        return {path: bytes(file.content) for path, file in self._files(folder)}
+
+    def _misdirected(self, file: File, intended: bytes) -> None:
+        after = self._contents(top_folder(path_of(file)))
+        self.losses.compare(Cause.CORRUPTION, after | {path_of(file): intended}, after)
 
     def _repaired_by(self, path: str, position: int, data: bytes) -> Iterator[Spoiled]:
         """The batches of a write that puts spoiled bytes right. A power cut that tears it spoils their other bytes, too."""
@@ -414,10 +425,11 @@ class SimDisk:
         """Let `times` calls fail on paths that match the shell pattern `pattern`. The first `after` calls still succeed."""
         self.system.faults.append(DiskFault(operation, pattern, after, times, errno.ENOSPC if full else errno.EIO))
 
-    @property
-    def damaged(self) -> bool:
-        """Whether this disk was told to return wrong bytes: by `rot`, `rot_reads` or `misdirect`, or by a `spoil` that is unrepaired."""
-        return self._damaged or any(one.unrepaired for one in self._spoiled)
+    def is_damaged(self, folder: str) -> bool:
+        """Whether a broker may get wrong bytes from a top-level folder, or may rely on some that it has got."""
+        if self.losses.of(_WRONG_BYTES, folder):
+            return True
+        return any(top_folder(spoiled.path) == folder for spoiled in self.unrepaired)
 
     @property
     def unrepaired(self) -> Sequence[Spoiled]:
@@ -426,15 +438,16 @@ class SimDisk:
 
     def spoil(self, path: str, position: int, data: bytes, offset: int) -> None:
         """Change durable bytes of the batch at `offset`. Checks still read the original ones, so they know what the log should have."""
-        file, self.was_spoiled = self._file(path), True
+        file = self._file(path)
         self._spoiled.append(Spoiled(file, position, self._intact(file, file.durable, position, len(data)), offset))
-        file.content[position : position + len(data)] = file.durable[position : position + len(data)] = data
+        with self._recording(Cause.SPOILING, top_folder(path)):
+            file.content[position : position + len(data)] = file.durable[position : position + len(data)] = data
 
     def restore(self, spoiled: Spoiled) -> None:
         """Put the original bytes back, as an operator with a backup does. The broker may still rely on the wrong ones."""
         part = slice(spoiled.position, spoiled.position + len(spoiled.original))
         spoiled.file.content[part] = spoiled.file.durable[part] = spoiled.original
-        self._damaged = True
+        self.losses.note(Cause.WRONG_READ, spoiled.path)
 
     def _intact(self, file: File, content: bytearray, position: int, length: int) -> bytes:
         data = content[position : position + length]
@@ -444,26 +457,23 @@ class SimDisk:
                 data[first - position : end - position] = one.original[first - one.position : end - one.position]
         return bytes(data)
 
-    def rot(self, path: str, position: int, mask: int = 1, *, repairable: bool = False) -> None:
-        """Change one stored byte."""
+    def rot(self, path: str, position: int, *masks: int) -> None:
+        """Flip stored bits: those of each mask in one byte, from `position` on. Without a mask, flip the lowest bit of one byte."""
         file = self._file(path)
-        self._damaged = self.lost_records = True
-        self.damaged_anywhere |= not repairable
-        file.content[position] ^= mask
-        if position < len(file.durable):
-            file.durable[position] ^= mask
+        with self._recording(Cause.CORRUPTION, top_folder(path)):
+            for at, mask in enumerate(masks or (1,), position):
+                file.content[at] ^= mask
+                if at < len(file.durable):
+                    file.durable[at] ^= mask
 
     def rot_reads(
         self, pattern: str = "*", *, after: int = 0, times: int = 1, where: Callable[[bytes], int | None] | None = None
     ) -> None:
         """Flip one bit in the result of reads of matching paths. `where(data)` chooses the byte, or None to spare this read."""
-        self._damaged = True
-        self.damaged_anywhere |= where is None
         self.system.faults.append(DiskFault("rot", pattern, after, times, where=where))
 
     def misdirect(self, pattern: str = "*", *, after: int = 0, times: int = 1) -> None:
         """Let appends to matching paths land in the wrong place of their file."""
-        self._damaged = self.damaged_anywhere = True
         self.system.faults.append(DiskFault("misdirect", pattern, after, times))
 
     def heal(self) -> None:
@@ -475,29 +485,40 @@ class SimDisk:
         self.close()
         self.number = self.last_number = self.last_number + 1
         self.system.reserved = 0
-        self._damaged = self.damaged_anywhere = self.lost_records = False
-        self.like_torn.clear()
         self._spoiled.clear()
         self._repairs.clear()
-        self.system.mount(FolderInode())
+        with self._recording(Cause.WIPE):
+            self.system.mount(FolderInode())
 
     def directory(self, *, durable: bool = False) -> Directory:
         """Copy the data directory: all that a reader sees, or only what is `durable`."""
         data = self.system.find(_ROOT, durable=durable)
         return Directory(data.copy(durable=durable) if isinstance(data, FolderInode) else FolderInode(), self.number)
 
-    def exchange(self, directory: Directory | None) -> None:
+    def exchange(self, directory: Directory | None, cause: Cause = Cause.OLDER_COPY) -> None:
         """Replace the data directory by a copy of this one, or by an empty one. The machine does not start again."""
         self.close()
         if directory is None:
             self.last_number += 1
             self.system.reserved = 0
             directory = Directory(FolderInode(), self.last_number)
-        self.number = directory.number
-        self.exchanged = self.lost_records = True
+        if directory.number != self.number:
+            cause = Cause.OTHER_DIRECTORY
+        self.number, own = directory.number, self._own_files()
+        for spoiled in self.unrepaired:  # checks no longer know the original bytes
+            self.losses.note(Cause.CHANGED_FILE, spoiled.path)
         self._spoiled.clear()
         self._repairs.clear()
-        self.system.mount(_with_root(directory.files.copy(durable=False)), boot=False)
+        with self._recording(cause):
+            self.system.mount(_with_root(directory.files.copy(durable=False)), boot=False)
+        for name, content in self._own_files().items():
+            if content != own[name] or cause is Cause.OTHER_DIRECTORY:
+                self.losses.note(cause, name)
+
+    def _own_files(self) -> dict[str, bytes | None]:
+        """The files of the server, which the core does not see."""
+        found = {name: self.system.find(f"{_ROOT}/{name}") for name in sorted(OWN)}
+        return {name: bytes(file.content) if isinstance(file, File) else None for name, file in found.items()}
 
     # for checks: they look at the files themselves, so they do not depend on the storage's memory, and do not change it
 
@@ -514,8 +535,8 @@ class SimDisk:
 
     def check_durable(self, covered: Sequence[Covered], last: int) -> None:
         """Check a sync that has succeeded. After a failed one the process ends, and bit rot can spoil a replacement."""
-        if self.checks and not self.damaged and not self.lost_a_sync:
-            self.checks.end(covered, last)
+        if self.checks and not self.lost_a_sync:
+            self.checks.end([file for file in covered if not self.losses.changed(_WRONG_BYTES, file.path)], last)
 
     @contextmanager
     def without_faults(self) -> Iterator[None]:

@@ -75,6 +75,8 @@ class FileSystem:
         self.waiting: list[Fsync] | None = None
         """If this is a list, `fsync` only adds to it. The caller then lets time pass, and calls `finish`."""
         self.on_fsync: Callable[[File | FolderInode], None] = lambda _node: None
+        self.on_wrong_read: Callable[[File], None] = lambda _file: None
+        self.on_misdirected: Callable[[File, bytes], None] = lambda _file, _intended: None
         self.on_rename: Callable[[File | FolderInode], None] = lambda _node: None
         self.dropped: dict[File, None] = {}
         """The files in which readers see bytes that a failed `fsync` has dropped."""
@@ -125,8 +127,10 @@ class FileSystem:
         if self.faults or self._next_error or self.capacity is not None:
             written = self._writable(descriptor, file, written, position)
             if self.faults.take("misdirect", file):
+                intended = bytes(file.content[:position] + written + file.content[position + len(written) :])
                 self._change(file, position, bytes(len(written)))
                 self._change(file, self._chance.below(position + 1), written)
+                self.on_misdirected(file, intended)
                 return len(written)
         if self.short_every and not self._next_error and len(part := self._shortened(written)) < len(written):
             written = ShortWrite(part)
@@ -150,7 +154,7 @@ class FileSystem:
         if self.faults:
             self._check("read", file)
             if data and (fault := self.faults.take("rot", file)):
-                return self._flipped(data, fault)
+                return self._flipped(file, data, fault)
         return self._shortened(data) if self.short_every else data
 
     def ftruncate(self, descriptor: int, length: int, /) -> None:
@@ -370,11 +374,12 @@ class FileSystem:
             self._next_error[descriptor] = number
         return data[:length]
 
-    def _flipped(self, data: bytes, fault: DiskFault) -> bytes:
+    def _flipped(self, file: File, data: bytes, fault: DiskFault) -> bytes:
         at = fault.where(data) if fault.where else self._chance.below(len(data))
         if at is None:
             self.faults.give_back(fault)
             return data
+        self.on_wrong_read(file)
         return data[:at] + bytes([data[at] ^ 1 << self._chance.below(8)]) + data[at + 1 :]
 
     def _shortened(self, data: bytes) -> bytes:

@@ -14,7 +14,7 @@ from typing import Any, Final
 
 from tautolog.core.broker import Broker
 from tautolog.core.quorum.discovery import Discovery, Found
-from tautolog.core.runtime.node import CONTROLLERS, Address
+from tautolog.core.runtime.node import CONTROLLERS, METADATA_FOLDER, Address
 from tautolog.core.runtime.ports import Storage, StorageError, SyncFailed
 from tautolog.net.addresses import read_voters, write_voters
 from tautolog.net.disk.directory import (
@@ -34,6 +34,7 @@ from tautolog.net.server.server import DiskTooSlow, Endpoint, Server
 from tautolog.sim.disk import ROOT, SimDisk
 from tautolog.sim.guarantees import CheckFailed, Guarantee
 from tautolog.sim.inodes import File
+from tautolog.sim.losses import TOP, Cause
 from tautolog.sim.machine import Machine
 from tautolog.sim.object_store import SimBackend, SimStore
 from tautolog.sim.process import NodeFailed, Process, State
@@ -101,6 +102,11 @@ class ServerProcess(Process):
         """Whether the node has joined its cluster since its last start, and is not paused or stopping."""
         return self.state is State.RUNNING and self._joined_incarnation == self.runs and not self._stopping
 
+    @property
+    def is_stopping(self) -> bool:
+        """Whether the process has got SIGTERM since its last start."""
+        return self._stopping
+
     def clone(self, machine: Machine) -> ServerProcess:
         """Return a process with the same configs and the same node id on another machine."""
         twin = ServerProcess(machine, machine.host, self.listeners, self._make, fsync=self.fsync, store=self._store)
@@ -112,7 +118,7 @@ class ServerProcess(Process):
         if self.state is State.DOWN:
             if self.disk.lost_a_sync:
                 self.machine.power_off()
-            self._stopping = self._start_again = self.disk.broker_stops = False
+            self._stopping = self._start_again = False
             self.wrong_reads_of_openings = 0
             super().start()
         else:
@@ -121,7 +127,7 @@ class ServerProcess(Process):
     def stop(self) -> None:
         """Send SIGTERM: the server sends the answers that are ready, and closes its storage cleanly."""
         if self.state is State.RUNNING:
-            self._stopping = self.disk.broker_stops = True
+            self._stopping = True
             self._start_again = False
             self.signal(signal.SIGTERM)
 
@@ -188,7 +194,7 @@ class ServerProcess(Process):
         if self._complete_in != system.boot_id():
             self._complete_in = system.boot_id() if self._stopped_cleanly else None
         self._stopped_cleanly = False
-        if self.kept_data and self._complete_in is None and not self.disk.exchanged:
+        if self.kept_data and self._complete_in is None and not self.disk.losses.changed(Cause.MISTAKE, LAST_RUN):
             text = "the broker says that it has all its data, but it may have lost some in a power cut"
             raise CheckFailed(0, text, Guarantee.RECORDS_SURVIVE)
 
@@ -201,10 +207,17 @@ class ServerProcess(Process):
         self.node = self.server = None
         return super()._end()
 
+    def _may_refuse(self) -> bool:
+        """Whether somebody has changed this directory, or the identity or the metadata of another node."""
+        return bool(self.disk.losses.ever(Cause.MISTAKE)) or any(
+            machine.disk.losses.ever(Cause.MISTAKE, folder)
+            for machine in self.site.machines.values()
+            for folder in (TOP, METADATA_FOLDER)
+        )
+
     def _ended(self, main: asyncio.Task[BaseException | None]) -> None:
         error = main.exception() or main.result()
-        exchanged = any(machine.disk.exchanged for machine in self.site.machines.values())
-        if exchanged and isinstance(error, Refused):
+        if isinstance(error, Refused) and self._may_refuse():
             self.refusal = error
             self.report("error", str(error))
         elif error is not None and not isinstance(error, (SyncFailed, StorageError, DiskTooSlow)):

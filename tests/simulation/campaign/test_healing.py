@@ -21,6 +21,7 @@ from tautolog.net.server.node import Fsync
 from tautolog.sim.choices import Seeded
 from tautolog.sim.faults import Fault
 from tautolog.sim.guarantees import Guarantee
+from tautolog.sim.losses import Cause
 from tautolog.sim.plan import from_json
 from tautolog_checkers.guarantees import broken_guarantee
 
@@ -125,13 +126,13 @@ def test_checks_of_logs_stay_on_after_damage(monkeypatch, focus):
     retaining = Log.retaining
 
     def too_early(log, now, _expiry_ms, **options):
-        if log._storage.damaged_anywhere:
+        if log._storage.losses.ever(Cause.WRONG_READ):
             log.config, config = log.config._replace(retention_ms=0), log.config
             yield from retaining(log, now, by_time=options["by_time"])
             log.config = config
 
     monkeypatch.setattr(Log, "retaining", too_early)
-    faults = [Fault(1500, "misdirected-write", ("broker-1",), 1, 1)]
+    faults = [Fault(1500, "bit-rot-on-read", ("@brokers",), 1000, 1, repairable=True)]
     result = run(faults, brokers=3, focus=focus, log_retention_check_interval_ms=600, min_insync_replicas=2)
     assert broken_guarantee(result.verdict) == Guarantee.RETENTION
 

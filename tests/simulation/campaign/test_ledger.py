@@ -7,9 +7,10 @@ import pytest
 from tautolog.campaign.healing.ledger import Kept, Ledger
 from tautolog.core.partition.folders import DELETED
 from tautolog.sim.disk import SimDisk
+from tautolog.sim.losses import Cause, Loss
 
 FOLDER = "orders-0@" + "A" * 22
-RECORD = Kept("orders", bytes(16), 0, 0, 1, b"the batch", 2**63, FOLDER)
+RECORD = Kept("orders", bytes(16), 0, 0, 1, b"the batch", 2**63, FOLDER, 0)
 
 
 @pytest.mark.parametrize(
@@ -25,5 +26,6 @@ def test_what_counts_as_a_copy_when_a_disk_is_wiped(folder, torn, is_copy):
     ledger._torn = {wiped: set(), other: {RECORD} if torn else set()}
     if torn:  # the recovery does not take it into its log
         ledger.opened(Mock(disk=other, partition=Mock(topic_id=RECORD.topic_id, index=0), at=lambda _: None))
-    ledger._fault(wiped, wiped.wipe)
+    wiped.wipe()
+    ledger._lose(wiped, [Loss(Cause.WIPE, 2, FOLDER, frozenset(), destroyed=frozenset({RECORD.place}))])
     assert (RECORD not in ledger._taken) is is_copy

@@ -276,7 +276,7 @@ def test_repair_reads_in_threads_on_both_sides():
         lab.evict(lab.follower, restart=False)
         of_follower = lab.cache
         lab.evict(restart=False)
-        lab.leader.disk.rot(lab.log().segments[0].log_path, 67, repairable=True)
+        lab.leader.disk.rot(lab.log().segments[0].log_path, 67)
         lab.leader.loop.call_soon(lab.leader.server.driver.step, lambda _now: lab.log().integrity.suspect(0))
         assert lab.until(lambda: lab.leader.node.repairs.repaired, 5000)
         assert not [path for path in (*lab.waits, *of_follower.waits) if path.startswith("orders")]

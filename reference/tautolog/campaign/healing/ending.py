@@ -6,15 +6,15 @@ Only the replication throttles of the workload are removed (`swarm/obstacles.py`
 * It is readable, or set aside, or its partition waits for an operator, or its broker refuses to run.
 * The cluster is healthy only if each of them is readable, from each replica that may lead. There is one exception: a file that is lost or
   cut short during a power cut looks like a torn write, and so does damage beyond the synced end of an only replica. The batches behind it are set aside with only a warning.
-* An offset is not given out twice in silence, unless a fault has left no evidence of the first time, or no client can have heard of it.
-* After outages alone, each partition has a leader again. The cluster is healthy, too, unless a power cut may have taken acknowledged
-  records, or a broker cannot know that its tail was uncommitted (`swarm/interruptions.py`).
+* An offset is not given out twice in silence, unless a fault has taken the first batch and left no evidence of it, or no client can have heard of it.
+* After outages alone, each partition has a leader again. The cluster is healthy, too, unless a power cut has taken the records that are set
+  aside from another replica, or a broker cannot know that its tail was uncommitted (`swarm/interruptions.py`).
 * Before that, a machine may stay away, and the others must find leaders without it (`leaders.py`).
 """
 
 from __future__ import annotations
 
-from collections.abc import Iterator, Sequence
+from collections.abc import Iterator
 from contextlib import suppress
 from functools import cache
 from typing import Final
@@ -30,7 +30,6 @@ from tautolog.campaign.swarm.interruptions import Interruptions
 from tautolog.campaign.swarm.obstacles import Obstacles
 from tautolog.core.controller.by_logs import TIMEOUT
 from tautolog.core.log import aside
-from tautolog.core.partition.folders import folder_of
 from tautolog.core.partition.partition import Partition
 from tautolog.core.runtime.ports import StorageError
 from tautolog.net.monitor import health
@@ -38,6 +37,7 @@ from tautolog.net.server.node import Fsync
 from tautolog.sim.clients.admin import Admin
 from tautolog.sim.clients.process import ClientProcess
 from tautolog.sim.guarantees import CheckFailed, Guarantee
+from tautolog.sim.losses import Cause
 from tautolog.sim.server_process import ServerProcess
 from tautolog.sim.world import World
 
@@ -46,8 +46,10 @@ _LONGEST_MS: Final = 20_000
 _ATTEMPTS: Final = 8
 _SETTLED: Final = 9
 """A cluster whose problems stay the same for so many timeouts waits for an operator."""
-_WITHOUT_EVIDENCE: Final = ("restore-directory", "missing-file", "shortened-file", "damaged-file", "bit-rot")
+_WITHOUT_EVIDENCE: Final = Cause.OLDER_COPY | Cause.CHANGED_FILE | Cause.CORRUPTION
 """The faults after which a log can look as if it had never had its last records."""
+_BEFORE_A_SYNC: Final = Cause.POWER_CUT | Cause.WIPE | Cause.MISSING_FOLDER
+"""The same for records that were acknowledged before a sync, because the evidence is written with the sync."""
 
 
 class HealingEnding:
@@ -125,7 +127,7 @@ class HealingEnding:
         for one in owed:
             if one not in existing:
                 yield CheckFailed(1, f"the cluster has removed the last copy of {one}", Guarantee.LAST_COPY)
-        excused = _set_aside(self._brokers, owed, only_torn=not problems)
+        excused = self._set_aside(owed, only_torn=not problems)
         excused |= self._on_stopped_brokers(owed) if problems else set()
         owed = [one for one in owed if one not in excused]
         for one in owed:
@@ -140,9 +142,7 @@ class HealingEnding:
                 yield CheckFailed(1, text, Guarantee.NO_SILENT_LOSS)
         yield from self._silent_reuse(problems)
         if self._had_only_outages():
-            always = self._participants.mix.fsync is Fsync.ALWAYS
-            may_lose = not always and any(fault.kind == "power-off" for fault in self._nemesis.struck)
-            may_doubt = may_lose or self._has_only_excused_entries()
+            may_doubt = self._has_only_excused_entries()
             if left := [kind for kind in problems if not may_doubt or kind != "records-set-aside"]:
                 text = f"there were only outages, but these problems stay: {', '.join(left)}"
                 yield CheckFailed(1, text, Guarantee.NO_OPERATOR)
@@ -158,14 +158,12 @@ class HealingEnding:
         )
 
     def _silent_reuse(self, problems: list[str]) -> Iterator[CheckFailed]:
-        hidden = _WITHOUT_EVIDENCE + ("power-off", "wipe", "missing-folder") * (
-            self._participants.mix.fsync is not Fsync.ALWAYS
-        )
-        if problems or any(fault.kind in hidden for fault in self._nemesis.struck):
-            return
-        for one in self._ledger.reused:
-            if not any(f"{one.topic}-{one.partition}" in line for line in self._participants.said):
-                text = f"another record has got the offset of {one}, and no broker has said so"
+        always = self._participants.mix.fsync is Fsync.ALWAYS
+        hiding = _WITHOUT_EVIDENCE if always else _WITHOUT_EVIDENCE | _BEFORE_A_SYNC
+        for batch in () if problems else self._ledger.reused:
+            is_said = any(f"{batch.topic}-{batch.partition}" in line for line in self._participants.said)
+            if not is_said and not self._ledger.was_taken(batch, hiding):
+                text = f"another record has got the offset of {batch}, and no broker has said so"
                 yield CheckFailed(1, text, Guarantee.NO_SILENT_LOSS)
 
     # where a batch is
@@ -200,28 +198,25 @@ class HealingEnding:
         stopped = [one for one in self._brokers if not one.is_serving or health.why_not_ready(one.node)]
         return set().union(*(self._ledger.on(process.disk, owed) for process in stopped))
 
-
-def _looks_torn(process: ServerProcess, entry: aside.SetAsideRecords) -> bool:
-    """If a partition has other replicas, damage on one disk is no reason to be without its records."""
-    disk, partition = process.disk, process.node.replicas.get(entry.topic, entry.partition)
-    cut = folder_of(entry.topic, entry.topic_id, entry.partition), entry.first_offset
-    is_alone = partition is not None and len(partition.replicas) == 1
-    return disk.exchanged or disk.damaged_anywhere or (is_alone and cut in disk.like_torn)
-
-
-def _set_aside(brokers: Sequence[ServerProcess], owed: list[Kept], *, only_torn: bool) -> set[Kept]:
-    found: set[tuple[bytes, int, bytes]] = set()
-    for process in (one for one in brokers if one.node is not None):
-        with process.disk.without_faults():
-            for entry in process.node.replicas.aside.entries.values():
-                if only_torn and not _looks_torn(process, entry):
-                    continue
-                batches = aside.batches(process.disk, entry)
-                found.update(
+    def _set_aside(self, owed: list[Kept], *, only_torn: bool) -> set[Kept]:
+        found: set[Kept] = set()
+        for process in (process for process in self._brokers if process.node is not None):
+            with process.disk.without_faults():
+                own = {
                     (entry.topic_id, entry.partition, bytes(data[batch.position :][: batch.size]))
-                    for batch, data in batches
-                )
-    return {one for one in owed if (one.topic_id, one.partition, one.data) in found}
+                    for entry in process.node.replicas.aside.entries.values()
+                    for batch, data in aside.batches(process.disk, entry)
+                }
+            batches = (batch for batch in owed if (batch.topic_id, batch.partition, batch.data) in own)
+            found.update(batch for batch in batches if not only_torn or self._looks_torn(process, batch))
+        return found
+
+    def _looks_torn(self, process: ServerProcess, batch: Kept) -> bool:
+        """If a partition has other replicas, damage on one disk is no reason to be without its records."""
+        partition = process.node.replicas.get(batch.topic, batch.partition)
+        if partition is not None and len(partition.replicas) == 1 and self._ledger.looks_torn(process.disk, batch):
+            return True
+        return process.disk.losses.took(Cause.CHANGED_FILE, batch.folder, batch.place)
 
 
 def _replica(process: ServerProcess, one: Kept) -> Partition | None:

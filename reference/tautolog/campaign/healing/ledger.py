@@ -1,7 +1,7 @@
 """Knows the committed batches of a run, and those whose last copy a fault has taken. The cluster must account for all others.
 
 A disk has a batch if any file in a folder of its partition contains these bytes. So the ledger relies on no index and no opinion of a broker, and it works
-on damaged disks. It looks at a disk before and after each fault, so it never blames a fault for what a broker has removed.
+on damaged disks. Only the losses that the disks have recorded count (`tautolog.sim.losses`), so it never blames a fault for what a broker has removed.
 """
 
 from __future__ import annotations
@@ -19,7 +19,9 @@ from tautolog.invariants.observer import Asked, Node, Observer, Replica, Rule
 from tautolog.protocol.messages.offset_for_leader_epoch import OffsetForLeaderEpochRequest
 from tautolog.protocol.topic_partition import TopicIdPartition
 from tautolog.sim import probes
+from tautolog.sim.damage import noted_end
 from tautolog.sim.disk import SimDisk
+from tautolog.sim.losses import Cause, Loss, Place
 from tautolog.sim.world import World
 
 _PARTITION: Final = re.compile(r"[^/]+@[\w-]{22}")
@@ -37,6 +39,12 @@ class Kept(NamedTuple):
     data: bytes
     expires_ms: int
     folder: str
+    epoch: int
+
+    @property
+    def place(self) -> Place:
+        """What identifies the batch in its partition."""
+        return self.offset, self.epoch
 
     def __str__(self) -> str:
         """The batch, for people."""
@@ -56,12 +64,14 @@ class Ledger(Rule):
         self._data: set[bytes] = set()
         self._taken: set[Kept] = set()
         self._torn: dict[SimDisk, set[Kept]] = {}
-        """For each disk, the batches that were not synced when its power failed. They count again when a log has them."""
+        """For each disk, the batches that a power cut has taken from its logs. They count again when a log has them."""
         self._left_out: defaultdict[SimDisk, set[Kept]] = defaultdict(set)
         """The batches in `_torn` that a recovery has not taken into its log. The recovery may have set them aside."""
         self._confirmed: dict[tuple[int, str], tuple[SimDisk, set[Kept]]] = {}
         """For the folder of a former replica: the disk of the leader that it has asked last, and what faults have taken there since."""
         self._unheard: set[Kept] = set()
+        self._unnoted: defaultdict[SimDisk, set[Kept]] = defaultdict(set)
+        """The batches that damage has taken from a log, beyond the end that its disk had noted as synced."""
         self._ends: dict[Replica, int] = {}
         self._first_at: dict[tuple[bytes, int, int], Kept] = {}
         self.reused: list[Kept] = []
@@ -102,6 +112,14 @@ class Ledger(Rule):
         batches = list(batches)
         return set().union(*(self.on(disk, batches) for disk in self._torn))
 
+    def was_taken(self, batch: Kept, causes: Cause) -> bool:
+        """Whether such a fault has taken a batch from any log."""
+        return any(loss.takes(batch.place) for disk in self._torn for loss in disk.losses.ever(causes, batch.folder))
+
+    def looks_torn(self, disk: SimDisk, batch: Kept) -> bool:
+        """Whether damage has taken a batch from a log, and no start could tell that from a write that a power cut has torn."""
+        return batch in self._unnoted[disk]
+
     # brokers
 
     def watch(self, node: Node) -> None:
@@ -110,9 +128,7 @@ class Ledger(Rule):
         probes.FOLDERS_MAKE_ROOM.around(probes.folders_of(node.broker.replicas), partial(self._renaming, node))
         if disk not in self._torn:
             self._torn[disk] = set()
-            probes.DISK_POWER_CUT.around(disk, lambda *call: self._power_cut(disk, *call))
-            for probe in probes.DISK_LOSSES:
-                probe.around(disk, lambda *call, **options: self._fault(disk, *call, **options))
+            disk.losses.observers.append(partial(self._lose, disk))
 
     def answered(self, node: Node, asked: Asked, answer: Any) -> None:
         """A leader tells a former replica how much of its folder it has."""
@@ -177,6 +193,7 @@ class Ledger(Rule):
                 entry.data,
                 expires_ms,
                 replica.log.folder,
+                entry.epoch,
             )
             self._committed[one] = None
             self._data.add(one.data)
@@ -190,23 +207,28 @@ class Ledger(Rule):
 
     # faults
 
-    def _fault(self, disk: SimDisk, fault: Callable[..., None], *arguments: Any, **options: Any) -> None:
-        before = self.on(disk, self._committed)
-        fault(*arguments, **options)
-        after = self.on(disk, self._committed)
-        self._taken -= after - before  # an old disk or a copy has returned
-        self._strike(disk, before - after)
+    def _lose(self, disk: SimDisk, losses: list[Loss]) -> None:
+        for loss in losses:
+            own = [batch for batch in self._committed if loss.folder.startswith(batch.folder)]
+            taken = {batch for batch in own if loss.takes(batch.place)}
+            if loss.cause is Cause.POWER_CUT:
+                self._tear(disk, taken)
+                continue
+            # an old disk or a copy may have returned
+            self._taken -= self.on(disk, (batch for batch in own if batch.place in loss.appeared))
+            self._strike(disk, taken - self.on(disk, taken))
+            if loss.cause is Cause.CORRUPTION and taken:
+                if min(loss.destroyed)[0] >= noted_end(disk, loss.folder):
+                    self._unnoted[disk] |= taken
+                else:
+                    self._unnoted[disk] -= taken
 
-    def _power_cut(self, disk: SimDisk, power_cut: Callable[..., None], *arguments: Any) -> None:
+    def _tear(self, disk: SimDisk, batches: set[Kept]) -> None:
         """An unsynced batch can survive behind one that is lost. A recovery cannot tell it from any other torn write."""
-        before = self.on(disk, self._committed)
-        unsynced = before - self.on(disk, before, durable=True)
-        power_cut(*arguments)
-        unsynced |= before - self.on(disk, before)
-        self._torn[disk] |= unsynced
-        self._strike(disk, unsynced)
+        self._torn[disk] |= batches
+        self._strike(disk, batches)
         if self.observer.always:  # each answer waits for the sync, so no client has heard of these offsets
-            self._unheard |= unsynced & self._taken
+            self._unheard |= batches & self._taken
 
     def _strike(self, disk: SimDisk, batches: set[Kept]) -> None:
         for (_, folder), (asked, struck) in self._confirmed.items():

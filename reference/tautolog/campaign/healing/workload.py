@@ -118,6 +118,7 @@ class Healing(Swarm):
                 *(rule for rule in RULES if rule not in NEED_ALL_HISTORY),
                 DurableRecords,
             ],
+            world.processes.values(),
         )
         self.said: list[str] = []
         """The warnings and the errors in the logs of the brokers."""

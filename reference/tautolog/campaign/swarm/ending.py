@@ -61,6 +61,7 @@ from tautolog.sim.clients.consumer import Consumer
 from tautolog.sim.clients.link import Failure, Outcome
 from tautolog.sim.clients.process import ClientProcess
 from tautolog.sim.clients.producer import Producer
+from tautolog.sim.losses import Cause
 from tautolog.sim.process import State
 from tautolog.sim.scheduler import MILLISECOND, Clock
 
@@ -121,7 +122,6 @@ class SwarmEnding(Ending):
         self._stream = self.world.choices.stream("workload/ending")
         self._obstacles = Obstacles(participants, lambda: self._admin)
         self._restore_ns = 0
-        self._replaced: set[int] = set()
         self._interruptions = interruptions
 
     def _start(
@@ -169,20 +169,22 @@ class SwarmEnding(Ending):
                 return
         raise _Unfinished(waiting())
 
-    def _struck_by(self, kind: str) -> set[int]:
-        names = {name for fault in self.nemesis.struck if fault.kind == kind for name in fault.target}
-        return {node_id for node_id, one in enumerate(self.participants.brokers, 1) if one.name in names}
+    def _has_lost(self, node_id: int, partition: TopicPartition, causes: Cause = Cause.CORRUPTION) -> bool:
+        """Whether such a fault has destroyed records of a replica."""
+        topic, index = partition
+        losses = self.participants.brokers[node_id - 1].disk.losses.ever(causes)
+        return any(loss.destroyed and loss.folder.startswith(f"{topic}-{index}@") for loss in losses)
 
     def _has_lost_only_replica(self) -> bool:
         """The operator `tiers` may leave its topic one replica.
 
         With a new disk, or after damage has taken its last batch, that must not lead by itself: offsets would repeat.
         """
-        struck = self._replaced | self._struck_by("wipe") | self._interruptions.damaged
         for partition, state in self._partitions() if self._brokers() else ():
             if partition == (Tiers.name, 0) and state.leader < 0:
                 holders = [node_id for node_id in state.replicas if node_id not in state.adding]
-                return len(holders) == 1 and holders[0] in struck
+                is_new = self.participants.brokers[holders[0] - 1].disk.number > 1
+                return len(holders) == 1 and (is_new or self._has_lost(holders[0], partition))
         return False
 
     def _give_up(self, now: Any) -> None:
@@ -236,7 +238,6 @@ class SwarmEnding(Ending):
             self.shared.recorder.note("nemesis", "wipe", {"target": [broker.name]})
             broker.machine.power_off()
             broker.disk.wipe()
-            self._replaced.add(brokers.index(broker) + 1)
             broker.start()
         self._until(self._cluster_rests, self._without_vote)
 
@@ -370,11 +371,12 @@ class SwarmEnding(Ending):
                 if one.acknowledged and not self._interruptions.excuses(process.disk, one)
             ]
         # A broker cannot know that the synced records that damage has taken from it were not committed. The history shows whether they were.
-        damaged = self._interruptions.damaged
-        partitions = [
-            one for broker in self._brokers() for topic in broker.image.topics.values() for one in topic.partitions
-        ]
-        if {loss.node_id for one in partitions for loss in one.doubts.losses if loss.certain} <= damaged:
+        if all(
+            self._has_lost(loss.node_id, partition)
+            for partition, state in self._partitions()
+            for loss in state.doubts.losses
+            if loss.certain
+        ):
             kinds = [kind for kind in kinds if kind != "records-lost"]
         return [f"the cluster keeps the problem {kind}" for kind in kinds]
 
@@ -390,10 +392,8 @@ class SwarmEnding(Ending):
         least = int(self._mix.settings["min.insync.replicas"])
         return any(
             len(ids.intersection(state.replicas)) < min(max(least, 2), len(state.replicas))
-            or ids.isdisjoint(
-                state.isr + [node_id for node_id in state.elr if node_id not in self._interruptions.damaged]
-            )
-            for _, state in self._partitions()
+            or ids.isdisjoint(state.isr + [node_id for node_id in state.elr if not self._has_lost(node_id, partition)])
+            for partition, state in self._partitions()
         )
 
     def _cluster_rests(self) -> list[str]:

@@ -4,8 +4,9 @@ A broker cannot know that no disk was restored from an older copy, so it reports
 can accept that only after an event that they could see, too. After plain failovers, health must be green by itself.
 
     an error about records that are set aside may stay if
-    a fault has damaged the disk of their broker
+    a fault has damaged their log
     an operator has allowed an unclean election, and their partition has had one
+    all replicas were away at once, and a power cut has taken these records from one that may acknowledge before its sync
     they end in a batch that was never committed, and their partition was moved, or all its replicas were away at once
 
 The reason that the broker gives does not count.
@@ -20,26 +21,25 @@ from typing import Any
 from tautolog.core.log import aside
 from tautolog.core.log.aside import SetAsideRecords
 from tautolog.core.metadata.records import NO_LEADER, PartitionChangeRecord
+from tautolog.core.partition.folders import folder_of
 from tautolog.invariants.observer import Node, Observer, Replica, Rule
 from tautolog.protocol.topic_partition import TopicIdPartition
 from tautolog.sim import probes
 from tautolog.sim.disk import SimDisk
+from tautolog.sim.losses import Cause
 
 
 class Interruptions(Rule):
-    """Collects the events during a run, for its last phase. `damaged` has the brokers that have ever started on a damaged disk."""
+    """Collects the events during a run, for its last phase."""
 
     def __init__(self, observer: Observer) -> None:
         super().__init__(observer)
-        self.damaged: set[int] = set()
         self._interrupted: set[TopicIdPartition] = set()
         self._committed: dict[tuple[bytes, int, int], int] = {}
         """For a partition and a leader epoch, the end of its committed records."""
 
     def watch(self, node: Node) -> None:
         """See each change of a partition, because one may end before the next look."""
-        if node.disk.lost_records:
-            self.damaged.add(node.node_id)
         probes.CONTROLLER_WRITE.around(node.broker.controller, partial(self._write, node))
 
     def _write(self, node: Node, write: Callable[..., Any], records: Any, *values: Any) -> Any:
@@ -61,9 +61,21 @@ class Interruptions(Rule):
         """Whether an entry on this disk may stay as an error."""
         key = entry.topic_id, entry.partition
         history = self.observer.committed.get(key)
-        if disk.lost_records or (history is not None and history.permitted):
+        folder = folder_of(entry.topic, *key)
+        if disk.losses.of(Cause.OF_SYNCED_DATA, folder) or (history is not None and history.permitted):
+            return True
+        batches = [batch for batch, _ in aside.batches(disk.copy(), entry)]
+        if (
+            not self.observer.always
+            and any(
+                node.disk.losses.took(Cause.POWER_CUT, folder, (batch.base_offset, batch.leader_epoch))
+                for node in self.observer.nodes.values()
+                for batch in batches
+            )
+            and key in self._interrupted
+        ):
             return True
         # An entry may begin with committed records, if the leader has deleted all that they could be compared with.
-        last = [batch for batch, _ in aside.batches(disk.copy(), entry)][-1:]
+        last = batches[-1:]
         committed = any(batch.next_offset <= self._committed.get((*key, batch.leader_epoch), 0) for batch in last)
         return key in self._interrupted and not committed

@@ -270,7 +270,7 @@ class Decisions(Rule):
         """A leader from outside the ISR need not have all committed records, unless it is eligible and its disk has lost none."""
         new, committed = topic.partitions[index], self.observer.committed_of(topic.name, topic.topic_id, index)
         winner = self.observer.nodes.get(new.leader)
-        if new.leader not in old.elr or (winner is not None and winner.disk.lost_records):
+        if new.leader not in old.elr or (winner is not None and winner.has_losses(topic, index)):
             committed.unclean.append(new.leader_epoch)
             if self._unclean or _setting(node, topic, "unclean.leader.election.enable") == "true":
                 committed.permitted.append(new.leader_epoch)

@@ -23,7 +23,7 @@ from tautolog.core.quorum.leader import Leader
 from tautolog.core.quorum.records import ControlType, control_type, read_voters
 from tautolog.core.quorum.voters import Voters
 from tautolog.core.runtime.control import METADATA_TOPIC_ID
-from tautolog.core.runtime.node import CONTROLLERS, Call
+from tautolog.core.runtime.node import CONTROLLERS, METADATA_FOLDER, Call
 from tautolog.invariants.cluster.confirmations import succeeded
 from tautolog.invariants.logs import Entry, LogCopy
 from tautolog.invariants.observer import Asked, Node, Observer, Rule
@@ -52,6 +52,7 @@ from tautolog.protocol.messages.remove_raft_voter import RemoveRaftVoterRequest
 from tautolog.protocol.messages.vote import VoteRequest, VoteResponse
 from tautolog.sim import probes
 from tautolog.sim.guarantees import Guarantee
+from tautolog.sim.losses import Cause
 
 _Voter: TypeAlias = tuple[int, bytes]
 """A node id and a directory id. With a new disk, a node is another voter."""
@@ -146,7 +147,7 @@ class Elections(Rule):
 
     @staticmethod
     def _is_durable(node: Node, epoch: int, candidate: int) -> None:
-        if node.disk.damaged or node.disk.number != node.disk_number:
+        if node.disk.losses.changed(Cause.CORRUPTION, state.PATH) or node.disk.number != node.disk_number:
             return
         stored = json.loads(node.disk.durable_read(state.PATH, 0, _WHOLE_FILE) or b"{}")
         stored_epoch = stored.get("leaderEpoch", -1)
@@ -191,7 +192,9 @@ class MetadataLog(Rule):
 
         def opened(open_log: Callable[[], Any]) -> Any:
             content = open_log()
-            if quorum.log.has_loss and not (node.disk.damaged or node.disk.exchanged):
+            if quorum.log.has_loss and not node.disk.losses.of(
+                Cause.OF_SYNCED_DATA | Cause.WRONG_READ, METADATA_FOLDER
+            ):
                 node.fail("the metadata log counts as damaged, although the disk is intact", Guarantee.NO_OPERATOR)
             self._logs[node] = LogCopy(log, node.disk)
             self._fits_its_snapshot(node)
@@ -219,9 +222,9 @@ class MetadataLog(Rule):
         probes.on_read_of.set(quorum.reader, partial(self._read, node, probes.on_read_of(quorum.reader)))
 
     def _refuse_leader(self, node: Node, refuse: Callable[[int], None], end_offset: int) -> None:
-        """Each leader has all committed metadata, unless a directory was exchanged."""
+        """Each leader has all committed metadata, unless somebody has changed a node's metadata."""
         refuse(end_offset)
-        if not any(other.disk.exchanged for other in self.observer.nodes.values()):
+        if not any(other.disk.losses.ever(Cause.MISTAKE, METADATA_FOLDER) for other in self.observer.nodes.values()):
             node.fail(node.broker.quorum.conflict, Guarantee.METADATA_SURVIVES)
 
     def _read(self, node: Node, reached: Callable[[int], None], offset: int) -> None:

@@ -216,11 +216,12 @@ class CoordinatorsLoad(Check):
 
     def _candidates(self, running: Running, *, shortcut: bool = True) -> Iterator[Candidate]:
         for broker, disk in running:
-            for kind in () if broker.slices.busy or disk.damaged else _KINDS:
+            for kind in () if broker.slices.busy else _KINDS:
                 journal: Journal = getattr(broker, kind.attribute).journal
                 logs = list(probes.loaded_logs_of(journal).values())
                 if (
                     any(log.end_offset for log in logs)
+                    and not any(disk.is_damaged(log.folder) for log in logs)
                     and not journal.unread
                     and all(map(probes.JOURNAL_FOLLOWS.of(journal), journal.epochs))
                 ):

@@ -68,7 +68,7 @@ class LogsLoad(Check):
             if action == log.prepare_close and not log.integrity.watch.has_room_to_spare():
                 without_room.add(log.folder)
             closed = closes(log, action)
-            is_excused = said or disk.damaged or log.folder in without_room
+            is_excused = said or disk.is_damaged(log.folder) or log.folder in without_room
             if closed and action == log.close and log.segments and not is_excused:
                 _check_last_checkpoint(broker, disk, log)
             return closed
@@ -135,7 +135,7 @@ class LogsLoad(Check):
             if replica is None or other is broker or replica.topic_id != partition.topic_id or replica.cutting:
                 continue
             if _position(log) == _position(replica.log) and not (
-                disk.damaged or is_cleaned(log) or is_cleaned(replica.log)
+                disk.is_damaged(log.folder) or is_cleaned(log) or is_cleaned(replica.log)
             ):
                 _report(
                     broker,
@@ -195,8 +195,8 @@ def _report(broker: Broker, log: Log, found: Difference | None, other: str) -> N
 def _settled(running: Running) -> Iterator[tuple[Broker, SimDisk, Partition]]:
     """The partitions that have had records, and whose truncation is not half done."""
     for broker, disk in running:
-        for partition in () if disk.damaged else broker.replicas.partitions.values():
-            if partition.log.end_offset and not partition.cutting:
+        for partition in broker.replicas.partitions.values():
+            if partition.log.end_offset and not partition.cutting and not disk.is_damaged(partition.log.folder):
                 yield broker, disk, partition
 
 

@@ -31,6 +31,7 @@ from tautolog.invariants.loading.twin import loading, raise_contained, twin_of
 from tautolog.sim import probes
 from tautolog.sim.disk import SimDisk
 from tautolog.sim.guarantees import CheckFailed, Guarantee
+from tautolog.sim.losses import Cause
 
 _COST_PER_LOOK: Final = 150
 _INHERITED: Final = {
@@ -63,7 +64,9 @@ class MetadataLoads(Check):
 
     def look(self, running: Running) -> None:
         for broker, disk in running:
-            if self._votes.get(broker.node_id) is not broker.quorum.election and not disk.damaged:
+            if self._votes.get(broker.node_id) is not broker.quorum.election and not disk.losses.changed(
+                Cause.CORRUPTION, state.PATH
+            ):
                 self._votes[broker.node_id] = broker.quorum.election
                 with loading(broker.node_id, "the vote"), disk.without_faults():
                     saved = state.load(disk)
@@ -96,7 +99,7 @@ class MetadataLoads(Check):
             )
             if broker.quorum.leader is not None:
                 yield Candidate("snapshot", offset, None, partial(self._check_snapshot, broker))
-            if not disk.damaged:
+            if not disk.is_damaged(METADATA_FOLDER):
                 check = partial(self._check_start, broker, disk)
                 yield Candidate((broker.node_id, "start"), offset // 64, broker.quorum.log.snapshot, check)
 

@@ -29,6 +29,7 @@ from tautolog.invariants.loading.recoveries import (
 from tautolog.invariants.loading.twin import loading, twin_of
 from tautolog.sim.disk import Event, SimDisk
 from tautolog.sim.guarantees import CheckFailed, Guarantee
+from tautolog.sim.losses import Cause
 
 _COST_PER_LOOK: Final = 400
 _RESERVE: Final[dict[Event, int]] = {
@@ -81,12 +82,12 @@ class PowerCutsAreSurvived(Check):
         if event in _RESERVE and "/" in path:
             folder = path.partition("/")[0]
             changed[folder] = min(_RESERVE[event], changed.get(folder, _RESERVE[event]))
-        elif event == "sync-begin" and changed and self._broken is None and not (disk.damaged or disk.lost_a_sync):
+        elif event == "sync-begin" and changed and self._broken is None and not disk.lost_a_sync:
             folders = sorted(changed.items(), key=lambda item: item[1])
             changed.clear()
             try:
                 for folder, reserve in folders:
-                    if self._credit > reserve:
+                    if self._credit > reserve and not disk.is_damaged(folder):
                         self._credit -= self._check(broker, disk, folder)
             except CheckFailed as error:
                 self._broken = error
@@ -96,7 +97,7 @@ class PowerCutsAreSurvived(Check):
             twin = twin_of(broker, disk.after_power_cut(folder, self))
             with loading(broker.node_id, "after a power cut, the metadata log"):
                 twin.quorum.log.open()
-            if twin.quorum.log.has_loss and not disk.exchanged:
+            if twin.quorum.log.has_loss and not disk.losses.of(Cause.MISTAKE, folder):
                 raise CheckFailed(broker.node_id, "a power cut would pass for a loss of metadata", Guarantee.DURABLE)
             return 2000 + 20 * (twin.quorum.log.end_offset - twin.quorum.log.start_offset)
         partitions = (one for one in broker.replicas.partitions.values() if one.log.folder == folder)

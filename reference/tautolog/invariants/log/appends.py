@@ -44,7 +44,7 @@ class Appends(Rule):
             replica.fail(f"{what} does not fit into its segment of {config.segment_bytes} bytes", Guarantee.PROGRESS)
         first = replica.at(replica.log.segments[-1].base_offset)
         # the age of a segment comes from its first header, which may be damaged
-        if entry.position and first is not None and first.batch.max_timestamp >= 0 and not replica.disk.damaged:
+        if entry.position and first is not None and first.batch.max_timestamp >= 0 and not replica.is_damaged:
             age_ms = batch.max_timestamp - first.batch.max_timestamp
             if age_ms > config.segment_ms:
                 text = f"{what} joins a segment that is {age_ms} ms older, but segment.ms is {config.segment_ms}"
@@ -96,7 +96,7 @@ class Checksums(Rule):
     def _append(
         self, replica: Replica, append: Callable[..., None], data: Buffer, batches: list[Batch], now: Instant
     ) -> None:
-        for batch in batches if any(node.disk.damaged for node in self.observer.nodes.values()) else ():
+        for batch in batches:
             if not check(data, batch.position, batch):
                 replica.fail(f"the damaged batch at offset {batch.base_offset} is copied", Guarantee.REPLICAS_AGREE)
         append(data, batches, now)

@@ -30,6 +30,7 @@ from tautolog.protocol.records.record import Record
 from tautolog.sim import probes
 from tautolog.sim.disk import SimDisk
 from tautolog.sim.guarantees import Guarantee
+from tautolog.sim.losses import Cause
 
 _Limits: TypeAlias = tuple[bool, int, int, int, int]
 
@@ -173,7 +174,7 @@ class Retention(Rule):
         continues_remote = not log.segments and not replica.partition.leads
         needs_room = replica.node.broker.tiering.needs_room
         # A damaged segment that no replica can repair goes at once, because the store has a good copy.
-        early = continues_remote or needs_room or replica.disk.damaged
+        early = continues_remote or needs_room or replica.is_damaged
         return max(allowed, told, remote.end_offset if early else remote.start_offset)
 
     def leading(self, replica: Replica) -> None:
@@ -436,9 +437,11 @@ class Recovery(Rule):
         key = replica.disk, replica.node.disk_number, replica.log.folder
         last, self._last[key] = self._last.get(key), replica
         probes.LOG_REPLACE.before(replica.log, partial(self._replacing, replica))
-        if last is None or last.closed or replica.disk.lost_records:
+        if last is None or last.closed:
             return
         for entry in self._durable(last, replica):
+            if replica.disk.losses.took(Cause.OF_SYNCED_DATA, replica.log.folder, entry.place):
+                continue
             own = replica.at(entry.end - 1)
             # A power cut can undo a round of the cleaner, so the batch may have more records again.
             same = own is not None and (own.data == entry.data or (replica.committed.compacted and replica.has(entry)))

@@ -30,7 +30,7 @@ class Sequences(Rule):
         last = _last_batches(replica, self.observer.nodes.values()).get(batch.producer_id)
         if last is None or not self._is_known(replica, last):
             return
-        if replica.disk.lost_records and any(replica.at(offset) is None for offset in range(last.end, entry.base)):
+        if replica.has_losses and any(replica.at(offset) is None for offset in range(last.end, entry.base)):
             return  # the last batch of this producer may be a damaged one, which the copy lacks
         what = f"producer {batch.producer_id} appends offset {entry.base} in epoch {batch.producer_epoch}"
         if batch.producer_epoch < last.batch.producer_epoch:

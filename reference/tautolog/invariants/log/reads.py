@@ -260,7 +260,7 @@ def _is_intact(records: bytes, batch: Batch) -> bool:
 def _check_records(replica: Replica, offset: int, data: PartitionData, *, committed: bool) -> None:
     records, position = bytes(data.records or b""), 0
     if (
-        replica.disk.damaged
+        replica.is_damaged
         and offset >= replica.log.unchecked_from
         and not all(map(partial(_is_intact, records), batches(records)))
     ):
@@ -381,7 +381,7 @@ class Lookups(Rule):
             for part in topic.partitions:
                 replica = node.replica(topic.name, part.partition_index)
                 # a search checks only the batch that it finds
-                if replica is not None and not part.error_code and not replica.disk.damaged:
+                if replica is not None and not part.error_code and not replica.is_damaged:
                     committed = body.isolation_level == _READ_COMMITTED
                     _check_listed(replica, wanted[topic.name, part.partition_index], part, committed=committed)
 

@@ -14,6 +14,7 @@ from tautolog.invariants.observer import Node, Observer, Replica, Rule
 from tautolog.sim import probes
 from tautolog.sim.disk import SimDisk
 from tautolog.sim.guarantees import Guarantee
+from tautolog.sim.losses import Cause
 
 
 class SettingAside(Rule):
@@ -26,7 +27,7 @@ class SettingAside(Rule):
 
     def watch(self, node: Node) -> None:
         """Read a disk whose stored bytes a fault has changed."""
-        if not node.disk.lost_records:
+        if not node.disk.losses.ever(Cause.OF_SYNCED_DATA):
             return
         with node.disk.without_faults():
             folders = [name.rstrip("/") for name in node.disk.list("") if "@" in name]

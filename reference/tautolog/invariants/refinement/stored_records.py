@@ -284,7 +284,7 @@ class StoredRecords:
             stored = replica.files.read(known.notes.get(folder, Note())) if old is None or is_stale else old.stored
             opened = None if partition is None else _opened(partition)
             is_member = opened is not None or _is_member(known.broker, story.key)
-            view = View(known.number, cause, stored, opened, is_member, known.disk.damaged)
+            view = View(known.number, cause, stored, opened, is_member, known.disk.is_damaged(folder))
             if old is None or cause is Cause.POWER_CUT or view[2:] != old[2:]:
                 replica.view = view
                 story.events.append(view)

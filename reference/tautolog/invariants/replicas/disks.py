@@ -94,7 +94,7 @@ class Disks(Rule):
 
     def look(self, node: Node) -> None:
         times, problem, storage = self._times[node], node.broker.disk.problem, node.disk.storage
-        if times.leaves or node.disk.broker_stops:
+        if times.leaves or node.is_stopping:
             return
         running = () if storage is None else storage.running_syncs
         state = "full" if node.disk.capacity is not None else (running[0], len(running[0].done)) if running else "good"

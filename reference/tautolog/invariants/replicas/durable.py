@@ -18,10 +18,10 @@ from __future__ import annotations
 
 import re
 from collections import defaultdict
-from collections.abc import Callable, Iterable, Iterator, Sequence
+from collections.abc import Iterable, Iterator, Sequence
 from contextlib import suppress
 from functools import partial
-from typing import Any, Final, TypeAlias
+from typing import Final
 
 import attrs
 
@@ -39,16 +39,13 @@ from tautolog.sim import probes
 from tautolog.sim.disk import ROOT, SimDisk
 from tautolog.sim.guarantees import Guarantee
 from tautolog.sim.inodes import File, FolderInode
+from tautolog.sim.losses import Cause, Loss, Place
 from tautolog.sim.object_store import Objects
 
 NAMED_MS: Final = 2000
 """The time until health must name the last copy of records that are set aside."""
 PARTITION: Final = re.compile(r"[^/]+@[\w-]{22}")
 """The name of a folder continues after this if its records are set aside, or deleted."""
-
-_Place: TypeAlias = tuple[int, int]
-"""The base offset and the leader epoch of a batch. An epoch has one leader, so the pair identifies the batch, also
-after a cleaner has changed the batch."""
 
 
 @attrs.define
@@ -57,16 +54,16 @@ class _Partition:
 
     topic_id: bytes
     history: Committed
-    entries: dict[_Place, Entry] = attrs.field(factory=dict)
+    entries: dict[Place, Entry] = attrs.field(factory=dict)
     start: int = 0
     compacted: bool = False
-    struck: set[_Place] = attrs.field(factory=set)
+    destroyed: set[Place] = attrs.field(factory=set)
     """The batches of which a fault has destroyed a durable copy."""
 
     def is_owed(self, entry: Entry) -> bool:
         """Whether neither retention, an unclean election nor a fault excuses the loss of a batch."""
         given_up = any(entry.epoch < epoch for epoch in self.history.permitted)
-        return entry.end > self.start and not given_up and (entry.base, entry.epoch) not in self.struck
+        return entry.end > self.start and not given_up and (entry.base, entry.epoch) not in self.destroyed
 
     def is_aborted(self, entry: Entry) -> bool:
         """Whether the next marker of its producer aborts a batch."""
@@ -138,8 +135,7 @@ class DurableRecords(Rule):
         if disk not in self._disks:
             for probe in probes.DISK_REMOVALS:
                 probe.before(disk, partial(self._touches, disk))
-            for fault in probes.DISK_LOSSES:
-                fault.around(disk, partial(self._fault, disk))
+            disk.losses.observers.append(self._lose)
         self._disks[disk] = []
 
     def _touches(self, disk: SimDisk, path: str, target: object = None, *_: object) -> None:
@@ -151,19 +147,14 @@ class DurableRecords(Rule):
                 files = [file for _, file in durable_files(disk, match[0]) if node in {file, file.folder}]
                 self._disks[disk] += [(folder, bytes(file.durable)) for file in files]
 
-    def _fault(self, disk: SimDisk, fault: Callable[..., None], *arguments: Any, **options: Any) -> None:
-        before = {
-            folder: [bytes(file.durable) for _, file in durable_files(disk, folder)] for folder in self._partitions
-        }
-        fault(*arguments, **options)
-        for folder, contents in before.items():
-            after = [file.durable for _, file in durable_files(disk, folder)]
-            for content in contents:
-                if content not in after:  # damage may also cost the batches behind it
-                    # If it hits an offset or an epoch, a leader shows the same batch at another place, until a repair.
-                    damaged = [bytes(other) for other in after if len(other) == len(content) and other not in contents]
-                    for version in (content, *damaged):
-                        self._partitions[folder].struck.update(_place(batch) for batch in _batches(version))
+    def _lose(self, losses: list[Loss]) -> None:
+        for loss in losses:
+            match = PARTITION.match(loss.folder)
+            if loss.cause is not Cause.POWER_CUT and match and (known := self._partitions.get(match[0])):
+                known.destroyed |= loss.destroyed | loss.stranded
+                # After damage to an offset or an epoch, a leader shows the same batch at another place, until a repair.
+                if loss.cause in Cause.CORRUPTION | Cause.SPOILING | Cause.CHANGED_FILE:
+                    known.destroyed |= loss.appeared
 
     def stepped(self, node: Node) -> None:
         """Look for the committed records in the bytes that this step has touched."""
@@ -255,7 +246,7 @@ def _batches(content: bytes) -> Iterator[Batch]:
         yield from batches(content)
 
 
-def _place(batch: Batch) -> _Place:
+def _place(batch: Batch) -> Place:
     return batch.base_offset, batch.leader_epoch
 
 

@@ -99,8 +99,12 @@ class Replication(Rule):
             return
         for node in self.observer.nodes.values():
             other = node.replicas.get((committed.topic, committed.partition))
-            intact = node.disk.number == node.disk_number and not node.disk.lost_records
-            if other is None or other.committed is not committed or not intact:
+            if (
+                other is None
+                or other.committed is not committed
+                or node.disk.number != node.disk_number
+                or other.has_losses
+            ):
                 continue
             if _has_committed(other) and other.is_durable(committed.end):
                 text = f"broker {node.node_id} has synced the committed records below offset {committed.end}"
@@ -191,7 +195,7 @@ class Replication(Rule):
             return []
         state = topic.partitions[committed.partition]
         # The metadata cannot know what a fault has done to a disk. `_may_lose` judges the election of such a replica.
-        if replica.node.disk.lost_records and not replica.leads:
+        if replica.has_losses and not replica.leads:
             return [] if state.isr == [replica.node.node_id] else state.isr  # an only replica whose log has opened late
         return [*state.isr, *state.elr]
 
@@ -209,7 +213,7 @@ class Replication(Rule):
                 continue
             if node.disk.number != node.disk_number:  # its last fetch can arrive after its disk was replaced
                 continue
-            if node.disk.storage is None and node.disk.lost_records:  # or after a fault has damaged its stopped disk
+            if node.disk.storage is None and replica.has_losses:  # or after a fault has damaged its stopped disk
                 continue
             if not _has_committed(replica) and replica.end >= committed.end:
                 problem, guarantee = "has other ones", Guarantee.REPLICAS_AGREE

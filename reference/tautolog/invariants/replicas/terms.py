@@ -19,6 +19,7 @@ from tautolog.protocol.messages.alter_partition import AlterPartitionRequest, Br
 from tautolog.protocol.messages.fetch import FetchPartition
 from tautolog.sim import probes
 from tautolog.sim.guarantees import Guarantee
+from tautolog.sim.losses import Cause
 
 
 class LeaderEpochs(Rule):
@@ -94,9 +95,9 @@ def _positions(leader: Replica) -> Iterator[tuple[FetchPartition, bool]]:
         yield position(leader.end, -1, current - 1), False
     if leader.committed.compacted:  # the copy does not show where an epoch has ended
         return
-    # No checksum covers an epoch. The disk knows the original bytes only of `spoil`, and only until its directory is exchanged.
-    may_be_wrong = leader.disk.damaged_anywhere or (leader.disk.exchanged and leader.disk.was_spoiled)
-    entries = [entry for entry in leader.entries if 0 <= entry.epoch <= current or not may_be_wrong]
+    # No checksum covers an epoch, so a fault may have changed it.
+    changed = {place for loss in leader.disk.losses.ever(Cause.ANY, leader.log.folder) for place in loss.appeared}
+    entries = [entry for entry in leader.entries if 0 <= entry.epoch <= current or entry.place not in changed]
     ends = {entry.epoch: entry.end for entry in entries}
     bases = {leader.end, *(entry.base for entry in entries)}
     for epoch, end in list(ends.items())[-3:]:

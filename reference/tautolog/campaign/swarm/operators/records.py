@@ -20,6 +20,7 @@ from tautolog.protocol.records.batch import batches, check, parse, stamp
 from tautolog.protocol.records.codecs import Codec, packed
 from tautolog.protocol.records.record import Record, build, records
 from tautolog.sim.clients.scripts import Script
+from tautolog.sim.losses import Cause
 
 LATEST, EARLIEST, NEWEST, EARLIEST_LOCAL, LATEST_TIERED = -1, -2, -3, -4, -5
 _SINCE: Final = {NEWEST: 7, EARLIEST_LOCAL: 8, LATEST_TIERED: 9}
@@ -159,7 +160,7 @@ class Records(Contents):
                 return UNREAD
             if not all(check(data, batch.position, batch) for batch in batches(data)):
                 # As in Kafka, the broker sends what the disk returns, and the consumer notices the damage.
-                if not self._is_damaged(broker):
+                if not self._is_damaged(broker, subject):
                     self.complain(f"a batch of {subject.name} has a wrong checksum")
                 return UNREAD
             found += (record for record in records(data) if record.offset >= offset)
@@ -169,8 +170,10 @@ class Records(Contents):
             yield from self.stream.pick([self._search] * 3 + [self._end_of_epoch])(broker, subject, log, ends)
         return log
 
-    def _is_damaged(self, broker: int) -> bool:
-        return self.cluster.brokers[broker - 1].disk.damaged
+    def _is_damaged(self, broker: int, subject: Subject) -> bool:
+        disk = self.cluster.brokers[broker - 1].disk
+        folders = (loss.folder for loss in disk.losses.ever(Cause.ANY))
+        return any(folder.startswith(f"{subject.name}-") and disk.is_damaged(folder) for folder in folders)
 
     def _search(self, broker: int, subject: Subject, log: Log, _: dict[int, int]) -> Script[None]:
         near = self.stream.pick(log.records).timestamp + self.stream.between(-1, 1)
@@ -179,7 +182,7 @@ class Records(Contents):
         least = max(record.timestamp for record in log.records) if timestamp == NEWEST else timestamp
         later = [(one.offset, one.timestamp) for one in log.records if one.timestamp >= least >= 0]
         answer = yield from self._find(broker, subject, timestamp)
-        if answer is not None and not self._is_damaged(broker):  # as in Kafka, a search checks no checksum
+        if answer is not None and not self._is_damaged(broker, subject):  # as in Kafka, a search checks no checksum
             self.expect(f"the record for {timestamp}", (answer.offset, answer.timestamp), (later or [(-1, -1)])[0])
 
     def _end_of_epoch(self, broker: int, subject: Subject, _: Log, ends: dict[int, int]) -> Script[None]:
