@@ -6,8 +6,10 @@ others have all kinds of faults (Groce et al., Swarm Testing, 2012). The plan is
 
 from __future__ import annotations
 
-from collections.abc import Callable, Sequence
+from collections.abc import Callable, Iterator, Sequence
 from typing import Final
+
+import attrs
 
 from tautolog.campaign.profiles import Profile
 from tautolog.history.recorder import Recorder
@@ -20,11 +22,12 @@ from tautolog.sim.triggers import Triggers
 from tautolog.sim.world import World
 
 _CLIENTS: Final = "client-"
+_BEFORE_A_BLACKOUT: Final = ("", "", "", "sync", "synced", "transaction-record", "group-record", "group-record")
 _ONE_WAY: Final = {"cut-requests": True, "cut-answers": False}
 
 
 def kinds_of(profile: Profile, fsync: Fsync) -> tuple[str, ...]:
-    """The kinds of faults for a profile. Faults that lose unsynced data are only used with `--fsync always`."""
+    """The kinds of faults for a profile. Without `--fsync always`, only `draw_blackouts` adds those that lose unsynced data."""
     return profile.faults + (profile.durable_faults if fsync is Fsync.ALWAYS else ())
 
 
@@ -45,6 +48,26 @@ def draw_plan(
         else:
             plan.append(draw_fault(stream, kind, at_ms, brokers, clients))
     return sorted(plan, key=lambda fault: (fault.at_ms, fault.kind, fault.target))
+
+
+def draw_blackouts(stream: Stream, brokers: Sequence[str], seconds: int, *, after_ms: int) -> Iterator[Fault]:
+    """Cut the power of all brokers or of one, up to three times. Clients need time between the cuts, or there is nothing to lose."""
+    count = stream.between(1, 3)
+    share_ms = seconds * 800 // count
+    for turn in range(count):
+        at_ms = after_ms + turn * share_ms + stream.between(share_ms // 2, share_ms)
+        event = stream.pick(_BEFORE_A_BLACKOUT)
+        trigger = Fault(at_ms, "", (), on=event, skip=stream.below(4) if event else 0)
+        delay_us = stream.below(stream.pick([1, 300, 3000, 30_000]))
+        victims = brokers if stream.below(5) else [stream.pick(brokers)]
+        if not stream.below(4):  # the next process finds records that nobody has synced, and may build on them
+            for broker in victims:
+                yield attrs.evolve(trigger, kind="kill", target=(broker,), for_ms=1, delay_us=delay_us)
+            delay_us += 1000 * stream.between(2, stream.pick([50, 1500]))
+        spread_us = stream.pick([1, 1, 1, 20_000])
+        for broker in victims:
+            for_ms, own_us = stream.between(1, 400), delay_us + stream.below(spread_us)
+            yield attrs.evolve(trigger, kind="power-off", target=(broker,), for_ms=for_ms, delay_us=own_us)
 
 
 def _rolling_restart(stream: Stream, at_ms: int, brokers: Sequence[str]) -> list[Fault]:

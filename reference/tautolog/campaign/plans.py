@@ -1,6 +1,7 @@
 """Runs the plan of a campaign again. Has the plans that show known bugs.
 
 The `workload` of such a plan names the profile, the number of brokers, the clients and the duration, and for `swarm` the focus and the features.
+With `blackouts`, the power cuts of a fixed workload may lose recent records (`blackouts.py`).
 A plan of release 0.4 may also name a `drill`, which is a test now and does not run.
 The `settings` are `fsync`, the random decisions that are `constant`, and the version of
 Tautolog that made the plan. They can also have `configs`, which replace configs of the brokers, `models`: the steps of the brokers must be
@@ -22,6 +23,7 @@ from tautolog.campaign.old_names import TESTS_OF_DRILLS
 from tautolog.campaign.profiles import PROFILES
 from tautolog.campaign.run import Result, Run
 from tautolog.campaign.swarm.features import Feature, Focus, Mix, draw_mix
+from tautolog.campaign.swarm.shipped import SUBJECTS
 from tautolog.core.broker import Broker
 from tautolog.core.configs.broker import BrokerConfig
 from tautolog.core.runtime.protections import Protection
@@ -36,7 +38,18 @@ from tautolog.sim.shrinking import STREAMS
 KNOWN_BUGS: Final = Path(__file__).with_name("known_bugs")
 """The folder with the plans of known bugs. The name of each file is the protection that the plan switches off."""
 SETTINGS: Final = ("fsync", "constant", "tautolog", "configs", "models", "members", "checks", "checksums")
-WORKLOAD: Final = ("profile", "brokers", "seconds", "clients", "focus", "features", "slow_links", "drill")
+WORKLOAD: Final = (
+    "profile",
+    "brokers",
+    "seconds",
+    "clients",
+    "focus",
+    "features",
+    "slow_links",
+    "shipped",
+    "blackouts",
+    "drill",
+)
 MOST_BROKERS: Final = 99
 MODELS: Final = ("quorum", "replication-elr", "groups")
 """The models that a plan can name."""
@@ -96,6 +109,11 @@ def run_plan(plan: Plan, watch: Watch | None = None, *, all_clients: bool = Fals
         raise PlanError("has a workload without a list of 'clients'")
     if "drill" in work and (work["drill"] not in list(TESTS_OF_DRILLS) or not PROFILES[work["profile"]].swarm):
         raise PlanError(f"has a workload with a wrong 'drill': {work['drill']}")
+    blackouts = work.get("blackouts")
+    if blackouts is not None and (type(blackouts) is not bool or PROFILES[work["profile"]].swarm or checks):
+        raise PlanError(
+            f"has a workload with a wrong 'blackouts': {blackouts}; a fixed workload with all checks can have true"
+        )
     for fault in plan.faults:
         needs_broker = fault.kind == "wipe" or FAULTS[fault.kind].layer in _OF_BROKERS
         if needs_broker and fault.target[0] in work["clients"]:
@@ -115,6 +133,7 @@ def run_plan(plan: Plan, watch: Watch | None = None, *, all_clients: bool = Fals
         members=members,
         mix=_mix(plan, choices),
         checks=None if checks is None else Checks.CLIENTS,
+        blackouts=blackouts,
         make_broker=Broker if watch is None else watch.make_broker,
     )
     if watch is not None:
@@ -135,6 +154,11 @@ def _mix(plan: Plan, choices: Choices) -> Mix | None:
     features, slow_links = work.get("features"), work.get("slow_links", False)
     if type(slow_links) is not bool or (slow_links and not PROFILES[work["profile"]].swarm):
         raise PlanError(f"has a workload with a wrong 'slow_links': {slow_links}; the profile swarm can have true")
+    shipped, subjects = work.get("shipped", []), list(SUBJECTS) if PROFILES[work["profile"]].swarm else []
+    if not isinstance(shipped, list) or any(name not in subjects for name in shipped):
+        raise PlanError(
+            f"has a workload with a wrong 'shipped': {shipped}; the profile swarm has {', '.join(SUBJECTS)}"
+        )
     if not PROFILES[work["profile"]].swarm:
         if features is not None or "focus" in work:
             raise PlanError(f"has 'features' or a 'focus', but the profile {work['profile']} has none")
@@ -147,7 +171,7 @@ def _mix(plan: Plan, choices: Choices) -> Mix | None:
     if plan.settings.get("members") or plan.settings.get("models"):
         raise PlanError("has 'members' or 'models', but the profile swarm has none")
     fsync = Fsync(plan.settings["fsync"])
-    return draw_mix(
+    mix = draw_mix(
         choices,
         fsync,
         focus=Focus(focus),
@@ -156,6 +180,7 @@ def _mix(plan: Plan, choices: Choices) -> Mix | None:
         seconds=work["seconds"],
         slow_links=slow_links,
     )
+    return attrs.evolve(mix, shipped=tuple(shipped))
 
 
 def _is_member(options: Any) -> bool:

@@ -15,7 +15,7 @@ CLIENT = ("client-kill", "client-pause", "client-power-off")
 DISK = ("disk-full", "disk-slow", "disk-stall", "write-error", "read-error")
 CLOCK = ("clock-drift", "clock-forward", "clock-back")
 POWER = ("power-off",)
-"""Faults that lose data that was not synced. Other profiles use them only if the broker syncs each acknowledged record."""
+"""Faults that lose data that was not synced. Other profiles use them only if the broker syncs."""
 SYNC = ("sync-error",)
 
 
@@ -27,7 +27,7 @@ class Profile:
     text: str
     faults: tuple[str, ...] = ()
     durable_faults: tuple[str, ...] = ()
-    """Faults that are added with `--fsync always`."""
+    """Faults that are added with `--fsync always`. With `interval`, half of the seeds of such a profile have blackouts."""
     brokers: int = 1
     """The number of brokers. With three or more, every partition is replicated and producers use acks=all."""
     seconds: int = 20
@@ -62,6 +62,8 @@ class Profile:
     """How many of a million seeds of `swarm` have faults beyond the guarantees (`tautolog.campaign.healing`)."""
     all_features: bool = False
     """Whether some seeds have planned pairs of features (`swarm.pairs`)."""
+    blackout_ppm: int = 0
+    """How many of a million of the other seeds of `swarm` cut the power with `--fsync interval` (`tautolog.campaign.blackouts`)."""
 
 
 _ALL = NETWORK + PROCESS + CLIENT + DISK + CLOCK
@@ -79,6 +81,7 @@ PROFILES: Final = {
             swarm=True,
             healing_ppm=350_000,
             all_features=True,
+            blackout_ppm=250_000,
         ),
         Profile(
             "healing",
@@ -86,6 +89,14 @@ PROFILES: Final = {
             traceable=False,
             swarm=True,
             healing_ppm=1_000_000,
+        ),
+        Profile(
+            "blackout",
+            "only those seeds of swarm in which the power of one broker or of all fails with --fsync interval",
+            fsync="interval",
+            traceable=False,
+            swarm=True,
+            blackout_ppm=1_000_000,
         ),
         Profile("calm", "no faults"),
         Profile("network", "slow, lossy, blocked and reset connections", NETWORK),

@@ -19,14 +19,15 @@ import attrs
 from tautolog import __version__
 from tautolog.campaign import endless_steps, sharing
 from tautolog.campaign.applications import SharedState
+from tautolog.campaign.blackouts import Blackouts
 from tautolog.campaign.ending import Ending
-from tautolog.campaign.faults import Nemesis
+from tautolog.campaign.faults import Nemesis, draw_blackouts
 from tautolog.campaign.healing.ending import HealingEnding
 from tautolog.campaign.healing.workload import HEALING_RULES, Healing
 from tautolog.campaign.old_names import OldResult
 from tautolog.campaign.participants import Participants
 from tautolog.campaign.profiles import POWER, Profile
-from tautolog.campaign.swarm import settings
+from tautolog.campaign.swarm import settings, shipped
 from tautolog.campaign.swarm.clients import Swarm, rules_of
 from tautolog.campaign.swarm.ending import SwarmEnding
 from tautolog.campaign.swarm.faults import prepare_world
@@ -38,6 +39,7 @@ from tautolog.campaign.swarm.tolerance import Tolerance
 from tautolog.campaign.workload import Workload
 from tautolog.core.broker import Broker
 from tautolog.core.configs.definitions import Resource
+from tautolog.core.metadata.names import SHARE_STATE_TOPIC
 from tautolog.core.runtime.limits import SHIPPED
 from tautolog.core.runtime.node import Request
 from tautolog.core.runtime.ports import Instant
@@ -136,13 +138,23 @@ def _rare_collections() -> Iterator[None]:
         gc.set_threshold(*thresholds)
 
 
+def _focus(choices: Choices, profile: Profile, fsync: Fsync | None) -> Focus | None:
+    """Draw whether a seed has one of the focuses whose faults may lose records."""
+    if choices.stream("mix/healing").happens(profile.healing_ppm):
+        return Focus.HEALING
+    if fsync in {None, Fsync.INTERVAL} and choices.stream("mix/blackout").happens(profile.blackout_ppm):
+        return Focus.BLACKOUT
+    return None
+
+
 class Run:
     """One run. `without` switches protections of the brokers off. `traced` writes traces of model events.
 
     By default, the faults and the clients come from `choices`. `plan` gives other faults, and `clients` the names of the only clients
     that run. `configs` replace configs of the brokers, and the traces must conform to `models`. Tests can pass another
     `make_broker` for a broker with a defect. The profile `swarm` draws its `mix`, unless it gets one, and also `fsync` if that is None.
-    `checks` replaces the usual choice of `Checks`.
+    `checks` replaces the usual choice of `Checks`. `blackouts` says whether a fixed workload has the power cuts and the checks of
+    `blackouts.py`; by default, a seed that draws its faults decides.
     """
 
     def __init__(
@@ -162,13 +174,15 @@ class Run:
         members: Mapping[str, Mapping[str, Any]] | None = None,
         mix: Mix | None = None,
         checks: Checks | None = None,
+        blackouts: bool | None = None,
     ) -> None:
         self.without = tuple(sorted(without))
         if profile.swarm:
-            healing = choices.stream("mix/healing").happens(profile.healing_ppm)
             if mix is None and profile.all_features:
                 mix = planned_mix(choices, seed, fsync)
-            mix = mix or draw_mix(choices, fsync, focus=Focus.HEALING if healing else None)
+            if mix is None:
+                mix = draw_mix(choices, fsync, focus=_focus(choices, profile, fsync))
+                mix = attrs.evolve(mix, shipped=shipped.draw_subjects(choices.stream("mix/shipped"), mix))
             mix = attrs.evolve(mix, settings={**settings.broker_settings(choices, mix), **(configs or {})})
             profile, fsync = attrs.evolve(profile, brokers=mix.brokers, seconds=mix.seconds), mix.fsync
         self.mix = mix
@@ -200,7 +214,8 @@ class Run:
         else:
             self.participants = Swarm(self.world, self.shared, mix, make_broker)
             prepare_world(self.world, [broker.name for broker in self.participants.brokers])
-        self.checks = checks or self._usual_checks()
+        self.checks = Checks.ALL if blackouts else checks or self._usual_checks()
+        self._has_blackouts = self._draw_blackouts(plan) if blackouts is None else blackouts
         self._checks = self._make_checks()
         if not self._healing:  # its clients may get any error, also from a clone that is none of the brokers
             self.participants.on_answer = self._heard
@@ -216,6 +231,14 @@ class Run:
     @property
     def _healing(self) -> bool:
         return isinstance(self.participants, Healing)
+
+    def _draw_blackouts(self, plan: Sequence[Fault] | None) -> bool:
+        """The models of whole protocols lose no committed record, so a run with their traces has none."""
+        if self.mix is not None:
+            return self.mix.focus is Focus.BLACKOUT
+        is_usual = plan is None and self.checks is Checks.ALL and self._traces is None
+        is_possible = is_usual and self.fsync is Fsync.INTERVAL and bool(self.profile.durable_faults)
+        return is_possible and self.world.choices.stream("mix/blackout").happens(500_000)
 
     def _usual_checks(self) -> Checks:
         """With a mistake on purpose, a fixed workload must reach the damage. Stored plans and the controls exist to show it."""
@@ -234,7 +257,8 @@ class Run:
         if self.mix is None:  # such a run is many times longer, and would spend most of its time in loads
             loads = [Seldom(check, max(self.profile.seconds // 5, 1)) for check in loads]
         servers = Connections(self.participants.brokers)
-        self._observer = steps.observer(self.fsync, self.world, Interruptions)
+        more = [partial(Blackouts, participants=self.participants)] if self._has_blackouts else []
+        self._observer = steps.observer(self.fsync, self.world, Interruptions, *more)
         return [self._observer, *loads, RemoteObjects(self.world.store), servers]
 
     def _watched(self, make_broker: Callable[..., Broker], disk: SimDisk, *arguments: Any, **options: Any) -> Broker:
@@ -283,7 +307,8 @@ class Run:
             about |= {**self.mix.as_json(), "configs": self.mix.settings, "limits": settings.tiny(self.world.limits)}
             rules = HEALING_RULES if self._healing else rules_of(self.mix)
         self.recorder.note("cluster", "run", about)
-        self.recorder.note("cluster", "rules", rules)
+        if not self._has_blackouts:
+            self.recorder.note("cluster", "rules", rules)
         try:
             self._set_up()
             if len(self.brokers) > 1 or self.checks is Checks.ALL:
@@ -299,6 +324,8 @@ class Run:
             error = failure.__cause__
             named = {} if (guarantee := guarantee_of(error)) is None else {"guarantee": str(guarantee)}
             self.recorder.note(failure.process, "failed", f"{type(error).__name__}: {error}", **named)
+        if self._has_blackouts:  # they depend on what was lost
+            self.recorder.note("cluster", "rules", self._observer.rule(Blackouts).rules(rules))
         self.world.freeze()
         self.recorder.close()
         return self._check()
@@ -353,6 +380,10 @@ class Run:
         start_ms = self.world.now_ns // 1_000_000
         if self._plan is None:
             self._plan = self.participants.faults(start_ms)
+            if self._has_blackouts:
+                stream = self.world.choices.stream("faults/blackouts")
+                cuts = draw_blackouts(stream, self.brokers, self.profile.seconds, after_ms=start_ms)
+                self._plan = sorted([*self._plan, *cuts], key=lambda fault: fault.at_ms)
         missing = {name for fault in self._plan for name in fault.target if name[0] != "@"} - self.world.machines.keys()
         if missing:
             raise PlanError(f"has a fault of {min(missing)}, which is not in the run")
@@ -381,7 +412,10 @@ class Run:
         """Each run checks single records with the models `share` and `remote-storage`."""
         try:
             read = {index: offsets for (topic, index), offsets in self.shared.read.items() if topic == sharing.TOPIC}
-            self._share.check(read if self.mix is not None and self.mix.transactions else None)
+            losses = self._observer.rule(Blackouts).first_loss_ns if self._has_blackouts else {}
+            self._share.check(
+                read if self.mix is not None and self.mix.transactions else None, losses.get(SHARE_STATE_TOPIC)
+            )
             self._remote.check()
         except CheckFailed as error:
             raise NodeFailed(self.brokers[error.node_id - 1], error) from error
@@ -408,6 +442,8 @@ class Run:
         else:
             waiting = Ending(self.participants, self.nemesis, committed_only=self.profile.transactions).run()
         if not waiting:
+            if self._has_blackouts and (broken := next(self._observer.rule(Blackouts).broken(self._share), None)):
+                raise NodeFailed(self.brokers[0], broken) from broken
             self._check_cluster([check.finish for check in self._checks])
         value = {"converged": not waiting, "waiting": waiting, "after_ms": (self.world.now_ns - began_ns) // 1_000_000}
         self.recorder.note("cluster", "quiet", value)
@@ -448,6 +484,7 @@ class Run:
                     "seconds": self.profile.seconds,
                     "clients": [process.host for process in self.participants.clients],
                     **({} if self.mix is None else self.mix.as_json()),
+                    **({"blackouts": True} if self._has_blackouts and self.mix is None else {}),
                 },
                 digest=digest,
             ).with_checksums(),

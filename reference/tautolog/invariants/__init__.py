@@ -13,7 +13,7 @@ disk, and not the broker, whether data is durable. A run makes limits tiny by gi
 
 * An unclean election may lose committed records. After it, the replicas are compared only from the end of the new leader's log on. It
   must not lose a record that is published in the object store.
-* After a fault that lets a disk return wrong bytes, the checks stay on, and read the intact batches of that disk.
+* A check excuses only what a fault has destroyed (`sim/losses.py`). In a damaged log, it reads the intact batches.
 * A run ends only when the cluster is healthy, because the protections against data loss must not stop it after faults that its guarantees
   cover. Only records that are set aside after an unclean election or behind damaged bytes may wait for an operator, and those
   of which no broker can know that they were uncommitted (`campaign/swarm/interruptions.py`).

@@ -141,7 +141,7 @@ class LogCopy(Entries):
         super().__init__()
         self.log = log
         self.disk = disk
-        self._corruptions = len(disk.losses.of(Cause.CORRUPTION, log.folder))
+        self._earlier_losses = len(disk.losses.ever(Cause.ANY, log.folder))
         self.start, self.end = log.start_offset, log.end_offset
         self.durable_end = log.recovery_point
         """All batches below it were found on the durable part of the disk."""
@@ -191,17 +191,24 @@ class LogCopy(Entries):
         if end_offset > self.durable_end:
             for entry in self.between(self.durable_end, end_offset):
                 is_stored = self.disk.durable_read(entry.path, entry.position, len(entry.data)) == entry.data
-                if not is_stored and not self._is_corrupted(entry):
+                if not is_stored and entry.place not in self._destroyed_since_opening(Cause.CORRUPTION):
                     return False
                 self.durable_end = entry.end
         return True
 
-    def _is_corrupted(self, entry: Entry) -> bool:
-        """Only a fault after the opening counts. A batch that the log has fetched again since must become durable again."""
-        return any(
-            entry.place in loss.destroyed
-            for loss in self.disk.losses.of(Cause.CORRUPTION, self.log.folder)[self._corruptions :]
-        )
+    def intact_end(self) -> int:
+        """The offset of the first synced batch that a fault has destroyed, or the end. A batch that the log has got again is intact."""
+        losses, folder = self.disk.losses, self.log.folder
+        misplaced = losses.misplaced(folder)
+        offsets = [offset for offset, _ in self._destroyed_since_opening(Cause.OF_SYNCED_DATA | Cause.WIPE)]
+        for offset, _ in (place for loss in losses.of(Cause.OF_SYNCED_DATA, folder) for place in loss.destroyed):
+            if (entry := self.at(offset)) is None or entry.place in misplaced:
+                offsets.append(offset)
+        return min(offsets, default=self.end)
+
+    def _destroyed_since_opening(self, causes: Cause) -> set[Place]:
+        losses = self.disk.losses.ever(Cause.ANY, self.log.folder)[self._earlier_losses :]
+        return {place for loss in losses if loss.cause in causes for place in loss.destroyed}
 
 
 def _in_order(entries: list[Entry], start: int, end: int) -> list[Entry]:

@@ -373,6 +373,9 @@ class Rule:
     def committing(self, replica: Replica, entry: Entry) -> None:
         """A batch is committed for the first time."""
 
+    def losing(self, replica: Replica, entry: Entry) -> None:
+        """A new leader lacks a batch that an earlier one has committed."""
+
     def began_again(self, committed: Committed) -> None:
         """After an unclean election, the committed records are those of the new leader."""
 

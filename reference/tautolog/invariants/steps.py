@@ -32,6 +32,7 @@ from tautolog.invariants.progress import Progress
 from tautolog.invariants.replicas.copying import FetchLimits, FollowerFetches
 from tautolog.invariants.replicas.disks import Disks
 from tautolog.invariants.replicas.durable import DurableRecords
+from tautolog.invariants.replicas.lost import LostRecords
 from tautolog.invariants.replicas.replication import Replication
 from tautolog.invariants.replicas.terms import LeaderEpochs, Proposals
 from tautolog.invariants.requests.fatal_errors import FatalErrors
@@ -43,6 +44,7 @@ RULES: Final = (
     Decisions,  # it notes the unclean elections
     OwnMoves,
     Replication,  # the others use the committed records that it collects
+    LostRecords,
     LeaderEpochs,
     Proposals,
     FollowerFetches,

@@ -505,12 +505,12 @@ class SimDisk:
         if directory.number != self.number:
             cause = Cause.OTHER_DIRECTORY
         self.number, own = directory.number, self._own_files()
-        for spoiled in self.unrepaired:  # checks no longer know the original bytes
-            self.losses.note(Cause.CHANGED_FILE, spoiled.path)
+        # From now on, checks do not know the original bytes of spoiled batches. So these count as destroyed.
+        before = {path: self._intact(file, file.content, 0, len(file.content)) for path, file in self._files(TOP)}
         self._spoiled.clear()
         self._repairs.clear()
-        with self._recording(cause):
-            self.system.mount(_with_root(directory.files.copy(durable=False)), boot=False)
+        self.system.mount(_with_root(directory.files.copy(durable=False)), boot=False)
+        self.losses.compare(cause, before, self._contents(TOP))
         for name, content in self._own_files().items():
             if content != own[name] or cause is Cause.OTHER_DIRECTORY:
                 self.losses.note(cause, name)

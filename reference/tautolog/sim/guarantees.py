@@ -42,6 +42,7 @@ class Guarantee(StrEnum):
     ONE_OWNER = "in a group, a partition has one owner"
     FENCED_MEMBER = "a member that was replaced must not commit"
     COMMITTED_OFFSETS = "a group gets back the offset that it committed last"
+    NO_SKIPPED_RECORDS = "a group that resumes from its committed offset skips no record"
     SHARED_RECORDS = (
         "a share group gives a record to one member at a time, until it is acknowledged or at its delivery limit"
     )

@@ -97,6 +97,11 @@ class Losses:
         """Whether such a fault has taken a batch from a log of the present disk."""
         return any(loss.takes(place) for loss in self.of(causes, folder))
 
+    def misplaced(self, folder: str) -> set[Place]:
+        """Where batches seem to be whose offset or epoch a fault has changed. A copy of the directory may bring them back."""
+        losses = self.ever(Cause.CORRUPTION | Cause.SPOILING | Cause.CHANGED_FILE, folder)
+        return {place for loss in losses if loss.destroyed for place in loss.appeared}
+
     def note(self, cause: Cause, path: str) -> None:
         """Record a fault that concerns a file, and destroys no batch."""
         folder = top_folder(path)

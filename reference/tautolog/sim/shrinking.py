@@ -73,6 +73,8 @@ def _fewer_features(plan: Plan) -> Iterator[Plan]:
         return
     if plan.workload.get("slow_links"):
         yield _with(plan, slow_links=False)
+    for shipped in _parts(plan.workload.get("shipped", ())):
+        yield _with(plan, shipped=list(shipped))
     for features in _parts(plan.workload["features"]):
         yield _with(plan, features=list(features))
     yield attrs.evolve(plan, settings={**plan.settings, "fsync": "always"})

@@ -22,7 +22,7 @@ from tautolog.campaign.applications import (
     SharedState,
 )
 from tautolog.campaign.participants import Make, Participants
-from tautolog.campaign.swarm import neighbours, repairs, settings, tiering
+from tautolog.campaign.swarm import neighbours, repairs, settings, shipped, tiering
 from tautolog.campaign.swarm.aiming import draw_aimed_faults
 from tautolog.campaign.swarm.faults import draw_bad_disks, draw_damaged_metadata, draw_faults, draw_new_disks
 from tautolog.campaign.swarm.features import Feature, Focus, Mix
@@ -130,6 +130,10 @@ class Swarm(Participants):
     def faults(self, after_ms: int) -> list[Fault]:
         brokers, clients = [one.name for one in self.brokers], [one.host for one in self.clients]
         faults = draw_faults(self.world.choices.stream("faults"), self.mix, brokers, clients, after_ms=after_ms)
+        if (
+            self.mix.focus is Focus.BLACKOUT
+        ):  # the run adds the power cuts; a cluster that is mostly down has little to lose
+            return faults if self.world.choices.stream("faults/others").happens(300_000) else []
         if Feature.NEW_DISKS in self.mix:
             faults += draw_new_disks(
                 self.world.choices.stream("faults/new-disks"), self.mix, brokers, after_ms=after_ms
@@ -173,7 +177,8 @@ class Swarm(Participants):
             throttles = self._stream("throttles")
             moving = partial(MovingApplication, mix=mix, throttles=throttles if throttles.happens(400_000) else None)
             self.add(self.others, "mover", self.client(Admin, moving, request_timeout_ms=3 * timeout))
-        self.operators.populate()
+        if mix.focus is not Focus.BLACKOUT:  # operators expect each acknowledged change to stay
+            self.operators.populate()
         if self.neighbours is not None:
             self.neighbours.start()
 
@@ -241,6 +246,8 @@ class Swarm(Participants):
     def _joining(self, stream: Stream) -> dict[str, Any]:
         timeout = self._timeout_ms
         session_ms = stream.between(2 * timeout, 3 * timeout)
+        if shipped.GROUP_SESSIONS in self.mix.shipped:
+            session_ms += int(self.settings["group.min.session.timeout.ms"])
         return self._consuming(stream) | {
             "session_timeout_ms": session_ms,
             "heartbeat_interval_ms": session_ms // 4,

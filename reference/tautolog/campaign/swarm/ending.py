@@ -115,6 +115,8 @@ class SwarmEnding(Ending):
         super().__init__(participants, nemesis, committed_only=participants.mix.transactions)
         self._swarm = participants
         self._mix = participants.mix
+        if self._mix.shipped:  # one session may take 45 seconds
+            self.finish_ms *= 3
         timeouts = {"request_timeout_ms": 3 * self._mix.timeout_ms}
         self._reading |= timeouts
         self._prober = self._start("last-producer", Producer, _Prober, **timeouts)

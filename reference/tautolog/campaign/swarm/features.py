@@ -124,9 +124,15 @@ class Focus(StrEnum):
     """The brokers mostly stay up. Leaders move all the time, and single messages are late, while producers and consumers work."""
     HEALING = "healing"
     """The faults go beyond the guarantees (`tautolog.campaign.healing`). The profile says how many seeds have this focus."""
+    BLACKOUT = "blackout"
+    """The power fails with `--fsync interval`, also on all brokers (`tautolog.campaign.blackouts`). The profile says how often."""
 
 
-_FOCUSES: Final = (*(one for one in Focus if one is not Focus.HEALING), Focus.LOGS, Focus.GROUPS)
+_FOCUSES: Final = (
+    *(focus for focus in Focus if focus not in {Focus.HEALING, Focus.BLACKOUT}),
+    Focus.LOGS,
+    Focus.GROUPS,
+)
 """A focus with more code comes more often."""
 
 
@@ -183,6 +189,16 @@ _ODDS: Final = {
         },
         rarer=1_000_000,
     ),
+    Focus.BLACKOUT: _Odds(
+        (1, 1, 1, 1, 1, 3, 3, 2),
+        {
+            Feature.TRANSACTIONS: 55, Feature.COPYING: 40, Feature.CLASSIC_GROUP: 45, Feature.CONSUMER_GROUP: 30,
+            Feature.SHARE_GROUP: 25, Feature.COMPACTION: 25, Feature.RETENTION: 15, Feature.TIERED_STORAGE: 15,
+            Feature.SMALL_LIMITS: 25, Feature.OLD_VERSIONS: 20, Feature.EARLY_ABORTS: 30, Feature.STREAMS_GROUP: 5,
+            Feature.REASSIGNMENT: 10,
+        },
+        rarer=1_000_000,
+    ),
     Focus.ADMIN: _Odds(
         (1, 1, 3),
         {
@@ -209,6 +225,8 @@ class Mix:
     """The configs of the brokers."""
     slow_links: bool = False
     """Whether clients on slow links crowd the queues of a broker (`neighbours.py`)."""
+    shipped: tuple[str, ...] = ()
+    """The subjects whose configs have their defaults (`shipped.py`)."""
 
     def __contains__(self, feature: Feature) -> bool:
         return feature in self.features
@@ -216,7 +234,8 @@ class Mix:
     def as_json(self) -> dict[str, object]:
         """The entries that a plan of `swarm` has in addition to those of other profiles."""
         slow_links = {"slow_links": True} if self.slow_links else {}
-        return {"focus": str(self.focus), "features": sorted(map(str, self.features)), **slow_links}
+        shipped = {"shipped": list(self.shipped)} if self.shipped else {}
+        return {"focus": str(self.focus), "features": sorted(map(str, self.features)), **slow_links, **shipped}
 
     @property
     def pause_ms(self) -> int:
@@ -268,12 +287,14 @@ def draw_mix(
         chosen.discard(Feature.EARLY_ABORTS)
     if Feature.COPYING in chosen:  # a copier whose offsets have expired copies all records again
         chosen.discard(Feature.GROUP_EXPIRY)
-    if fsync is None:
+    if focus is Focus.BLACKOUT:
+        fsync = fsync or Fsync.INTERVAL
+    elif fsync is None:
         fsync = late if Feature.LATE_SYNCS in chosen else Fsync.ALWAYS
     chosen.discard(Feature.LATE_SYNCS)
     if fsync is not Fsync.ALWAYS:
         chosen.add(Feature.LATE_SYNCS)
-    seconds = seconds or {Focus.MOVES: 3, Focus.HEALING: 6}.get(focus, 2 + timeout_ms // 200)
-    if focus is Focus.HEALING or chosen & {Feature.LOGINS, Feature.QUOTAS}:
+    seconds = seconds or {Focus.MOVES: 3, Focus.HEALING: 6, Focus.BLACKOUT: 6}.get(focus, 2 + timeout_ms // 200)
+    if focus in {Focus.HEALING, Focus.BLACKOUT} or chosen & {Feature.LOGINS, Feature.QUOTAS}:
         slow_links = False
     return Mix(frozenset(chosen), brokers, seconds, timeout_ms, fsync, focus, slow_links=slow_links)

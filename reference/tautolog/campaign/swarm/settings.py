@@ -10,7 +10,7 @@ from collections.abc import Mapping, Sequence
 from typing import Final, NamedTuple
 
 from tautolog.campaign import sharing
-from tautolog.campaign.swarm import neighbours
+from tautolog.campaign.swarm import neighbours, shipped
 from tautolog.campaign.swarm.features import Feature, Focus, Mix
 from tautolog.campaign.swarm.operators import logins
 from tautolog.core.metadata import displaced
@@ -89,6 +89,12 @@ def broker_settings(choices: Choices, mix: Mix) -> dict[str, str]:
         # only data below a recovery point, and outside the active segment of a running broker, is old
         values["log.flush.offset.checkpoint.interval.ms"] = [timeout]
         values["log.roll.ms"] = [timeout, timeout // 2]
+    if mix.focus is Focus.BLACKOUT:  # each further sync leaves less to lose
+        values["min.insync.replicas"] = [min(2, mix.replicas), 1]
+        values["log.flush.interval.messages"] = [NEVER]
+        values["log.flush.offset.checkpoint.interval.ms"] = [60_000] * 3 + [2 * mix.timeout_ms]
+        if not mix.features & {Feature.COMPACTION, Feature.TIERED_STORAGE}:
+            values["log.roll.ms"] = [NEVER, NEVER, 3 * mix.timeout_ms]
     if mix.focus is Focus.HEALING:
         values["min.insync.replicas"] = [min(2, mix.replicas), 1]
         values["unclean.recovery.timeout.ms"] = [mix.timeout_ms] * 5 + [4 * mix.timeout_ms, 300_000]
@@ -109,7 +115,7 @@ def broker_settings(choices: Choices, mix: Mix) -> dict[str, str]:
         values |= logins.SETTINGS
     if Feature.QUOTAS in mix:
         values["quota.window.num"] = [2]
-    return _draw(choices, values)
+    return shipped.with_defaults(_draw(choices, values), mix.shipped)
 
 
 def _cluster(mix: Mix) -> Values:

@@ -6,6 +6,7 @@ that shrinking or a campaign makes from another one.
 * A fault that loses acknowledged records strikes only if `min.insync.replicas` is 2, and all other brokers are in sync again after their
   unclean shutdowns, because KIP-966 covers one at a time. These faults are `wipe`, `bit-rot`, `misdirected-write`, and without `--fsync
   always` also `power-off` and `sync-error`.
+* With the focus `blackout`, any number of brokers may lose their unsynced records. None loses synced ones, and all return.
 * Any unclean shutdown needs that no other broker is still without such records.
 * `wipe`, `damaged-metadata` and a lasting fault of a broker need three brokers or more, no other one that has a lasting fault or waits for its vote, and no
   earlier `remove-voter`. A majority of the voters must stay, and a broker with a new disk is not the voter that it was.
@@ -27,7 +28,7 @@ from __future__ import annotations
 from collections.abc import Iterable
 from typing import Final
 
-from tautolog.campaign.swarm.features import Mix
+from tautolog.campaign.swarm.features import Focus, Mix
 from tautolog.net.server.node import Fsync
 from tautolog.sim.faults import Fault
 from tautolog.sim.server_process import ServerProcess
@@ -91,6 +92,8 @@ class Tolerance:
         With `min.insync.replicas` of 2, this is guaranteed for one unclean shutdown at a time (KIP-966). After two, the last leader
         leads again. That is right only if it has lost nothing.
         """
+        if self._mix.focus is Focus.BLACKOUT:
+            return fault.kind not in _DESTROY and not fault.lasting
         host = fault.target[0]
         process = self._brokers[host]
         lossy = fault.kind in _DESTROY or (fault.kind in _CRASH and self._mix.fsync is not Fsync.ALWAYS)

@@ -2,6 +2,7 @@
 
 * A commit that succeeds has written its offsets. For a partition that its member has lost, it only repeats the offset at which it has left it.
 * OffsetFetch gets the newest offset that is not in an open or aborted transaction. With `require_stable`, it waits for an open one.
+  It gets a lower offset only if the partition has lost the committed records from there on.
 * An offset is deleted only by a request, with its topic, or when nobody has needed it for `offsets.retention.minutes` (KIP-211).
 """
 
@@ -25,6 +26,7 @@ from tautolog.core.metadata.names import OFFSETS_TOPIC
 from tautolog.invariants.cluster.confirmations import coordinator_log
 from tautolog.invariants.logs import Entry
 from tautolog.invariants.observer import Asked, Node, Observer, Replica, Rule
+from tautolog.invariants.replicas.lost import LostRecords
 from tautolog.protocol.errors import ErrorCode
 from tautolog.protocol.messages.delete_groups import DeleteGroupsRequest
 from tautolog.protocol.messages.offset_commit import OffsetCommitRequest
@@ -145,8 +147,14 @@ def _compare(
     text = f"group {group_id}: {what} offset {offset} of {topic.name}-{index}"
     if stable and pending:
         node.fail(f"{text} as stable, but an open transaction has another one", Guarantee.ATOMIC_TRANSACTIONS)
-    if offset != right:
+    if offset != right and not _is_lost(node, topic, index, offset, right):
         node.fail(f"{text}, but the log has {right}", Guarantee.COMMITTED_OFFSETS)
+
+
+def _is_lost(node: Node, topic: Topic, index: int, start: int, end: int) -> bool:
+    """Whether a partition has lost the committed records from `start` on, so that a group must not resume at `end`."""
+    history = node.observer.committed_of(topic.name, topic.topic_id, index)
+    return start < end and any(entry.base == start for entry in node.observer.rule(LostRecords).lost.get(history, ()))
 
 
 def _stored(replica: Replica, key: bytes, end: float = math.inf) -> tuple[CommittedOffset | None, bool]:

@@ -30,7 +30,6 @@ from tautolog.protocol.records.record import Record
 from tautolog.sim import probes
 from tautolog.sim.disk import SimDisk
 from tautolog.sim.guarantees import Guarantee
-from tautolog.sim.losses import Cause
 
 _Limits: TypeAlias = tuple[bool, int, int, int, int]
 
@@ -433,15 +432,14 @@ class Recovery(Rule):
             replica.fail(text, Guarantee.DURABLE)
 
     def opened(self, replica: Replica) -> None:
-        """The log has all durable batches of the last process."""
+        """The log has all durable batches of the last process, up to the first one that a fault has destroyed."""
         key = replica.disk, replica.node.disk_number, replica.log.folder
         last, self._last[key] = self._last.get(key), replica
         probes.LOG_REPLACE.before(replica.log, partial(self._replacing, replica))
         if last is None or last.closed:
             return
-        for entry in self._durable(last, replica):
-            if replica.disk.losses.took(Cause.OF_SYNCED_DATA, replica.log.folder, entry.place):
-                continue
+        intact_end = last.intact_end()
+        for entry in (entry for entry in self._durable(last, replica) if entry.end <= intact_end):
             own = replica.at(entry.end - 1)
             # A power cut can undo a round of the cleaner, so the batch may have more records again.
             same = own is not None and (own.data == entry.data or (replica.committed.compacted and replica.has(entry)))

@@ -169,17 +169,25 @@ class ShareTrace:
         probes.SHARE_COORDINATOR_READ.around(broker.share_coordinator, observed_read)
         return broker
 
-    def check(self, records: Mapping[int, Container[int]] | None = None) -> None:
+    def check(self, records: Mapping[int, Container[int]] | None = None, until_ns: int | None = None) -> None:
         """Raise `CheckFailed` unless the model allows the events of each record.
 
-        `records` has the offsets of each partition's records, if other offsets are markers or aborted.
+        `records` has the offsets of each partition's records, if other offsets are markers or aborted. At `until_ns`, a power cut has
+        taken stored states, which the model does not know. So the later terms are left out.
         """
-        for key, terms in self._terms.items():
+        for key, all_terms in self._terms.items():
+            terms = [term for term in all_terms if until_ns is None or term.began_ns < until_ns]
             for offset in _offsets(terms):
                 if records is not None and offset not in records.get(key.partition, ()):
                     continue
                 if rejected := _rejected(terms, offset):
                     raise rejected
+
+    def has_acquired(self, partition: int, offset: int, since_ns: int) -> bool:
+        """Whether a member has acquired the record at an offset since a time."""
+        terms = (term for key, terms in self._terms.items() if key.partition == partition for term in terms)
+        events = (event for term in terms for event in term.events.get(offset, ()))
+        return any(event.action == "acquire" and event.time_ns >= since_ns for event in events)
 
     def document(self) -> list[Line]:
         """The lines of a trace with some records of one share-partition: those that the model rejects, or that have most kinds of events."""

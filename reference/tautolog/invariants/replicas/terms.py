@@ -19,7 +19,6 @@ from tautolog.protocol.messages.alter_partition import AlterPartitionRequest, Br
 from tautolog.protocol.messages.fetch import FetchPartition
 from tautolog.sim import probes
 from tautolog.sim.guarantees import Guarantee
-from tautolog.sim.losses import Cause
 
 
 class LeaderEpochs(Rule):
@@ -95,9 +94,8 @@ def _positions(leader: Replica) -> Iterator[tuple[FetchPartition, bool]]:
         yield position(leader.end, -1, current - 1), False
     if leader.committed.compacted:  # the copy does not show where an epoch has ended
         return
-    # No checksum covers an epoch, so a fault may have changed it.
-    changed = {place for loss in leader.disk.losses.ever(Cause.ANY, leader.log.folder) for place in loss.appeared}
-    entries = [entry for entry in leader.entries if 0 <= entry.epoch <= current or entry.place not in changed]
+    misplaced = leader.disk.losses.misplaced(leader.log.folder)
+    entries = [entry for entry in leader.entries if entry.place not in misplaced]
     ends = {entry.epoch: entry.end for entry in entries}
     bases = {leader.end, *(entry.base for entry in entries)}
     for epoch, end in list(ends.items())[-3:]:

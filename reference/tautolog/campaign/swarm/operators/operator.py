@@ -183,6 +183,7 @@ class Asker:
 
     def retry_pauses(self, what: str, limit_ms: int = 30_000) -> Iterator[int]:
         """Yield the pauses between attempts that must succeed in the end. Complain when their time is over."""
+        limit_ms = max(limit_ms, 2 * int(self.cluster.settings.get("group.consumer.session.timeout.ms", 0)))
         deadline_ms, pause_ms = self.now_ms + limit_ms, 0
         while self.now_ms <= deadline_ms:
             yield pause_ms

@@ -1,0 +1,157 @@
+"""Checks the runs in which the power of one broker or of all fails with `--fsync interval`, which is the default of `tautolog serve`.
+
+Such a cluster may lose recent records, and gives their offsets out again. The checkers of histories would report that in a dozen ways. So if
+committed records are lost, and only then, these checks replace those classes. They read the history and the record of the disks'
+losses, and know nothing of the order in which a broker syncs.
+
+* A new leader lacks only committed batches that a power cut has taken.
+* The last read has each other acknowledged record, and none twice.
+* Each transaction is whole or absent, with its offsets. If one hangs, the run does not converge.
+* A group has got each record below its committed offset, also one that has the offset of a lost record.
+
+A consumer that runs on during the loss must compare leader epochs itself, and the simulated ones do not. So they lose their power
+together with the records, and their groups resume from the committed offsets. Producers and the members of share groups run on.
+"""
+
+from __future__ import annotations
+
+import json
+from collections import Counter, defaultdict
+from collections.abc import Iterator
+from typing import Any, Final
+
+from tautolog.campaign import sharing
+from tautolog.campaign.applications import COPIERS, FILLER, ReadingApplication, key_of
+from tautolog.campaign.participants import Participants
+from tautolog.core.metadata.names import OFFSETS_TOPIC, SHARE_STATE_TOPIC
+from tautolog.invariants.logs import Entry
+from tautolog.invariants.observer import Observer, Replica, Rule
+from tautolog.invariants.refinement.share import ShareTrace
+from tautolog.protocol.topic_partition import TopicPartition
+from tautolog.sim.faults import Fault, apply
+from tautolog.sim.guarantees import CheckFailed, Guarantee
+from tautolog.sim.losses import Cause, Loss
+
+_OF_RECORDS: Final = (
+    "inconsistent-offsets", "duplicate", "lost-write", "unseen", "vanished", "committed-unread", "committed-offset-regression",
+    "poll-skip", "int-poll-skip", "nonmonotonic-poll", "int-nonmonotonic-poll", "nonmonotonic-send", "int-nonmonotonic-send",
+    "consumed-twice", "unprocessed",
+)  # fmt: skip
+"""The classes of anomalies by which a history shows that a topic of the workload has lost records."""
+_OF_COORDINATORS: Final = {
+    OFFSETS_TOPIC: ("committed-offset-regression", "nonmonotonic-poll", "two-owners", "zombie-commit"),
+    SHARE_STATE_TOPIC: ("redelivered", "beyond-delivery-limit"),
+}
+"""The same for internal topics. No loss in the log of the transactions may show."""
+_MOST_DOWN_MS: Final = 2500
+"""A consumer may stay away for so long that its partitions have grown beyond their old ends."""
+
+
+class Blackouts(Rule):
+    """Notes what the cluster of one run loses. Call `broken` after the last read."""
+
+    def __init__(self, observer: Observer, participants: Participants) -> None:
+        super().__init__(observer)
+        self._participants = participants
+        self._shared = participants.shared
+        self._world = participants.world
+        self._lost_values: set[int] = set()
+        self._lost_offsets: dict[tuple[TopicPartition, int], int] = {}
+        """The time at which each offset was lost last."""
+        self.first_loss_ns: dict[str, int] = {}
+        """For each topic that has lost committed records, the time of its first loss."""
+        for broker in participants.brokers:
+            broker.disk.losses.observers.append(self._restart_consumers)
+
+    def _restart_consumers(self, losses: list[Loss]) -> None:
+        folders = tuple(f"{key_of(*partition)}@" for partition in self._shared.partitions())
+        if any(loss.destroyed and loss.folder.startswith(folders) for loss in losses):
+            stream = self._world.choices.stream("character/consumers-return")
+            for process in self._participants.clients:
+                if isinstance(process.node, ReadingApplication):
+                    fault = Fault(self._world.now_ms, "power-off", (process.name,), stream.between(1, _MOST_DOWN_MS))
+                    self._shared.recorder.note(
+                        "nemesis", fault.kind, {"target": [process.name], "for_ms": fault.for_ms}
+                    )
+                    apply(self._world, fault)
+
+    def losing(self, replica: Replica, entry: Entry) -> None:
+        """A power cut has taken the batch. A leader that never had it may be elected only because the others have lost it."""
+        disks = (broker.disk for broker in self._participants.brokers)
+        if not any(disk.losses.took(Cause.POWER_CUT, replica.log.folder, entry.place) for disk in disks):
+            text = f"the new leader lacks the committed batch at offset {entry.base}, which no power cut has taken"
+            replica.fail(text, Guarantee.RECORDS_SURVIVE)
+        topic, index = replica.committed.topic, replica.committed.partition
+        self._shared.recorder.note(
+            "cluster", "lost-in-power-cut", {"key": replica.name, "offsets": [entry.base, entry.end - 1]}
+        )
+        self.first_loss_ns.setdefault(topic, self._world.now_ns)
+        for record in entry.records if topic in self._shared.topics else ():
+            self._lost_offsets[(topic, index), record.offset] = self._world.now_ns
+            if not entry.batch.is_control:
+                self._lost_values.add(int(record.value.split()[0]) if record.value else FILLER)
+
+    def rules(self, usual: str) -> str:
+        """The rules of the checkers: the usual ones, without the classes that the losses of this run explain."""
+        allowed: set[str] = set()
+        for topic in self.first_loss_ns:
+            allowed.update(_OF_RECORDS if topic in self._shared.topics else _OF_COORDINATORS.get(topic, ()))
+        return f"{usual},allow={'+'.join(sorted(allowed))}" if allowed else usual
+
+    def broken(self, share: ShareTrace) -> Iterator[CheckFailed]:
+        """Compare the last read with what the clients have sent and got."""
+        events = [json.loads(line) for line in self._shared.recorder.history().splitlines()]
+        visible = Counter(value for records in self._shared.read.values() for value in records.values())
+        yield from self._of_writes(events, visible)
+        yield from self._of_copies(visible)
+        yield from self._of_groups(events)
+        yield from self._of_share_group(share)
+
+    def _of_writes(self, events: list[Any], visible: Counter[int]) -> Iterator[CheckFailed]:
+        for event in (event for event in events if event["f"] in {"send", "txn"}):
+            values = [sent[-1] if isinstance(sent, list) else sent for _, _, sent in event["value"]]
+            missing = [value for value in values if value not in visible]
+            if event["f"] == "txn" and 0 < len(missing) < len(values):
+                text = f"a transaction has sent the values {values}, but the last read lacks only {missing}"
+                yield CheckFailed(1, text, Guarantee.ATOMIC_TRANSACTIONS)
+            if event["type"] == "ok" and (owed := [value for value in missing if value not in self._lost_values]):
+                text = f"the last read lacks the acknowledged values {owed}, which no power cut has taken"
+                yield CheckFailed(
+                    1, text, Guarantee.ATOMIC_TRANSACTIONS if event["f"] == "txn" else Guarantee.RECORDS_SURVIVE
+                )
+        if twice := [value for value, count in visible.items() if count > 1]:
+            yield CheckFailed(1, f"the last read has the values {twice} more than once", Guarantee.IDEMPOTENCE)
+
+    def _consumed(self) -> Iterator[tuple[str, TopicPartition, int, int]]:
+        """The records of the last read that a group will never ask for again: its name, the partition, the offset and the value."""
+        for (group, partition), committed in self._shared.committed.items():
+            records = self._shared.read[partition].items()
+            yield from ((group, partition, offset, value) for offset, value in records if offset < committed)
+
+    def _of_copies(self, visible: Counter[int]) -> Iterator[CheckFailed]:
+        """Offsets without their records leave no copy, and records without their offsets leave two. A copy can outlive its input."""
+        copies = Counter(source for value, source in self._shared.copies.items() if value in visible)
+        for group, partition, offset, _ in self._consumed():
+            count = copies[key_of(*partition), offset]
+            if group == COPIERS and count != 1 and not (count and (partition, offset) in self._lost_offsets):
+                text = f"the record at offset {offset} of {key_of(*partition)} has {count} committed copies"
+                yield CheckFailed(1, text, Guarantee.ATOMIC_TRANSACTIONS)
+
+    def _of_groups(self, events: list[Any]) -> Iterator[CheckFailed]:
+        groups = {event["process"]: event["group"] for event in events if "group" in event}
+        polled: defaultdict[str | None, set[int]] = defaultdict(set)
+        for event in (event for event in events if (event["f"], event["type"]) == ("poll", "ok")):
+            for records in event["value"][0][1].values():
+                polled[groups.get(event["process"])].update(value for _, value in records)
+        for group, partition, offset, value in self._consumed():
+            if value not in polled[group]:
+                text = f"group {group} has skipped the value {value} at offset {offset} of {key_of(*partition)}"
+                yield CheckFailed(1, text, Guarantee.NO_SKIPPED_RECORDS)
+
+    def _of_share_group(self, share: ShareTrace) -> Iterator[CheckFailed]:
+        """The history cannot show this, because a delivery counts even if its response is lost."""
+        for ((topic, index), offset), lost_ns in self._lost_offsets.items() if self._participants.share_members else ():
+            is_reused = topic == sharing.TOPIC and offset in self._shared.read[topic, index]
+            if is_reused and not share.has_acquired(index, offset, lost_ns):
+                text = f"the share group has skipped the record at offset {offset} of {topic}-{index}"
+                yield CheckFailed(1, text, Guarantee.NO_SKIPPED_RECORDS)
