@@ -5,6 +5,7 @@ import json
 import pytest
 
 from support.sizes import seeds
+from tautolog.campaign.healing.ending import HealingEnding
 from tautolog.campaign.plans import run_plan
 from tautolog.campaign.profiles import PROFILES
 from tautolog.campaign.run import Run, run_seed
@@ -156,3 +157,21 @@ def test_first_disk_of_a_replica_that_has_missed_all_records_is_not_new():
     result = run(faults, brokers=3, clients=("producer-1", "founder", "writer"))
     assert not result.outcome, result.verdict.reason
     assert b"pairs-1: broker 3 leads, and may lack committed records" in result.history
+
+
+def test_damage_does_not_excuse_the_silent_reuse_of_other_offsets(monkeypatch):
+    """The bit rot hits a later batch, or another partition."""
+
+    def reuse_an_intact_offset(ending, problems):
+        ledger = ending._ledger
+        ledger.reused.append(next(batch for batch in ledger.owed() if not ledger.was_taken(batch, Cause.ANY)))
+        ending._participants.said.clear()
+        return silent_reuse(ending, problems)
+
+    silent_reuse = HealingEnding._silent_reuse
+    monkeypatch.setattr(HealingEnding, "_silent_reuse", reuse_an_intact_offset)
+    damage = Fault(2500, "bit-rot", ("broker-1",), amount=1, repairable=True)
+    result = run(
+        [Fault(2500, "power-off", ("broker-1",), 10), damage], brokers=3, log_flush_offset_checkpoint_interval_ms=60_000
+    )
+    assert "another record has got the offset" in result.verdict.reason

@@ -47,7 +47,9 @@ def draw_subjects(stream: Stream, mix: Mix) -> tuple[str, ...]:
     """A seed with the focus `healing` has none, because a mistake does harm only if an election follows soon."""
     if mix.focus is Focus.HEALING or not stream.happens(_PER_MILLION):
         return ()
-    return tuple(sorted({stream.pick(list(SUBJECTS)) for _ in range(stream.between(1, 2))}))
+    # With replicas, 150 more partitions make a run five times as slow.
+    subjects = [name for name in SUBJECTS if name != "internal-topics" or mix.brokers == 1 or not stream.below(5)]
+    return tuple(sorted({stream.pick(subjects) for _ in range(stream.between(1, 2))}))
 
 
 def with_defaults(settings: dict[str, str], subjects: Collection[str]) -> dict[str, str]:
