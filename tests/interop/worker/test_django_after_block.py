@@ -108,12 +108,15 @@ def claims(task, _seen):
             if task.attempt == 1 and task.value == "commit":
                 sql("INSERT INTO jobs VALUES ('orphan', 'new', 'missing')")
         if task.attempt == 1 and task.value != "commit":
+            if task.value == "broken connection":
+                sql("SELECT pg_terminate_backend(pg_backend_pid())")
             raise Retry(after=1)
     finally:
-        sql(change, "new")
+        with task.block() if task.value == "second block" else contextlib.nullcontext():
+            sql(change, "new")
 
 
-@pytest.mark.parametrize("how", ["statement", "function", "commit"])
+@pytest.mark.parametrize("how", ["statement", "function", "commit", "broken connection", "second block"])
 @pytest.mark.parametrize("after", [None, "transaction"])
 def test_job_whose_release_was_undone_is_a_dead_letter(handle, how, after):
     outcome = handle(claims, how, after=after)

@@ -111,6 +111,8 @@ class AfterBlock:
             raise
         finally:
             connections[database.alias] = self._own
+            if self._connection.closed:  # after a timeout, for example, a clean-up does not even get a cursor
+                note_possible_release(self._connection, self._own)
             with contextlib.suppress(psycopg.Error, StoreError):  # then the attempt cannot commit either
                 savepoints.rollback()
             if self._session.has_diverged():  # or else the next handler would get a tenant that this one has left
@@ -132,8 +134,7 @@ class AfterBlock:
         if (handled := sys.exception()) is not None:
             self._handled.append(handled)
         # A `finally` also runs without an exception, and the attempt can still fail later, for example at its commit.
-        if statements_of(self._own).has_written:
-            self._connection.attempt.journal.has_cleanup = True
+        note_possible_release(self._connection, self._own)
 
     def _on_commit(self, on_commit: Callable[..., None], *args: object, **kwargs: object) -> None:
         self._warn("a function of on_commit")
@@ -153,6 +154,12 @@ class AfterBlock:
                     self._note_write()
                     raise UsageError(IN_OWN_TRANSACTION.format(table))
         return execute(statement, *others)
+
+
+def note_possible_release(connection: Connection, own: Any) -> None:
+    """Work that shares the fate of the attempt is a clean-up, if the handler may have claimed something on Django's `own` database."""
+    if statements_of(own).has_written:
+        connection.attempt.journal.has_cleanup = True
 
 
 def _address(database: Any) -> list[object]:

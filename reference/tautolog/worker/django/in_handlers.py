@@ -5,6 +5,7 @@ Django has no public way to use a given connection. `tests/unit/worker/test_priv
 
 from __future__ import annotations
 
+import sys
 from collections.abc import Callable, Iterator
 from contextlib import contextmanager
 from functools import cache, partial
@@ -15,7 +16,7 @@ from django.db import DEFAULT_DB_ALIAS, connections, transaction
 from django.db.backends.postgresql.base import DatabaseWrapper
 from django.db.backends.signals import connection_created
 
-from tautolog.worker.django.after_block import AfterBlock
+from tautolog.worker.django.after_block import AfterBlock, note_possible_release
 from tautolog.worker.django.real_databases import check_block
 from tautolog.worker.django.session import Session, release_locks
 from tautolog.worker.errors import UsageError
@@ -63,6 +64,8 @@ def atomic(
     if is_own and rest is not None:
         rest.callback(release_locks, usual)
     session = Session(usual, connection, parameters.get("user")) if is_own else usual.tautolog_session
+    if sys.exception() is not None:  # a block in `except` or `finally`
+        note_possible_release(connection, session.own)
     # The end of an open transaction of Django's own connection needs that connection.
     joins = is_own and rest is not None and choice != "autocommit" and (usual.connection is None or usual.autocommit)
     database = connections[using] = _database_on(connection, usual, session)
