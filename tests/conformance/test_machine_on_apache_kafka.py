@@ -1,39 +1,49 @@
-"""`KafkaMachine` holds on three brokers of Apache Kafka. A failure is a mistake of the model, or a finding about Apache Kafka."""
+"""The stock `KafkaMachine` finds the known bugs of old releases of Apache Kafka, and holds on the current one.
 
+A search ends at its first finding, so the long limits cost time only when a test fails.
+"""
+
+# ruff: noqa: T201  # `ARGS=-s` shows the findings, for the guide
+import attrs
 import pytest
-from hypothesis import HealthCheck, Phase, settings
-from hypothesis.stateful import run_state_machine_as_test
 
-from conformance import runner
-from support.sizes import size
+from support.servers import apache_kafka
 from tautolog.testing import ExternalKafka, KafkaMachine
 
-SETTINGS = {
-    "group.initial.rebalance.delay.ms": "0",
-    "offsets.topic.num.partitions": "2",
-    "offsets.topic.replication.factor": "3",
-    "transaction.state.log.num.partitions": "2",
-    "transaction.state.log.replication.factor": "3",
-    "transaction.state.log.min.isr": "2",
-    "log.initial.task.delay.ms": "0",
-    "log.retention.check.interval.ms": "1000",
-    "log.cleaner.backoff.ms": "1000",
-    "log.cleaner.dedupe.buffer.size": str(8 << 20),
-}
-"""With the default intervals, no example would last long enough for retention or compaction."""
+pytestmark = [
+    pytest.mark.apache_kafka,
+    pytest.mark.filterwarnings("ignore:this Kafka lacks", "ignore:an example has met KAFKA-17754"),
+]
+LONGEST_SEARCH_S = 1400
 
 
-@pytest.mark.apache_kafka
-def test_apache_kafka_keeps_the_guarantees_of_the_model(tmp_path):
-    runner.need_kafka()
-    options = settings(
-        max_examples=size(10, 20),
-        stateful_step_count=25,
-        phases=[Phase.generate],
-        suppress_health_check=list(HealthCheck),
-    )
-    with runner.kafka_cluster(tmp_path, SETTINGS) as kafka:
-        bootstrap = ",".join(f"{host}:{port}" for host, port in kafka.addresses)
-        target = ExternalKafka(bootstrap, stop=kafka.kill, start=kafka.start)
-        with pytest.warns(UserWarning, match="left out: .*power_off"):
-            run_state_machine_as_test(lambda: KafkaMachine(target), settings=options)
+@pytest.fixture(autouse=True)
+def _own_folder(tmp_path, monkeypatch):
+    monkeypatch.chdir(tmp_path)
+
+
+def test_late_end_of_a_transaction_is_found_with_an_address_alone(tmp_path):
+    class Strict(KafkaMachine):
+        fail_on_known_flaws = True
+
+    with apache_kafka.running("3.9.1", tmp_path) as kafka, pytest.raises(AssertionError, match="KAFKA-17754") as found:
+        Strict.search(ExternalKafka(kafka.bootstrap), seconds=LONGEST_SEARCH_S)
+    print(found.value, *found.value.__notes__, sep="\n")
+
+
+def test_hanging_transaction_from_before_kip_890_is_found_with_an_address_alone(tmp_path):
+    hanging = "a transaction is still open at offset"
+    with apache_kafka.running("3.3.2", tmp_path) as kafka, pytest.raises(AssertionError, match=hanging) as found:
+        KafkaMachine.search(ExternalKafka(kafka.bootstrap), seconds=LONGEST_SEARCH_S)
+    print(found.value, *found.value.__notes__, sep="\n")
+
+
+def test_three_brokers_hold_for_ten_minutes_with_kills(tmp_path):
+    """A failure is a mistake of the model, or a finding about Apache Kafka."""
+    kills = []
+    with apache_kafka.running("4.4.0", tmp_path, brokers=3) as kafka:
+        target = attrs.evolve(kafka, stop=lambda node_id: kills.append(node_id) or kafka.stop(node_id))
+        counts = KafkaMachine.search(target, seconds=600)
+    print(counts, "kills:", len(kills))
+    assert kills
+    assert min(counts["transactions"], counts["commits"]) > 100

@@ -13,7 +13,9 @@ from tautolog_spec.models import MODULES, load
 
 ROOT = Path(__file__).parents[2]
 SETTINGS = tomllib.loads((ROOT / "pyproject.toml").read_text("utf-8"))["tool"]["pytest"]["ini_options"]
-LIVE_KAFKA = re.compile(r"ApacheKafka|need_kafka|class_path|run_with_kafka|\"Apache Kafka\"")
+LIVE_KAFKA = re.compile(
+    r"ApacheKafka|servers import apache_kafka|need_kafka|class_path|run_with_kafka|\"Apache Kafka\""
+)
 
 
 def make(*arguments):

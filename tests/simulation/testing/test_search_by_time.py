@@ -42,9 +42,21 @@ def test_failure_that_does_not_recur_is_raised_as_it_is(tmp_path, monkeypatch):
     assert next(checks) == 2
 
 
-@pytest.mark.parametrize("late_percent", [0, 50])
-def test_workload_holds_requests_by_itself(late_percent):
+def test_report_shows_the_requests_that_the_workload_has_held(tmp_path, monkeypatch):
+    monkeypatch.chdir(tmp_path)
+    cluster = Cluster(TARGET)
+    cluster.start_workload(late_percent=50)
+    cluster.wait(6000)
+    with pytest.raises(KeyError, match=r"\(Produce of background-\S+ is held for up to \d+ ms\)"), cluster:
+        raise KeyError
+
+
+def test_transaction_of_version_1_ends_although_its_topic_is_deleted():
     with Cluster(TARGET) as cluster:
-        cluster.start_workload(late_percent=late_percent)
-        cluster.wait(6000)
-    assert (cluster.counts["faults"] > 0) == (late_percent > 0)
+        cluster.create_topic("orders")
+        cluster.start_producer("shop", transactional_id="shop", transaction_version=1, timeout_ms=30_000)
+        cluster.send("shop", "orders")
+        assert cluster.commit_transaction("shop").ok
+        cluster.delete_topic("orders")
+        cluster.send("shop", "orders")
+        assert cluster.commit_transaction("shop", timeout_ms=30_000).status == "refused"

@@ -12,7 +12,7 @@ from __future__ import annotations
 
 from collections import Counter, deque
 from collections.abc import Mapping
-from typing import Any
+from typing import Any, Final
 
 from tautolog.core.runtime.ports import Chance, Instant
 from tautolog.protocol.errors import ErrorCode
@@ -23,6 +23,8 @@ from tautolog.sim.clients.transactions import NO_IDENTITY, GroupOffsets, Questio
 
 _MAY_BE_WRITTEN = ErrorCode.COORDINATOR_NOT_AVAILABLE, ErrorCode.REQUEST_TIMED_OUT
 """Apache Kafka's coordinator responds with these when its followers have not confirmed a write in time."""
+_ATTEMPTS_FOR_A_TOPIC: Final = 15
+"""About ten seconds. Then the call of a program times out, and it aborts: the topic is deleted, and not just new."""
 
 
 class OrdinaryProducer(TransactionalProducer):
@@ -77,6 +79,10 @@ class OrdinaryProducer(TransactionalProducer):
     def _close(self, outcome: str, reason: str) -> None:
         self._unsent_offsets.clear()
         super()._close(outcome, reason)
+
+    def _retries_after(self, question: Question, error: int, /) -> bool:
+        gives_up = error == ErrorCode.UNKNOWN_TOPIC_OR_PARTITION and question.attempts >= _ATTEMPTS_FOR_A_TOPIC
+        return not gives_up and super()._retries_after(question, error)
 
     def _question_answered(self, question: Question, outcome: Outcome) -> None:
         if not isinstance(outcome, Failure):

@@ -375,11 +375,14 @@ class TransactionalProducer(Producer):
             self._perhaps_late = self._perhaps_late or outcome.sent
         if error in LOST or isinstance(outcome, Failure):
             self._coordinators.pop(question.coordinator, None)
-        if error in AGAIN or isinstance(outcome, Failure):
+        if self._retries_after(question, error) or isinstance(outcome, Failure):
             self._ask_again(question)
         else:
             self._busy = False
             question.finish(_Result(outcome, error, question.perhaps_done))
+
+    def _retries_after(self, _question: Question, error: int, /) -> bool:
+        return error in AGAIN
 
     def _ask_again(self, question: Question) -> None:
         self.after(self.backoff_ms(question.attempts, base=20), lambda: self._send_question(question))

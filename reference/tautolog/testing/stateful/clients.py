@@ -35,6 +35,15 @@ class SendCall(NamedTuple):
     result: CallResult
 
 
+class BackgroundHold(NamedTuple):
+    """A request that the workload has held by itself, so that no step shows it."""
+
+    at_ms: int
+    client: str
+    api: int
+    for_ms: int
+
+
 @attrs.frozen
 class Surroundings:
     """What all clients of a run share."""
@@ -45,6 +54,7 @@ class Surroundings:
     history: ClusterHistory
     sends: dict[int, SendCall] = attrs.field(factory=dict)
     """By the number of the record."""
+    background_holds: list[BackgroundHold] = attrs.field(factory=list)
     counts: Counter[str] = attrs.field(factory=lambda: Counter(sends=0, transactions=0, commits=0, faults=0))
     """The faults, and the work that has succeeded."""
 

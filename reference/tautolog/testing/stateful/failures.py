@@ -5,7 +5,7 @@ from __future__ import annotations
 import re
 import shlex
 from collections import Counter
-from collections.abc import Callable, Sequence
+from collections.abc import Callable, Collection, Sequence
 from hashlib import sha256
 from typing import Any, Final
 
@@ -20,6 +20,7 @@ from tautolog.sim.plan import Plan
 from tautolog.testing.fixtures.brokers import as_text
 from tautolog.testing.saved import save
 from tautolog.testing.stateful.clients import SendCall
+from tautolog.testing.stateful.features import api_name
 from tautolog.testing.stateful.history import key_of
 from tautolog.testing.stateful.model.late_requests import FLAW
 from tautolog.testing.stateful.model.violations import GUARANTEES, Violation
@@ -128,10 +129,25 @@ class Findings:
             call = self.session.around.sends[number]
             if not any(result is call.result for result in results):
                 lines.append((call.at_ms, _background_send(call)))
+        lines += self._background_holds(named)
         if len(last_read.value) > _LISTED_RECORDS:
             last_read = attrs.evolve(last_read, value=f"{len(last_read.value)} records")
         lines.sort(key=lambda line: line[0])
         return [*(line for _, line in lines), f"   at last  all faults end, and a new consumer reads -> {last_read}"]
+
+    def _background_holds(self, named: Collection[int]) -> list[tuple[int, str]]:
+        """The held requests of the senders around the named records, or else the last ones of the run."""
+        holds, sends = self.session.around.background_holds, self.session.around.sends
+        calls = [sends[number] for number in named if number in sends]
+        near = [
+            hold
+            for hold in holds
+            if any(hold.client == call.client and abs(hold.at_ms - call.at_ms) <= hold.for_ms for call in calls)
+        ]
+        return [
+            (at_ms, f"{at_ms / 1000:7.3f} s  ({api_name(api)} of {client} is held for up to {for_ms} ms)")
+            for at_ms, client, api, for_ms in near or holds[-_LISTED_RECORDS:]
+        ]
 
     @property
     def is_violated(self) -> bool:

@@ -9,7 +9,7 @@ from typing import Final, NamedTuple
 
 from tautolog.testing.stateful.admin import ClusterAdmin
 from tautolog.testing.stateful.aiming import Aim, Aiming
-from tautolog.testing.stateful.clients import REQUEST_MS, Surroundings
+from tautolog.testing.stateful.clients import REQUEST_MS, BackgroundHold, Surroundings
 from tautolog.testing.stateful.clock import BackgroundClock
 from tautolog.testing.stateful.results import CallResult
 from tautolog.testing.stateful.transport import BROKERS, Part
@@ -100,7 +100,7 @@ class Nemesis:
         self._pending.append((result, self._aiming.arm(aim, lambda find: self.due.append(partial(inject, find)))))
         return result
 
-    def hold(self, api: int, part: Part, client: str | None, for_ms: int | None) -> CallResult:
+    def hold(self, api: int, part: Part, client: str | None, for_ms: int | None, *, is_step: bool = True) -> CallResult:
         """Hold the next such message. The result gets the name of its client."""
         result = CallResult()
 
@@ -111,6 +111,8 @@ class Nemesis:
                 self._unsettle("hold")
             if for_ms is not None:
                 self._clock.after(for_ms, release)
+                if not is_step:
+                    self._around.background_holds.append(BackgroundHold(self._now_ms(), name, api, for_ms))
 
         release = self._transport.hold(api, part, client, held)
         self._pending.append((result, release))

@@ -96,7 +96,8 @@ class _Application:
         percent = self._shared.style.late_percent
         if percent and self._hold.status != "unknown" and self.chance.below(100) < percent:
             for_ms = self.chance.between(REQUEST_MS, 2 * REQUEST_MS)
-            self._hold = self._session.nemesis.hold(self.chance.pick(self.writes), "request", self.name, for_ms)
+            api = self.chance.pick(self.writes)
+            self._hold = self._session.nemesis.hold(api, "request", self.name, for_ms, is_step=False)
 
     def _one_in(self, times: int) -> bool:
         return not self.chance.below(times)

@@ -41,8 +41,8 @@ LINGER_MS: Final = 10_000
 """How long after a request its connection stays open if the client has given up. A response tells a slow broker from a dead one."""
 LONGEST_SLEEP_MS: Final = 200
 _THREADS: Final = ThreadPoolExecutor(MOST_BROKERS, "tautolog-faults")
-"""The threads that inject faults. They stay alive, because a broker that follows its parent (`PR_SET_PDEATHSIG`)
-ends with the thread that has started the broker."""
+"""The threads that inject faults. They stay alive, because a user's `start` may use `PR_SET_PDEATHSIG`, with which a broker
+ends with the thread that has started it."""
 _Selector: Final = getattr(selectors, "PollSelector", selectors.DefaultSelector)
 """Each turn has a new selector, and epoll would need a system call for each socket."""
 
