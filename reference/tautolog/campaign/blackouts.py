@@ -103,8 +103,8 @@ class Blackouts(Rule):
         events = [json.loads(line) for line in self._shared.recorder.history().splitlines()]
         visible = Counter(value for records in self._shared.read.values() for value in records.values())
         yield from self._of_writes(events, visible)
-        yield from self._of_copies(visible)
         yield from self._of_groups(events)
+        yield from self._of_copies(visible)
         yield from self._of_share_group(share)
 
     def _of_writes(self, events: list[Any], visible: Counter[int]) -> Iterator[CheckFailed]:
@@ -122,31 +122,40 @@ class Blackouts(Rule):
         if twice := [value for value, count in visible.items() if count > 1]:
             yield CheckFailed(1, f"the last read has the values {twice} more than once", Guarantee.IDEMPOTENCE)
 
-    def _consumed(self) -> Iterator[tuple[str, TopicPartition, int, int]]:
-        """The records of the last read that a group will never ask for again: its name, the partition, the offset and the value."""
-        for (group, partition), committed in self._shared.committed.items():
-            records = self._shared.read[partition].items()
-            yield from ((group, partition, offset, value) for offset, value in records if offset < committed)
-
     def _of_copies(self, visible: Counter[int]) -> Iterator[CheckFailed]:
         """Offsets without their records leave no copy, and records without their offsets leave two. A copy can outlive its input."""
         copies = Counter(source for value, source in self._shared.copies.items() if value in visible)
-        for group, partition, offset, _ in self._consumed():
-            count = copies[key_of(*partition), offset]
-            if group == COPIERS and count != 1 and not (count and (partition, offset) in self._lost_offsets):
-                text = f"the record at offset {offset} of {key_of(*partition)} has {count} committed copies"
-                yield CheckFailed(1, text, Guarantee.ATOMIC_TRANSACTIONS)
+        for partition, records in self._shared.read.items():
+            committed = self._shared.committed.get((COPIERS, partition), 0)
+            for offset in (offset for offset in records if offset < committed):
+                count = copies[key_of(*partition), offset]
+                if count != 1 and not (count and (partition, offset) in self._lost_offsets):
+                    text = f"the record at offset {offset} of {key_of(*partition)} has {count} committed copies"
+                    yield CheckFailed(1, text, Guarantee.ATOMIC_TRANSACTIONS)
 
     def _of_groups(self, events: list[Any]) -> Iterator[CheckFailed]:
+        """An offset beyond the end is wrong as soon as a member gets it, although a reset to the earliest offset may hide that."""
         groups = {event["process"]: event["group"] for event in events if "group" in event}
+        partitions = {key_of(*partition): partition for partition in self._shared.partitions()}
         polled: defaultdict[str | None, set[int]] = defaultdict(set)
-        for event in (event for event in events if (event["f"], event["type"]) == ("poll", "ok")):
-            for records in event["value"][0][1].values():
-                polled[groups.get(event["process"])].update(value for _, value in records)
-        for group, partition, offset, value in self._consumed():
-            if value not in polled[group]:
-                text = f"group {group} has skipped the value {value} at offset {offset} of {key_of(*partition)}"
-                yield CheckFailed(1, text, Guarantee.NO_SKIPPED_RECORDS)
+
+        def skipped(group: str, partition: TopicPartition, committed: int) -> Iterator[CheckFailed]:
+            for offset, value in self._shared.read[partition].items():
+                if offset < committed and value not in polled[group]:
+                    text = f"group {group} resumes {key_of(*partition)} at offset {committed}"
+                    yield CheckFailed(
+                        1, f"{text}, and skips the value {value} at offset {offset}", Guarantee.NO_SKIPPED_RECORDS
+                    )
+
+        for event in (event for event in events if event["type"] == "ok"):
+            if event["f"] == "poll":
+                for records in event["value"][0][1].values():
+                    polled[groups.get(event["process"])].update(value for _, value in records)
+            elif event["f"] == "committed":
+                for key, committed in event["value"].items():
+                    yield from skipped(event["group"], partitions[key], committed or 0)
+        for (group, partition), committed in self._shared.committed.items():
+            yield from skipped(group, partition, committed)
 
     def _of_share_group(self, share: ShareTrace) -> Iterator[CheckFailed]:
         """The history cannot show this, because a delivery counts even if its response is lost."""

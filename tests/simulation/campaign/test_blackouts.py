@@ -4,10 +4,10 @@ import attrs
 import pytest
 
 from support.sizes import seeds
-from tautolog.campaign.plans import run_plan
+from tautolog.campaign.plans import known_bug, run_plan
 from tautolog.campaign.profiles import PROFILES
 from tautolog.campaign.run import Run, run_seed
-from tautolog.campaign.swarm.features import Feature, Focus, draw_mix
+from tautolog.campaign.swarm.features import Feature, Focus
 from tautolog.core.groups import offset_limits
 from tautolog.net.server.node import Fsync
 from tautolog.sim.choices import Seeded
@@ -21,9 +21,11 @@ pytestmark = pytest.mark.slow
 
 
 def runs(*features, without=()):
-    for seed in range(60):
-        mix = draw_mix(Seeded(seed), focus=Focus.BLACKOUT, features=features, brokers=1, seconds=4)
-        yield Run(Seeded(seed), BLACKOUT, None, seed=seed, mix=mix, without=without).execute()
+    """Short runs of one broker, whose power fails just before a periodic sync."""
+    plan = known_bug("TRANSACTION_SYNC_ORDER")
+    clients = ["producer-1", "transactions-1", "copier-1", "classic-1", "worker-1"]
+    workload = {**plan.workload, "features": list(features), "clients": clients}
+    return (run_plan(attrs.evolve(plan, seed=seed, workload=workload, without=without)) for seed in range(100))
 
 
 def first_that_breaks(guarantee, results):
@@ -39,14 +41,13 @@ def test_seed_holds(seed):
 @pytest.mark.parametrize(
     ("feature", "protection", "guarantee"),
     [
-        (Feature.TRANSACTIONS, "TRANSACTION_SYNC_ORDER", Guarantee.ATOMIC_TRANSACTIONS),
         (Feature.COPYING, "TRANSACTION_SYNC_ORDER", Guarantee.ATOMIC_TRANSACTIONS),
         (Feature.CLASSIC_GROUP, "COMMITTED_OFFSET_LIMIT", Guarantee.NO_SKIPPED_RECORDS),
     ],
-    ids=["records", "offsets", "group"],
+    ids=["offsets", "group"],
 )
 def test_seeds_find_the_bug_only_without_its_protection(feature, protection, guarantee):
-    found = first_that_breaks(guarantee, runs(feature, without=[protection]))
+    found = first_that_breaks(guarantee, runs(feature, without=(protection,)))
     assert not run_plan(attrs.evolve(found.plan, without=())).outcome
 
 

@@ -17,6 +17,7 @@ from tautolog.core.log.manifest import Manifest
 from tautolog.core.log.recovery import Recovery
 from tautolog.core.partition.synced_ends import SyncedEnds
 from tautolog.core.runtime.problems import OwnProblem, Problems
+from tautolog.invariants.logs import LogCopy
 from tautolog.invariants.replicas.durable import DurableRecords
 from tautolog.net.server.node import Fsync
 from tautolog.sim.choices import Seeded
@@ -106,6 +107,7 @@ def test_records_that_a_healthy_cluster_does_not_serve_are_a_failure(monkeypatch
     monkeypatch.setattr(Log, "opening", hide_at_the_second_start)
     monkeypatch.setattr(SyncedEnds, "leads", lambda *_: None)  # else the metadata shows the loss
     monkeypatch.setattr(Manifest, "grown", lambda *_: None)  # and so does the manifest
+    monkeypatch.setattr(LogCopy, "intact_end", lambda _: 0)  # the check of the recovery would fail first
     monkeypatch.setattr(DurableRecords, "due", lambda *_: ())  # it would name the hidden folder first
     result = run(faults)
     assert broken_guarantee(result.verdict) == Guarantee.NO_SILENT_LOSS, result.verdict.reason

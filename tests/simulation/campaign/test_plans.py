@@ -18,6 +18,7 @@ PLANNED = sorted(set(Protection) - OF_TWO_CLUSTERS)
 NOT_IN_KAFKA = {"ELECT_BY_LOGS", "FOLLOWER_KEEPS_COMMITTED"}
 """A plan may switch these off, too, because they would hide a bug that Kafka had."""
 NAMED = {
+    "COMMITTED_OFFSET_LIMIT": "skips no record",
     "KIP_101_TRUNCATE_BY_EPOCH": "replicas of a partition must not differ",
     "KIP_106_CLEAN_ELECTION": "committed records must survive",
     "KIP_848_WITHHOLD_UNRELEASED": "a partition has one owner",
