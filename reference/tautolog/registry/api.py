@@ -208,7 +208,10 @@ def _number(text: str) -> int:
     if text in {"latest", "-1"}:
         return -1
     if not (text.isdecimal() and len(text) <= 10 and 0 < int(text) <= MOST_ID):
-        raise Refused(Code.INVALID_VERSION, f"Invalid version {text}: expected 'latest', or 1 to {MOST_ID}")
+        raise Refused(
+            Code.INVALID_VERSION,
+            f"The specified version {text} is not a valid version id: expected 'latest', or 1 to {MOST_ID}",
+        )
     return int(text)
 
 

@@ -36,7 +36,7 @@ def validate(text: str, canonical: str) -> None:
         reason: BaseException = error
         while isinstance(reason.__context__, AvroException):  # each outer error quotes the whole plain form
             reason = reason.__context__
-        raise Refused(Code.INVALID_SCHEMA, f"Invalid AVRO schema: {reason}") from None
+        raise Refused(Code.INVALID_SCHEMA, f"Invalid schema of type AVRO: {reason}") from None
 
 
 def read_problem(reader: list[str], writer: list[str]) -> str | None:

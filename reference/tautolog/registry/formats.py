@@ -57,7 +57,7 @@ def read(schema: Schema) -> tuple[str, str]:
         raise Refused(Code.NOT_PERMITTED, f"Protobuf needs {error.name}: {how_to_install('schemas')}") from None
     except (ValueError, LookupError, TypeError, AttributeError, RecursionError, OSError) as error:
         reason = f"it lacks {error}" if isinstance(error, KeyError) else " ".join(str(error).split())
-        raise Refused(Code.INVALID_SCHEMA, f"Invalid {schema.format} schema: {reason}") from None
+        raise Refused(Code.INVALID_SCHEMA, f"Invalid schema of type {schema.format}: {reason}") from None
 
 
 def _avro(kind: Any, namespace: str, names: set[str]) -> Any:
