@@ -92,7 +92,7 @@ class _Gap(NamedTuple):
 
 def _gaps_text(gaps: list[_Gap]) -> str:
     text = ""
-    for missing, what in ((True, "are lost, because no file has them"), (False, "are damaged, and cannot be saved")):
+    for missing, what in ((True, "were lost, because no file had them"), (False, "are damaged, and cannot be saved")):
         if ranges := [f"{gap.first_offset} to {gap.end_offset - 1}" for gap in gaps if gap.missing == missing]:
             text += f"; offsets {', '.join(ranges[:_NAMED_GAPS])}{' and more' * (len(ranges) > _NAMED_GAPS)} {what}"
     return text

@@ -38,6 +38,18 @@ def test_large_records_reach_a_slow_reader_through_tls(secured, tmp_path):
             assert value in bytes(client.receive(sent).responses[0].partitions[0].records)
 
 
+def test_batch_above_the_limit_of_its_fetch_arrives_whole_before_the_end_of_tls(secured, tmp_path):
+    value = random.Random(1).randbytes(9_000_000)
+    with secured.admin() as client:
+        client.ask(19, 7, requests.create_topic(tmp_path.name, 1, {"max.message.bytes": "10000000"}))
+        assert client.produce(tmp_path.name, [value]) == (0, 0)
+        client.socket.setsockopt(socket.SOL_SOCKET, socket.SO_RCVBUF, 1 << 17)
+        fetches = [client.send(FETCH, 11, requests.fetch(tmp_path.name, limit=1000)) for _ in range(2)]
+        socket.socket.shutdown(client.socket, socket.SHUT_WR)
+        for sent in fetches:
+            assert value in bytes(client.receive(sent).responses[0].partitions[0].records)
+
+
 def test_requests_just_before_the_end_of_tls_are_served(secured, tmp_path):
     with secured.admin() as client, secured.admin() as other:
         client.create(tmp_path.name)
