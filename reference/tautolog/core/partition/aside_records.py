@@ -111,8 +111,10 @@ class AsideRecords:
     def _check_later(self) -> None:
         if self._files and not self._checking:
             self._checking = True
-            start = partial(self._runtime.slices.start, "the check of files that are set aside", self._checking_files())
-            self._runtime.after(CHECK_FILES_MS, start)
+            self._runtime.after(CHECK_FILES_MS, self._check)
+
+    def _check(self) -> None:
+        self._runtime.slices.start("the check of files that are set aside", self._checking_files())
 
     def _checking_files(self) -> Work:
         try:

@@ -26,7 +26,8 @@ class PacedWrites:
         self.then: list[Callable[[], None]] = []
 
     def add(self, chunks: Iterable[Buffer]) -> None:
-        for view in map(memoryview, chunks):
+        for chunk in chunks:
+            view = memoryview(chunk)
             self._pieces += (view[begin : begin + SHARE_BYTES] for begin in range(0, len(view), SHARE_BYTES))
             self.size += len(view)
 
