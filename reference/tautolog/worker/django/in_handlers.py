@@ -11,7 +11,7 @@ from contextlib import contextmanager
 from functools import cache, partial
 from typing import Any, Literal
 
-from django.conf import settings
+from django import conf
 from django.db import DEFAULT_DB_ALIAS, connections, transaction
 from django.db.backends.postgresql.base import DatabaseWrapper
 from django.db.backends.signals import connection_created
@@ -101,7 +101,7 @@ def atomic(
 
 
 def _choice(after: str | None) -> str | None:
-    of_project: str | None = getattr(settings, SETTING, None)
+    of_project: str | None = getattr(conf.settings, SETTING, None)
     for name, value in (("after", after), (SETTING, of_project)):
         if value not in (None, "autocommit", "transaction"):
             raise UsageError(f'{name}={value!r}: choose "autocommit" or "transaction"')
