@@ -4,7 +4,8 @@ import json
 from contextlib import closing
 
 import pytest
-from kafka import KafkaAdminClient
+from kafka import KafkaAdminClient, KafkaConsumer
+from kafka.errors import UnknownError
 
 from support.command import command
 from support.sizes import needs_minutes, size
@@ -75,6 +76,22 @@ def test_cluster_that_stays_down_is_unknown(serve, tmp_path, monkeypatch):
     code, result = record(tmp_path, "--bootstrap", broker.bootstrap, *SMALL)
     assert code == 2
     assert result["reason"].startswith("the last read failed")
+
+
+@pytest.mark.slow
+def test_cluster_that_refuses_every_commit_is_unknown(broker, tmp_path, monkeypatch):
+    def refuse(*_):
+        raise UnknownError
+
+    def impatient(self, wait=load.Load._wait_for_commit):
+        with monkeypatch.context() as patch:
+            patch.setattr(load, "WAIT_SECONDS", 2)
+            wait(self)
+
+    monkeypatch.setattr(KafkaConsumer, "commit", refuse)
+    monkeypatch.setattr(load.Load, "_wait_for_commit", impatient)
+    code, result = record(tmp_path, "--bootstrap", broker.bootstrap, *SMALL)
+    assert (code, result["reason"].partition(" (")[0]) == (2, "the group could not commit an offset at the end")
 
 
 @pytest.mark.parametrize(

@@ -9,6 +9,7 @@ from __future__ import annotations
 import threading
 import time
 from contextlib import suppress
+from math import inf
 from typing import Any, Final
 
 from kafka import ConsumerRebalanceListener, KafkaConsumer, OffsetAndMetadata, TopicPartition
@@ -42,6 +43,10 @@ class Member(ConsumerRebalanceListener):  # type: ignore[misc]  # a class of an 
         self.last_error = ""
         self.ends: dict[TopicPartition, int] = {}
         """The offset after the last polled record of each partition."""
+        self.committed_at = -inf
+        """When the last successful commit began, on the monotonic clock."""
+        self.finishing = threading.Event()
+        """While it is set, the member commits its positions even without new records."""
         self.stopping = threading.Event()
         self.thread = threading.Thread(target=self._run, name=self.name, daemon=True)
         self._consumer = consumer
@@ -80,7 +85,7 @@ class Member(ConsumerRebalanceListener):  # type: ignore[misc]  # a class of an 
             due = 0.0
             while not self.stopping.wait(PAUSE_SECONDS):
                 self._poll()
-                offsets = dict(self._uncommitted)
+                offsets = self._positions() if self.finishing.is_set() else dict(self._uncommitted)
                 if offsets and time.monotonic() > due:
                     self._read_committed(list(offsets)[self._commits % len(offsets)])
                     self._commit(offsets)
@@ -88,6 +93,14 @@ class Member(ConsumerRebalanceListener):  # type: ignore[misc]  # a class of an 
         except Exception as error:  # noqa: BLE001  # the verdict reports the error of this thread
             with suppress(OSError):  # the history cannot be written, and the main thread gets the same error
                 self._recorder.event("cluster", "info", "incomplete", f"{self.name} failed: {error!r}")
+
+    def _positions(self) -> dict[TopicPartition, int]:
+        positions = {}
+        with suppress(KafkaError):  # the next poll records the error
+            for partition in self._consumer.assignment():
+                if (offset := self._consumer.position(partition, timeout_ms=CALL_MS)) is not None:
+                    positions[partition] = offset
+        return positions
 
     def _poll(self) -> None:
         self._event("invoke", "poll", [["poll"]])
@@ -116,6 +129,7 @@ class Member(ConsumerRebalanceListener):  # type: ignore[misc]  # a class of an 
     def _commit(self, offsets: dict[TopicPartition, int]) -> None:
         self._uncommitted = {}
         self._commits += 1
+        began = time.monotonic()
         value, generation = {key_of(partition): offset for partition, offset in offsets.items()}, self._generation()
         self._event("invoke", "commit", value)
         try:
@@ -126,3 +140,4 @@ class Member(ConsumerRebalanceListener):  # type: ignore[misc]  # a class of an 
             self._unknown("commit", value, error)
         else:  # after a rebalance in the meantime, the generation of the request is unknown
             self._event("ok", "commit", value, generation=generation if generation == self._generation() else None)
+            self.committed_at = began

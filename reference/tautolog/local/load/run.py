@@ -63,7 +63,7 @@ class Load:
         }
 
     def finish(self, reader: KafkaConsumer) -> None:
-        """Stop the producers, let the group read the remaining records, and read everything again with `reader`."""
+        """Stop the producers, let the group read the remaining records and commit, and read everything again with `reader`."""
         for producer in self._producers:
             producer.stopping.set()
         for producer in self._producers:
@@ -72,7 +72,8 @@ class Load:
                 self._incomplete(f"a producer failed: {producer.failure!r}")
             elif not producer.acknowledged:
                 self._incomplete(f"a producer got no acknowledgement: {producer.last_error or 'it sent nothing'}")
-        self._wait_for_group()
+        if self._wait_for_group():
+            self._wait_for_commit()
         for member in self._members:
             member.stopping.set()
         for member in self._members:
@@ -82,7 +83,7 @@ class Load:
         except KafkaError as error:
             self._incomplete(f"the last read failed: {error}")
 
-    def _wait_for_group(self) -> None:
+    def _wait_for_group(self) -> bool:
         polled, deadline = -1, 0.0
         while any(map(self._behind, self._partitions)):
             if polled != (polled := self.counts()["polled"]):
@@ -90,6 +91,19 @@ class Load:
             elif time.monotonic() > deadline:
                 error = max(member.last_error for member in self._members) or "none"
                 self._incomplete(f"the group did not read all acknowledged records (last error: {error})")
+                return False
+            time.sleep(0.05)
+        return True
+
+    def _wait_for_commit(self) -> None:
+        """A cluster that refuses every commit would break no other guarantee."""
+        began = time.monotonic()
+        for member in self._members:
+            member.finishing.set()
+        while all(member.committed_at < began for member in self._members):
+            if time.monotonic() > began + WAIT_SECONDS:
+                error = max(member.last_error for member in self._members) or "none"
+                self._incomplete(f"the group could not commit an offset at the end (last error: {error})")
                 return
             time.sleep(0.05)
 
