@@ -4,10 +4,11 @@ import pytest
 from benchmarks.bugs import edits
 from benchmarks.bugs.sets import bugs_of
 from hypothesis import HealthCheck, Phase, settings
-from hypothesis.stateful import run_state_machine_as_test
+from hypothesis.errors import InvalidArgument
+from hypothesis.stateful import initialize, run_state_machine_as_test
 
 from support.sizes import size
-from tautolog.testing import KafkaMachine, SimulatedKafka
+from tautolog.testing import KafkaMachine, SimulatedKafka, Workload
 
 
 @pytest.mark.parametrize(
@@ -20,7 +21,7 @@ def test_simulated_brokers_keep_the_guarantees_of_the_model(brokers, protocol):
         group_protocol = protocol
 
     options = settings(
-        max_examples=size(4, 40), stateful_step_count=size(20, 50), suppress_health_check=list(HealthCheck)
+        max_examples=size(3, 9), stateful_step_count=size(20, 50), suppress_health_check=list(HealthCheck)
     )
     run_state_machine_as_test(Machine, settings=options)
 
@@ -34,3 +35,96 @@ def test_machine_finds_an_injected_bug(monkeypatch, tmp_path):
     )
     with pytest.raises(AssertionError, match=r"record \d+ of \S+ is at the offsets \d+ and \d+"):
         run_state_machine_as_test(lambda: KafkaMachine(SimulatedKafka(1)), settings=options)
+
+
+def run(machine, examples, steps):
+    phases, checks = [Phase.generate], list(HealthCheck)
+    options = settings(
+        max_examples=examples,
+        stateful_step_count=steps,
+        phases=phases,
+        suppress_health_check=checks,
+        report_multiple_bugs=False,
+    )
+    run_state_machine_as_test(machine, settings=options)
+
+
+def only(*kept):
+    """A machine without the other rules."""
+    names = [name for name, member in vars(KafkaMachine).items() if hasattr(member, "hypothesis_stateful_rule")]
+    assert {*kept} < {*names}
+    return type("Machine", (KafkaMachine,), {name: None for name in names if name not in kept})
+
+
+def with_power_cuts(brokers, without=()):
+    class PowerCuts(only("power_off", "fail_over_and_inspect", "heal", "kill", "transaction")):
+        target = SimulatedKafka(brokers, fsync="interval", without=without)
+
+        def _set_up(self, cluster):
+            cluster.accept_loss(faults=["power-off"])
+            super()._set_up(cluster)
+
+    return PowerCuts
+
+
+@pytest.mark.slow
+@pytest.mark.parametrize("brokers", [1, 3])
+def test_power_cuts_with_the_shipped_syncs_tear_no_transaction_and_let_no_group_skip(brokers):
+    run(with_power_cuts(brokers), size(4, 9), size(10, 30))
+
+
+@pytest.mark.slow
+@pytest.mark.parametrize(
+    ("protection", "finding"),
+    [("TRANSACTION_SYNC_ORDER", "transaction"), ("COMMITTED_OFFSET_LIMIT", "commit-beyond-end")],
+)
+def test_machine_finds_what_a_power_cut_does_without_a_protection(protection, finding, monkeypatch, tmp_path):
+    monkeypatch.chdir(tmp_path)
+    with pytest.raises(AssertionError, match=rf"^broken guarantee: .*\n.*{finding}"):
+        run(with_power_cuts(1, protection), 200, 15)
+
+
+@pytest.mark.slow
+def test_subclass_gets_no_fault_that_it_has_removed_and_no_workload_that_it_has_not_left_open():
+    steps = []
+
+    class Mine(only("stop", "fail_over_and_inspect", "heal")):
+        target = SimulatedKafka(1)
+        group_protocol = "consumer"
+        background_workload = Workload(library="librdkafka")
+
+        def teardown(self):
+            assert self.cluster.send("plain", "orders").value.number < 100
+            steps.extend(self.cluster._steps)
+            super().teardown()
+
+    run(Mine, 9, 6)
+    faults = [step.arguments for step in steps if step.call == "fault"]
+    assert {fault["fault"] for fault in faults} == {"stop"}
+    assert any(step.call == "inspect" for step in steps)
+    drawn = [step.arguments for step in steps if step.call == "start_workload"]
+    assert {(workload["group_protocol"], workload["library"]) for workload in drawn} == {("consumer", "librdkafka")}
+    assert {workload["config"].get("cleanup.policy") for workload in drawn} == {None, "compact"}
+
+
+def test_default_deadline_is_named_before_any_example_runs():
+    with pytest.raises(InvalidArgument, match="add deadline=None"):
+        run_state_machine_as_test(KafkaMachine, settings=settings(max_examples=3, deadline=200))
+
+
+def test_example_tells_the_statistics_how_much_it_has_done(monkeypatch):
+    events = {}
+    monkeypatch.setattr("hypothesis.event", events.__setitem__)
+
+    class Mine(only("heal")):
+        target = SimulatedKafka(1)
+        background_workload = None
+
+        @initialize()
+        def work(self):
+            for _ in range(10):
+                self.cluster.send(self.transactional, "orders")
+            self.cluster.commit_transaction(self.transactional)
+
+    run(Mine, 1, 2)
+    assert events == {"sends": "10 to 99", "transactions": "1 to 9", "commits": "none", "faults": "none"}

@@ -1,5 +1,7 @@
 """The model of `Cluster` finds each broken guarantee, and allows what Kafka may do."""
 
+from collections import Counter
+
 import pytest
 
 from tautolog.testing.stateful.contents import content_of
@@ -216,3 +218,33 @@ def test_group_gets_its_last_commit_or_one_that_may_arrive_late(story):
     for offset in (None, 3, 5):
         story.fetch(offset)
     assert story.found() == ["lost-commit"] * 3
+
+
+def test_deleted_key_must_not_come_back_when_its_tombstone_expires(story):
+    story.model.records.configure("t", {"cleanup.policy": "compact", "delete.retention.ms": "1000"})
+    story.send(1, 0)
+    story.send(2, 1)
+    story.sent[2].content = content_of(2, "k", tombstone=True)
+    story.last_read()
+    assert story.found() == []
+    story.last_read(1)
+    assert story.found() == ["lost-record"]
+
+
+@pytest.mark.parametrize(
+    ("kind", "epoch", "strays", "excused"),
+    [("commit", 0, None, [1]), ("abort", 0, None, []), ("commit", 1, None, []), ("commit", 0, Counter(), [])],
+    ids=["one transaction", "other outcome", "other epoch", "never arrived"],
+)
+def test_request_without_a_response_excuses_only_what_it_can_have_done(story, kind, epoch, strays, excused):
+    sender = story.model.transactions.begin("id")
+    sender.epoch, sender.unanswered = (7, 0), [kind]
+    for number in (1, 2):
+        transaction = story.model.transactions.begin("id")
+        transaction.epoch, transaction.strays = (7, epoch), strays
+        story.send(number, number, transaction=transaction)
+        story.model.transactions.end(transaction, commit=False)
+        story.poll(number, number, position=number)
+    blame = story.model.blame()
+    assert [violation.number for violation in blame.of_protocol] == excused
+    assert len(blame.of_brokers) == 2 - len(excused)

@@ -442,6 +442,8 @@ class Cluster:
         choices = session.around.choices if seed is None else Seeded(seed)
         style = workload.Style(group_protocol, library, version, every_ms, late_percent, choices)
         self._work = workload.BackgroundWork(session, style)
+        if self._simulated is not None:
+            self._work.compact_internal_topics()
         return CallResult("ok")
 
     @_step

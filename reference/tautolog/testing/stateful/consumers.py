@@ -106,6 +106,11 @@ class RecordedConsumer(RecordedClient):
         return self.is_alive and not self.has_left
 
     @property
+    def has_joined(self) -> bool:
+        """Whether the coordinator has accepted it, with or without partitions."""
+        return bool(self._node.membership.assigned_generation >= 0)
+
+    @property
     def is_idle(self) -> bool:
         """Whether each commit has ended."""
         return not self._results

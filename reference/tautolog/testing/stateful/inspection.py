@@ -123,6 +123,19 @@ def _finish_group(session: Session, group: str, ends: Mapping[TopicPartition, in
     wanted = {place: ends[place] for place in _places(session, group, ends)}
     if unread := session.drain(session.members(group), wanted, RECOVERY_MS)[1]:
         session.require(f"in group {group}, {unread}")
+    session.repeat(lambda: not _unbalanced(session.members(group), wanted))
+    session.require(_unbalanced(session.members(group), wanted))
+
+
+def _unbalanced(members: Sequence[RecordedConsumer], places: Collection[TopicPartition]) -> str:
+    """A member can hear late that it has lost a partition, but it must hear it in the end."""
+    for place in places:
+        if len(owners := [member.name for member in members if place in member.owned]) > 1:
+            return f"{' and '.join(owners)} both keep {key_of(place)}"
+    outside = [
+        member for member in members if not member.has_joined and {*member.topics} & {topic for topic, _ in places}
+    ]
+    return ", ".join(f"{member.name} cannot join group {member.group}" for member in outside)
 
 
 class _OnceMore:
@@ -139,9 +152,13 @@ class _OnceMore:
         for producer in session.producers.values() if places else ():
             if producer.is_alive and producer is not last and not isinstance(producer, RecordedTransactions):
                 self._require(f"{producer.name} cannot send", partial(self._send, producer, places[0]))
-        for producer in session.transactional_producers() if places else ():
-            if not producer.is_replaced:
-                self._require(f"{producer.name} cannot commit a transaction", partial(self._transact, producer))
+        transactional = [
+            producer for producer in session.transactional_producers() if places and not producer.is_replaced
+        ]
+        for producer in transactional:
+            self._require(f"{producer.name} cannot commit a transaction", partial(self._transact, producer))
+        for producer in transactional[:1]:
+            self._require(f"{producer.name} cannot abort a transaction", partial(self._abort, producer))
         for group in session.groups():
             self._require(f"group {group} cannot commit an offset", partial(self._commit, group))
         if not session.unfinished:
@@ -171,6 +188,11 @@ class _OnceMore:
         for member, places in filter(None, map(self._owner, list(producer.groups))):
             producer.send_offsets(member, member.polled(places))
         return producer.end(commit=True)
+
+    def _abort(self, producer: RecordedTransactions) -> CallResult:
+        self._session.outcome(self._send(producer, next(iter(self._ends))), ONCE_MORE_MS)
+        result = self._session.outcome(producer.end(commit=False), ONCE_MORE_MS)
+        return CallResult(error=producer.last_error) if producer.last_error else result
 
     def _commit(self, group: str) -> CallResult:
         if not _places(self._session, group, self._ends):

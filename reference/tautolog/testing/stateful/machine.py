@@ -34,8 +34,8 @@ CONSUMERS: Final = st.sampled_from(["member-1", "member-2"])
 KEYS: Final = st.sampled_from(["a", "b"])
 TIMEOUTS_MS: Final = st.sampled_from([2000, 0, 1, 5])
 """The timeouts of requests. With a short timeout, the next rule runs while the request is in flight."""
-DURATIONS_MS: Final = st.sampled_from([100, 1000, 4000, 10_000])
-"""The last two are longer than the session of a broker."""
+DURATIONS_MS: Final = st.sampled_from([100, 100, 400, 1000, 1000, 4000, 4000, 7000])
+"""The last ones outlast the sessions of brokers and consumers. Most are short, because long faults pile up until nothing works."""
 DELAYS_US: Final = (0, 300, 1500, 5000)
 """After a request: before its write is replicated, before it is synced, and around its response."""
 MOMENT_MS: Final = 1000

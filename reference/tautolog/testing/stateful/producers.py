@@ -114,6 +114,8 @@ class RecordedTransactions(RecordedProducer):
         self.transactional_id = transactional_id
         self.groups: dict[str, None] = {}
         """The groups whose offsets it has sent."""
+        self.last_error = ""
+        """The error of its last transaction. The result of an abort has none, because the records are void in any case."""
         self._predecessors = around.model.transactions.ownerships(transactional_id)
         self._ownership: Ownership | None = None
         self._open: _OpenTransaction | None = None
@@ -243,7 +245,7 @@ class RecordedTransactions(RecordedProducer):
             consumer.transaction_ended(status)
         if status == "ok":
             self._around.counts.update(transactions=1, commits=len(opened.offsets))
-        commit, result = opened.ending
+        (commit, result), self.last_error = opened.ending, reason
         result.status = status if commit else "ok"
         result.error = "" if result.ok else reason or "no response"
 

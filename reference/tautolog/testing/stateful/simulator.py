@@ -72,8 +72,13 @@ SETTINGS: Final = {
     "log.initial.task.delay.ms": "0",
     "log.retention.check.interval.ms": "1000",
     "log.cleaner.backoff.ms": "1000",
+    "log.flush.offset.checkpoint.interval.ms": "5000",
+    "log.index.interval.bytes": "500",
+    "metadata.log.max.record.bytes.between.snapshots": "8192",
+    "replica.fetch.max.bytes": "4096",
 }
-"""A run lasts less than a minute. With Kafka's defaults, it would see no expired session, no retention and no compaction."""
+"""A run lasts about a minute. With Kafka's defaults, it would see no expired session, no retention, no compaction, no checkpoint and no
+snapshot, and each follower would catch up with one fetch."""
 
 
 @attrs.define(eq=False)

@@ -14,6 +14,7 @@ from functools import partial
 from itertools import count
 from typing import Final, Literal, NamedTuple
 
+from tautolog.core.metadata.names import OFFSETS_TOPIC, TRANSACTIONS_TOPIC
 from tautolog.protocol.messages import api_keys as keys
 from tautolog.protocol.topic_partition import TopicPartition
 from tautolog.sim.choices import Choices
@@ -258,6 +259,12 @@ class BackgroundWork:
     def _start(self, application: _Application) -> None:
         application.start()
         application.state = "running"
+
+    def compact_internal_topics(self) -> None:
+        """Let coordinators load compacted logs within a run. Only simulated brokers belong to the test, and may be changed so."""
+        admin, config = self._session.admin, {"segment.ms": "4000", "min.cleanable.dirty.ratio": "0.1"}
+        topics = OFFSETS_TOPIC, TRANSACTIONS_TOPIC
+        self._session.repeat(lambda: all(admin.configure_topic(topic, config).ok for topic in topics), REQUEST_MS)
 
     def _plan_round(self) -> None:
         delay_ms = self._chance.between(1, 2 * self._shared.style.every_ms)
