@@ -3,6 +3,7 @@
 import copy
 import threading
 import time
+from contextlib import nullcontext
 
 import pytest
 from hypothesis import HealthCheck, settings
@@ -84,6 +85,24 @@ def test_oldest_version_of_each_api_is_enough(other):
 def test_broker_without_create_topics_creates_them_by_itself(other):
     other.highest = {keys.CREATE_TOPICS: None}
     do_each_kind_of_work(ExternalKafka(other.bootstrap))
+
+
+@pytest.mark.parametrize("times", [1, 3])
+def test_stale_high_watermark_is_a_violation_only_if_it_persists(other, times):
+    def lower(key, response):
+        for partition in responses.entries(response, "responses.partitions") if key == keys.FETCH else ():
+            partition.high_watermark = 0
+
+    cluster = with_a_record(ExternalKafka(other.bootstrap))
+    other.on_response = lower
+    cluster.start_consumer("member", "billing", ["orders"], **LONG)
+    cluster.poll("member", **LONG)
+    for _ in range(times - 1):
+        cluster.send("plain", "orders", **LONG)
+        cluster.poll("member", **LONG)
+    other.on_response = lambda *_: None
+    with pytest.raises(AssertionError, match="with the high watermark 0") if times > 1 else nullcontext():
+        cluster.assert_holds()
 
 
 def test_fetch_may_end_within_a_batch(other):

@@ -2,8 +2,9 @@
 
 from __future__ import annotations
 
+from collections import Counter
 from collections.abc import Callable, Collection, Sequence
-from typing import Any, NamedTuple
+from typing import Any, Final, NamedTuple
 
 from tautolog.core.runtime.ports import Instant
 from tautolog.protocol.errors import ErrorCode
@@ -19,6 +20,10 @@ from tautolog.testing.stateful.history import Operation, key_of
 from tautolog.testing.stateful.model.groups import Commit, Owner
 from tautolog.testing.stateful.model.violations import Violation
 from tautolog.testing.stateful.results import STATUS_OF, CallResult, NumberedRecord, Status, error_name
+
+_STALE_LIMITS: Final = 2
+"""Apache Kafka notes the high watermark and the last stable offset before it reads, and another thread can advance them in between.
+So this many responses in a row may have records beyond them."""
 
 
 class Polled(NamedTuple):
@@ -51,6 +56,7 @@ class RecordedConsumer(RecordedClient):
         """The position before the records that were polled after the last commit."""
         self._responded: dict[TopicPartition, int] = {}
         """The moment of the last fetch response. The next request is later."""
+        self._beyond: Counter[tuple[TopicPartition, str]] = Counter()
         self._restamped: set[TopicPartition] = set()
         self._lookups: dict[int, tuple[Operation, int]] = {}
         self._commits: dict[int, tuple[Operation, list[Commit]]] = {}
@@ -215,7 +221,8 @@ class RecordedConsumer(RecordedClient):
         if any(batch.log_append_time for batch in batches(data.records or b"")):
             self._restamped.add(place)
         for name, limit in (("high watermark", data.high_watermark), ("last stable offset", data.last_stable_offset)):
-            if 0 <= limit <= records[-1].offset:
+            times = self._beyond[place, name] = (self._beyond[place, name] + 1) * (0 <= limit <= records[-1].offset)
+            if times > _STALE_LIMITS * self._around.transport.is_real:
                 text = f"a fetch returned offset {records[-1].offset} of {key_of(place)} with the {name} {limit}"
                 self._model.violations.append(Violation("wrong-offset", text, place))
 

@@ -82,7 +82,7 @@ def finish(session: Session, work: BackgroundWork | None) -> CallResult:
     """
     try:
         last_read = _finish(session, work)
-        if session.unfinished and session.transport.diagnoses_brokers:
+        if session.unfinished and session.transport.is_real:
             session.admin.await_brokers(RECOVERY_MS)  # the work may have failed because a broker has just died
     except UnusableKafkaError as error:
         if not session.model.blame().of_brokers:

@@ -268,7 +268,7 @@ class KafkaMachine(RuleBasedStateMachine):
         target: SimulatedKafka | Kafka | ExternalKafka | None = None,
         *,
         seconds: float,
-        steps: int = 25,
+        steps: int = 40,
         seed: int | None = None,
     ) -> dict[str, int]:
         """Begin fresh examples of `steps` rules for this time, and raise the first failure without shrinking it. This suits real brokers.

@@ -99,7 +99,7 @@ class SimulatorTransport:
     prefix = ""
     faults: Collection[str] = tuple(EFFECTS)
     starts_need_majority = False
-    diagnoses_brokers = False
+    is_real = False
     time_scale = 1
 
     def __init__(self, target: SimulatedKafka, seed: int, watch: Watch | None = None) -> None:

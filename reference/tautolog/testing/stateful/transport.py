@@ -45,8 +45,8 @@ class Transport(Protocol):
     """Whether `repair` waits for a broker that can become ready only beside a majority."""
     syncs_in_order: bool
     """Whether the brokers promise that a power cut tears no transaction, and lets no group skip later records."""
-    diagnoses_brokers: bool
-    """Whether `run` raises `UnusableKafkaError` if a broker stays silent or slow."""
+    is_real: bool
+    """Whether the brokers are real. Then `run` raises `UnusableKafkaError` if one stays silent or slow."""
     time_scale: int
     """How many milliseconds pass for the brokers in one millisecond of the run."""
 

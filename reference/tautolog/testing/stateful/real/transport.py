@@ -104,7 +104,7 @@ class SocketTransport:
     """The clients of one run with real brokers. See `Transport` for the methods."""
 
     starts_need_majority = True
-    diagnoses_brokers = True
+    is_real = True
     syncs_in_order = False
 
     def __init__(self, target: Kafka | ExternalKafka) -> None:
@@ -126,7 +126,7 @@ class SocketTransport:
         """Each connection with its client, or with None after the client has closed it."""
         self._holds: list[_Hold] = []
         self._notices: list[Action] = []
-        """The calls of `on_held`. They may inject a fault, so they wait until no client is in the middle of a step."""
+        """The calls of `on_held`. They wait until no client is in the middle of a step."""
         self._waker, self._woken = socket.socketpair()
         self._waker.settimeout(0)
         self._began_ns = time.monotonic_ns()
@@ -149,14 +149,17 @@ class SocketTransport:
         __tracebackhide__ = True
         end_ms = self._now_ms() + duration_ms
         while True:
-            while self._notices:
-                self._notices.pop(0)()
+            self._notify()
             if (diagnosis := self.health.diagnosis) is not None:
                 self.health.diagnosis = None
                 raise diagnosis
             if done() or self._now_ms() >= end_ms:
                 return
             self._turn(end_ms)
+
+    def _notify(self) -> None:
+        while self._notices:
+            self._notices.pop(0)()
 
     def _turn(self, end_ms: int) -> None:
         clients = [client for client in self._clients.values() if client.runs]
@@ -348,6 +351,7 @@ class SocketTransport:
         for future in futures:
             future.add_done_callback(self._wake)
         while not all(future.done() for future in futures):
+            self._notify()
             self._turn(self._now_ms() + LONGEST_SLEEP_MS)
         for future in futures:
             future.result()
