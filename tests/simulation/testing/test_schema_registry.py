@@ -16,7 +16,7 @@ def test_serializers_work_and_a_kill_loses_no_schema(project):
         registry.restart()
         with SchemaRegistryClient({"url": registry.url}) as client:
             assert client.get_latest_version("proto-value").schema_id.to_bytes(4) == written[2][1:5]
-            with pytest.raises(SchemaRegistryError, match=r"Invalid PROTOBUF schema.*Expected"):
+            with pytest.raises(SchemaRegistryError, match=r"Invalid schema of type PROTOBUF.*Expected"):
                 client.register_schema("text", Schema("message {", "PROTOBUF"))
 
     assert not project.failure(test)
