@@ -1,5 +1,6 @@
 // The registry client of KafkaJS. Arguments: URL FOLDER, with the schemas of `tests/fixtures/serializers`.
 // It reads a line `WRITER FORMAT HEX` for each value from its input. It prints each value as JSON, and then its own values in that form.
+const { rejects } = require("node:assert");
 const { readFileSync } = require("node:fs");
 const Ajv = require("ajv/dist/2020");
 const { SchemaRegistry } = require("@kafkajs/confluent-schema-registry");
@@ -23,9 +24,14 @@ async function main() {
     const subject = `kafkajs-${format}-value`;
     await registry.register({ type, schema: file(money) }, { subject: name });
     const references = [{ name, subject: name, version: 1 }];
-    // The client sets the level BACKWARD after the first version. The second one has another field.
+    // The client sets the level BACKWARD after the first version. The second one has another field, which only the check of Avro notices.
     await registry.register({ type, schema: file(order).replace("item", "earlier"), references }, { subject });
-    const { id } = await registry.register({ type, schema: file(order), references }, { subject });
+    const second = () => registry.register({ type, schema: file(order), references }, { subject });
+    if (type === "AVRO") {
+      await rejects(second, { status: 409 });
+      await fetch(`${host}/subjects/${subject}`, { method: "DELETE" });
+    }
+    const { id } = await second();
     const value = await new SchemaRegistry({ host }).encode(id, { item: "tea", price: { cents: 7 } });
     console.log(`kafkajs ${format} ${value.toString("hex")}`);
   }
