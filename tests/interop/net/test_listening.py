@@ -7,6 +7,7 @@ import socket
 import sys
 import threading
 from contextlib import ExitStack
+from unittest.mock import Mock
 
 import pytest
 
@@ -86,6 +87,8 @@ def test_burst_behind_a_slow_request_loses_none():
     with web.WebServer("127.0.0.1", 0) as server, server.serving(application), ExitStack() as stack:
         responses = [send(stack, server, b"GET / HTTP/1.1\r\n\r\n") for _ in range(100)]
         wait_for(lambda: len(entered) >= web.MOST_CONNECTIONS)
+        server._make_room = Mock(wraps=server._make_room)
+        wait_for(lambda: server._make_room.call_count > 1)  # it has tried to admit another one
         assert len(entered) == web.MOST_CONNECTIONS
         released.set()
         assert [response.read()[-3:] for response in responses] == [b"ok\n"] * 100
