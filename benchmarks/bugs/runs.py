@@ -89,34 +89,12 @@ def _workers(seed: int) -> Finding:
     return Finding(Outcome.VIOLATED if broken else Outcome.HOLDS, ", ".join(broken))
 
 
-class _Found(BaseException):
-    """Ends a run of Hypothesis at once. After an `Exception`, it would repeat the example."""
-
-
 def _machine(seed: int, without: Sequence[str]) -> Finding:
-    """From its tenth example on, Hypothesis mostly varies earlier ones. A new seed is worth more."""
-    import hypothesis.stateful  # only this kind needs it
+    from tautolog.testing import KafkaMachine, SimulatedKafka  # only this kind needs Hypothesis
 
-    from tautolog.testing import KafkaMachine, SimulatedKafka
-
-    @hypothesis.seed(seed)
-    class Machine(KafkaMachine):
-        target = SimulatedKafka(without=without)
-
-        def teardown(self) -> None:
-            error = sys.exception()
-            try:
-                super().teardown()
-            except AssertionError as failure:
-                error = failure
-            if isinstance(error, AssertionError):
-                raise _Found(str(error).splitlines()[:2][-1])
-
-    phases = [hypothesis.Phase.generate]
-    options = hypothesis.settings(KafkaMachine.TestCase.settings, max_examples=9, database=None, phases=phases)
     try:
         with TemporaryDirectory() as folder, chdir(folder):
-            hypothesis.stateful.run_state_machine_as_test(Machine, settings=options)
-    except _Found as found:
-        return Finding(Outcome.VIOLATED, str(found))
+            KafkaMachine.search(SimulatedKafka(without=without), seconds=1e-9, seed=seed)
+    except AssertionError as failure:
+        return Finding(Outcome.VIOLATED, str(failure).splitlines()[:2][-1])
     return Finding(Outcome.HOLDS)

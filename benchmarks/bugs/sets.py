@@ -57,7 +57,7 @@ class Runs(NamedTuple):
     workers: bool = False
     """Only workers with bad handlers run (`support.unruly`), instead of a profile."""
     machine: bool = False
-    """Nine examples of the stock `KafkaMachine` run, instead of a profile."""
+    """One example of `KafkaMachine.search` runs, instead of a profile."""
 
 
 class Bug(NamedTuple):

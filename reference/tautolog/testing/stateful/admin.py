@@ -265,8 +265,11 @@ class ClusterAdmin:
         found = response and response.topics[0].partitions[0]
         return None if not found or found.error_code else int(found.offset)
 
-    def committed(self, group: str, place: TopicPartition) -> CallResult:
-        """The value of the result is the committed offset, or None. The call fails while a transaction has a pending one."""
+    def committed(self, group: str, place: TopicPartition, broker: int | None = None) -> CallResult:
+        """The value of the result is the committed offset, or None. The call fails while a transaction has a pending one.
+
+        It asks the coordinator, or else the `broker`.
+        """
         group_id, topic = self._prefix + group, self._prefix + place[0]
 
         def build(version: int) -> Message:
@@ -277,7 +280,11 @@ class ClusterAdmin:
             topics = [OffsetFetchRequestTopics(topic, ZERO_UUID, [place[1]])]
             return OffsetFetchRequest(groups=[OffsetFetchRequestGroup(group_id, topics=topics)], require_stable=True)
 
-        if not (response := self._ask_coordinator(group, keys.OFFSET_FETCH, build, 9)):
+        if broker is None:
+            response = self._ask_coordinator(group, keys.OFFSET_FETCH, build, 9)
+        else:
+            (response,) = self._ask_all([self.brokers[broker]], keys.OFFSET_FETCH, build, 9)
+        if not response:
             return CallResult(error=NO_RESPONSE)
         of_group = response.groups[0] if response.groups else response
         found = [partition for entry in of_group.topics for partition in entry.partitions]

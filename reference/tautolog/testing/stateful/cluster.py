@@ -31,6 +31,7 @@ from tautolog.testing.stateful.arguments import (
 from tautolog.testing.stateful.clients import REQUEST_MS
 from tautolog.testing.stateful.consumers import RecordedConsumer
 from tautolog.testing.stateful.contents import NUMBER_HEADER, content_of
+from tautolog.testing.stateful.model.records import SIMULATED_CLOCK_ERROR_MS
 from tautolog.testing.stateful.nemesis import AcceptedLoss
 from tautolog.testing.stateful.producers import RecordedProducer, RecordedTransactions
 from tautolog.testing.stateful.real.transport import SocketTransport
@@ -138,6 +139,8 @@ class Cluster:
         self.faults = tuple(transport.faults)
         self.lacks = self._session.admin.lacks
         self._simulated = (target, seed) if isinstance(target, SimulatedKafka) else None
+        if self._simulated is not None:
+            self._session.model.records.clock_error_ms = SIMULATED_CLOCK_ERROR_MS
         self._steps: list[failures.TakenStep] = []
         self._work: workload.BackgroundWork | None = None
         self._ended = False
@@ -415,6 +418,7 @@ class Cluster:
         transaction_version: int | None = None,
         every_ms: int = 400,
         late_percent: int = 0,
+        churn_percent: int = 0,
         seed: int | None = None,
     ) -> CallResult:
         """Let seven applications work during all later calls, each about once in `every_ms`. `seed` replaces that of the cluster.
@@ -422,6 +426,7 @@ class Cluster:
         `background-writer` sends, and `background-transactor-1` and `-2` commit and abort transactions. `background-reader-1` and `-2`
         poll and commit. `background-processor-1` and `-2` copy the topic `background-input` to `background-output` exactly once.
         The call creates these topics with `config` and `replicas`. It leaves out an application if the brokers lack its APIs.
+        In `churn_percent` of the rounds, an application gets a fault of `disturb`.
         In `late_percent` of its turns, a request of an application is held for some seconds, as by `hold`.
         """
         session, configs = self._session, topic_config({} if config is None else config)
@@ -429,6 +434,7 @@ class Cluster:
         is_free = not any(name.startswith(workload.PREFIX) for name in names)
         require(is_free, f"a cluster has one workload, and only its names may begin with {workload.PREFIX}")
         require_among("group_protocol", group_protocol, ("classic", "consumer"))
+        require(churn_percent <= 100, f"churn_percent={churn_percent}: expected at most 100")
         require(every_ms, "every_ms=0: expected at least 1")
         require(late_percent <= 100, f"late_percent={late_percent}: expected at most 100")
         version = self._transaction_version(library, transaction_version)
@@ -440,7 +446,7 @@ class Cluster:
                 session.require(f"the topic {topic} was not created: {created.error}")
                 return created
         choices = session.around.choices if seed is None else Seeded(seed)
-        style = workload.Style(group_protocol, library, version, every_ms, late_percent, choices)
+        style = workload.Style(group_protocol, library, version, every_ms, late_percent, churn_percent, choices)
         self._work = workload.BackgroundWork(session, style)
         if self._simulated is not None:
             self._work.compact_internal_topics()

@@ -112,6 +112,8 @@ class Findings:
         of_checkers = self.of_checkers.cause
         if self._blame.of_brokers and (of_checkers is None or of_checkers.name != "broker-failed"):
             return self._anomaly(self._blame.of_brokers[0])
+        if of_checkers is not None and of_checkers.name in {"unseen", "unprocessed"} and self.session.unfinished:
+            return next(iter(self.of_checkers.examples.get("unconverged", ())), of_checkers)  # it says why
         if of_checkers is not None:
             is_about_a_record = any(of_checkers.text.startswith(f"{number} ") for number in of_checkers.records)
             return attrs.evolve(of_checkers, text="record " * is_about_a_record + of_checkers.text)

@@ -4,6 +4,7 @@ from __future__ import annotations
 
 from collections.abc import Callable, Collection, Mapping, Sequence
 from functools import partial
+from itertools import product
 from typing import Final
 
 from tautolog.protocol.topic_partition import TopicPartition
@@ -68,11 +69,21 @@ def _committed_offsets(session: Session, topics: Sequence[str]) -> dict[tuple[st
             if not session.require(result.error and f"group {group} gets no offset of {key_of(place)}: {result.error}"):
                 return {}
             offsets[group, place] = result.value or 0
+    if not session.unfinished:
+        _ask_every_broker(session, dict(offsets.keys()))
     lossy = [topic for topic in topics if session.model.records.topics[topic].losses]
     ends = (session.end_offsets(lossy, RECOVERY_MS) if lossy else None) or {}
     for (group, place), offset in offsets.items():
         session.model.groups.resumes_at(group, place, offset, ends.get(place, offset))
     return offsets
+
+
+def _ask_every_broker(session: Session, places: Mapping[str, TopicPartition]) -> None:
+    """A client with outdated metadata can ask any broker, which must either refuse or know the offset."""
+    for (group, place), broker in product(places.items(), session.admin.brokers):
+        asked, result = session.model.moment(), session.admin.committed(group, place, broker)
+        if result.ok:
+            session.model.groups.fetched_offset(group, place, result.value, asked)
 
 
 def finish(session: Session, work: BackgroundWork | None) -> CallResult:

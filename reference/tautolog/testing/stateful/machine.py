@@ -25,7 +25,7 @@ from tautolog.testing.stateful.strategies import Workload
 from tautolog.testing.stateful.targets import ExternalKafka, SimulatedKafka
 from tautolog.testing.stateful.under_hypothesis import deadline_problem, warn_without_failing
 from tautolog.testing.stateful.unusable import UnusableKafkaError
-from tautolog.testing.stateful.workload import APPLICATIONS, CLIENT_FAULTS
+from tautolog.testing.stateful.workload import APPLICATIONS, CLIENT_FAULTS, FAULT_DURATIONS_MS, OUTPUT
 
 _Rule = TypeVar("_Rule", bound=Callable[..., None])
 PARTITIONS: Final = st.sampled_from([("orders", 0), ("orders", 1), ("events", 0)])
@@ -42,7 +42,7 @@ MOMENT_MS: Final = 1000
 """How long a rule waits for the moment of its fault."""
 FAILOVERS: Final = ("kill", "stop", "power-off", "isolate", "pause")
 REAL_EVERY_MS: Final = 200
-"""Real brokers cost time and not CPU, so the applications work more often there, and hold requests without waiting for a rule."""
+"""Real brokers cost time and not CPU, so the applications work more often there. They have no churn, which mostly waits."""
 SETUP_MS: Final = 30_000
 FIRST_TRANSACTIONAL: Final = "transactional-1"
 """The setup must not read the state of the machine, because the rule that starts the cluster may have changed it already."""
@@ -110,7 +110,11 @@ def _workloads(machine: KafkaMachine) -> st.SearchStrategy[Workload | None]:
         admin = machine._connected()._session.admin  # noqa: SLF001  # a part of the machine
         brokers, version = len(admin.brokers), admin.transaction_version
         chosen = attrs.evolve(chosen, every_ms=chosen.every_ms or REAL_EVERY_MS)
-    if _is_simulated(machine) or type(machine).deliver_late is not KafkaMachine.deliver_late:
+        if chosen.retention_ms is None:  # the clocks may differ, so a short retention would excuse any loss
+            chosen = attrs.evolve(chosen, retention_ms=-1)
+    if type(machine).disturb_application is not KafkaMachine.disturb_application or not _is_simulated(machine):
+        chosen = attrs.evolve(chosen, churn_percent=chosen.churn_percent or 0)
+    if type(machine).deliver_late is not KafkaMachine.deliver_late:
         chosen = attrs.evolve(chosen, late_percent=chosen.late_percent or 0)
     owners = [machine, *(kind for kind in type(machine).__mro__ if kind is not KafkaMachine)]
     if any("group_protocol" in vars(owner) for owner in owners) or "consumer protocol" in _lacks(machine):
@@ -212,9 +216,12 @@ class KafkaMachine(RuleBasedStateMachine):
         config: dict[str, object] = {"min.insync.replicas": drawn.min_insync_replicas, "segment.ms": 2000}
         if drawn.compacted:
             config |= {"cleanup.policy": "compact", "min.cleanable.dirty.ratio": 0.01}
+        if drawn.retention_ms != -1:
+            policy = "compact,delete" if drawn.compacted else "delete"
+            config |= {"cleanup.policy": policy, "retention.ms": drawn.retention_ms}
         if drawn.compacted and _is_simulated(self):
             config["delete.retention.ms"] = 2000
-        options = attrs.asdict(drawn, filter=attrs.filters.exclude("min_insync_replicas", "compacted"))
+        options = attrs.asdict(drawn, filter=attrs.filters.exclude("min_insync_replicas", "compacted", "retention_ms"))
         started = self.cluster.start_workload(config, seed=self._seed, **options)
         self._require_created("the topics of the workload", started)
 
@@ -444,6 +451,21 @@ class KafkaMachine(RuleBasedStateMachine):
         self.cluster.fault(fault, aim[0], after=aim[1], delay_us=delay_us, timeout_ms=MOMENT_MS)
         self.cluster.inspect(for_ms)
 
+    @precondition(lambda self: _is_busy(self) and bool(_allowed(self, FAILOVERS)))
+    @rule(
+        faults=st.lists(_one_of(lambda machine: _allowed(machine, FAILOVERS)), min_size=2, max_size=3),
+        delay_us=DELAYS,
+        for_ms=st.sampled_from([1000, 400, 4000]),
+    )
+    def fail_leaders_in_turn(self, faults: list[str], delay_us: int, for_ms: int) -> None:
+        """Inject a fault into each new leader of one partition, just before the previous one can catch up."""
+        for fault in faults:
+            if (leader := self.cluster.leader(OUTPUT)).ok:
+                self.cluster.fault(
+                    fault, leader.value, for_ms=for_ms, after="Produce", delay_us=delay_us, timeout_ms=400
+                )
+            self.cluster.wait(for_ms - 100)
+
     @precondition(_is_busy)
     @rule(
         held=_one_of(_held_requests),
@@ -462,10 +484,10 @@ class KafkaMachine(RuleBasedStateMachine):
     @rule(
         application=_one_of(_applications),
         fault=st.sampled_from(CLIENT_FAULTS),
-        for_ms=st.sampled_from([100, 1000, 7000]),
+        for_ms=st.sampled_from(FAULT_DURATIONS_MS),
     )
     def disturb_application(self, application: str, fault: str, for_ms: int) -> None:
-        """Kill, stop, pause or replace an application of the workload. The longest fault outlasts its session and its transaction."""
+        """Kill, stop, pause or replace an application of the workload."""
         self.cluster.disturb(application, fault, for_ms)
 
     stop = _fault_rule("stop")

@@ -11,6 +11,7 @@ from tautolog.testing.stateful.admin import ClusterAdmin
 from tautolog.testing.stateful.aiming import Aim, Aiming
 from tautolog.testing.stateful.clients import REQUEST_MS, BackgroundHold, Surroundings
 from tautolog.testing.stateful.clock import BackgroundClock
+from tautolog.testing.stateful.model.records import CLOCK_ERROR_MS
 from tautolog.testing.stateful.results import CallResult
 from tautolog.testing.stateful.transport import BROKERS, Part
 
@@ -75,6 +76,8 @@ class Nemesis:
     def _unsettle(self, fault: str) -> None:
         self._around.model.records.healthy_since, self._admin.timeout_ms = inf, REQUEST_MS
         self._unhealed[fault] = None
+        if fault.startswith("clock-"):
+            self._around.model.records.clock_error_ms = CLOCK_ERROR_MS
         self.excuse_losses()
 
     def excuse_losses(self) -> None:

@@ -19,19 +19,21 @@ class Workload:
     """The background work of a `KafkaMachine`. Each example draws what is None, from what the brokers offer.
 
     Attributes:
-        replicas, min_insync_replicas, compacted: the configs of its topics.
-        group_protocol, library, transaction_version, every_ms, late_percent: as for `Cluster.start_workload`.
+        replicas, min_insync_replicas, compacted, retention_ms: the configs of its topics.
+        group_protocol, library, transaction_version, every_ms, late_percent, churn_percent: as for `Cluster.start_workload`.
 
     """
 
     replicas: int | None = attrs.field(default=None, validator=_POSITIVE)
     min_insync_replicas: int | None = attrs.field(default=None, validator=_POSITIVE)
     compacted: bool | None = attrs.field(default=None, validator=optional(instance_of(bool)))
+    retention_ms: int | None = attrs.field(default=None, validator=optional((instance_of(int), ge(-1))))
     group_protocol: str | None = attrs.field(default=None, validator=optional(in_(("classic", "consumer"))))
     library: str | None = attrs.field(default=None, validator=optional(in_(("java", "librdkafka"))))
     transaction_version: int | None = attrs.field(default=None, validator=optional(in_((1, 2))))
     every_ms: int | None = attrs.field(default=None, validator=_POSITIVE)
     late_percent: int | None = attrs.field(default=None, validator=optional(in_(range(101))))
+    churn_percent: int | None = attrs.field(default=None, validator=optional(in_(range(101))))
 
 
 @st.composite
@@ -52,6 +54,8 @@ def workloads(draw: st.DrawFn, chosen: Workload, brokers: int, highest_version: 
         library=library,
         transaction_version=either(chosen.transaction_version, *[highest_version] * 3 * (library == "java"), 1),
         late_percent=either(chosen.late_percent, 0, 5, 10, 20),
+        churn_percent=either(chosen.churn_percent, 0, 10, 30, 60),
+        retention_ms=either(chosen.retention_ms, -1, -1, -1, 6000),
         every_ms=either(chosen.every_ms, 1000, 1000, 400),
     )
 
@@ -60,6 +64,7 @@ AFTER_REQUESTS: Final = (
     ("coordinator", "EndTxn"),
     ("coordinator", "OffsetCommit"),
     ("coordinator", "TxnOffsetCommit"),
+    ("coordinator", "OffsetFetch"),
     ("leader", "Produce"),
     ("follower", "Produce"),
     ("controller", "Produce"),
@@ -71,6 +76,7 @@ AFTER_EVENTS: Final = (
     ("receiver", "WriteTxnMarkers"),
     ("leader", "transaction-record"),
     ("leader", "group-record"),
+    ("receiver", "loading"),
     ("leader", "leader-elected"),
     ("leader", "isr-grows"),
     ("leader", "isr-shrinks"),

@@ -32,11 +32,15 @@ READERS, PROCESSORS = PREFIX + "readers", PREFIX + "processors"
 FIRST_NUMBER: Final = 1_000_001
 """So the records of the test's own calls keep the numbers 1, 2, 3."""
 CLIENT_FAULTS: Final = ("kill", "stop", "pause", "replace")
+_CHURN: Final = (*CLIENT_FAULTS, "pause", "stop")
+"""The other two leave a dead member, which blocks its group for a whole session."""
 FETCH_BYTES: Final = 4096
 """Small, so that a few records are a backlog that needs several fetches."""
 TRANSACTION_MS: Final = 5000
 """Shorter than a long fault, so that transactions also time out."""
 _PLACES: Final = [(topic, index) for topic, partitions in PARTITIONS.items() for index in range(partitions)]
+FAULT_DURATIONS_MS: Final = (100, 1000, 3000, 8000)
+"""The longest fault of an application outlasts its session and its transaction."""
 _ROUND_MS: Final = 3
 _HURRIED_MS: Final = 200
 _MOST_IN_FLIGHT: Final = 20
@@ -51,6 +55,7 @@ class Style(NamedTuple):
     transaction_version: int
     every_ms: int
     late_percent: int
+    churn_percent: int
     choices: Choices
 
 
@@ -170,10 +175,10 @@ class _Transactor(_Application):
         if producer.is_ending or not producer.started.ok:
             return
         was_open = producer.transaction is not None
-        if not was_open or self._one_in(2):
-            for _ in range(self.chance.between(1, 2)):
-                self._send(producer, self.chance.pick(_PLACES))
-        if self._one_in(4) != was_open:
+        if not was_open or self._one_in(3):
+            for place in self.chance.some(_PLACES, 500_000) or [self.chance.pick(_PLACES)] * 2:
+                self._send(producer, place)
+        if not self._one_in(4 if was_open else 2):
             producer.end(commit=not was_open or not self._one_in(2))
 
 
@@ -270,6 +275,24 @@ class BackgroundWork:
         delay_ms = self._chance.between(1, 2 * self._shared.style.every_ms)
         self._session.clock.after(delay_ms, self._begin_round)
         self._session.clock.after(delay_ms, self._plan_round)
+        if self._chance.below(100) < self._shared.style.churn_percent:
+            self._plan_churn(delay_ms)
+
+    def _plan_churn(self, delay_ms: int) -> None:
+        """Often the peer of the application fails, too, around the start or the end of its fault, when their group rebalances."""
+        chance = self._chance
+        name, for_ms = chance.pick(list(self.applications)), chance.pick(FAULT_DURATIONS_MS)
+        faults = [(name, delay_ms + chance.below(4 * _ROUND_MS), for_ms)]
+        for peer in self.applications:
+            if peer != name and APPLICATIONS[peer] is APPLICATIONS[name] and chance.below(3):
+                at_ms = delay_ms + chance.pick((0, for_ms)) + chance.between(-500, 500)
+                faults.append((peer, max(0, at_ms), chance.pick(FAULT_DURATIONS_MS)))
+        for victim, at_ms, lasts_ms in faults:
+            self._session.clock.after(at_ms, partial(self._churn, victim, chance.pick(_CHURN), lasts_ms))
+
+    def _churn(self, name: str, fault: str, for_ms: int) -> None:
+        if not self.is_suspended and name not in self._recoveries:
+            self.disturb(name, fault, for_ms)
 
     def _begin_round(self) -> None:
         """Give most applications a turn now."""

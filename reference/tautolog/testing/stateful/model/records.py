@@ -19,6 +19,8 @@ from tautolog.testing.stateful.results import NumberedRecord, Status
 
 CLOCK_ERROR_MS: Final = 60_000
 """Retention compares the clock of a broker with that of a producer. They may differ by this much."""
+SIMULATED_CLOCK_ERROR_MS: Final = 100
+"""The same in the simulator, before the first fault of a clock. Each reboot rounds the time."""
 
 
 @attrs.define(eq=False)
@@ -101,6 +103,7 @@ class RecordsModel:
 
     def __init__(self, violations: list[Violation], moment: Callable[[], int], now_ms: Callable[[], int]) -> None:
         self.topics: dict[str, Topic] = defaultdict(Topic)
+        self.clock_error_ms = CLOCK_ERROR_MS
         self.healthy_since: float = 0
         """The moment from which there was no fault. Before it, a deposed leader or coordinator may respond with old state."""
         self._violations, self._moment, self._now_ms = violations, moment, now_ms
@@ -334,7 +337,7 @@ class RecordsModel:
 
     def _age_ms(self, sent: Sent) -> int:
         """The highest age that a broker may compute."""
-        return self._now_ms() - sent.sent_ms + CLOCK_ERROR_MS
+        return self._now_ms() - sent.sent_ms + self.clock_error_ms
 
     def _may_have_expired(self, sent: Sent) -> bool:
         return self._age_ms(sent) >= self.topics[sent.place[0]].retention_ms
