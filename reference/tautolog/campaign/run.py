@@ -214,8 +214,8 @@ class Run:
         else:
             self.participants = Swarm(self.world, self.shared, mix, make_broker)
             prepare_world(self.world, [broker.name for broker in self.participants.brokers])
-        self.checks = Checks.ALL if blackouts else checks or self._usual_checks()
-        self._has_blackouts = self._draw_blackouts(plan) if blackouts is None else blackouts
+        self._has_blackouts = self._draw_blackouts(plan, checks) if blackouts is None else blackouts
+        self.checks = Checks.ALL if self._has_blackouts else checks or self._usual_checks()
         self._checks = self._make_checks()
         if not self._healing:  # its clients may get any error, also from a clone that is none of the brokers
             self.participants.on_answer = self._heard
@@ -232,11 +232,11 @@ class Run:
     def _healing(self) -> bool:
         return isinstance(self.participants, Healing)
 
-    def _draw_blackouts(self, plan: Sequence[Fault] | None) -> bool:
+    def _draw_blackouts(self, plan: Sequence[Fault] | None, checks: Checks | None) -> bool:
         """The models of whole protocols lose no committed record, so a run with their traces has none."""
         if self.mix is not None:
             return self.mix.focus is Focus.BLACKOUT
-        is_usual = plan is None and self.checks is Checks.ALL and self._traces is None
+        is_usual = plan is None and checks in {None, Checks.ALL} and self._traces is None
         is_possible = is_usual and self.fsync is Fsync.INTERVAL and bool(self.profile.durable_faults)
         return is_possible and self.world.choices.stream("mix/blackout").happens(500_000)
 
@@ -413,9 +413,9 @@ class Run:
         try:
             read = {index: offsets for (topic, index), offsets in self.shared.read.items() if topic == sharing.TOPIC}
             losses = self._observer.rule(Blackouts).first_loss_ns if self._has_blackouts else {}
-            self._share.check(
-                read if self.mix is not None and self.mix.transactions else None, losses.get(SHARE_STATE_TOPIC)
-            )
+            if SHARE_STATE_TOPIC in losses:
+                self._share.end_at(losses[SHARE_STATE_TOPIC])
+            self._share.check(read if self.mix is not None and self.mix.transactions else None)
             self._remote.check()
         except CheckFailed as error:
             raise NodeFailed(self.brokers[error.node_id - 1], error) from error

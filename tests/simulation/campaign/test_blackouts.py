@@ -9,6 +9,7 @@ from tautolog.campaign.profiles import PROFILES
 from tautolog.campaign.run import Run, run_seed
 from tautolog.campaign.swarm.features import Feature, Focus
 from tautolog.core.groups import offset_limits
+from tautolog.core.share.leader import ShareLeader
 from tautolog.net.server.node import Fsync
 from tautolog.sim.choices import Seeded
 from tautolog.sim.guarantees import Guarantee
@@ -49,6 +50,15 @@ def test_seed_holds(seed):
 def test_seeds_find_the_bug_only_without_its_protection(feature, protection, guarantee):
     found = first_that_breaks(guarantee, runs(feature, without=(protection,)))
     assert not run_plan(attrs.evolve(found.plan, without=())).outcome
+
+
+def test_share_state_that_outlives_its_records_is_a_failure(monkeypatch):
+    def write_at_once(leader, shared, state, then):
+        leader._states.write(shared.key, state, then)
+
+    monkeypatch.setattr(ShareLeader, "_write_state", write_at_once)
+    found = first_that_breaks(Guarantee.NO_SKIPPED_RECORDS, runs(Feature.SHARE_GROUP))
+    assert "the share group has skipped" in found.verdict.reason
 
 
 def test_loss_that_no_disk_has_recorded_is_a_failure(monkeypatch):

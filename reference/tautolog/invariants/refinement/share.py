@@ -169,19 +169,22 @@ class ShareTrace:
         probes.SHARE_COORDINATOR_READ.around(broker.share_coordinator, observed_read)
         return broker
 
-    def check(self, records: Mapping[int, Container[int]] | None = None, until_ns: int | None = None) -> None:
+    def check(self, records: Mapping[int, Container[int]] | None = None) -> None:
         """Raise `CheckFailed` unless the model allows the events of each record.
 
-        `records` has the offsets of each partition's records, if other offsets are markers or aborted. At `until_ns`, a power cut has
-        taken stored states, which the model does not know. So the later terms are left out.
+        `records` has the offsets of each partition's records, if other offsets are markers or aborted.
         """
-        for key, all_terms in self._terms.items():
-            terms = [term for term in all_terms if until_ns is None or term.began_ns < until_ns]
+        for key, terms in self._terms.items():
             for offset in _offsets(terms):
                 if records is not None and offset not in records.get(key.partition, ()):
                     continue
                 if rejected := _rejected(terms, offset):
                     raise rejected
+
+    def end_at(self, time_ns: int) -> None:
+        """Forget the terms after a power cut that has taken stored states, because the model loses none."""
+        for terms in self._terms.values():
+            terms[:] = [term for term in terms if term.began_ns < time_ns]
 
     def has_acquired(self, partition: int, offset: int, since_ns: int) -> bool:
         """Whether a member has acquired the record at an offset since a time."""
