@@ -37,7 +37,7 @@ CONFIGS = {"tautolog.problems", "tautolog.remote.bytes", "tautolog.owns.NAME"}
 
 def wrong_paths(text):
     """A path may leave out its first folders. Files that the page tells the reader to write do not count."""
-    written = re.findall(r"<!-- file: (\S+) -->", text)
+    written = re.findall(r"<!-- (?:file|append): (\S+) -->", text)
     paths = re.findall(r"`([\w-]+\.py|[\w.-]+/[\w./-]*(?:\.py|\.md|/))`", text)
     return [path for path in paths if path not in written and f"/{path}" not in PATHS]
 

@@ -156,7 +156,7 @@ class Journal:
         undone: The dropped entries, for the log.
         handling: By index, the exception in whose `except` block an entry was added.
         explicit: The indexes of the entries that have named their transaction.
-        after_commit, independent: The indexes of the entries that no rollback undoes.
+        after_commit, after_failure: The indexes of the entries that no rollback undoes. The second also has those from before a block.
         ambiguous: The part of `after_commit` that a rollback has spared. "Insert, commit, send" and "send, insert, commit" make the same
             calls in the middle of a loop, and only the first wants these records, so the log names them.
         discarded_at: The number of entries at the beginning of the first transaction whose changes a close has discarded.
@@ -171,7 +171,7 @@ class Journal:
         self.undone: list[object] = []
         self.handling: dict[int, BaseException] = {}
         self.explicit: set[int] = set()
-        self.independent: set[int] = set()
+        self.after_failure: set[int] = set()
         self.after_commit: set[int] = set()
         self.ambiguous: set[int] = set()
         self.discarded_at: int | None = None
@@ -204,7 +204,7 @@ class Journal:
                 continue
             if index in self.after_commit:
                 self.ambiguous.add(index)
-            elif index not in self.independent:
+            elif index not in self.after_failure:
                 self.undone.append(self.entries[index])
                 self.entries[index] = None
 

@@ -232,7 +232,7 @@ class Attempt(Revocable):
     def note_outermost_block(self) -> None:
         """A `with` block begins a transaction. Its rollback must spare the entries from before it, which no statement precedes."""
         if not self._changed and not self._blocks:
-            self.journal.independent.update(range(self._settled, len(self.journal.entries)))
+            self.journal.after_failure.update(range(self._settled, len(self.journal.entries)))
 
     def note_commit(self) -> None:
         """The handler has committed. In a `transaction()` block, the rollback of the block could still undo that."""
@@ -263,7 +263,7 @@ class Attempt(Revocable):
         elif (sessions := self.since_commit) is not None and not any(has_begun() for has_begun in sessions):
             journal.after_commit.add(index)
         elif not self._changed and follows(handled, self.error):  # `except: rollback(); send()`
-            journal.independent.add(index)
+            journal.after_failure.add(index)
 
     def marking(self) -> int | None:
         """The number that the transaction must be told before the next statement of the handler."""
