@@ -180,8 +180,7 @@ class _Reading:
             return OffsetFetchResponsePartitions(index, NOTHING)
         result = OffsetFetchResponsePartitions(index, committed.offset, committed.leader_epoch, committed.metadata)
         resumes = self._wanted.topics is not None
-        if check := groups.limits.limit(group_id, name, committed.log_epoch, result, resumes=resumes):
-            self.checks.append(check)
+        self.checks += groups.limits.limit(group_id, name, committed, result, resumes=resumes)
         return result
 
 

@@ -9,16 +9,21 @@ a group that resumed from its commit would skip them. Many clients do not valida
 
 The stored offset never changes. An ordinary election or restart limits nothing, and neither does a power cut that the records have survived.
 
+A consumer that outlives the power cut may still commit records that it fetched before it. Only the client's leader epoch shows such a *late
+commit*. But some clients always send 0, or the epoch that they once got from OffsetFetch, and their groups must not be rewound at each
+rebalance. So the client's epoch counts only for a short time (`_late_since_ms`), and only if the log agrees with it (`OffsetCheck.apply`).
+
 The metadata shows a power cut only when the next leader is elected. So a consumer also needs a response of the current leader, unless this
 broker is in sync itself. Without it, the consumer must try again, but only for `WAIT_MS`, because it cannot read its other
-partitions meanwhile.
+partitions meanwhile. Then it gets the stored offset with a leader epoch, even if the commit had none. So it can validate the offset itself,
+which librdkafka does when the next leader is elected.
 """
 
 from __future__ import annotations
 
-from collections.abc import Callable, Iterable
+from collections.abc import Callable, Iterable, Iterator
 from functools import partial
-from itertools import groupby
+from itertools import groupby, starmap
 from typing import Final, NamedTuple, cast
 
 from tautolog.core.channel import BrokerChannel
@@ -48,6 +53,8 @@ CHANNEL: Final = "epoch-ends"
 TIMEOUT_MS: Final = 1000
 WAIT_MS: Final = 15_000
 """How long consumers wait for the leader of a partition. Then they get the stored offset."""
+LATE_MS: Final = 60_000
+"""How long a series of late commits can last. A consumer that checks epochs notices the truncation with its next fetch."""
 _LEADS: Final = frozenset({ErrorCode.NONE, ErrorCode.OFFSET_NOT_AVAILABLE})
 """The responses of a leader. Before release 0.7, it takes the coordinator for a former replica, and checks its log first."""
 
@@ -69,6 +76,16 @@ class OffsetCheck(NamedTuple):
     result: OffsetFetchResponsePartitions
     query: EpochQuery
     resumes: bool
+    log_epoch: int
+    client_epoch: int | None = None
+    """The leader epoch of a late commit, if this check relies on it."""
+
+    def apply(self, last_epoch: int, end_offset: int) -> None:
+        """Limit the offset to the surviving records, which end at `end_offset` with a record of `last_epoch`."""
+        # Epochs only rise in a log, so no record beyond these can have had an earlier epoch.
+        is_disproved = self.client_epoch is not None and end_offset > 0 and self.client_epoch < last_epoch
+        if not is_disproved:
+            _lower(self.result, last_epoch, end_offset)
 
 
 class OffsetLimits:
@@ -88,46 +105,51 @@ class OffsetLimits:
             self._deadlines.pop(topic.name, None)
 
     def stamped(self, topic: str, index: int, new: CommittedOffset, last: CommittedOffset | None) -> CommittedOffset:
-        """Return a `new` commit with its `log_epoch`. It replaces the `last` one.
-
-        Usually that is the current epoch. But a consumer that has outlived a power cut may still commit a position from before it.
-        The client's epoch alone does not prove this, because some clients always send 0, and their groups would go back for ever.
-        """
+        """Return a `new` commit with its `log_epoch` and `late_since_ms`. It replaces the `last` one."""
         state = self._metadata.image.partition(topic, index)
         if state is None:
             return new
         own = self._replicas.get(topic, index)
-        is_beyond = own is not None and own.leads and new.offset > own.log_end_offset
-        read_in = new.leader_epoch if new.leader_epoch >= 0 or last is None else last.log_epoch
-        if (lossy := _lossy_epoch(state, read_in)) is not None:
-            is_first = last is None or (
-                0 <= last.log_epoch <= lossy and (not last.is_late or last.offset == new.offset)
-            )
-            if is_beyond or (is_first and new.leader_epoch >= 0):
-                return new._replace(log_epoch=read_in, is_late=True)
-        if is_beyond:  # no consumer has read this far, so somebody wants exactly this offset
-            return new
-        return new._replace(log_epoch=max(state.leader_epoch, new.leader_epoch))  # the metadata here may lag
+        if own is None or not own.leads or new.offset <= own.log_end_offset:
+            log_epoch = state.leader_epoch
+        elif last is not None and _lossy_epoch(state, last.log_epoch) is not None:
+            log_epoch = last.log_epoch  # the offset is beyond the log, and the group has read before a power cut
+        elif _lossy_epoch(state, new.leader_epoch) is not None:
+            log_epoch = state.unclean_epochs[-1] - 1
+        else:
+            return new  # no consumer has read this far, so somebody wants exactly this offset
+        return new._replace(log_epoch=log_epoch, late_since_ms=_late_since_ms(state, new, last))
 
     def limit(
-        self, group_id: str, topic: str, log_epoch: int, result: OffsetFetchResponsePartitions, *, resumes: bool
-    ) -> OffsetCheck | None:
-        """Limit the offset in `result`, or return a check for `ask`. A consumer `resumes` from it, while a tool only shows it."""
+        self,
+        group_id: str,
+        topic: str,
+        committed: CommittedOffset,
+        result: OffsetFetchResponsePartitions,
+        *,
+        resumes: bool,
+    ) -> list[OffsetCheck]:
+        """Limit the offset in `result`, or return checks for `ask`. A consumer `resumes` from it, while a tool only shows it."""
         if Protection.COMMITTED_OFFSET_LIMIT in self._runtime.without:
-            return None
-        state = self._metadata.image.partition(topic, result.partition_index)
-        if log_epoch < 0 or state is None:
-            return None
-        own, epoch = self._replicas.get(topic, result.partition_index), _lossy_epoch(state, log_epoch)
-        if epoch is None:
+            return []
+        index = result.partition_index
+        state, own = self._metadata.image.partition(topic, index), self._replicas.get(topic, index)
+        if committed.log_epoch < 0 or state is None:
+            return []
+
+        def check(epoch: int | None, client_epoch: int | None = None) -> OffsetCheck:
+            query = EpochQuery(topic, index, state.leader, state.leader_epoch, epoch)
+            return OffsetCheck(group_id, result, query, resumes, committed.log_epoch, client_epoch)
+
+        ends = list(_epochs_to_check(state, committed))
+        if not ends:
             is_in_sync = own is not None and own.node_id in (*state.isr, *state.elr)
-            if is_in_sync or not resumes or result.committed_offset <= state.doubts.synced_end:
-                return None
-        elif own is not None and own.leads:
-            _lower(result, *own.end_offset_for_epoch(epoch))
-            return None
-        query = EpochQuery(topic, result.partition_index, state.leader, state.leader_epoch, epoch)
-        return OffsetCheck(group_id, result, query, resumes)
+            return [] if is_in_sync or not resumes or committed.offset <= state.doubts.synced_end else [check(None)]
+        if own is None or not own.leads:
+            return list(starmap(check, ends))
+        for epoch, client_epoch in ends:
+            check(epoch, client_epoch).apply(*own.end_offset_for_epoch(epoch))
+        return []
 
     def ask(self, checks: Iterable[OffsetCheck], then: Callable[[set[str]], None]) -> None:
         """Ask each leader once, and limit the offsets. `then` gets the groups that must try again. There must be a check."""
@@ -152,11 +174,15 @@ class OffsetLimits:
     def _apply(self, query: EpochQuery, checks: list[OffsetCheck], end: EpochEndOffset | None) -> list[str]:
         """Use the response of a leader, if there is one. Return the groups that must try again."""
         if end is None or end.error_code not in (_LEADS if query.epoch is None else {ErrorCode.NONE}):
-            return [check.group_id for check in checks if check.resumes and self._waits(query)]
+            resuming = [check for check in checks if check.resumes]
+            for check in resuming:
+                if check.result.committed_leader_epoch < 0:
+                    check.result.committed_leader_epoch = check.log_epoch
+            return [check.group_id for check in resuming if self._waits(query)]
         self._deadlines.get(query.topic, {}).pop(query.partition, None)
         if query.epoch is not None:
             for check in checks:
-                _lower(check.result, end.leader_epoch, end.end_offset)
+                check.apply(end.leader_epoch, end.end_offset)
         return []
 
     def _waits(self, query: EpochQuery) -> bool:
@@ -166,6 +192,32 @@ class OffsetLimits:
         if index not in deadlines or deadlines[index][0] < query.leader_epoch:
             deadlines[index] = query.leader_epoch, now_ms + WAIT_MS
         return now_ms < deadlines[index][1]
+
+
+def _late_since_ms(state: PartitionImage, new: CommittedOffset, last: CommittedOffset | None) -> int | None:
+    """Return the time of the first late commit in the series that `new` belongs to, or None if it does not count as late."""
+    lossy = _lossy_epoch(state, new.leader_epoch)
+    if lossy is None:
+        return None
+    if last is None or 0 <= last.leader_epoch < new.leader_epoch:
+        return new.timestamp_ms
+    if last.late_since_ms is None:
+        return new.timestamp_ms if 0 <= last.log_epoch <= lossy else None
+    # Clients that know no epochs often send 0, so their series ends with its first offset.
+    continues = new.leader_epoch > 0 and new.timestamp_ms - last.late_since_ms < LATE_MS
+    return last.late_since_ms if continues or new.offset == last.offset else None
+
+
+def _epochs_to_check(state: PartitionImage, committed: CommittedOffset) -> Iterator[tuple[int, int | None]]:
+    """Yield each leader epoch whose end limits a commit, with `OffsetCheck.client_epoch`."""
+    log_epoch, client_epoch = committed.log_epoch, committed.leader_epoch
+    # The coordinator's metadata may have lagged at the commit. But an epoch that still does not exist comes from another topic or cluster.
+    if log_epoch < client_epoch <= state.leader_epoch:
+        log_epoch = client_epoch
+    if (lossy := _lossy_epoch(state, log_epoch)) is not None:
+        yield lossy, None
+    if committed.late_since_ms is not None and (lossy := _lossy_epoch(state, client_epoch)) is not None:
+        yield lossy, client_epoch
 
 
 def _lossy_epoch(state: PartitionImage, log_epoch: int) -> int | None:

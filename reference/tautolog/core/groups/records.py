@@ -7,7 +7,7 @@ A value begins with its version, and a record without a value is a tombstone. Of
 in version 1 if the client has set an expiry. Kafka's version 1 has no topic id, so the offset would pass to a later topic with the same
 name. Here the id follows its last field, where other readers do not look. Versions after 4 are read as version 4, because they may only add tagged fields (KIP-915).
 
-`log_epoch` and `is_late` are in a tagged field that Kafka and earlier releases skip. In version 1 they follow the topic id.
+`log_epoch` and `late_since_ms` are in a tagged field that Kafka and earlier releases skip. In version 1 they follow the topic id.
 """
 
 from __future__ import annotations
@@ -33,7 +33,7 @@ _OFFSET: Final = Struct(">hqi")
 _OFFSET_TYPE: Final = b"\0\1"
 _GROUP_TYPE: Final = b"\0\2"
 _TOPIC_ID_TAG: Final = b"\0\20"  # tag 0, sixteen bytes
-_LOG_EPOCH: Final = Struct(">i?")
+_LOG_EPOCH: Final = Struct(">iq")
 _LOG_EPOCH_TAG: Final = 100
 
 
@@ -74,7 +74,8 @@ def group_key(group_id: str) -> bytes:
 
 def offset_value(committed: CommittedOffset) -> bytes:
     """Encode the value of a committed offset."""
-    log_epoch = b"" if committed.log_epoch < 0 else _LOG_EPOCH.pack(committed.log_epoch, committed.is_late)
+    late_since_ms = -1 if committed.late_since_ms is None else committed.late_since_ms
+    log_epoch = b"" if committed.log_epoch < 0 else _LOG_EPOCH.pack(committed.log_epoch, late_since_ms)
     if committed.expires_ms is not None:
         stamps = _INT64.pack(committed.timestamp_ms) + _INT64.pack(committed.expires_ms)
         extra = b"" if committed.topic_id == ZERO_UUID else committed.topic_id + log_epoch
@@ -103,10 +104,11 @@ def read_offset(raw: Buffer) -> CommittedOffset:
     expires_ms = reader.int64() if version == 1 else -1
     if version == 1:
         extra = reader.raw[reader.position :]
-        topic_id, log_epoch = extra[:16], extra[16:]
+        topic_id, stamp = extra[:16], extra[16:]
     else:
         tagged = reader.tagged()
-        topic_id, log_epoch = tagged.get(0, ZERO_UUID), tagged.get(_LOG_EPOCH_TAG, b"")
+        topic_id, stamp = tagged.get(0, ZERO_UUID), tagged.get(_LOG_EPOCH_TAG, b"")
+    log_epoch, late_since_ms = _LOG_EPOCH.unpack(stamp) if len(stamp) == _LOG_EPOCH.size else (-1, -1)
     return CommittedOffset(
         offset,
         leader_epoch,
@@ -114,5 +116,6 @@ def read_offset(raw: Buffer) -> CommittedOffset:
         timestamp_ms,
         None if expires_ms < 0 else expires_ms,
         topic_id if len(topic_id) == 16 else ZERO_UUID,
-        *(_LOG_EPOCH.unpack(log_epoch) if len(log_epoch) == _LOG_EPOCH.size else ()),
+        log_epoch,
+        None if late_since_ms < 0 else late_since_ms,
     )

@@ -116,7 +116,7 @@ class PartitionImage:
     remote: RemoteLog = attrs.field(factory=RemoteLog)
     doubts: Doubts = NO_DOUBTS
     unclean_epochs: tuple[int, ...] = ()
-    """The last leader epochs that began with `recovering`, as after a power cut. Only their leaders can have lacked committed records."""
+    """The last leader epochs whose leaders may have lacked committed records, as after a power cut."""
 
 
 @attrs.define(eq=False)
@@ -337,6 +337,7 @@ class Image:
             partition.leader_epoch += 1
         partition.partition_epoch += 1
         isr_before = partition.isr
+        was_complete = record.leader in {*isr_before, *partition.elr} and not partition.doubts.has_lost(record.leader)
         for name, value in (
             ("isr", record.isr),
             ("replicas", record.replicas),
@@ -353,7 +354,8 @@ class Image:
             partition.doubts = partition.doubts.remaining(partition.replicas, partition.isr, joined=joined)
         if record.leader_recovery_state >= 0:
             partition.recovering = record.leader_recovery_state == 1
-        if partition.recovering and record.leader >= 0:
+        # A sole replica never reports its recovery, so `recovering` alone would make all its later elections unclean.
+        if partition.recovering and record.leader >= 0 and (record.leader_recovery_state == 1 or not was_complete):
             partition.unclean_epochs = (*partition.unclean_epochs, partition.leader_epoch)[-MOST_UNCLEAN_EPOCHS:]
 
     def _change_doubts(self, record: PartitionDoubtsRecord) -> None:

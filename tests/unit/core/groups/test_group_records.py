@@ -196,7 +196,8 @@ def test_random_bytes_are_decoded_or_raise_records_error(raw, version):
         st.none(),
         st.binary(min_size=16, max_size=16),
         st.just(-1) | st.integers(0, 2**31 - 1),
-    ).filter(lambda committed: committed.log_epoch >= 0 or not committed.is_late)
+        st.none() | st.integers(0, 2**62),
+    ).filter(lambda committed: committed.log_epoch >= 0 or committed.late_since_ms is None)
 )
 def test_offsets_survive_a_round_trip(committed):
     assert read_offset(offset_value(committed)) == committed
