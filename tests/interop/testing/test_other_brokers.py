@@ -11,9 +11,10 @@ from hypothesis.stateful import run_state_machine_as_test
 
 from support.wire.other_broker import OtherBroker
 from support.wire.secured import Secured
+from tautolog.protocol.errors import ErrorCode
 from tautolog.protocol.messages import api_keys as keys
 from tautolog.testing import Cluster, ExternalKafka, Kafka, KafkaMachine
-from tautolog.testing.stateful import features, unusable
+from tautolog.testing.stateful import features, inspection, unusable
 from tautolog.testing.stateful.real import health, responses, transport
 
 pytestmark = pytest.mark.filterwarnings("ignore:.*were not deleted", "ignore:this Kafka lacks")
@@ -102,6 +103,19 @@ def test_stale_high_watermark_is_a_violation_only_if_it_persists(other, times):
         cluster.poll("member", **LONG)
     other.on_response = lambda *_: None
     with pytest.raises(AssertionError, match="with the high watermark 0") if times > 1 else nullcontext():
+        cluster.assert_holds()
+
+
+def test_offsets_of_a_hanging_transaction_are_reported_and_not_the_unprocessed_records(other, monkeypatch):
+    def hang(key, response):
+        for partition in responses.entries(response, "groups.topics.partitions") if key == keys.OFFSET_FETCH else ():
+            partition.error_code = ErrorCode.UNSTABLE_OFFSET_COMMIT
+
+    cluster = with_a_record(ExternalKafka(other.bootstrap))
+    other.on_response = hang
+    cluster.start_consumer("member", "billing", ["orders"], **LONG)
+    monkeypatch.setattr(inspection, "RECOVERY_MS", 2000)
+    with pytest.raises(AssertionError, match=r"unconverged: .* UNSTABLE_OFFSET_COMMIT"):
         cluster.assert_holds()
 
 

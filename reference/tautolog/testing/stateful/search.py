@@ -65,9 +65,8 @@ def search(
     )
     try:
         while True:
-            run_state_machine_as_test(
-                hypothesis.seed(seeds.getrandbits(64))(lambda: Searching(*arguments)), settings=options
-            )
+            seeded: Any = hypothesis.seed(seeds.getrandbits(64))(lambda: Searching(*arguments))
+            run_state_machine_as_test(seeded, settings=options)
             if time.monotonic() - began >= seconds:
                 return dict(totals)
     except _Found as found:
