@@ -7,12 +7,13 @@ from __future__ import annotations
 
 import warnings
 from collections.abc import Callable, Collection, Sequence
+from functools import partial
 from typing import Any, Final, TypeVar
 
 import attrs
 from hypothesis import strategies as st
 from hypothesis.errors import InvalidArgument
-from hypothesis.stateful import RuleBasedStateMachine, initialize, invariant, precondition, rule
+from hypothesis.stateful import RuleBasedStateMachine, initialize, precondition, rule
 
 from tautolog.testing.fixtures.brokers import Kafka
 from tautolog.testing.stateful import strategies
@@ -70,6 +71,11 @@ def _allowed(machine: KafkaMachine, faults: Sequence[str]) -> list[str]:
     """A subclass that removes or replaces the rule of a fault gets that fault from no other rule."""
     kept = [fault for fault in faults if getattr(getattr(machine, fault.replace("-", "_")), "fault", None) == fault]
     return [fault for fault in kept if fault in _faults(machine.target)]
+
+
+def _method(machine: KafkaMachine, name: str) -> Callable[..., None]:
+    """A rule as a part of another one, which must still work if a subclass has set it to None."""
+    return getattr(machine, name) or partial(getattr(KafkaMachine, name), machine)
 
 
 def _aims(machine: KafkaMachine) -> Sequence[tuple[str, str]]:
@@ -291,12 +297,12 @@ class KafkaMachine(RuleBasedStateMachine):
         if self._cluster is not None:
             self._cluster.assert_holds()
 
-    @invariant()
-    def _end_at_a_violation(self) -> None:
-        """Later rules would only make the example longer."""
+    def _inspect_or_end(self, after_ms: int) -> None:
+        """After a violation, later rules would only make the example longer."""
         __tracebackhide__ = True
-        if self._cluster is not None and self._cluster._session.has_failed():  # noqa: SLF001  # not for users
-            self._cluster.assert_holds()
+        self.cluster.inspect(after_ms)
+        if self.cluster._session.has_failed():  # noqa: SLF001  # not for users
+            self.cluster.assert_holds()
 
     # producers
 
@@ -344,8 +350,8 @@ class KafkaMachine(RuleBasedStateMachine):
     def transaction(self, to: list[tuple[str, int]], *, commit: bool) -> None:
         """Send records in a transaction, and end it."""
         for place in to:
-            self.send_in_transaction(place, "b", 0)
-        (self.commit_transaction if commit else self.abort_transaction)(2000)
+            _method(self, "send_in_transaction")(place, "b", 0)
+        _method(self, "commit_transaction" if commit else "abort_transaction")(2000)
 
     @_needs("transactions")
     @rule(to=PARTITIONS)
@@ -448,8 +454,14 @@ class KafkaMachine(RuleBasedStateMachine):
     )
     def fail_over_and_inspect(self, fault: str, aim: tuple[str, str], delay_us: int, for_ms: int) -> None:
         """Inject a fault by role, and read everything before the background clients go on."""
+        if type(self).send_poll_and_commit is KafkaMachine.send_poll_and_commit and "groups" not in _lacks(self):
+            # What was acknowledged last is lost first, and the background clients commit only in a later round.
+            self.cluster.send("idempotent", "orders", key="a", timeout_ms=100)
+            for consumer in ("member-1", "member-2"):
+                if self.cluster.poll(consumer, timeout_ms=10).value:
+                    self.cluster.commit(consumer, timeout_ms=100)
         self.cluster.fault(fault, aim[0], after=aim[1], delay_us=delay_us, timeout_ms=MOMENT_MS)
-        self.cluster.inspect(for_ms)
+        self._inspect_or_end(for_ms)
 
     @precondition(lambda self: _is_busy(self) and bool(_allowed(self, FAILOVERS)))
     @rule(
@@ -478,7 +490,7 @@ class KafkaMachine(RuleBasedStateMachine):
         self.cluster.hold(*held, response=response, for_ms=for_ms, timeout_ms=MOMENT_MS)
         if inspect and type(self).heal is KafkaMachine.heal:
             self.cluster.wait(for_ms)
-            self.cluster.inspect()
+            self._inspect_or_end(0)
 
     @precondition(_is_busy)
     @rule(

@@ -182,7 +182,7 @@ class _Transactor(_Application):
             producer.end(commit=not was_open or not self._one_in(2))
 
 
-class _Reader(_Application):
+class _Subscriber(_Application):
     """Commits its records a turn after it has polled them, so a pause leaves it with an outdated commit."""
 
     needs = "groups"
@@ -238,7 +238,7 @@ class _Processor(_Application):
 APPLICATIONS: Final[dict[str, type[_Application]]] = {
     f"{PREFIX}writer": _Writer,
     **{f"{PREFIX}transactor-{number}": _Transactor for number in (1, 2)},
-    **{f"{PREFIX}reader-{number}": _Reader for number in (1, 2)},
+    **{f"{PREFIX}reader-{number}": _Subscriber for number in (1, 2)},
     **{f"{PREFIX}processor-{number}": _Processor for number in (1, 2)},
 }
 

@@ -46,10 +46,12 @@ class Commit:
     successor: Owner | None = None
     """A member that had taken the partition over before this commit began."""
     transaction: Transaction | None = None
+    in_log_at: float = 0
+    """The last moment at which the log is known to have reached the offset."""
 
 
 @attrs.define
-class Progress:
+class GroupPartition:
     """One partition in one group."""
 
     commits: list[Commit] = attrs.field(factory=lambda: [Commit(None, 0, 0, 0)])
@@ -63,7 +65,7 @@ class GroupsModel:
     """All groups of a run."""
 
     def __init__(self, violations: list[Violation], moment: Callable[[], int], records: RecordsModel) -> None:
-        self.progress: dict[tuple[str, TopicPartition], Progress] = defaultdict(Progress)
+        self.progress: dict[tuple[str, TopicPartition], GroupPartition] = defaultdict(GroupPartition)
         self.renumbered: set[str] = set()
         """The groups whose generations may have started again: an empty group can be deleted, or replaced by one of the other protocol."""
         self._protocols: dict[str, str] = {}
@@ -99,6 +101,8 @@ class GroupsModel:
         progress = self.progress[owner.group, owner.place]
         successor = next((other for other in progress.owners if self._has_replaced(other, owner)), None)
         progress.commits.append(Commit(offset, self._moment(), inf, inf, owner, successor, transaction))
+        is_in_log = offset <= self._records.topics[owner.place[0]].partitions[owner.place[1]].end
+        progress.commits[-1].in_log_at = progress.commits[-1].began if is_in_log else owner.assigned
         if transaction is not None:
             transaction.topics.add(owner.place[0])
         return progress.commits[-1]
@@ -145,7 +149,7 @@ class GroupsModel:
         """
         topic = self._records.topics[place[0]]
         is_its_own_doing = any(
-            commit.owner and commit.owner.assigned < ended and began < commit.ended and (commit.offset or 0) >= offset
+            commit.in_log_at < ended and began < commit.ended and (commit.offset or 0) >= offset
             for commit in self.progress[group, place].commits
             for began, ended in topic.losses
         )
