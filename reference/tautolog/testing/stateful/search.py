@@ -10,7 +10,7 @@ import sys
 import time
 from collections import Counter
 from random import Random
-from typing import TYPE_CHECKING, Any
+from typing import Any
 
 import hypothesis
 from hypothesis import strategies as st
@@ -18,25 +18,20 @@ from hypothesis.stateful import initialize, run_state_machine_as_test
 
 from tautolog.testing.stateful.failures import is_failure
 
-if TYPE_CHECKING:
-    from tautolog.testing.stateful.machine import KafkaMachine
-
 
 class _Found(BaseException):
     """Carries a failure past Hypothesis."""
 
 
-def search(
-    machine: type[KafkaMachine], arguments: list[Any], seconds: float, steps: int, seed: int | None
-) -> dict[str, int]:
-    """Return the sums of the counts, or raise the first failure."""
+def search(machine: type[Any], arguments: list[Any], seconds: float, steps: int, seed: int | None) -> dict[str, int]:
+    """Run a class of `KafkaMachine`. Return the sums of the counts, or raise the first failure."""
     __tracebackhide__ = True
     if not seconds > 0 or type(steps) is not int or steps < 1:
         raise ValueError(f"seconds={seconds!r}, steps={steps!r}: expected positive numbers")
     totals: Counter[str] = Counter()
     began, seeds = time.monotonic(), Random(seed)  # noqa: S311  # not for secrets
 
-    class Searching(machine):  # type: ignore[valid-type, misc]  # the class of the user
+    class Searching(machine):  # type: ignore[misc]  # the class of the user
         @initialize(number=st.integers(0, 2**32))
         def _skip_the_simplest_example(self, number: int) -> None:
             hypothesis.assume(number)
