@@ -14,7 +14,7 @@ from support.wire.secured import Secured
 from tautolog.protocol.errors import ErrorCode
 from tautolog.protocol.messages import api_keys as keys
 from tautolog.testing import Cluster, ExternalKafka, Kafka, KafkaMachine
-from tautolog.testing.stateful import features, inspection, unusable
+from tautolog.testing.stateful import features, unusable
 from tautolog.testing.stateful.real import health, responses, transport
 
 pytestmark = pytest.mark.filterwarnings("ignore:.*were not deleted", "ignore:this Kafka lacks")
@@ -112,9 +112,14 @@ def test_offsets_of_a_hanging_transaction_are_reported_and_not_the_unprocessed_r
             partition.error_code = ErrorCode.UNSTABLE_OFFSET_COMMIT
 
     cluster = with_a_record(ExternalKafka(other.bootstrap))
+    cluster.start_consumer("member", "billing", ["orders"], **LONG)
+    assert cluster.poll("member", **LONG).value
+    cluster.leave_group("member")
+    cluster.send("plain", "orders", **LONG)
     other.on_response = hang
     cluster.start_consumer("member", "billing", ["orders"], **LONG)
-    monkeypatch.setattr(inspection, "RECOVERY_MS", 2000)
+    committed = cluster._session.committed
+    monkeypatch.setattr(cluster._session, "committed", lambda group, place, _: committed(group, place, 0))
     with pytest.raises(AssertionError, match=r"unconverged: .* UNSTABLE_OFFSET_COMMIT"):
         cluster.assert_holds()
 
