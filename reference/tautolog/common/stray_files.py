@@ -14,7 +14,9 @@ _NAMES: Final = frozenset(
 def is_stray(name: str) -> bool:
     """Other hidden names do not count, because they show a folder that is in use, such as a home directory.
 
+    A topic may begin like a stray file, but the folders of its partitions have an `@` before the topic id.
+
     >>> is_stray(".gitkeep"), is_stray("._pid"), is_stray(".ssh")
     (True, True, False)
     """
-    return name in _NAMES or name.startswith(("._", ".Trash"))
+    return name in _NAMES or (name.startswith(("._", ".Trash")) and "@" not in name)

@@ -33,6 +33,7 @@ from functools import partial
 from pathlib import Path
 from typing import TypeVar
 
+from tautolog.common.stray_files import is_stray
 from tautolog.core.log import checkpoint
 from tautolog.core.quorum import state
 from tautolog.core.runtime.limits import SHIPPED, NodeLimits
@@ -692,16 +693,16 @@ def _finish_replacements(system: System, root: str, threads: _Threads) -> None:
 
 
 def _files_below(system: System, folder: str) -> Iterator[str]:
-    """The full paths of all files. A folder that cannot be read, such as `lost+found`, has none."""
+    """The full paths of all files. A folder that cannot be read, such as `lost+found`, has none, and neither has `.snapshot`."""
     try:
         names = system.listdir(folder)
     except OSError:
         return
     for name in names:
-        if name.endswith("/"):
-            yield from _files_below(system, f"{folder}/{name[:-1]}")
-        else:
+        if not name.endswith("/"):
             yield f"{folder}/{name}"
+        elif not is_stray(name[:-1]):
+            yield from _files_below(system, f"{folder}/{name[:-1]}")
 
 
 def _sync_each(system: System, left: deque[tuple[int, _File | str]], done: list[int]) -> dict[int, SyncFailed]:
