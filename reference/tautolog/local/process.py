@@ -19,7 +19,7 @@ import time
 import traceback
 from abc import ABC, abstractmethod
 from collections.abc import Callable, Mapping, Sequence
-from contextlib import suppress
+from contextlib import nullcontext, suppress
 from pathlib import Path
 from typing import IO, Final, NoReturn
 
@@ -67,8 +67,8 @@ def until(condition: Callable[[], object], seconds: float) -> bool:
 class Process(ABC):
     """A child of this process. `output` is its standard output, if that is a pipe."""
 
-    def __init__(self, pid: int, output: IO[str] | None, orphan_signal: signal.Signals | None) -> None:
-        self._watchdog = None if orphan_signal is None else Watchdog(pid, orphan_signal)
+    def __init__(self, pid: int, output: IO[str] | None, watchdog: Watchdog | None) -> None:
+        self._watchdog = watchdog
         self.pid = pid
         self.output = output
         self.code: int | None = None
@@ -139,7 +139,7 @@ class ChildProcess(Process):
         self._name = name
         self._log = log
         log.parent.mkdir(parents=True, exist_ok=True)
-        with log.open("ab") as file:
+        with log.open("ab") as file, Watchdog(signal.SIGTERM) as watchdog:
             self._log_begin = file.tell()
             self._began = time.monotonic()
             self._popen = subprocess.Popen(  # noqa: S603  # the commands come from this package
@@ -151,8 +151,9 @@ class ChildProcess(Process):
                 cwd=folder,
                 env={**os.environ, **(environment or {})},
                 start_new_session=True,
+                preexec_fn=watchdog.register_child,  # noqa: PLW1509  # it takes no lock
             )
-        super().__init__(self._popen.pid, self._popen.stdout, signal.SIGTERM)
+        super().__init__(self._popen.pid, self._popen.stdout, watchdog)
 
     def _reap(self) -> int | None:
         return self._popen.poll()
@@ -207,19 +208,22 @@ class Fork(Process):
         reading, writing = os.pipe()
         for stream in (sys.stdout, sys.stderr):
             stream.flush()  # or both processes would write what is buffered
-        pid = os.fork()
-        if pid == 0:
-            try:
-                os.setsid()
-                os.dup2(writing, 1)
-                os.close(writing)
-                os.close(reading)
-                sys.stdout = os.fdopen(1, "w", encoding="utf-8", closefd=False)  # the old one may expect a file
-                os._exit(_exit_code(main))
-            finally:
-                os._exit(1)  # a fork must never return into the code of its parent
+        with nullcontext() if orphan_signal is None else Watchdog(orphan_signal) as watchdog:
+            pid = os.fork()
+            if pid == 0:
+                try:
+                    os.setsid()
+                    if watchdog is not None:
+                        watchdog.register_child()
+                    os.dup2(writing, 1)
+                    os.close(writing)
+                    os.close(reading)
+                    sys.stdout = os.fdopen(1, "w", encoding="utf-8", closefd=False)  # the old one may expect a file
+                    os._exit(_exit_code(main))
+                finally:
+                    os._exit(1)  # a fork must never return into the code of its parent
         os.close(writing)
-        super().__init__(pid, os.fdopen(reading, encoding="utf-8"), orphan_signal)
+        super().__init__(pid, os.fdopen(reading, encoding="utf-8"), watchdog)
 
     def _reap(self) -> int | None:
         pid, status = os.waitpid(self.pid, os.WNOHANG)

@@ -2,6 +2,8 @@
 
 Only this process has the write end of a pipe, so the system closes the pipe when it ends. For each child, a shell waits for that and sends
 the signal. The child cannot watch the pipe itself, because it may be paused, or be another program such as Redis.
+
+The shell starts first, and the child itself tells it its id. Otherwise a kill between the two starts would leave the child behind.
 """
 
 from __future__ import annotations
@@ -10,28 +12,53 @@ import os
 import signal
 import subprocess
 import threading
-from typing import Final
+from typing import Final, Self
 
-_SCRIPT: Final = 'read -r _; for name in "$1" CONT; do kill -s "$name" -- "-$2" || kill -s "$name" "$2"; done'
+_SCRIPT: Final = """
+read -r child <&1 || exit
+read -r _
+for name in "$1" CONT; do kill -s "$name" -- "-$child" || kill -s "$name" "$child"; done
+"""
 _pipe: list[int] = []
 _lock = threading.Lock()
 
 
 class Watchdog:
-    """Sends a signal to a child when this process ends. If the child leads a process group, the whole group gets it."""
+    """Sends a signal to a child when this process ends. If the child leads a process group, the whole group gets it.
 
-    def __init__(self, pid: int, number: signal.Signals) -> None:
+    Start the child in a `with` block of the watchdog, and let it call `register_child` before anything else.
+    """
+
+    def __init__(self, number: signal.Signals) -> None:
         with _lock:
             if not _pipe:
                 _pipe.extend(os.pipe())
+        self._id_reading, self._id_writing = os.pipe()
         self._shell = subprocess.Popen(  # noqa: S603  # a fixed script
-            ["/bin/sh", "-c", _SCRIPT, "watchdog", number.name.removeprefix("SIG"), str(pid)],
+            ["/bin/sh", "-c", _SCRIPT, "watchdog", number.name.removeprefix("SIG")],
             stdin=_pipe[0],
-            stdout=subprocess.DEVNULL,
+            stdout=self._id_reading,  # a shell cannot name a descriptor above 9
             stderr=subprocess.DEVNULL,
             env={},
             start_new_session=True,
         )
+
+    def __enter__(self) -> Self:
+        return self
+
+    def __exit__(self, error_type: object, *_: object) -> None:
+        self._close_id_pipe()
+        if error_type is not None:
+            self.cancel()
+
+    def register_child(self) -> None:
+        """Call this in the child. It takes no lock, so it is safe in the fork of a process with threads."""
+        os.write(self._id_writing, b"%d\n" % os.getpid())
+        self._close_id_pipe()
+
+    def _close_id_pipe(self) -> None:
+        os.close(self._id_reading)
+        os.close(self._id_writing)
 
     def cancel(self) -> None:
         """Call this when the child has ended, because another process may get its id."""

@@ -87,3 +87,27 @@ def test_brokers_end_when_their_owner_is_killed(tmp_path):
     finally:
         for pid in filter(is_alive, pids):
             os.kill(pid, signal.SIGKILL)
+
+
+KILLED_IN_THE_START = """
+import os, pathlib, signal, sys, time
+from tautolog.local import process
+def die(self, pid, *_):
+    pathlib.Path(sys.argv[1]).write_text(str(pid))
+    os.kill(os.getpid(), signal.SIGKILL)
+process.Process.__init__ = die
+"""
+
+
+@pytest.mark.parametrize(
+    "start",
+    ["ChildProcess('it', ['sleep', '200'], pathlib.Path(os.devnull))", "Fork(lambda: time.sleep(200), signal.SIGKILL)"],
+)
+def test_child_ends_if_its_owner_is_killed_in_the_middle_of_the_start(tmp_path, start):
+    subprocess.run([sys.executable, "-c", f"{KILLED_IN_THE_START}process.{start}", tmp_path / "pid"], check=False)
+    pid = int((tmp_path / "pid").read_text())
+    try:
+        wait_for(lambda: not is_alive(pid))
+    finally:
+        if is_alive(pid):
+            os.kill(pid, signal.SIGKILL)

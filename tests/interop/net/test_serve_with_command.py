@@ -91,3 +91,10 @@ def test_kill_leaves_no_command_no_broker_and_no_data(tmp_path):
         serve.kill()
     assert len(pids) == 3
     wait_for(lambda: not any(map(is_alive, pids)) and not any(tmp_path.iterdir()))
+
+
+@pytest.mark.parametrize("options", [[], ["--brokers", "1"]])
+def test_other_output_of_the_broker_goes_to_standard_error(options):
+    done = run(*options, "--ready-file", "/dev/stdout", "--", "echo", "tested")
+    assert (done.returncode, done.stdout) == (0, "tested\n")
+    assert '{"bootstrap"' in done.stderr

@@ -54,6 +54,9 @@ def run(options: Sequence[str], command: Sequence[str], *, child: bool) -> int:
 
 def _serve(options: Sequence[str]) -> None:
     os.dup2(os.open(os.devnull, os.O_RDONLY), 0)  # or `--child` would stop at the end of the command's input
+    # Only the line with the addresses is read from the pipe, so `--audit-log /dev/stdout` would fill it and block the broker.
+    sys.stdout = os.fdopen(os.dup(1), "w", encoding="utf-8")
+    os.dup2(2, 1)
     sys.argv = ["tautolog", "serve", "--child", "--log-level=warning", *options]
     errors.run(click.get_current_context().find_root().command)
 
@@ -83,18 +86,23 @@ def _run_command(words: list[str], environment: dict[str, str], broker: Fork, pa
     """
     has_terminal = _has_terminal()
     mask = signal.pthread_sigmask(signal.SIG_BLOCK, _AWAITED)
+
+    def prepare_child() -> None:
+        watchdog.register_child()
+        signal.pthread_sigmask(signal.SIG_SETMASK, mask)
+
     try:
-        process = subprocess.Popen(  # noqa: S603  # the user's own command
-            words,
-            env=environment,
-            close_fds=False,  # such as those of make's jobserver; the files that Python opens are not inherited
-            process_group=None if has_terminal else 0,
-            preexec_fn=partial(signal.pthread_sigmask, signal.SIG_SETMASK, mask),  # noqa: PLW1509  # there is no thread yet
-        )
+        with Watchdog(signal.SIGTERM) as watchdog:
+            process = subprocess.Popen(  # noqa: S603  # the user's own command
+                words,
+                env=environment,
+                close_fds=False,  # such as those of make's jobserver; the files that Python opens are not inherited
+                process_group=None if has_terminal else 0,
+                preexec_fn=prepare_child,  # noqa: PLW1509  # there is no thread yet
+            )
     except OSError as error:
         printing.problem(f"{words[0]} cannot be run: {error.strerror}")
         return NOT_FOUND if isinstance(error, FileNotFoundError) else CANNOT_RUN
-    watchdog = Watchdog(process.pid, signal.SIGTERM)
     if parent is not None:
         parent.follow()
     while process.poll() is None:
