@@ -20,6 +20,7 @@ from tautolog.registry.store import MOST_ID, Content, Store, Version, is_set
 MOST_BYTES: Final = 16 << 20
 _LACKING_PARAMETERS: Final = frozenset({"deletedOnly", "deleted_only", "findTags", "referenceFormat", "ruleType"})
 _FLAGS: Final = frozenset({"deleted", "permanent", "latestOnly", "defaultToGlobal", "verbose"})
+_ON: Final = frozenset({"true", "1", "yes", "on"})
 _OFF: Final = frozenset({"false", "0", "no", "off", "none", "null", "undefined"})
 _OF_JAVA: Final = "fetchMaxId"
 """Only Java's client sends this parameter. It gets a schema as it was registered: it reads each form, but does not count the entry type of
@@ -143,7 +144,7 @@ def _route(store: Store, method: str, target: str, body: bytes) -> Any:
             if not store.levels.has_config(subject):
                 raise Refused(Code.NO_SUBJECT, f"Subject '{subject}' not found.")
             config = store.levels.config(subject)
-            store.levels.reset(subject)
+            store.reset_config(subject)
             return config
         case "POST", "compatibility", "subjects", subject, "versions", *numbers if len(numbers) < 2:
             try:
@@ -158,9 +159,11 @@ def _query(text: str) -> dict[str, str]:
     """The parameters, without the flags that are off."""
     query = {}
     for name, value in parse_qsl(text):
-        if name not in _FLAGS | _LACKING_PARAMETERS or value.lower() not in _OFF:
+        if name not in _FLAGS | _LACKING_PARAMETERS or value.strip().lower() not in _OFF:
             if name in _LACKING_PARAMETERS:
                 raise unsupported(f"the parameter {name}")
+            if name == "permanent" and value.strip().lower() not in _ON:
+                raise Refused(Code.BAD_REQUEST, f"permanent={value}: expected true or false")
             query[name] = value
     return query
 

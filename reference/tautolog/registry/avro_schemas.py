@@ -62,6 +62,9 @@ def _validate_definition(kind: dict[str, Any]) -> None:
         raise ValueError(f"{kind['name']} cannot have the {key} {json.dumps(kind[key])}")
     if kind["type"] == "enum" and kind.get("default") not in (None, *kind["symbols"]):
         raise ValueError(f"the default of {kind['name']} is not one of its symbols")
+    for named in (kind, *_fields(kind)):
+        if not isinstance(named.get("aliases") or [], list):  # the package would take each letter for an alias
+            raise TypeError(f"the aliases of {named['name']} must be a list")
     members = [field["name"] for field in _fields(kind)] + (kind["symbols"] if kind["type"] == "enum" else [])
     for name in (kind["name"].rpartition(".")[2], *members):
         if not (isinstance(name, str) and name.isidentifier()):
@@ -100,7 +103,15 @@ def _parse(document: Any, referenced: dict[str, Any]) -> Schema:
 
     def plain(kind: Any) -> Any:
         if isinstance(kind, list):
-            return [plain(branch) for branch in kind]
+            branches = [plain(branch) for branch in kind]
+            names = [
+                branch if isinstance(branch, str) else branch["name"]
+                for branch in branches
+                if isinstance(branch, str) or "name" in branch
+            ]
+            if len(set(names)) < len(names):  # the package notices this only for types without a name
+                raise ValueError("a union has the same type twice")
+            return branches
         if isinstance(kind, str):
             stand_in = {"type": "record", "name": kind, "fields": []}
             return kind if kind in PRIMITIVE_TYPES else plain(referenced.get(kind, stand_in))

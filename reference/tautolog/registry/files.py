@@ -61,7 +61,8 @@ class SchemaFiles:
             "chosen": store.levels.chosen,
             "normalize": store.levels.normalize,
         }
-        data = json.dumps(document | {"versions": [_fields(version) for version in store.versions]}, indent=1).encode()
+        # Each registration writes the whole file, and with `indent` Python would take its slow encoder.
+        data = json.dumps(document | {"versions": [_fields(version) for version in store.versions]}).encode()
         failures = []
         for path in self._paths:
             try:

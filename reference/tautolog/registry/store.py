@@ -75,10 +75,16 @@ class Store:
         self.levels = Levels()
         self._read: dict[tuple[str, ...], tuple[str, str]] = {}
         """Each start of a program registers its schemas again, and protoc is slow."""
-        if level is not None:
-            self.levels.choose(GLOBAL, level)
+        self._first_level = level
+        self.reset_config(GLOBAL)
         self._needs_checks = level is not None and self.levels.of(GLOBAL) != "NONE"
         self._warned: set[str] = set()
+
+    def reset_config(self, subject: str) -> None:
+        """The whole registry returns to the level that its test has chosen, so that a client's cleanup does not end the checks."""
+        self.levels.reset(subject)
+        if subject == GLOBAL and self._first_level is not None:
+            self.levels.choose(GLOBAL, self._first_level)
 
     def listed(self, *, deleted: bool = False) -> list[Version]:
         """All versions. Here and below, `deleted` includes those after a soft deletion."""
@@ -224,10 +230,13 @@ class Store:
             return
         if content.format != "AVRO":
             raise CannotCheck(f"{content.format} schemas")
-        new, old = (
-            [part.canonical for part in (schema, *self._needed(schema.references, {}).values())]
-            for schema in (content, version.content)
-        )
+        try:
+            new, old = (
+                [part.canonical for part in (schema, *self._needed(schema.references, {}).values())]
+                for schema in (content, version.content)
+            )
+        except Refused:  # release 0.6 could store that
+            raise CannotCheck("a stored schema that refers to a deleted version") from None
         if not level.startswith("FORWARD") and (problem := avro_schemas.read_problem(new, old)):
             yield f"the new schema cannot read the data of version {version.number}: {problem}"
         if not level.startswith("BACKWARD") and (problem := avro_schemas.read_problem(old, new)):
@@ -235,12 +244,23 @@ class Store:
 
     def register(self, subject: str, content: Content) -> Version:
         """Register a schema for a client."""
+        self._renew_references(content)
         earlier = self._live(subject)
         if known := _find(earlier, content):
             return known
         if earlier and self.levels.of(subject) != "NONE":
             self._enforce_level(subject, content)
         return self.add(subject, content)
+
+    def _renew_references(self, content: Content) -> None:
+        """A referenced schema gets a new number if it is deleted and registered again, but the schemas that use it keep their ids.
+
+        With the old number, a client that asks for such an id would find no version, or another schema.
+        """
+        for index, version in enumerate(self.versions):
+            stored = version.content
+            if stored.fingerprint == content.fingerprint and {*stored.references} != {*content.references}:
+                self.versions[index] = version._replace(content=stored._replace(references=content.references))
 
     def _enforce_level(self, subject: str, content: Content) -> None:
         level = self.levels.of(subject)
@@ -280,6 +300,7 @@ class Store:
         for name, given in (("id", schema_id), ("version", number)):
             if given is not None and not (type(given) is int and 0 < given <= MOST_ID):
                 raise Refused(Code.BAD_REQUEST, f"{name}={given!r}: expected a number from 1 to {MOST_ID}")
+        self._renew_references(content)
         same = [one for one in self.versions if one.content.fingerprint == content.fingerprint]
         same = [one for one in same if schema_id in (None, one.id)]
         for one in reversed(same):

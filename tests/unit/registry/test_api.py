@@ -351,3 +351,74 @@ def test_protobuf_of_kafka_connect_needs_no_import_for_its_options(registry):
     number = registry.register("rows", text, "PROTOBUF")
     assert ask(registry, f"GET /schemas/ids/{number}")["schema"] == text
     assert protobuf.reader(Schema("PROTOBUF", text, {}))(BytesIO(b"\0"), BytesIO(b"\x08\x07"))[0] == {"floor": 7}
+
+
+def register_price(registry, price=PRICE):
+    number = ask(registry, "POST /subjects/money/versions", MONEY)["version"]
+    references = [{"name": "shop.Money", "subject": "money", "version": number}]
+    return ask(registry, "POST /subjects/price/versions", price, references=references)
+
+
+@pytest.mark.parametrize("permanent", [False, True])
+def test_references_resolve_after_a_teardown_has_deleted_their_subjects(permanent):
+    registry = SchemaRegistry("FULL")
+    schema_id = register_price(registry)["id"]
+    ask(registry, "DELETE /subjects/price")
+    ask(registry, "DELETE /subjects/money")
+    if permanent:  # another schema then gets the old number
+        ask(registry, "DELETE /subjects/money?permanent=true")
+        ask(registry, "POST /subjects/money/versions", MONEY | {"doc": "another"})
+    assert register_price(registry)["id"] == schema_id
+    (reference,) = ask(registry, f"GET /schemas/ids/{schema_id}")["references"]
+    assert json.loads(ask(registry, f"GET /subjects/money/versions/{reference['version']}")["schema"]) == MONEY
+    assert ask(registry, "DELETE /subjects/money")["error_code"] == 42206
+    assert register_price(registry, PRICE | {"doc": "new"})["version"] == 3
+
+
+def test_stale_reference_of_an_older_release_blocks_no_version_and_is_repaired():
+    registry = SchemaRegistry(None)
+    schema_id = register_price(registry)["id"]
+    registry._store.versions[0] = registry._store.versions[0]._replace(deleted=True)
+    ask(registry, "PUT /config", compatibility="FULL")
+    assert register_price(registry, PRICE | {"doc": "new"})["version"] == 2
+    assert register_price(registry)["version"] == 1
+    assert ask(registry, f"GET /schemas/ids/{schema_id}")["references"][0]["version"] == 2
+
+
+def test_client_that_deletes_the_config_returns_to_the_level_of_the_test():
+    registry = SchemaRegistry("FULL")
+    ask(registry, f"POST {VERSIONS}", '"int"')
+    ask(registry, "PUT /config", compatibility="NONE")
+    ask(registry, "DELETE /config")
+    assert ask(registry, f"POST {VERSIONS}", '"long"')["error_code"] == 409
+
+
+@pytest.mark.parametrize("text", ["false%20", "%22false%22", "n", "flase", "$PERMANENT"])
+def test_flag_that_does_not_say_true_deletes_nothing_permanently(registry, text):
+    ask(registry, "DELETE /subjects/orders")
+    assert "error_code" in ask(registry, f"DELETE /subjects/orders?permanent={text}")
+    assert ask(registry, "GET /subjects?deleted=True") == ["orders"]
+
+
+@pytest.mark.parametrize(
+    "schema",
+    [
+        [MONEY, "shop.Money"],
+        MONEY | {"aliases": "Cash"},
+        PRICE | {"fields": [{"name": "sum", "type": "int", "aliases": "total"}]},
+    ],
+)
+def test_repeated_branch_and_aliases_without_a_list_are_invalid(registry, schema):
+    assert ask(registry, f"POST {VERSIONS}", schema)["error_code"] == 42201
+
+
+@pytest.mark.slow
+def test_descriptor_of_a_connector_needs_no_import_for_its_options(registry):
+    text = """syntax = "proto3"; package io.confluent.shop;
+    message Value { int32 size = 1 [(confluent.field_meta) = {params: [{key: "connect.type", value: "int16"}]}]; }"""
+    file = protobuf.descriptor(Schema("PROTOBUF", text, {}))
+    file.ClearField("dependency")
+    encoded = base64.b64encode(file.SerializeToString()).decode()
+    schema_id = ask(registry, "POST /subjects/rows/versions", encoded, schemaType="PROTOBUF")["id"]
+    served = ask(registry, f"GET /schemas/ids/{schema_id}")["schema"]
+    assert protobuf.reader(Schema("PROTOBUF", served, {}))(BytesIO(b"\0"), BytesIO(b"\x08\x07")) == ({"size": 7}, None)
