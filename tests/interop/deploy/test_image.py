@@ -2,6 +2,8 @@
 
 import json
 import re
+import subprocess
+import sys
 
 import pytest
 import yaml
@@ -154,3 +156,13 @@ def test_open_registry_beside_a_broker_with_authentication_gets_a_warning(tmp_pa
         process = site.start("kafka", [*IMAGE_COMMAND, "--registry=0.0.0.0:8081"], variables)
         log = site.await_line("kafka", process, "ready on")
     assert re.search(r"WARN.* registry at http://0.0.0.0:8081 has no authentication", log)
+
+
+@pytest.mark.parametrize("line", ["kafka-topics.sh --create", "kafka-console-producer", "kafka-console-consumer"])
+def test_tools_refuse_a_second_topic_and_do_not_drop_the_first(tmp_path, line):
+    tool, *options = line.split()
+    (tmp_path / tool).symlink_to(DEPLOY / "image" / "kafka_tools.py")
+    options += ["--bootstrap-server", "127.0.0.1:unused", "--topic", "orders", "--topic=payments"]
+    done = subprocess.run([sys.executable, tmp_path / tool, *options], capture_output=True, text=True, check=False)
+    assert done.returncode == 1
+    assert "give --topic only once" in done.stderr

@@ -1,5 +1,7 @@
 """`serve --from-env` follows the rules of Apache Kafka's image and of Bitnami's."""
 
+from pathlib import Path
+
 import pytest
 from click.testing import CliRunner
 
@@ -293,3 +295,59 @@ def test_spaces_in_the_variable_for_topics(typed, meant):
 def test_mistyped_topic_does_not_become_other_topics(typed):
     with pytest.raises(Usage):
         topics.read(topics.of_variables({topics.VARIABLE: typed}))
+
+
+def client_logins(names, passwords, warn=pytest.fail):
+    settings = read(
+        warn=warn,
+        KAFKA_CFG_LISTENERS="SASL_PLAINTEXT://:9092",
+        KAFKA_CFG_SASL_ENABLED_MECHANISMS="PLAIN",
+        KAFKA_CLIENT_USERS=names,
+        KAFKA_CLIENT_PASSWORDS=passwords,
+    )
+    return settings["listener.name.sasl_plaintext.plain.sasl.jaas.config"].partition(" required ")[2]
+
+
+@pytest.mark.parametrize("form", ["{}, {}", "{} , {}", "{};\n{}\n", "{},{},"])
+def test_spaces_around_a_listed_password_are_not_part_of_it(form):
+    assert client_logins(form.format("a", "b"), form.format("x y", "z")) == 'user_a="x y" user_b="z";'
+
+
+def test_listed_password_that_keeps_its_quotes_is_reported_but_not_shown():
+    warnings = []
+    assert client_logins('"a"', '"hunter2"', warnings.append) == r'user_a="\"hunter2\"";'
+    (warning,) = warnings
+    assert "KAFKA_CLIENT_PASSWORDS" in warning
+    assert "hunter2" not in warning
+
+
+@pytest.mark.parametrize(("text", "names"), [('"a:1:1,b:1:1"\n', ["a", "b"]), ("a:1:1,2024", ["a", "2024"])])
+def test_typed_list_loses_no_topic(text, names):
+    assert [topic.name for topic in topics.read(topics.of_variables({topics.VARIABLE: text}))] == names
+
+
+@pytest.mark.parametrize(
+    ("text", "said"),
+    [
+        ("a:3:1,a:retention.ms=5", "replaces a:3:1"),
+        ("a:1:1 --if-not-exists", "named --if-not-exists"),
+        ("- a:1:1\n- b:1:1", "named -"),
+    ],
+)
+def test_typed_list_with_a_surprising_result_is_reported(text, said):
+    (warning,) = topics.surprises(topics.of_variables({topics.VARIABLE: text}))
+    assert said in warning
+
+
+def test_typed_super_user_that_matches_nobody_is_reported():
+    warnings = []
+    spellings.config("super.users", "User:alice;user:bob", warnings.append)
+    assert len(warnings) == 1
+
+
+@pytest.mark.parametrize("volume", ["/kafka", "/bitnami/kafka", "/tmp/kraft-combined-logs"])
+def test_mounted_volume_that_gets_no_data_is_reported(monkeypatch, volume):
+    monkeypatch.setattr("os.path.ismount", lambda path: str(path) == volume)
+    (warning,) = environment.unused_volumes(Path("/var/lib/kafka/data"))
+    assert f"KAFKA_LOG_DIRS={volume}/data" in warning
+    assert environment.unused_volumes(Path(volume, "data")) == []

@@ -103,12 +103,18 @@ def _users(variables: Mapping[str, str], pair: tuple[str, str]) -> dict[str, str
     if not names and not passwords:
         return {}
     names = names or _DEFAULT_USERS[pair]
-    listed, secrets = (re.split(r"[,;]\s*", text) if pair == _CLIENTS else [text] for text in (names, passwords))
+    listed, secrets = (_entries(text) if pair == _CLIENTS else [text] for text in (names, passwords))
+    if listed[-1] == secrets[-1] == "" and len(listed) > 1:  # in only one list, the comma may belong to a password
+        del listed[-1], secrets[-1]
     if len(listed) != len(secrets) or not all(secrets):
         raise InvalidInput(f"{pair[1]} needs one password for each user in {pair[0]}; there is no default password")
     if not all(re.fullmatch(r"[\w.$-]+", name.strip()) for name in listed):
         raise InvalidInput(f"{pair[0]}: a name has letters, digits and the characters . $ _ -")
     return {name.strip(): password for name, password in zip(listed, secrets, strict=True)}
+
+
+def _entries(text: str) -> list[str]:
+    return [entry.strip() for entry in re.split("[,;]", text.strip())]
 
 
 def _of_clients(

@@ -36,6 +36,11 @@ _SINGLE_NODE: Final = {
     "node.id": "1",
 }
 """The image starts this node if it gets no config at all."""
+_VOLUMES: Final = (
+    *("/bitnami", "/bitnami/kafka", "/bitnami/kafka/data", "/kafka"),
+    *("/tmp/kafka-logs", "/tmp/kraft-combined-logs"),  # noqa: S108  # nothing is written there
+)
+"""Where compose files mount the data of Bitnami's, wurstmeister's and Apache Kafka's images."""
 _HOST, _PORT = "KAFKA_ADVERTISED_HOST_NAME", "KAFKA_ADVERTISED_PORT"
 _OF_SERVE: Final = frozenset(
     {"cluster.id", "fsync", "fsync.interval.ms", "metrics", "log.format", "audit.log", "slow.request.ms"}
@@ -72,6 +77,9 @@ def config_name(variable: str) -> str:
 def read_environment(variables: Mapping[str, str], config: Path | None, warn: Callable[[str], None]) -> dict[str, str]:
     """Return the configs of the file, or of the mounted file, overridden by those of the variables. Raises `InvalidInput`."""
     variables = _with_files({variable: _unquoted(variable, text) for variable, text in variables.items()})
+    for variable in sorted(bitnami.OWN & variables.keys()):
+        if spellings.unquoted(variables[variable]) != variables[variable]:
+            warn(f"the quotes in {variable} are part of the password; remove them unless clients send them, too")
     given, unused = _configs(variables)
     if not given.get("advertised.listeners"):
         given.pop("advertised.listeners", None)
@@ -107,6 +115,15 @@ def read_environment(variables: Mapping[str, str], config: Path | None, warn: Ca
         warn(f"these variables have no effect in Tautolog: {', '.join(unused)}")
     cluster = {"cluster.id": variables["CLUSTER_ID"]} if variables.get("CLUSTER_ID") else {}
     return defaults | (settings or _SINGLE_NODE) | cluster
+
+
+def unused_volumes(data: Path) -> list[str]:
+    """Return a warning for each volume that seems to be meant for the data. It is not simply used, because it may be one with scripts."""
+    return [
+        f"the data is in {data}, not in the volume at {volume}; to use that volume, set KAFKA_LOG_DIRS={volume}/data"
+        for volume in _VOLUMES
+        if data == Path(_DEFAULTS["log.dir"]) and os.path.ismount(volume)
+    ]
 
 
 def _advertised_host(variables: Mapping[str, str], settings: Mapping[str, str]) -> str | None:

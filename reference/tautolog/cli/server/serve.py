@@ -124,7 +124,7 @@ def serve(
     development.begin()
     with without_collections():
         from tautolog.cli.server import spellings, topics
-        from tautolog.cli.server.environment import read_environment
+        from tautolog.cli.server.environment import read_environment, unused_volumes
         from tautolog.core import forgotten_configs
         from tautolog.core.configs.broker import BrokerConfig
         from tautolog.core.runtime.ports import StorageError, SyncFailed
@@ -161,6 +161,8 @@ def serve(
         optional_topics -= {topic.name for topic in topics.read(development.topics)}
     topic_texts += development.topics
     first_topics = topics.read(topic_texts)
+    for warning in topics.surprises(topic_texts):
+        printing.problem(warning)
     if brokers is not None:
         topics.check_replicas(first_topics, settings, brokers)
     data, listen = development.place(data, listen, settings)
@@ -210,6 +212,8 @@ def serve(
         raise Usage("--racks needs --brokers")
     with _refusals(from_env=from_env):
         options = combine(settings, data, listen, advertise, printing.problem)
+    for warning in unused_volumes(options.data) if from_env else ():
+        printing.problem(warning)
     options = options._replace(fsync=Fsync(policy), fsync_interval_ms=interval_ms)
     options = options._replace(metrics=observing.metrics_address, slow_request_ms=observing.slow_request_ms)
     options = options._replace(topics=first_topics, optional_topics=frozenset(optional_topics))

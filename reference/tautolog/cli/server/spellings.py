@@ -24,6 +24,8 @@ def config(name: str, text: str, warn: Callable[[str], None]) -> str:
         return definitions.STANDARD_AUTHORIZER
     if name == "super.users" and re.search(r"[^;\s]\s+User:|User:\s", text):
         warn(f"super.users={text} has a name with a space; for two users, write User:alice;User:bob")
+    if name == "super.users" and re.search(r"(?:^|;)\s*(?!User:)(?i:user):", text):
+        warn(f"super.users={text} has a principal that matches nobody, because its type must be spelled User")
     definition = definitions.broker().get(definitions.base_name(name))
     if name in _LISTS or (definition is not None and definition.type == "list" and not name.endswith(".rules")):
         text = ",".join(entry for entry in text.split(",") if entry.strip()) or text

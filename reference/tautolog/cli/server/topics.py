@@ -30,7 +30,7 @@ def of_variables(variables: Mapping[str, str]) -> list[str]:
     separator = unquoted(variables.get(SEPARATOR, "")) or ","
     separator = "\n" if separator in {"$'\\n'", "\\n"} else separator  # that image lets a shell read it
     texts: list[str] = []
-    listed = variables.get(VARIABLE, "").strip("\"'")  # Compose keeps the quotes of `- NAME="VALUE"`
+    listed = variables.get(VARIABLE, "").strip().strip("\"'")  # Compose keeps the quotes of `- NAME="VALUE"`
     listed = re.sub(r"\s+--config[=\s]+", ":", listed)  # that image passes such words on to kafka-topics.sh
     for text in (text for entry in listed.split(separator.strip(" ") or "\n") for text in _split_at_spaces(entry)):
         if (
@@ -67,7 +67,9 @@ def _split_at_spaces(entry: str) -> list[str]:
 
 def _continues(topic: str, word: str) -> bool:
     """Whether a word is a number, a policy or a config of the topic before it, as in `a:3,1` or `a:1:1 compact`."""
-    return word.isdecimal() or "=" in word.partition(":")[0] or (word in _POLICIES and ":" in topic)
+    if word.isdecimal():
+        return not re.fullmatch(r"[^:]+:\d+:\d+", topic)  # after both numbers, it is a name such as 2024
+    return "=" in word.partition(":")[0] or (word in _POLICIES and ":" in topic)
 
 
 def readable(texts: Iterable[str], warn: Callable[[str], None]) -> list[str]:
@@ -93,6 +95,20 @@ def read(texts: Iterable[str]) -> tuple[CreatableTopic, ...]:
             raise Usage(f"topic {text}: {error}") from None
         topics[topic.name] = topic
     return tuple(topics.values())
+
+
+def surprises(texts: Iterable[str]) -> list[str]:
+    """Return warnings about valid texts whose result is probably not the intended one."""
+    warnings = []
+    earlier: dict[str, str] = {}
+    for text in texts:
+        name = _topic(text).name
+        if earlier.get(name, text) != text:
+            warnings.append(f"the topic {name} is given twice: {text} replaces {earlier[name]}")
+        elif name.startswith("-") and name not in earlier:
+            warnings.append(f"the list of topics has a topic named {name}; it is not read as an option or as YAML")
+        earlier[name] = text
+    return warnings
 
 
 def check_replicas(topics: Iterable[CreatableTopic], settings: Mapping[str, str], brokers: int) -> None:
