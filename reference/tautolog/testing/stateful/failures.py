@@ -110,8 +110,6 @@ class Findings:
     def _cause(self) -> Anomaly | None:
         """The model comes before the checkers, because it has its findings in the order of time."""
         of_checkers = self.of_checkers.cause
-        if of_checkers is not None and of_checkers.name == "unprocessed":  # what has blocked the group says more
-            of_checkers = next(iter(self.of_checkers.examples.get("unconverged", ())), of_checkers)
         if self._blame.of_brokers and (of_checkers is None or of_checkers.name != "broker-failed"):
             return self._anomaly(self._blame.of_brokers[0])
         if of_checkers is not None and of_checkers.name in {"unseen", "unprocessed"} and self.session.unfinished:
