@@ -106,6 +106,8 @@ class Membership:
         self._rejoin = False
         self._seen: dict[str, int] = {}
         """Partition counts at the last join. When they change, the group needs a rebalance."""
+        self._unknown_topics: list[str] = []
+        """The topics that it could not assign as the leader. It must watch them, even if only other members read them."""
 
     @property
     def cooperative(self) -> bool:
@@ -167,7 +169,7 @@ class Membership:
         topics = self.client.topics
         return {
             topic: len(topics[topic].leaders) if topic in topics and topics[topic].error == 0 else 0
-            for topic in self.topics
+            for topic in (*self.topics, *self._unknown_topics)
         }
 
     def _to_unjoined(self) -> None:
@@ -178,6 +180,7 @@ class Membership:
         self._rejoin = False
         owned = self.owner.before_join()
         self.assigned_generation = -1
+        self._unknown_topics = []
         self._seen = self._counts()
         self._epoch += 1
         epoch = self._epoch
@@ -248,6 +251,8 @@ class Membership:
             self.client.want(topic)
         known = self.client.topics
         counts = {topic: len(known[topic].leaders) for topic in topics if topic in known and known[topic].error == 0}
+        self._unknown_topics = [topic for topic in topics if topic not in counts]
+        self._seen = dict.fromkeys(self._unknown_topics, 0) | self._seen
         given = ASSIGNORS[self.protocol](members, counts)
         return [SyncGroupRequestAssignment(member, write_assignment(VERSION, given[member])) for member in members]
 

@@ -10,7 +10,7 @@ all batches that are not in flight.
 
 from __future__ import annotations
 
-from collections import Counter, deque
+from collections import deque
 from collections.abc import Mapping
 from typing import Any, Final
 
@@ -35,8 +35,6 @@ class OrdinaryProducer(TransactionalProducer):
         self.is_replaced = False
         self.unanswered: list[Message] = []
         """The requests to coordinators that got no response. The application takes them from here."""
-        self.responses: Counter[int] = Counter()
-        """The responses of coordinators, by API key."""
         self._purges = purges
         self._unsent_offsets: deque[GroupOffsets] = deque()
 
@@ -47,6 +45,11 @@ class OrdinaryProducer(TransactionalProducer):
         self.now = now
         self._unsent_offsets.append(GroupOffsets(group_id, offsets, generation, member_id))
         self._advance()
+
+    @property
+    def last_correlation_id(self) -> int:
+        """Each later request has a higher one."""
+        return self._correlation
 
     @property
     def offsets_result(self) -> str | None:
@@ -86,7 +89,6 @@ class OrdinaryProducer(TransactionalProducer):
 
     def _question_answered(self, question: Question, outcome: Outcome) -> None:
         if not isinstance(outcome, Failure):
-            self.responses[question.key] += 1
             question.perhaps_done |= getattr(outcome, "error_code", 0) in _MAY_BE_WRITTEN
         elif outcome.sent:
             self.unanswered.append(question.body)

@@ -435,6 +435,8 @@ class Cluster:
         require(is_free, f"a cluster has one workload, and only its names may begin with {workload.PREFIX}")
         require_among("group_protocol", group_protocol, ("classic", "consumer"))
         require(churn_percent <= 100, f"churn_percent={churn_percent}: expected at most 100")
+        brokers = len(self.brokers)
+        require(replicas is None or 1 <= replicas <= brokers, f"replicas={replicas}: expected 1 to {brokers}")
         require(every_ms, "every_ms=0: expected at least 1")
         require(late_percent <= 100, f"late_percent={late_percent}: expected at most 100")
         version = self._transaction_version(library, transaction_version)

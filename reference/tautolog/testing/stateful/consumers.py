@@ -216,6 +216,9 @@ class RecordedConsumer(RecordedClient):
     def _fetched(self, real: TopicPartition, data: PartitionData) -> None:
         place, records = self._place(real), self._node.positions[real].buffered
         self._responded[place], self.last_stable_offsets[place] = self._model.moment(), data.last_stable_offset
+        if (after := records[-1].offset + 1 if records else self._next.get(place)) is not None:
+            # No later record may come that would show this gap.
+            self._model.records.passed(place, after, self._node.positions[real].fetch_offset)
         if not records or self._node.fetcher.errors:
             return
         if any(batch.log_append_time for batch in batches(data.records or b"")):

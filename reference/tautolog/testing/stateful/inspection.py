@@ -118,12 +118,29 @@ def _finish(session: Session, work: BackgroundWork | None) -> CallResult:
     last_read = session.read(topics, RECOVERY_MS, last=True)
     model.records.check_gaps(topics)
     if session.require(last_read.error):
+        if any(begun.state == "committed" and begun.status == "unknown" for begun in model.transactions.begun):
+            _committed_offsets(session, topics)  # perhaps only the last read has shown that commit
         model.processing.check(offsets)
+        if not session.repeat(lambda: not _wrong_topic(session, ends), ONCE_MORE_MS):
+            session.require(_wrong_topic(session, ends))
     session.history.close()
     if not session.has_failed():
         _OnceMore(session, ends).run()
     session.history.note("cluster", "quiet", {"converged": not session.unfinished, "waiting": session.unfinished})
     return last_read
+
+
+def _wrong_topic(session: Session, existing: Collection[TopicPartition]) -> str:
+    """All other checks visit only the partitions that the brokers list. An accepted loss can also undo a change of a topic."""
+    topics = session.model.records.topics
+    for name, partitions in session.created.items():
+        for place in product([name], range(partitions)):
+            if place not in existing and not topics[name].losses:
+                return f"{key_of(place)} was created, but does not exist"
+    names = dict.fromkeys(name for name in session.deleted.values() if not topics[name].losses)
+    listed = session.admin.topics(session.admin.any_broker, names) if names else None
+    left = [name for name, topic in (listed or {}).items() if topic.topic_id in session.deleted]
+    return ", ".join(f"the topic {name} was deleted, but still exists" for name in left)
 
 
 def _finish_group(session: Session, group: str, ends: Mapping[TopicPartition, int]) -> None:
@@ -167,7 +184,8 @@ class _OnceMore:
             producer for producer in session.transactional_producers() if places and not producer.is_replaced
         ]
         for producer in transactional:
-            self._require(f"{producer.name} cannot commit a transaction", partial(self._transact, producer))
+            attempt = partial(self._transact, producer, places if producer is transactional[0] else places[:1])
+            self._require(f"{producer.name} cannot commit a transaction", attempt)
         for producer in transactional[:1]:
             self._require(f"{producer.name} cannot abort a transaction", partial(self._abort, producer))
         for group in session.groups():
@@ -194,8 +212,9 @@ class _OnceMore:
         places = _places(self._session, group, self._ends)
         return next(((owner, places) for owner in self._session.members(group) if owner.polled(places).offsets), None)
 
-    def _transact(self, producer: RecordedTransactions) -> CallResult:
-        self._send(producer, next(iter(self._ends)))
+    def _transact(self, producer: RecordedTransactions, outputs: Sequence[TopicPartition]) -> CallResult:
+        for place in outputs:
+            self._send(producer, place)
         for member, places in filter(None, map(self._owner, list(producer.groups))):
             producer.send_offsets(member, member.polled(places))
         return producer.end(commit=True)

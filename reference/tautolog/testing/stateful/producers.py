@@ -8,6 +8,7 @@ from typing import Any
 
 import attrs
 
+from tautolog.core.runtime.node import Request
 from tautolog.core.runtime.ports import Instant
 from tautolog.protocol.messages.end_txn import EndTxnRequest
 from tautolog.protocol.messages.txn_offset_commit import TxnOffsetCommitRequest
@@ -22,6 +23,7 @@ from tautolog.testing.stateful.model.groups import Commit
 from tautolog.testing.stateful.model.records import Sent
 from tautolog.testing.stateful.model.transactions import Ownership, Transaction
 from tautolog.testing.stateful.results import STATUS_OF, CallResult, NumberedRecord, error_name
+from tautolog.testing.stateful.simulator import SimulatorTransport
 
 
 class RecordedProducer(RecordedClient):
@@ -90,6 +92,7 @@ class RecordedProducer(RecordedClient):
                 outcome, operation.parts = "info", [(sent.place, attrs.evolve(result))]
             if delivery.offset >= 0:
                 result.value = sent.content.record(sent.place, delivery.offset)
+                sent.provisional_offset = delivery.offset if self._accept_loss else None
             self._model.records.sent(sent, STATUS_OF[outcome], result.value.offset)
             if operation is not None:
                 self._history.end(operation, outcome)
@@ -101,7 +104,6 @@ class _OpenTransaction:
 
     model: Transaction
     operation: Operation
-    strays_before: Counter[int] | None
     consumers: list[RecordedConsumer] = attrs.field(factory=list)
     offsets: list[tuple[Operation, list[Commit]]] = attrs.field(factory=list)
     ending: tuple[bool, CallResult] | None = None
@@ -159,7 +161,8 @@ class RecordedTransactions(RecordedProducer):
         """The open transaction, or a new one."""
         if self._open is None:
             transaction = self._model.transactions.begin(self.transactional_id)
-            self._open = _OpenTransaction(transaction, self._history.begin(self.name, "txn"), self._strays())
+            self._open = _OpenTransaction(transaction, self._history.begin(self.name, "txn"))
+            self._count_strays(transaction)
             self._note_ownership()
             self._act(self._node.begin)
         if consumer is not None and consumer not in self._open.consumers:
@@ -233,8 +236,6 @@ class RecordedTransactions(RecordedProducer):
         opened, self._open, status = self._open, None, STATUS_OF[outcome]
         assert opened is not None
         assert opened.ending is not None
-        if (strays := self._strays()) is not None and opened.strays_before is not None:
-            opened.model.strays = strays - opened.strays_before
         self._model.transactions.ended(opened.model, status)
         self._history.end(opened.operation, outcome)
         for operation, commits in opened.offsets:
@@ -249,10 +250,17 @@ class RecordedTransactions(RecordedProducer):
         result.status = status if commit else "ok"
         result.error = "" if result.ok else reason or "no response"
 
-    def _strays(self) -> Counter[int] | None:
-        """See `Transaction.strays`."""
-        handled = self._around.transport.handled_requests(self.name)
-        return None if handled is None else handled - self._node.responses
+    def _count_strays(self, transaction: Transaction) -> None:
+        """See `Transaction.strays`. It goes on after a kill, because the brokers still have the transaction then."""
+        strays, earlier = Counter[int](), self._node.last_correlation_id
+
+        def arrived(request: Request, correlation_id: int) -> None:
+            if isinstance(body := request.body, EndTxnRequest | TxnOffsetCommitRequest):
+                is_stray = correlation_id <= earlier and (body.producer_id, body.producer_epoch) == transaction.epoch
+                strays[request.key] += is_stray and transaction.status == "unknown"
+
+        if isinstance(transport := self._around.transport, SimulatorTransport):
+            transaction.strays, transport.on_request[self.name][self._identity] = strays, arrived
 
     def _note_ownership(self) -> None:
         if self._node.producer_id < 0:

@@ -50,6 +50,10 @@ class Session:
         self.consumers: dict[str, RecordedConsumer] = {}
         self.partitions: dict[str, int] = {}
         """The most partitions that each topic was asked to have."""
+        self.created: dict[str, int] = {}
+        """The partition count of each topic that must exist."""
+        self.deleted: dict[bytes, str] = {}
+        """The topics whose deletion has succeeded, by their ids."""
         self.next_number = count(1).__next__
         self.unfinished: list[str] = []
         """What a cluster without faults has failed to do."""
@@ -198,6 +202,7 @@ class Session:
         known = result.ok and self.repeat(lambda: all(map(is_known, self.admin.brokers)), self.admin.timeout_ms)
         if known and name not in self._late_deletions:
             self.model.records.created(name, earlier)
+            self.created[name] = partitions
         return result
 
     def configure_topic(self, name: str, config: Mapping[str, str]) -> CallResult:
@@ -218,7 +223,10 @@ class Session:
         if not topics:
             return CallResult("refused", error=NO_RESPONSE if topics is None else "UNKNOWN_TOPIC_OR_PARTITION")
         self.model.records.delete(name)
+        self.created.pop(name, None)
         result = self.admin.delete_topic(name, topics[name].topic_id)
+        if result.ok and topics[name].topic_id != ZERO_UUID:
+            self.deleted[topics[name].topic_id] = name
         if result.status == "unknown" and not self.admin.deletes_by_id(topics[name].topic_id):
             self._late_deletions.add(name)
         return result

@@ -2,7 +2,7 @@
 
 from __future__ import annotations
 
-from collections import Counter, defaultdict
+from collections import defaultdict
 from collections.abc import Callable, Collection, Mapping, Sequence
 from functools import partial
 from typing import Any, Final, Literal, NamedTuple
@@ -14,6 +14,7 @@ from tautolog.core.configs.broker import REPLICATION_FACTORS
 from tautolog.core.runtime.node import Peer, Request
 from tautolog.core.runtime.protections import Protection
 from tautolog.drawing.watching import Watch
+from tautolog.net.server.answers import OpenRequest
 from tautolog.net.server.node import Fsync
 from tautolog.sim import probes
 from tautolog.sim.choices import Seeded
@@ -124,7 +125,8 @@ class SimulatorTransport:
         self._holds: list[_HeldPipe] = []
         self._triggers = Triggers(self.world, (), self._triggered)
         self._armed: list[Callable[[Fault], None] | None] = []
-        self._handled: dict[str | None, Counter[int]] = defaultdict(Counter)
+        self.on_request: dict[str | None, dict[int, Callable[[Request, int], None]]] = defaultdict(dict)
+        """For each name, the observer of each client that has had it. It gets the requests that reach a broker, with their correlation ids."""
         self.world.network.observers.append(self._sent)
         self.world.node_observers.append(lambda _, node: probes.BROKER_RECEIVE.before(node, self._received))
         if watch is not None:
@@ -157,10 +159,9 @@ class SimulatorTransport:
             self.failures.append(failure)
 
     def _received(self, _now: Any, _sender: Peer, request: Request) -> None:
-        self._handled[request.client_id][request.key] += 1
-
-    def handled_requests(self, client: str) -> Counter[int]:
-        return self._handled[client]
+        for observe in self.on_request[request.client_id].values():
+            if isinstance(request.token, OpenRequest):
+                observe(request, request.token.correlation_id)
 
     def hold(
         self, api: int, part: Part, client: str | None, on_held: Callable[[str, None], None]

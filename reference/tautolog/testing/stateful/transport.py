@@ -2,7 +2,6 @@
 
 from __future__ import annotations
 
-from collections import Counter
 from collections.abc import Callable, Collection, Mapping, Sequence
 from typing import Any, Final, Literal, Protocol, TypeAlias
 
@@ -70,9 +69,6 @@ class Transport(Protocol):
         None means any client but the `OBSERVERS`. The connection to the broker stays open, even if the client closes it.
         `on_held` gets the name of the client, and on real brokers the request. The returned function delivers the message, or disarms the hold.
         """
-
-    def handled_requests(self, client: str) -> Counter[int] | None:
-        """How many requests of this client the brokers have handled, by API key. None if that cannot be seen."""
 
     def strike(self, fault: str, broker: int) -> None:
         """Begin a fault."""

@@ -10,7 +10,7 @@ The model hears what clients ask and what they see. It knows nothing of brokers 
 5. A group gets back the offset that it has committed last. A partition has one owner, and only that owner commits.
 6. A loop that commits its offsets together with its outputs writes one output for each input.
 
-A call without a result may take effect at any later time, or never. So the model requires nothing of it, and forbids nothing.
+A call without a result may take effect at any later time, or never. So the model requires nothing of it until a client sees its effect.
 
 Read `records` for 1 to 3, `transactions` for 4, `groups` for 5 and `processing` for 6. Each adds its findings to the list in
 `violations`, and raises nothing. `late_requests` then picks out the violations that a known flaw of the protocol explains.

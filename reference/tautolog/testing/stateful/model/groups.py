@@ -49,6 +49,11 @@ class Commit:
     in_log_at: float = 0
     """The last moment at which the log is known to have reached the offset."""
 
+    def is_known_before(self, moment: int) -> bool:
+        """Whether a client had seen it take effect, or another part of its transaction."""
+        whole = self.transaction
+        return self.confirmed < moment or (whole is not None and whole.may_commit and whole.visible_since < moment)
+
 
 @attrs.define
 class GroupPartition:
@@ -110,7 +115,7 @@ class GroupsModel:
     def committed(self, commit: Commit, status: Status, *, may_arrive_again: bool = False) -> None:
         """A commit has ended. An attempt without a response can still replace a later commit, because commits have no sequence."""
         if status == "refused":
-            commit.ended = -inf
+            commit.confirmed, commit.ended = inf, -inf
         elif status == "ok":
             commit.confirmed = self._moment()
             commit.ended = inf if may_arrive_again else commit.confirmed
@@ -120,11 +125,13 @@ class GroupsModel:
 
     def fetched_offset(self, group: str, place: TopicPartition, offset: int | None, asked: int) -> None:
         """A client has asked for the stable committed offset at the moment `asked`."""
-        progress = self.progress[group, place]
-        last = max((commit for commit in progress.commits if commit.confirmed < asked), key=lambda commit: commit.began)
+        progress, topic = self.progress[group, place], self._records.topics[place[0]]
+        last = next(commit for commit in reversed(progress.commits) if commit.is_known_before(asked))
         sources = [commit for commit in progress.commits if commit.offset == offset]
         for commit in sources:
             if commit.ended >= last.began and (commit.transaction is None or commit.transaction.may_commit):
+                if len(sources) == 1 and not topic.reuses_offsets:
+                    self._seen(commit)
                 return
         suspicions: list[Suspicion] = []
         for commit in progress.commits:
@@ -135,8 +142,18 @@ class GroupsModel:
             if "offsets" in source.unanswered:  # it takes effect in any later transaction with offsets of the group
                 suspicions += [(number, "offsets") for number in self._transactions_since(group, last.began)]
         text = f"group {group} has committed {last.offset} for {key_of(place)}, but got back {offset}"
-        violation = self._violated("lost-commit", text, place, tuple(suspicions))
+        # A transaction may have begun before an accepted loss, even if its member has got the partition afterwards.
+        is_plain = all(commit.transaction is None for commit in (last, *sources))
+        since = last.owner.assigned if last.owner and is_plain else 0
+        violation = self._violated("lost-commit", text, place, tuple(suspicions), since)
         progress.jumps.append((range(*sorted([offset or 0, last.offset or 0])), violation))
+
+    def _seen(self, commit: Commit) -> None:
+        """A commit without a result must last, too, once a client has got its offset back."""
+        if commit.transaction is None:
+            commit.confirmed = min(commit.confirmed, self._moment())
+        else:
+            commit.transaction.seen(self._moment())
 
     def _transactions_since(self, group: str, moment: float) -> list[int]:
         commits = [commit for (name, _), known in self.progress.items() if name == group for commit in known.commits]
@@ -158,9 +175,10 @@ class GroupsModel:
             self._violations.append(Violation("commit-beyond-end", text, place))
 
     def _violated(
-        self, name: str, text: str, place: TopicPartition, suspicions: tuple[Suspicion, ...] = ()
+        self, name: str, text: str, place: TopicPartition, suspicions: tuple[Suspicion, ...] = (), since: int = 0
     ) -> Violation:
+        """It counts only if the topic is intact `since` the first moment on which the finding relies."""
         violation = Violation(name, text, place, suspicions=suspicions)
-        if not self._records.topics[place[0]].reuses_offsets:
+        if self._records.topics[place[0]].is_intact_since(since):
             self._violations.append(violation)
         return violation

@@ -41,13 +41,16 @@ class Sent:
     is_of_zombie: bool
     status: Status = "unknown"
     offset: int | None = None
+    provisional_offset: int | None = None
+    """The offset in an acknowledgement that does not promise its survival."""
+    was_read: bool = False
     deleted: bool = False
 
     @property
     def is_durable(self) -> bool:
-        """Whether consumers must get it."""
+        """Whether consumers must get it. The acknowledgement of a repeated send may lack the offset."""
         committed = self.transaction is None or self.transaction.state == "committed"
-        return self.tracked and self.offset is not None and committed
+        return self.tracked and (self.offset is not None or self.status == "ok") and committed
 
     @property
     def is_void(self) -> bool:
@@ -78,7 +81,8 @@ class Topic:
     partitions: dict[int, Partition] = attrs.field(factory=lambda: defaultdict(Partition))
     retention_ms: float = inf
     delete_retention_ms: float = inf
-    compacted: bool = False
+    policies: frozenset[str] = frozenset()
+    """Each value that `cleanup.policy` has had."""
     was_deleted: bool = False
     in_doubt: bool = False
     """From a deletion until all brokers know the next topic of this name, a request can reach either of the two."""
@@ -86,6 +90,14 @@ class Topic:
     """The periods, in moments, during which the test accepts that the topic loses records."""
     loses_in_order: bool = True
     """Whether each accepted loss must keep transactions whole, and committed offsets within the log."""
+
+    @property
+    def compacted(self) -> bool:
+        return "compact" in self.policies
+
+    def is_intact_since(self, moment: int) -> bool:
+        """Whether all accepted losses have ended before this moment, and the topic was never deleted."""
+        return not self.was_deleted and all(ended < moment for _, ended in self.losses)
 
     @property
     def reuses_offsets(self) -> bool:
@@ -114,7 +126,7 @@ class RecordsModel:
         """A client asks for these configs. Return the topic as it was, for `refused`."""
         topic, before = self.topics[name], attrs.evolve(self.topics[name])
         limits = {key: int(value) for key, value in config.items() if value.strip().isdecimal()}
-        topic.compacted |= "compact" in config.get("cleanup.policy", "")
+        topic.policies |= {policy for policy in ("compact", "delete") if policy in config.get("cleanup.policy", "")}
         retention_ms = 0 if "retention.bytes" in limits else limits.get("retention.ms", inf)
         topic.retention_ms = min(topic.retention_ms, retention_ms)
         topic.delete_retention_ms = min(topic.delete_retention_ms, limits.get("delete.retention.ms", inf))
@@ -207,6 +219,8 @@ class RecordsModel:
             self._violated("moved-record", other, f"was at offset {offset}, and now record {sent.number} is there")
         elif sent.offset not in {None, offset}:
             self._violated("moved-record", sent, f"is at the offsets {sent.offset} and {offset}")
+        elif sent.provisional_offset not in {None, offset}:
+            self._violated("moved-record", sent, f"was acknowledged at {sent.provisional_offset}, but is at {offset}")
         elif offset < sent.least_offset:
             self._violated("reordered-record", sent, f"is at offset {offset}, before records that were written earlier")
         sent.offset, partition.end = offset, max(partition.end, offset + 1)
@@ -233,8 +247,9 @@ class RecordsModel:
         elif sent.is_void and sent.tracked:
             self._violated("forbidden-record", sent, "was read, but it was refused")
         elif sent.transaction is not None:
-            sent.transaction.state = "committed"
+            sent.transaction.seen(self._moment() if sent.tracked else inf)
         if sent.tracked:
+            sent.was_read = True
             self._seen_at(sent, record.offset)
         if record.offset < position and not self.topics[record.topic].reuses_offsets:
             self._violated("skipped-record", sent, f"was read again by a consumer at offset {position}")
@@ -290,6 +305,17 @@ class RecordsModel:
                 text = f"the end of {key_of(place)} has gone back from {partition.listed_end} to {end}"
                 self._violations.append(Violation("wrong-offset", text, place))
             partition.listed_end = end
+        for record in records:
+            self._track_survivor(record)
+
+    def _track_survivor(self, record: NumberedRecord) -> None:
+        """A record that is still there after an accepted loss must stay."""
+        sent = self._partition((record.topic, record.partition)).sent.get(record.number)
+        if sent is None or sent.tracked or sent.status != "ok" or sent.is_void or record.offset is None:
+            return
+        if self.topics[record.topic].is_intact_since(self._moment()):
+            sent.tracked, sent.offset, sent.least_offset = True, None, 0
+            self._seen_at(sent, record.offset)
 
     def last_read(self, records: Sequence[NumberedRecord], duration_ms: int) -> None:
         """Check the read of all topics after all other clients have stopped."""
@@ -303,6 +329,9 @@ class RecordsModel:
                 self._violated("forbidden-record", sent, "was deleted with its topic, but the last read found it")
         visible = {sent.transaction: sent for sent in found if sent.transaction is not None}
         for name, topic in self.topics.items():
+            for sent in self.acknowledged_records(name):
+                if sent.offset is None and sent.is_durable and not self.may_be_removed(sent):
+                    self._missing("lost-record", sent, "was acknowledged without an offset, and no consumer got it")
             # A slow read may get a value, and then miss its tombstone.
             if topic.compacted and duration_ms < topic.delete_retention_ms:
                 for partition in topic.partitions.values():
@@ -316,7 +345,8 @@ class RecordsModel:
 
     def _check_last_version(self, versions: Sequence[Sent], found: Collection[Sent]) -> None:
         """Compaction keeps the last record of a key. It removes a tombstone only after the earlier records."""
-        last = max((sent for sent in versions if sent.is_durable), key=lambda sent: sent.offset or 0, default=None)
+        placed = [sent for sent in versions if sent.is_durable and sent.offset is not None]
+        last = max(placed, key=lambda sent: sent.offset or 0, default=None)
         if last is None or last in found or last.content.key is None or not all(sent.tracked for sent in versions):
             return
         if stale := [sent for sent in versions if sent in found]:
@@ -340,7 +370,8 @@ class RecordsModel:
         return self._now_ms() - sent.sent_ms + self.clock_error_ms
 
     def _may_have_expired(self, sent: Sent) -> bool:
-        return self._age_ms(sent) >= self.topics[sent.place[0]].retention_ms
+        topic = self.topics[sent.place[0]]
+        return topic.policies != {"compact"} and self._age_ms(sent) >= topic.retention_ms
 
     def _is_old_tombstone(self, sent: Sent) -> bool:
         is_old = self._age_ms(sent) >= self.topics[sent.place[0]].delete_retention_ms
@@ -351,23 +382,30 @@ class RecordsModel:
         return [
             other
             for other in self._partition(sent.place).by_key[sent.content.key]
-            if not other.deleted and (other.offset is None or not other.tracked or other.offset > (sent.offset or 0))
+            if other is not sent
+            and not other.deleted
+            and (other.offset is None or not other.tracked or other.offset > (sent.offset or 0))
         ]
 
     def _may_be_compacted(self, sent: Sent, moment: float = inf) -> bool:
         """Whether compaction may have removed it until that moment."""
-        return self.topics[sent.place[0]].compacted and (
+        topic = self.topics[sent.place[0]]
+
+        def may_be_visible(other: Sent) -> bool:
+            return not other.is_void or not (other.tracked or topic.loses_in_order)
+
+        return topic.compacted and (
             sent.content.key is None
             or self._is_old_tombstone(sent)
-            or any(not other.is_void and other.moment < moment for other in self._later(sent))
+            or any(may_be_visible(other) and other.moment < moment for other in self._later(sent))
         )
 
     def _partition(self, place: TopicPartition) -> Partition:
         return self.topics[place[0]].partitions[place[1]]
 
     def if_missing(self, sent: Sent) -> tuple[Suspicion, ...]:
-        """A stray abort can remove a record. So can compaction, after a stray commit of a later record with its key."""
-        suspicions = () if sent.transaction is None else sent.transaction.if_missing()
+        """A stray abort can remove a record that nobody has read. So can compaction, after a stray commit of a later record with its key."""
+        suspicions = () if sent.transaction is None or sent.was_read else sent.transaction.if_missing()
         for other in self._later(sent) if self.topics[sent.place[0]].compacted else ():
             suspicions += () if other.transaction is None else other.transaction.if_visible()
         return suspicions

@@ -4,6 +4,7 @@ from __future__ import annotations
 
 from collections import Counter
 from collections.abc import Sequence
+from math import inf
 from typing import Literal
 
 import attrs
@@ -37,7 +38,13 @@ class Transaction:
     unanswered: list[RequestKind] = attrs.field(factory=list)
     """Its requests that got no response."""
     strays: Counter[int] | None = None
-    """By API key, the requests that brokers handled while it ran, less those that got a response. Only the simulator can count them."""
+    """By API key, the requests of earlier transactions that reached a broker while it ran. Only the simulator can count them."""
+    visible_since: float = inf
+    """The moment at which a client first got one of its records or offsets."""
+
+    def seen(self, moment: float) -> None:
+        """A client has got a part of it, so all its other parts are committed, too."""
+        self.state, self.visible_since = "committed", min(self.visible_since, moment)
 
     @property
     def may_commit(self) -> bool:

@@ -322,9 +322,6 @@ class SocketTransport:
         faults = self._network_faults
         return bool(faults) and (fault, self.health.node_ids.get(connection.address[:2])) in faults
 
-    def handled_requests(self, client: str) -> None:
-        """A request without a response can still be anywhere on its way."""
-
     def strike(self, fault: str, broker: int) -> None:
         if fault not in self._processes.faults:
             self._network_faults.add((fault, broker))
