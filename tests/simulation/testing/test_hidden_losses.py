@@ -139,6 +139,17 @@ def test_one_partition_takes_no_transaction(cluster, tamper):
     fails(cluster, "shop cannot commit a transaction")
 
 
+@pytest.mark.parametrize("protocol", ["classic", "consumer"])
+def test_coordinator_ignores_a_pending_offset(cluster, tamper, protocol):
+    process_a_record(cluster, protocol)
+    assert cluster.send_offsets("shop", "member").ok
+    tamper(keys.OFFSET_FETCH, request=lambda request: setattr(request, "require_stable", False))
+    assert cluster.committed("group", "in").ok
+    tamper(keys.OFFSET_FETCH)
+    assert cluster.commit_transaction("shop").ok
+    fails(cluster, "unstable-offset")
+
+
 # calls without a result
 
 
@@ -267,6 +278,14 @@ def test_members_of_a_classic_group_read_different_topics(cluster):
         cluster.send("plain", topic)
         cluster.start_consumer(f"of-{topic}", "group", [topic])
     cluster.assert_holds()
+
+
+@pytest.mark.parametrize("protocol", ["classic", "consumer"])
+def test_full_group_refuses_a_member(protocol):
+    with Cluster(SimulatedKafka(brokers=1, config={"group.max.size": 1, "group.consumer.max.size": 1})) as cluster:
+        cluster.create_topic("in")
+        assert cluster.start_consumer("first", "group", ["in"], protocol=protocol).ok
+        assert not cluster.start_consumer("second", "group", ["in"], protocol=protocol).ok
 
 
 def test_producer_dies_in_a_commit(cluster):

@@ -154,6 +154,7 @@ class ConsumerMembership(Membership):
             self.coordinator_lost()
             self._beat_later()
         elif outcome.error_code != ErrorCode.NONE:
+            self.last_refusal = outcome.error_code
             self._refused(outcome.error_code)
         else:
             self.phase = Phase.STABLE

@@ -94,6 +94,8 @@ class Membership:
         """The generation of the member's last assignment, or -1 while it joins. The member can commit only with this
         generation, as in Kafka's consumer."""
         self.protocol = ""
+        self.last_refusal = 0
+        """The last error of the coordinator."""
         self.coordinator: Destination | None = None
         self._finding = False
         self._attempt = 0
@@ -298,6 +300,7 @@ class Membership:
 
     def _refused(self, error: int) -> None:
         """Handle an error of the coordinator: forget the state that it rejects, and prepare to join again."""
+        self.last_refusal = error
         self._to_unjoined()
         if error == ErrorCode.REBALANCE_IN_PROGRESS:
             return

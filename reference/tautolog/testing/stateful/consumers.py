@@ -112,9 +112,10 @@ class RecordedConsumer(RecordedClient):
         return self.is_alive and not self.has_left
 
     @property
-    def has_joined(self) -> bool:
-        """Whether the coordinator has accepted it, with or without partitions."""
-        return bool(self._node.membership.assigned_generation >= 0)
+    def waits_to_join(self) -> bool:
+        """Whether the coordinator has yet to accept it, with or without partitions. A full group need not."""
+        membership = self._node.membership
+        return bool(membership.assigned_generation < 0 and membership.last_refusal != ErrorCode.GROUP_MAX_SIZE_REACHED)
 
     @property
     def is_idle(self) -> bool:

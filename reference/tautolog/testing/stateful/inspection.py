@@ -161,7 +161,7 @@ def _unbalanced(members: Sequence[RecordedConsumer], places: Collection[TopicPar
         if len(owners := [member.name for member in members if place in member.owned]) > 1:
             return f"{' and '.join(owners)} both keep {key_of(place)}"
     outside = [
-        member for member in members if not member.has_joined and {*member.topics} & {topic for topic, _ in places}
+        member for member in members if member.waits_to_join and {*member.topics} & {topic for topic, _ in places}
     ]
     return ", ".join(f"{member.name} cannot join group {member.group}" for member in outside)
 
@@ -216,7 +216,9 @@ class _OnceMore:
         for place in outputs:
             self._send(producer, place)
         for member, places in filter(None, map(self._owner, list(producer.groups))):
-            producer.send_offsets(member, member.polled(places))
+            sent = self._session.outcome(producer.send_offsets(member, member.polled(places)), ONCE_MORE_MS)
+            for place in sent.value:  # a member seldom asks just while an offset is pending
+                self._session.committed(str(member.group), place, 0)
         return producer.end(commit=True)
 
     def _abort(self, producer: RecordedTransactions) -> CallResult:

@@ -121,7 +121,7 @@ class RecordedTransactions(RecordedProducer):
         self._predecessors = around.model.transactions.ownerships(transactional_id)
         self._ownership: Ownership | None = None
         self._open: _OpenTransaction | None = None
-        self._sent_offsets: list[CallResult] = []
+        self._sent_offsets: list[tuple[CallResult, list[Commit]]] = []
         options.setdefault("transaction_timeout_ms", TRANSACTION_MS * around.transport.time_scale)
         real_id = around.transport.prefix + transactional_id
         super().__init__(around, name, OrdinaryProducer, transactional_id=real_id, **options)
@@ -199,7 +199,7 @@ class RecordedTransactions(RecordedProducer):
 
         def send(now: Instant) -> None:
             self._node.send_offsets(now, self._prefix + group, offsets, polled.generation, polled.member_id)
-            self._sent_offsets.append(result)
+            self._sent_offsets.append((result, commits))
 
         self._act(send)
         return result
@@ -221,12 +221,14 @@ class RecordedTransactions(RecordedProducer):
             self.started.status = "ok"
             self._model.transactions.fenced(self._predecessors)
         while self._sent_offsets and (error := self._node.offsets_result) is not None:
-            result = self._sent_offsets.pop()
+            result, commits = self._sent_offsets.pop()
             result.status, result.error = "refused" if error else "ok", error
+            for commit in () if error else commits:
+                commit.pending_since = self._model.moment()
         while self._node.unanswered:
             match self._node.unanswered.pop():
-                case EndTxnRequest(committed=commit) if self._open:
-                    self._open.model.unanswered.append("commit" if commit else "abort")
+                case EndTxnRequest(committed=committed) if self._open:
+                    self._open.model.unanswered.append("commit" if committed else "abort")
                 case TxnOffsetCommitRequest() if self._open:
                     self._open.model.unanswered.append("offsets")
         for ended in self._node.take_ended():

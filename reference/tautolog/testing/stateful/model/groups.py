@@ -49,6 +49,11 @@ class Commit:
     in_log_at: float = 0
     """The last moment at which the log is known to have reached the offset."""
 
+    pending_since: float = inf
+    """The moment at which the coordinator acknowledged it as a part of its transaction."""
+    was_bypassed: bool = False
+    """Whether a client got an older offset after that. This is right only if the transaction aborts."""
+
     def is_known_before(self, moment: int) -> bool:
         """Whether a client had seen it take effect, or another part of its transaction."""
         whole = self.transaction
@@ -122,6 +127,9 @@ class GroupsModel:
             if (owner := commit.owner) and commit.successor:
                 text = f"{owner.client} has committed offset {commit.offset} of {key_of(owner.place)}"
                 self._violated("zombie-commit", f"{text} after {commit.successor.client} got it", owner.place)
+            if owner and commit.transaction and commit.was_bypassed:
+                text = f"group {owner.group} got back an older offset of {key_of(owner.place)} while {commit.offset} was pending"
+                self._violated("unstable-offset", text, owner.place, commit.transaction.if_missing())
 
     def fetched_offset(self, group: str, place: TopicPartition, offset: int | None, asked: int) -> None:
         """A client has asked for the stable committed offset at the moment `asked`."""
@@ -132,6 +140,9 @@ class GroupsModel:
             if commit.ended >= last.began and (commit.transaction is None or commit.transaction.may_commit):
                 if len(sources) == 1 and not topic.reuses_offsets:
                     self._seen(commit)
+                newest = max(source.ended for source in sources)
+                for pending in progress.commits:
+                    pending.was_bypassed |= pending.pending_since < asked and newest < pending.began
                 return
         suspicions: list[Suspicion] = []
         for commit in progress.commits:

@@ -17,6 +17,7 @@ GUARANTEES: Final = {
     "torn-transaction": "a transaction has one outcome, and a producer that was replaced cannot commit",
     "zombie-write": "a producer that was replaced must not write",
     "lost-commit": "a group gets back the offset that it committed last",
+    "unstable-offset": "a group gets no offset while an open transaction has a newer one",
     "commit-beyond-end": "a group that resumes from its committed offset skips no later record",
     "two-owners": "in one generation of a group, a partition has one owner",
     "zombie-commit": "a member must not commit a partition that another member has taken over",
