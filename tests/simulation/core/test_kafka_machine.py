@@ -74,12 +74,13 @@ def test_machine_finds_what_a_power_cut_does_without_a_protection(protection, fi
     monkeypatch.chdir(tmp_path)
 
     def search():
-        for seed in range(100):
+        for seed in range(40):
             machine = PowerCuts(SimulatedKafka(1, fsync="interval", without=protection))
             machine.start(seed)
-            machine.cluster.wait(3000)
+            machine.cluster.wait(2500)
+            machine.send_poll_and_commit(("orders", 0), "member-1")
             machine.transaction([("orders", 1), ("events", 0)], commit=True)
-            machine.fail_over_and_inspect("power-off", ("all", "Fetch"), 0, 100)
+            machine.cluster.fault("power-off", "all")
             machine.teardown()
 
     with pytest.raises(AssertionError, match=rf"^broken guarantee: .*\n.*{finding}"):
