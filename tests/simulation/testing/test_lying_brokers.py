@@ -251,7 +251,8 @@ def test_second_output_is_found_when_a_member_ignores_pending_offsets(protocol, 
     cluster.transform("other", "next", "invoices", timeout_ms=15_000)
     monkeypatch.undo()
     assert all(cluster.commit_transaction(name).ok for name in ("payer", "next"))
-    assert "group billing has written record 2 and record 3" in finding(cluster)
+    assert finding(cluster).startswith("unstable-offset")  # the cause is reported, and not its consequence
+    assert "group billing has written record 2 and record 3" in cluster._session.model.violations[-1].text
 
 
 def test_hanging_transaction_is_found():
