@@ -78,6 +78,8 @@ class SharedState:
         """Whether the share group has a dead-letter topic."""
         self.accepted: set[tuple[int, int]] = set()
         """The partition and the offset of each record that a member of the share group has accepted."""
+        self.lost_ns: dict[tuple[TopicPartition, int], int] = {}
+        """(partition, offset) -> the last time at which a blackout has lost the committed record there."""
 
     def partitions(self) -> list[TopicPartition]:
         """All partitions of the workload."""

@@ -56,8 +56,6 @@ class Blackouts(Rule):
         self._shared = participants.shared
         self._world = participants.world
         self._lost_values: set[int] = set()
-        self._lost_offsets: dict[tuple[TopicPartition, int], int] = {}
-        """The time at which each offset was lost last."""
         self.first_loss_ns: dict[str, int] = {}
         """For each topic that has lost committed records, the time of its first loss."""
         for broker in participants.brokers:
@@ -87,7 +85,7 @@ class Blackouts(Rule):
         )
         self.first_loss_ns.setdefault(topic, self._world.now_ns)
         for record in entry.records if topic in self._shared.topics else ():
-            self._lost_offsets[(topic, index), record.offset] = self._world.now_ns
+            self._shared.lost_ns[(topic, index), record.offset] = self._world.now_ns
             if not entry.batch.is_control:
                 self._lost_values.add(int(record.value.split()[0]) if record.value else FILLER)
 
@@ -96,6 +94,8 @@ class Blackouts(Rule):
         allowed: set[str] = set()
         for topic in self.first_loss_ns:
             allowed.update(_OF_RECORDS if topic in self._shared.topics else _OF_COORDINATORS.get(topic, ()))
+        if self._participants.share_members and sharing.TOPIC in self.first_loss_ns:
+            allowed |= {"unfinished", "corrupt-payload"}  # these take the lost record for the one at its offset
         return f"{usual},allow={'+'.join(sorted(allowed))}" if allowed else usual
 
     def broken(self, share: ShareTrace) -> Iterator[CheckFailed]:
@@ -129,7 +129,7 @@ class Blackouts(Rule):
             committed = self._shared.committed.get((COPIERS, partition), 0)
             for offset in (offset for offset in records if offset < committed):
                 count = copies[key_of(*partition), offset]
-                if count != 1 and not (count and (partition, offset) in self._lost_offsets):
+                if count != 1 and not (count and (partition, offset) in self._shared.lost_ns):
                     text = f"the record at offset {offset} of {key_of(*partition)} has {count} committed copies"
                     yield CheckFailed(1, text, Guarantee.ATOMIC_TRANSACTIONS)
 
@@ -159,8 +159,8 @@ class Blackouts(Rule):
 
     def _of_share_group(self, share: ShareTrace) -> Iterator[CheckFailed]:
         """The history cannot show this, because a delivery counts even if its response is lost."""
-        for ((topic, index), offset), lost_ns in self._lost_offsets.items() if self._participants.share_members else ():
-            is_reused = topic == sharing.TOPIC and offset in self._shared.read[topic, index]
-            if is_reused and not share.has_acquired(index, offset, lost_ns):
-                text = f"the share group has skipped the record at offset {offset} of {topic}-{index}"
-                yield CheckFailed(1, text, Guarantee.NO_SKIPPED_RECORDS)
+        for partition, records in self._shared.read.items() if self._participants.share_members else ():
+            for offset in records if partition[0] == sharing.TOPIC else ():
+                if not share.has_acquired(partition[1], offset, self._shared.lost_ns.get((partition, offset), 0)):
+                    text = f"the share group has skipped the record at offset {offset} of {key_of(*partition)}"
+                    yield CheckFailed(1, text, Guarantee.NO_SKIPPED_RECORDS)

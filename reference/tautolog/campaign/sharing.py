@@ -84,7 +84,11 @@ def unaccounted(brokers: Sequence[Broker], shared: SharedState) -> list[str]:
     if not shared.read:
         return []
     read = {(index, offset) for (topic, index), offsets in shared.read.items() if topic == TOPIC for offset in offsets}
-    unknown = [one for one in shared.accepted - read if one[1] < shared.ends.get((TOPIC, one[0]), 0)]
+    unknown = [
+        (index, offset)
+        for index, offset in shared.accepted - read
+        if offset < shared.ends.get((TOPIC, index), 0) and ((TOPIC, index), offset) not in shared.lost_ns
+    ]
     lost = read.difference(shared.accepted, *map(_dead_letters, brokers)) if shared.dead_letters else set()
     return [
         f"{GROUP} at {key_of(TOPIC, index)}: offset {offset} {text}"
