@@ -99,7 +99,7 @@ class AfterBlock:
     def in_transaction(self, database: Any, with_types: Block, *, warns: bool) -> Iterator[None]:
         """Keep the `database` of the block in the place of Django's own. `with_types` gives the connection Django's conversions."""
         self._warns = warns
-        savepoints = _Savepoints(database, self._connection, with_types, self._session.applied, self._note_write)
+        savepoints = _Savepoints(database, self._connection, with_types, self._session, self._note_write)
         database.on_commit = partial(self._on_commit, database.on_commit)
         connections[database.alias] = database
         try:
@@ -174,14 +174,14 @@ class _Savepoints:
         database: Any,
         connection: Connection,
         with_types: Block,
-        with_settings: Block,
+        session: Session,
         note_write: Callable[[], None],
     ) -> None:
         self._note_write = note_write
         self._database = database
         self._connection = connection
         self._with_types = with_types
-        self._with_settings = with_settings
+        self._session = session
         self._open: ExitStack | None = None
         self._create_cursor = database.create_cursor
         database.execute_wrappers.append(self._execute)
@@ -210,7 +210,7 @@ class _Savepoints:
         if self._open is None:
             with self._database.wrap_database_errors, ExitStack() as savepoint:
                 savepoint.enter_context(self._connection.transaction())
-                savepoint.enter_context(self._with_settings())
+                savepoint.enter_context(self._session.applied())
                 self._open = savepoint.pop_all()
 
     def _cursor(self, name: str | None = None) -> Any:
@@ -238,7 +238,9 @@ class _Savepoints:
         asks = text.lstrip()[:6].upper() == "SELECT" and 'FROM "' not in text and not _ROW_LOCK.search(text)
         try:
             before = self._transaction_ids() if asks else 0
-            yield
+            # In a transaction of Django, the statement may be a SET LOCAL, which must not last.
+            with self._session.following(text) if self._database.autocommit else contextlib.nullcontext():
+                yield
             if asks and self._transaction_ids() > before:
                 self._note_write()
         except BaseException:

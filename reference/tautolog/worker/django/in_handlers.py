@@ -8,14 +8,14 @@ from __future__ import annotations
 import sys
 from collections.abc import Callable, Iterator
 from contextlib import contextmanager
-from functools import cache, partial
+from functools import partial
 from typing import Any, Literal
 
 from django import conf
 from django.db import DEFAULT_DB_ALIAS, connections, transaction
-from django.db.backends.postgresql.base import DatabaseWrapper
 from django.db.backends.signals import connection_created
 
+from tautolog.worker.django import backend_state
 from tautolog.worker.django.after_block import AfterBlock, note_possible_release
 from tautolog.worker.django.real_databases import check_block
 from tautolog.worker.django.session import Session, release_locks
@@ -63,6 +63,7 @@ def atomic(
     connection.attempt.resets_session = True
     if is_own and rest is not None:
         rest.callback(release_locks, usual)
+    backend_state.apply(usual)
     session = Session(usual, connection, parameters.get("user")) if is_own else usual.tautolog_session
     if sys.exception() is not None:  # a block in `except` or `finally`
         note_possible_release(connection, session.own)
@@ -90,11 +91,11 @@ def atomic(
     finally:
         connections[using] = usual
         if not is_own:
-            _copy_backend_state(database, usual)
+            backend_state.copy(database, usual)
     if is_own and rest is not None:
         following = AfterBlock(message, connection, session)
         if joins:
-            rest.callback(_copy_backend_state, database, usual)
+            rest.enter_context(backend_state.shared(database, usual))
             rest.enter_context(following.in_transaction(database, with_types, warns=choice is None))
         else:
             rest.enter_context(following.in_autocommit() if choice == "autocommit" else following.in_own_transaction())
@@ -118,18 +119,8 @@ def _database_on(connection: Connection, usual: Any, session: Session) -> Any:
             connection.attempt.journal.entries.append(func)
 
     database = connections.create_connection(usual.alias)
-    _copy_backend_state(usual, database)
+    backend_state.copy(usual, database)
     database.settings_dict = {**usual.settings_dict, "OPTIONS": {**usual.settings_dict["OPTIONS"], "pool": None}}
     database.connection, database.autocommit, database.on_commit = connection, False, on_commit
     database.tautolog_session = session
     return database
-
-
-def _copy_backend_state(source: Any, target: Any) -> None:
-    """A backend for tenants keeps the tenant in attributes of its own, and sets the `search_path` by them for each cursor."""
-    vars(target).update({name: value for name, value in vars(source).items() if name not in _usual_attributes()})
-
-
-@cache
-def _usual_attributes() -> frozenset[str]:
-    return frozenset({*dir(DatabaseWrapper({})), "tautolog_session"})

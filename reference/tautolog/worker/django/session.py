@@ -18,7 +18,7 @@ from psycopg import IsolationLevel
 from psycopg.pq import TransactionStatus
 from psycopg.rows import tuple_row
 
-from tautolog.worker.django.statements import statements_of
+from tautolog.worker.django.statements import is_reset, statements_of, tenant_settings
 from tautolog.worker.errors import UsageError
 from tautolog.worker.store import StoreError
 from tautolog.worker.store.postgresql_connection import Connection
@@ -77,6 +77,8 @@ class Session:
             configured["timezone"] = own.timezone_name
         if role := options.get("assume_role"):
             configured["role"] = role
+        self._defaults = configured
+        self._chosen: set[str] = set()  # what the handler has changed after its first block
         self._inherited = {name: value for name, value in changed.items() if value != configured.get(name, "")}
         self._configured = {name: value for name, value in configured.items() if name not in self._inherited}
         self._is_checked = not self._inherited and user in {None, connection.info.user}
@@ -103,9 +105,25 @@ class Session:
         _set(self._connection, {name: old for name, old in before.items() if name in self._configured or not stays})
 
     @contextmanager
+    def following(self, text: str) -> Iterator[None]:
+        """Keep what this statement between blocks sets, such as the next tenant. `applied` would replace it by the configured value."""
+        names = tenant_settings(text)
+        before = self._current([*names, *self._defaults]) if names else {}
+        yield
+        for name, value in self._current(list(before)).items() if before else ():
+            if value == before[name]:
+                continue
+            self._chosen.add(name)
+            if name in self._defaults and is_reset(text):  # this connection has the defaults of the store
+                self._configured[name] = self._defaults[name]
+            elif name in self._configured:
+                self._configured[name] = value
+
+    @contextmanager
     def preserved(self) -> Iterator[None]:
-        """Undo what this block changes in the inherited settings."""
-        before = self._current(list(self._inherited)) if self._inherited else {}
+        """Undo what this block changes in the settings that the application has chosen."""
+        names = [*self._inherited, *self._chosen]
+        before = self._current(names) if names else {}
         yield
         now = self._current(list(before)) if before else {}
         _set(self._connection, {name: value for name, value in before.items() if value != now[name]})

@@ -15,6 +15,7 @@ _WRITE = re.compile(
     re.IGNORECASE,
 )
 _SET = re.compile(r"(?:\A|;|\*/|--.*\n)\s*SET\s|\bset_config\b", re.IGNORECASE)
+_RESET = re.compile(r"(?:\A|;|\*/|--.*\n)\s*(?:RESET\s|SET\s[^;']*\bDEFAULT\b)", re.IGNORECASE)
 _CUSTOM_NAME = re.compile(r"\b[^\W\d]\w*(?:\.\w+)+")
 
 
@@ -32,6 +33,22 @@ def is_write(text: str) -> bool:
     (True, False)
     """
     return _WRITE.search(text) is not None
+
+
+def is_reset(text: str) -> bool:
+    """Whether the text gives a setting its default."""
+    return _RESET.search(text) is not None
+
+
+def tenant_settings(text: str) -> set[str]:
+    """The settings with which this text may choose a tenant. It is empty if the text changes no setting.
+
+    >>> sorted(tenant_settings("SET app.tenant = 7")), tenant_settings("UPDATE jobs SET state = 1")
+    (['app.tenant', 'role', 'search_path'], set())
+    """
+    if not _SET.search(text) and not is_reset(text):
+        return set()
+    return {"role", "search_path", *_CUSTOM_NAME.findall(text.replace('"', "").lower())}
 
 
 class Statements:
