@@ -158,6 +158,56 @@ def test_next_owner_knows_of_the_undone_release(project, broker):
     assert "the job would be lost" in call(retry_in_another_worker, schema.url, broker.bootstrap)
 
 
+def claim(message):
+    return sql("INSERT INTO jobs VALUES (%s) ON CONFLICT DO NOTHING", f"claim {message.offset}")
+
+
+def book_claimed(messages, *, fails):
+    try:
+        with context_of(messages[0]).block():
+            for message in messages:
+                sql("INSERT INTO jobs VALUES (%s, 'booked')", str(message.offset))
+        if fails and messages[0].attempt == 1:
+            raise OSError
+    finally:
+        sql("DELETE FROM jobs WHERE name = ANY(%s)", [f"claim {message.offset}" for message in messages])
+
+
+def block_for_all(messages):
+    if claimed := list(filter(claim, messages)):
+        book_claimed(claimed, fails=True)
+
+
+def block_for_each(messages):
+    for message in messages:
+        if message.value != b"irrelevant" and claim(message):
+            book_claimed([message], fails=message.offset == 2)
+
+
+def dead_letters_of_batch(url, name, retries, values):
+    worker = Worker("shop", guarantee="inbox")
+    worker.on("jobs", retries=retries, batch=10)(globals()[name])
+    with TestClient(worker, store=url) as client:
+        client.send_batch("jobs", values)
+    assert all("the job would be lost" in letter.reason for letter in client.dead_letters)
+    return [letter.value.decode() for letter in client.dead_letters]
+
+
+@pytest.mark.usefixtures("handle")
+@pytest.mark.parametrize("retries", [1, 3])  # the last retry splits the batch
+def test_block_for_a_whole_batch_loses_none_of_its_jobs(project, retries):
+    schema, call = project
+    assert call(dead_letters_of_batch, schema.url, "block_for_all", retries, "abc") == ["a", "b", "c"]
+
+
+@pytest.mark.usefixtures("handle")
+@pytest.mark.parametrize(("retries", "values"), [(1, "abc"), (3, [*"abc", "irrelevant"])])
+def test_lost_job_spares_the_healthy_messages_of_its_batch(project, retries, values):
+    schema, call = project
+    assert call(dead_letters_of_batch, schema.url, "block_for_each", retries, values) == ["a"]
+    assert schema.ask("SELECT name FROM jobs WHERE state = 'booked' ORDER BY name") == [("1",), ("2",)]
+
+
 def is_cancelled_meanwhile(task, _seen):
     if task.attempt == 1:
         with task.block():
@@ -304,6 +354,85 @@ def test_tenant_holds_from_its_choice_to_its_reset_and_for_no_later_message(hand
     outcome = handle(of_tenant, "before", "inside", "none", after=after)
     assert outcome.of_tenant == ["before 1", "before 2", "inside 1"]
     assert sorted(outcome.jobs) == ["before 3", "job", "none 1", "none 2", "none 3"]
+
+
+def changes_tenant_between_blocks(task, _seen):
+    from django.db.backends.signals import connection_created
+
+    def set_default(**_):
+        sql(f"SET search_path = {usual}")
+
+    usual = sql("SHOW search_path")
+    if task.value == "receiver":
+        connection_created.connect(set_default)
+    for name, following in (
+        ("first", "SET search_path = tenant"),
+        ("second", "RESET search_path"),
+        ("third", "SELECT 1"),
+    ):
+        with task.block():
+            sql("INSERT INTO jobs VALUES (%s)", name)
+        sql(following)
+    connection_created.disconnect(set_default)
+
+
+@pytest.mark.parametrize("default_from", ["options", "receiver"])
+def test_tenant_that_is_chosen_between_blocks_overrules_the_default_schema(handle, default_from):
+    outcome = handle(changes_tenant_between_blocks, default_from)
+    assert (outcome.of_tenant, sorted(outcome.jobs)) == (["second"], ["first", "job", "third"])
+
+
+def leaves_tenant_as_django_tenants_does(task, seen):
+    from django.db import connections
+
+    kept = connections["default"]
+    seen.append(getattr(kept, "tenant", "public"))
+    kept.tenant = "acme"
+    with task.block():
+        seen.append(task.connection.tenant)
+    kept.tenant = "public"
+    with task.block():
+        seen.append(task.connection.tenant)
+
+
+@pytest.mark.parametrize("after", [None, "autocommit"])
+def test_tenant_of_a_backend_ends_with_the_context_around_the_block(handle, after):
+    outcome = handle(leaves_tenant_as_django_tenants_does, "first", "second", after=after)
+    assert outcome.seen == ["public", "acme", "public"] * 2
+
+
+def keeps_tenant_of_the_block(task, seen):
+    seen.append(sql("SELECT pg_backend_pid()"))
+    with task.block():
+        task.connection.schema_that_is_set = task.value
+
+
+def test_own_connection_is_closed_only_if_its_backend_remembers_a_set_of_the_block(handle):
+    first, second, third = handle(keeps_tenant_of_the_block, "acme", "acme", "acme").seen
+    assert first != second == third
+
+
+def has_backend_that_sets_each_tenant_once(task, _seen):
+    """So does django-tenants with `TENANT_LIMIT_SET_CALLS`."""
+    from django.db.backends.postgresql.base import DatabaseWrapper
+
+    def cursor(database, usual=DatabaseWrapper.cursor):
+        if schema := getattr(database, "next_schema", None):
+            database.next_schema = None
+            usual(database).execute(f"SET search_path = {schema}")
+        return usual(database)
+
+    with mock.patch.object(DatabaseWrapper, "cursor", cursor):
+        for name, schema in (("first", "tenant"), ("second", sql("SHOW search_path")), ("third", "tenant")):
+            task.connection.next_schema = schema
+            with task.block():
+                sql("INSERT INTO jobs VALUES (%s)", name)
+
+
+@pytest.mark.parametrize("after", [None, "autocommit"])
+def test_block_gets_a_tenant_that_the_backend_has_not_set_yet(handle, after):
+    outcome = handle(has_backend_that_sets_each_tenant_once, after=after)
+    assert (outcome.of_tenant, sorted(outcome.jobs)) == (["first", "third"], ["job", "second"])
 
 
 def changes_settings(task, seen):

@@ -28,7 +28,7 @@ from tautolog.worker.handling.django_connections import call_and_tidy
 from tautolog.worker.handling.handler_task import HandlerTask
 from tautolog.worker.handling.ids import Claim, Identity, Ids
 from tautolog.worker.handling.retries import FIRST_ATTEMPT
-from tautolog.worker.handling.undone_cleanups import UndoneCleanups, require_blocks
+from tautolog.worker.handling.undone_cleanups import JobLost, UndoneCleanups, leave_out, lost_among
 from tautolog.worker.message import Message, Outbox, Record
 from tautolog.worker.monitoring.counters import Counters
 from tautolog.worker.sending.delivering import Refused
@@ -63,7 +63,7 @@ class NotCommitted(Exception):  # noqa: N818  # the result of an attempt
 
 
 class PartlyCommitted(Exception):  # noqa: N818  # the result of an attempt
-    """The store has committed an attempt, except for some commands of the handler."""
+    """The store has committed an attempt, except for some commands of the handler, or some messages of its batch."""
 
     def __init__(self, claim: Claim, progress: Progress, refusal: PartlyRefused) -> None:
         self.claim = claim
@@ -213,13 +213,14 @@ class EffectsInStore(Effects):
         if job.together and not claim.held:  # or else it may have waited for another attempt since then
             progress.ready = job.ready
         at_risk = await self._cleanups.among(claim.messages) if self._cleanups.may_concern(claim.messages) else ()
-        called, journal = False, Journal()
+        called, journal, skipped = False, Journal(), None
         try:
             async with self._store.transaction(progress, {**partition.held, **claim.held}) as transaction:
                 _raise_if_revoked(partition)  # SQLite lets one transaction wait for the other
                 outbox, journal = Outbox(self._outgoing, transaction), transaction.journal
                 await self._call_with(job, claim.messages, transaction, outbox)
-                require_blocks(at_risk, journal)
+                if at_risk and (lost := lost_among(at_risk, journal)):
+                    skipped = leave_out(partition, restored(claim.messages), lost, progress)
                 if journal.entries:
                     await transaction.settle_journal()
                     await self._add_records(job, progress, journal, claim.messages)
@@ -228,9 +229,13 @@ class EffectsInStore(Effects):
             is_outage = not called or not await self._store.takes_writes()
             await self._store.wait(error)
             known = await self._store.load([partition.log])
-            if not known[partition.log].is_finished(finished[0].start):
+            if not known[partition.log].is_finished(progress.finished[partition.log][0].start):
                 await self._cleanups.note(partition, restored(claim.messages), journal)
                 raise (NotCommitted() if is_outage else RolledBack(error)) from None
+        except JobLost:
+            restored(claim.messages)
+            await self._cleanups.extend_to_batch(job)
+            raise
         except PartlyRefused as refusal:
             raise PartlyCommitted(claim, progress, refusal) from None
         except Exception as error:
@@ -239,7 +244,12 @@ class EffectsInStore(Effects):
                 raise AttemptFailed(error) from None  # the store refuses what the handler has written
             raise
         if journal.entries or journal.undone:
-            _warn_of_records(job, journal)
+            await self._follow_commit(job, progress, journal)
+        if skipped:
+            raise PartlyCommitted(claim, progress, skipped)
+
+    async def _follow_commit(self, job: Job, progress: Progress, journal: Journal) -> None:
+        _warn_of_records(job, journal)
         if progress.sent and self._store.outbox:
             self._store.outbox.added()
         for function in filter(callable, journal.entries):

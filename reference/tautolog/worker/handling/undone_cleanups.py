@@ -4,6 +4,9 @@ A Django handler claims a job on Django's own connection, which commits at once.
 which is undone with the attempt. The retry finds the job taken and returns, so the message would be finished without its effect. It
 becomes a dead letter instead.
 
+In a batch, a block may stand for its own message or for all of them. If the retry enters other blocks, they are committed, because a
+rollback would undo their clean-ups, too. If it enters none, each message of the batch must enter a block when it runs alone.
+
 The retry may run in another worker, so the store keeps the fact, as an id. Workers of earlier releases could not read a longer `Note`.
 """
 
@@ -13,11 +16,13 @@ from collections.abc import Sequence
 from weakref import WeakSet
 
 from tautolog.worker.errors import Reject
-from tautolog.worker.group.assigned import Assigned
+from tautolog.worker.group.assigned import Assigned, Job
+from tautolog.worker.group.offsets import to_ranges
 from tautolog.worker.handling.calls import AttemptFailed
+from tautolog.worker.handling.dead_letters import reason
 from tautolog.worker.handling.django_connections import is_set_up
 from tautolog.worker.message import Message
-from tautolog.worker.store import Progress
+from tautolog.worker.store import DeadLetter, PartlyRefused, Progress
 from tautolog.worker.store.outbox import Journal
 from tautolog.worker.store.retrying import RetryingStore
 
@@ -40,7 +45,7 @@ class UndoneCleanups:
             return
         affected = [message for message in messages if message in journal.entered] or messages
         self._messages.update(messages)
-        attempts = {message.offset: message.attempt for message in affected}
+        attempts = {message.offset: message.attempt for message in messages}
         progress = Progress(ids=list(map(_id_of, affected)), attempts={partition.log: attempts})
         await self._store.save(progress, partition.held)
 
@@ -53,12 +58,32 @@ class UndoneCleanups:
         found = await self._store.seen(list(map(_id_of, messages)))
         return [message for message in messages if _id_of(message) in found]
 
+    async def extend_to_batch(self, job: Job) -> None:
+        """After `JobLost`: the other messages may have had the same claim, even if the batch is split by now."""
+        await self._store.save(Progress(ids=list(map(_id_of, job.messages))), job.partition.held)
 
-def require_blocks(messages: Sequence[Message], journal: Journal) -> None:
-    """Raise `AttemptFailed` if the handler has returned without the block of one of these messages."""
-    if not journal.entered.issuperset(messages):
-        journal.has_cleanup = True  # the other messages of a batch get no chance to release their claims
-        raise AttemptFailed(Reject(WOULD_BE_LOST))
+
+class JobLost(AttemptFailed):
+    """A retry after an undone clean-up has entered no block."""
+
+
+def lost_among(at_risk: Sequence[Message], journal: Journal) -> list[Message]:
+    """The messages whose block the handler has skipped, although it has entered others. Raises `JobLost`."""
+    if at_risk and not journal.entered:
+        raise JobLost(Reject(WOULD_BE_LOST))
+    return [message for message in at_risk if message not in journal.entered]
+
+
+def leave_out(
+    partition: Assigned, messages: Sequence[Message], lost: Sequence[Message], progress: Progress
+) -> PartlyRefused:
+    """Let the commit of a batch make dead letters of the `lost` messages, and finish only the others."""
+    refused = {index for index, message in enumerate(messages) if message in lost}
+    others = [index for index in range(len(messages)) if index not in refused]
+    letter = DeadLetter(partition.subscription.dead_letter, lost[0].attempt, reason(Reject(WOULD_BE_LOST)))
+    progress.finished[partition.log] = to_ranges(messages[index].offset for index in others)
+    progress.dead[partition.log] = {message.offset: letter for message in lost}
+    return PartlyRefused(WOULD_BE_LOST, refused, others)
 
 
 def _id_of(message: Message) -> str:
