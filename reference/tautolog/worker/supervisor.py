@@ -31,8 +31,6 @@ from tautolog.worker.worker import Worker, health_of, options_of
 
 log = logging.getLogger("tautolog.worker")
 
-STORE_VARIABLE = "TAUTOLOG_SUPERVISED_STORE"
-"""It gives the processes their store. `TAUTOLOG_STORE` would also apply to each other `Worker` of the application."""
 USAGE = 64
 """The exit code of a worker with wrong settings. A restart does not help then."""
 FIRST_DELAY, LONGEST_DELAY = 1.0, 60.0
@@ -159,7 +157,7 @@ class Supervisor:
         with theirs:
             command = (*self._command, "--supervisor", str(theirs.fileno()))
             # The address may have a password, and other users can read a command line.
-            environment = os.environ | {STORE_VARIABLE: self._worker.store}
+            environment = os.environ | {"TAUTOLOG_STORE": self._worker.store}
             process = await asyncio.create_subprocess_exec(*command, pass_fds=[theirs.fileno()], env=environment)
         reader, writer = await asyncio.open_connection(sock=ours, limit=LINE_BYTES)
         ending = asyncio.create_task(self._end(process, writer, leave))

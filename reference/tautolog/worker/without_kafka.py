@@ -28,6 +28,7 @@ from tautolog.worker.handling.processing import Processor
 from tautolog.worker.handling.runners import Runners
 from tautolog.worker.handling.steps import NotNow, Proceed
 from tautolog.worker.message import NULL, Message, Record
+from tautolog.worker.monitoring import logs
 from tautolog.worker.monitoring.counters import Counters
 from tautolog.worker.options import Options
 from tautolog.worker.sending.sending import Outgoing
@@ -254,6 +255,7 @@ class WithoutKafka:
             worker.outgoing.group, worker.store = worker.group, self._store
             worker.outgoing.in_test = self._expect
             options = options_of(worker)
+            logs.enable()
             running.check(options)
             await resources.enter_async_context(options.outgoing.closing())
             store = await running.open_worker_store(options)

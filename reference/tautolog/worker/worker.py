@@ -9,6 +9,7 @@ import logging
 import math
 import sys
 from collections.abc import Callable, Coroutine, Mapping
+from contextlib import nullcontext
 from datetime import datetime, timedelta
 from functools import partial
 from typing import Any, TypeVar
@@ -27,7 +28,8 @@ from tautolog.worker.monitoring.health import Health
 from tautolog.worker.options import Options
 from tautolog.worker.schema_registry import SchemaRegistry
 from tautolog.worker.sending import own_transactions
-from tautolog.worker.sending.own_stores import DEFAULT_STORE
+from tautolog.worker.sending.delivering import Sender
+from tautolog.worker.sending.own_stores import DEFAULT_STORE, running_here
 from tautolog.worker.sending.sending import GivenHeaders, Outgoing, Sent, record_of
 from tautolog.worker.settings import DEFAULTS
 from tautolog.worker.stopping import Stopping
@@ -35,8 +37,6 @@ from tautolog.worker.subscription import Handler, Subscription, check_lifespan, 
 from tautolog.worker.values.hints import local_types
 
 log = logging.getLogger("tautolog.worker")
-
-_BOOTSTRAP, _STORE = environment.Default("127.0.0.1:9092"), environment.Default(DEFAULT_STORE)
 
 AnyHandler = TypeVar("AnyHandler", bound=Handler)
 AnyMiddleware = TypeVar("AnyMiddleware", bound=Step)
@@ -47,9 +47,8 @@ class Worker:
 
     Args:
         group: The consumer group. All workers with this name share the partitions.
-        bootstrap: Addresses of the cluster, HOST:PORT, separated by commas. `TAUTOLOG_BOOTSTRAP` replaces the default.
+        bootstrap: Addresses of the cluster, HOST:PORT, separated by commas.
         store: The store for finished messages: "sqlite:///FILE", "postgresql://USER@HOST/DATABASE", "redis://HOST:PORT/N" or "memory:".
-            `TAUTOLOG_STORE` replaces the default.
         guarantee: "at-least-once", "lease", "inbox" or "transactional". `docs/how-to/choose-a-guarantee.md` has them.
         lifespan: As in FastAPI: a function that gets the worker and returns a context manager. Each process enters it before its
             first handler, and leaves it after its last one. What it yields is `Message.state`.
@@ -68,8 +67,8 @@ class Worker:
         self,
         group: str,
         *,
-        bootstrap: str = _BOOTSTRAP,
-        store: str = _STORE,
+        bootstrap: str = "127.0.0.1:9092",
+        store: str = DEFAULT_STORE,
         guarantee: GuaranteeName = "at-least-once",
         lifespan: Callable[[Any], object] | None = None,
         scale: int | str = 1,
@@ -91,8 +90,8 @@ class Worker:
         if lifespan is not None:
             check_lifespan(lifespan)
         self.group = group
-        self.bootstrap = environment.chosen(bootstrap, environment.BOOTSTRAP)
-        self.store = environment.chosen(store, environment.STORE)
+        self.bootstrap = bootstrap
+        self.store = store
         self.guarantee = guarantee
         self.lifespan = lifespan
         self.scale = scale
@@ -106,14 +105,14 @@ class Worker:
         self.subscriptions: dict[str, Subscription] = {}
         self.middlewares: list[Step] = []
         self.outgoing = Outgoing(
-            lambda: running.new_sender(options_of(self)),
+            self._new_sender,
             lambda: self.kafka.get("request_timeout_ms", DEFAULTS["request_timeout_ms"]) / 1000,
         )
         self.outgoing.group, self.outgoing.topics = group, self.subscriptions
         self._stopping = Stopping()
         self._occupied = Occupied()
         self._health = Health()
-        self._is_from_command = False
+        self._is_from_command = self._has_warned = False
 
     def on(
         self,
@@ -204,6 +203,15 @@ class Worker:
         undo_if_imported_again(partial(self.middlewares.remove, function))
         return function
 
+    def _new_sender(self) -> Sender:
+        self._warn_of_variables()
+        return running.new_sender(options_of(self))
+
+    def _warn_of_variables(self) -> None:
+        if not self._is_from_command and not self._has_warned:
+            self._has_warned = True
+            environment.warn_of_cluster(self.bootstrap)
+
     def _check_free(self, topic: str) -> None:
         if topic in self.subscriptions:
             raise UsageError(f"topic {topic} has two handlers: a topic has one handler in a worker")
@@ -253,9 +261,11 @@ class Worker:
                 ready(f"{self.group} is ready: a test client runs its handlers")
                 await stopping.wait()
                 return
-            if not self._is_from_command:
-                environment.check_own_start(options_of(self))
-            await running.run(options_of(self), stopping, ready, self._occupied, self._health)
+            options = options_of(self)
+            self._warn_of_variables()
+            checked = nullcontext() if self._is_from_command else environment.own_start(options, stopping)
+            with running_here(self.group, self.store), checked:
+                await running.run(options, stopping, ready, self._occupied, self._health)
 
     def stop(self) -> None:
         """Stop the worker cleanly, and end `run`. Any thread may call this. Afterwards `run` can be called again."""

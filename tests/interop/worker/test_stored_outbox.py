@@ -25,6 +25,7 @@ from tautolog.local.ports import free_port
 from tautolog.worker import Reject, SendError, TestClient, Worker, settings
 from tautolog.worker.connections.cluster import KnownCluster
 from tautolog.worker.sending import relay, relay_topic, relay_writer
+from tautolog.worker.sending.own_stores import has_stranded_records
 from tautolog.worker.store import Partition, Progress, WorkerStatus, open_store, outbox
 from tautolog.worker.store import redis as redis_store
 from tautolog.worker.store.outbox import Entry
@@ -611,7 +612,10 @@ def test_record_that_no_relay_can_see_is_refused(url, postgresql, tmp_path, run,
         send(store="memory:")
     assert "--store" not in caplog.text
     send()  # its workers may get their store on the command line
+    cases = ("shop", other), ("shop", url), ("another", other)
+    assert [has_stranded_records(url, group, store) for group, store in cases] == [True, False, False]
     run(use(url, running=True))
+    assert not has_stranded_records(url, "shop", other)
     send(store=other)  # they have
     assert (run(use(url)), caplog.text.count("as --store")) == (4, 2)
 

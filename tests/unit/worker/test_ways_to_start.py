@@ -3,13 +3,17 @@
 from __future__ import annotations
 
 import asyncio
+import contextlib
+import logging
+import sqlite3
 import threading
 from unittest import mock
 
 import pytest
 
-from tautolog.worker import AsyncTestClient, TestClient, UsageError, Worker, running
+from tautolog.worker import AsyncTestClient, SendError, TestClient, UsageError, Worker, environment, running
 from tautolog.worker.handling.handler_task import HandlerTask
+from tautolog.worker.sending.own_stores import DEFAULT_STORE
 from tautolog.worker.worker import apply_command_line
 
 
@@ -28,17 +32,54 @@ def started(monkeypatch):
     return start
 
 
-def test_variables_are_the_defaults(started, caplog):
-    assert started(Worker("shop")) == ("127.0.0.1:1", "sqlite:///of-variable")
-    assert caplog.text == ""
+@pytest.mark.parametrize("arguments", [{}, {"store": "memory:"}])
+def test_variables_never_redirect_a_run_and_it_says_so(started, caplog, arguments):
+    assert started(Worker("shop", **arguments)) == ("127.0.0.1:9092", arguments.get("store", DEFAULT_STORE))
+    assert all(name in caplog.text for name in ("TAUTOLOG_BOOTSTRAP", "TAUTOLOG_STORE"))
 
 
-def test_second_store_is_refused_unless_the_command_line_has_chosen_it(started):
+def test_command_line_overrules_without_a_warning(started, caplog):
     worker = Worker("shop", store="memory:")
-    with pytest.raises(UsageError, match="TAUTOLOG_STORE"):
-        started(worker)
     apply_command_line(worker, {"store": "sqlite:///of-option"})
-    assert started(worker)[1] == "sqlite:///of-option"
+    assert (started(worker)[1], caplog.text) == ("sqlite:///of-option", "")
+
+
+@pytest.fixture
+def of_variable(tmp_path, monkeypatch):
+    """A connection to the store in `TAUTOLOG_STORE`."""
+    monkeypatch.setenv("TAUTOLOG_STORE", url := f"sqlite:///{tmp_path}/shop.db")
+    with (
+        TestClient(Worker("shop"), store=url),  # it creates the tables
+        contextlib.closing(sqlite3.connect(tmp_path / "shop.db", isolation_level=None)) as connection,
+    ):
+        yield connection
+
+
+def test_running_worker_refuses_a_record_for_an_outbox_that_it_does_not_relay(of_variable, monkeypatch):
+    worker = Worker("shop")
+    monkeypatch.setattr(running, "run", lambda *_: worker.send("orders", 1, transaction=of_variable))
+    with pytest.raises(SendError, match="no relay would see the record"):
+        asyncio.run(worker.run())
+
+
+def test_run_fails_when_a_sender_leaves_a_record_in_the_store_of_the_variable(of_variable, monkeypatch):
+    async def run(_options, stopping, *_):
+        await Worker("shop").send("orders", 1, transaction=of_variable)
+        await asyncio.wait_for(stopping.wait(), 60)
+
+    monkeypatch.setattr(running, "run", run)
+    monkeypatch.setattr(environment, "LOOK_SECONDS", 0.01)
+    with pytest.raises(UsageError, match="no worker relays the records of shop"):
+        asyncio.run(Worker("shop", store="memory:").run())
+
+
+def test_client_logs_despite_disable_existing_loggers(monkeypatch, caplog):
+    monkeypatch.setattr(logging.getLogger("tautolog.worker"), "disabled", True)
+    worker = Worker("shop")
+    worker.on("orders", retries=0)(lambda _: 1 / 0)
+    with TestClient(worker) as client:
+        client.send("orders", 1)
+    assert "is a dead letter" in caplog.text
 
 
 def test_run_names_what_only_the_command_applies(started, monkeypatch, caplog):

@@ -4,7 +4,6 @@ from __future__ import annotations
 
 import asyncio
 import io
-import os
 import signal
 import sys
 from collections.abc import Callable, Sequence
@@ -89,11 +88,8 @@ def launch(
         sys.stdout.reconfigure(line_buffering=True)  # in a pipe, Python would hold back what handlers print
     logs.start_beside_application(log_level)
     worker = load()  # it comes first, because it explains a missing extra
-    from tautolog.worker.supervisor import STORE_VARIABLE
     from tautolog.worker.worker import apply_command_line
 
-    if supervisor is not None:
-        settings["store"] = os.environ.get(STORE_VARIABLE, settings["store"])
     _configure(worker, client_config.read(command_config), settings["bootstrap"])
     apply_command_line(worker, settings)
     if status:

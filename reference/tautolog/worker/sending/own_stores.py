@@ -12,13 +12,14 @@ import logging
 import os
 import sqlite3
 import time
+from collections.abc import Iterator
 from pathlib import Path
 from typing import Any
 from weakref import WeakKeyDictionary
 
 from tautolog.common import values
 from tautolog.worker.errors import SendError
-from tautolog.worker.sending.own_connections import Link, Steps
+from tautolog.worker.sending.own_connections import Link, Steps, link_of
 from tautolog.worker.store import StoreError, without_login
 from tautolog.worker.store.postgresql_text import stored
 from tautolog.worker.store.reports import Reports
@@ -41,6 +42,17 @@ TABLE = {
 
 _tables: WeakKeyDictionary[Any, str] = WeakKeyDictionary()
 _accepted: set[tuple[str, str, str]] = set()
+_running: list[tuple[str, str]] = []
+
+
+@contextlib.contextmanager
+def running_here(group: str, store: str) -> Iterator[None]:
+    """A worker runs with this store during the block, so `TAUTOLOG_STORE` no longer says which outbox its group relays."""
+    _running.append((group, store))
+    try:
+        yield
+    finally:
+        _running.remove((group, store))
 
 
 def table_of(link: Link) -> Steps[str | None]:
@@ -59,11 +71,15 @@ def table_of(link: Link) -> Steps[str | None]:
 
 def may_be_store(link: Link, table: str, group: str, store: str) -> bool:
     """Whether this table can be the outbox of the worker's store, or of the one that the environment gives `tautolog work`."""
-    if (group, store, table) in _accepted:
+    variable = os.environ.get("TAUTOLOG_STORE")
+    urls = [store, variable] if variable and (group, store) not in _running else [store]
+    if any((group, url, table) in _accepted for url in urls):
         return True
-    if any(_may_be(url, link.kind, table) for url in filter(None, (store, os.environ.get("TAUTOLOG_STORE")))):
-        _accepted.add((group, store, table))
-    return (group, store, table) in _accepted
+    for url in urls:
+        if _may_be(url, link.kind, table):
+            _accepted.add((group, url, table))
+            return True
+    return False
 
 
 def check(link: Link, group: str, store: str) -> Steps[None]:
@@ -78,12 +94,41 @@ def check(link: Link, group: str, store: str) -> Steps[None]:
     if may_be_store(link, table, group, store):
         return
     named = os.environ.get("TAUTOLOG_STORE") or store
-    problem = f"transaction= does not lead to the store of the worker {group}, which is {without_login(named)}"
-    remedy = "give the Worker this database as store=, or set TAUTOLOG_STORE"
+    actual = store if (group, store) in _running else named
+    remedy = "give the Worker this database as store=, or set TAUTOLOG_STORE for `tautolog work`"
+    problem = f"transaction= does not lead to the store of the worker {group}, which is {without_login(actual)}"
     if named != DEFAULT_STORE and not (yield from _has_workers(link, table, group)):
         raise SendError(f"{problem}, so no relay would see the record: use a connection to the store, or {remedy}")
     log.warning("%s: the record leaves only if workers run with this database as --store; %s", problem, remedy)
     _accepted.add((group, store, table))
+
+
+def has_stranded_records(url: str, group: str, store: str) -> bool:
+    """Whether records of the group wait at `url`, which is not `store` and has no worker. It only reads, and is False in doubt."""
+    with (
+        contextlib.suppress(Exception),
+        contextlib.closing(_connect(url)) as connection,
+    ):  # the variable may name anything
+        link = link_of(connection)
+        name = stored(group) if link.kind == "postgresql" else group
+        if (table := link.run(table_of(link))) and link.ask(
+            "SELECT 1 FROM tautolog_outbox WHERE grp = ? LIMIT 1", (name,)
+        ):
+            return not _may_be(store, link.kind, table) and not link.run(_has_workers(link, table, group))
+    return False
+
+
+def _connect(url: str) -> Any:
+    if url.startswith("sqlite:///"):
+        path = Path(values.path(url.removeprefix("sqlite:///"))).resolve()
+        return sqlite3.connect(f"{path.as_uri()}?mode=ro", uri=True)
+    if not url.startswith(("postgresql://", "postgres://")):
+        raise StoreError("no application writes to the outbox of this store")
+    import psycopg  # noqa: PLC0415  # the application may have another driver
+
+    from tautolog.worker.store.postgresql_pool import conninfo_of  # noqa: PLC0415  # same
+
+    return psycopg.connect(conninfo_of(url), autocommit=True, connect_timeout=CONNECT_SECONDS)
 
 
 def _may_be(url: str, kind: str, table: str) -> bool:
@@ -100,12 +145,10 @@ def _may_be(url: str, kind: str, table: str) -> bool:
 def _table_in(url: str, unknown: str) -> str | None:
     try:
         import psycopg  # noqa: PLC0415  # the application may have another driver
-
-        from tautolog.worker.store.postgresql_pool import conninfo_of  # noqa: PLC0415  # same
     except ImportError:
         return unknown
     try:
-        with psycopg.connect(conninfo_of(url), autocommit=True, connect_timeout=CONNECT_SECONDS) as connection:
+        with _connect(url) as connection:
             return next((os.fsdecode(name) for (name,) in connection.execute(TABLE["postgresql"].encode())), None)
     except (psycopg.Error, StoreError):
         return unknown
