@@ -61,6 +61,12 @@ def test_share_state_that_outlives_its_records_is_a_failure(monkeypatch):
     assert "the share group has skipped" in found.verdict.reason
 
 
+def test_share_group_need_not_finish_a_lost_record():
+    results = runs(Feature.SHARE_GROUP, Feature.TRANSACTIONS)
+    result = next(result for result in results if "unfinished" in result.verdict.anomalies)
+    assert not result.outcome, result.verdict.reason
+
+
 def test_loss_that_no_disk_has_recorded_is_a_failure(monkeypatch):
     monkeypatch.setattr(Losses, "compare", lambda *_: None)
     assert "which no power cut has taken" in first_that_breaks(Guarantee.RECORDS_SURVIVE, runs()).verdict.reason
