@@ -48,10 +48,11 @@ from tautolog.core.log.segment import (
     file_name,
     offsets_of,
 )
+from tautolog.core.log.survey import BATCH_START
 from tautolog.core.runtime.ports import READ_ATTEMPTS, Instant, Storage, StorageError
 from tautolog.core.runtime.slices import Work
 from tautolog.protocol.messages._base import Buffer
-from tautolog.protocol.records.batch import HEADER, HEADER_SIZE, Batch
+from tautolog.protocol.records.batch import HEADER, HEADER_SIZE, Batch, check
 from tautolog.protocol.records.errors import RecordsError
 from tautolog.protocol.records.timestamps import mend
 
@@ -877,7 +878,12 @@ class Recovery:
         left = self._storage.size(path) - position
         if left < HEADER_SIZE:
             return True
-        return left < Batch(0, *HEADER.unpack_from(self._storage.read(path, position, HEADER_SIZE))).size
+        header = self._storage.read(path, position, HEADER_SIZE)
+        batch = Batch(0, *HEADER.unpack_from(header))
+        if left >= batch.size or not BATCH_START.match(header):
+            return False
+        # No checksum covers the length. If damage has raised it, the rest of the file is the whole batch.
+        return not check(self._storage.read(path, position, left), 0, batch)
 
     def _securing(self, rest: _Rest | None, real_offset: bytes, paths: list[str], into: str) -> Work:
         """Make a copy of `rest` in the folder `into`, and the files in `paths`, durable. Only then may the log be cut."""

@@ -191,6 +191,17 @@ class TestStart:
         why = "at a start, a batch before them was damaged; offsets 4 to 5 are damaged, and cannot be saved"
         assert families["tautolog_set_aside_ranges"] == [("t", 0, "offsets 4 to 23", why, "error", 1)]
 
+    @pytest.mark.parametrize("offset", [6, 8])
+    @pytest.mark.parametrize(("byte", "data"), [(5, b"\1"), (8, b"\x80"), (9, b"\1"), (0, b"U" * 99), (0, bytes(99))])
+    def test_damaged_header_is_not_taken_for_a_shortened_file(self, alone, offset, byte, data):
+        alone.run(3000)
+        path, position, _ = alone.place(1, offset)
+        alone.restart(1, cleanly=False, meanwhile=lambda: alone.put(1, path, position + byte, data))
+        alone.run(3000)
+        assert "lost" not in " ".join(alone.problems(1))
+        assert entries(alone, 1) == [(offset, 24, True)]
+        assert alone.processes[1].broker.replicas.get("t", 0).leads
+
     def test_segments_behind_a_missing_one_are_set_aside(self, alone):
         path, disk = alone.place(1, 8)[0], alone.processes[1].disk
         alone.restart(1, cleanly=False, meanwhile=lambda: disk.remove(path))
