@@ -203,10 +203,11 @@ def test_copy_of_a_running_node_starts_if_no_record_could_expire_by_an_outdated_
     assert world.start().serves_with(SECOND)
 
 
-def test_refusal_of_a_copy_from_before_a_change_of_retention_names_this_cause():
+@pytest.mark.parametrize("rule", [{"cleanup.policy": "compact"}, {"message.timestamp.type": "LogAppendTime"}])
+def test_refusal_of_a_copy_from_before_a_change_of_retention_names_this_cause(rule):
     world = Ledger(1)
     copy = world.copy_folder(1)
-    world.configure({"cleanup.policy": "compact"})
+    world.configure(rule)
     world.run(1000)
     world.restore_folder(1, copy)
     with pytest.raises(StorageError, match=f"outdated value.*copy of a running broker.*{COMMAND}"):

@@ -357,6 +357,7 @@ def of(kind: int) -> Mapping[str, Definition]:
 
 _REMOVAL_WORDS: Final = frozenset(
     {"retention", "expiration", "cleanup", "cleaner", "compaction", "remote", "removals", "discard", "unclean"}
+    | {"timestamp", "clock"}  # these decide how old a record seems to be
 )
 
 
