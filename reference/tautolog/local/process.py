@@ -151,8 +151,9 @@ class ChildProcess(Process):
                 cwd=folder,
                 env={**os.environ, **(environment or {})},
                 start_new_session=True,
-                preexec_fn=watchdog.register_child,  # noqa: PLW1509  # it takes no lock
             )
+            # A `preexec_fn` would run the fork handlers of all libraries in a user's tests, which can deadlock beside threads.
+            watchdog.register(self._popen.pid)
         super().__init__(self._popen.pid, self._popen.stdout, watchdog)
 
     def _reap(self) -> int | None:

@@ -3,7 +3,7 @@
 Only this process has the write end of a pipe, so the system closes the pipe when it ends. For each child, a shell waits for that and sends
 the signal. The child cannot watch the pipe itself, because it may be paused, or be another program such as Redis.
 
-The shell starts first, and the child itself tells it its id. Otherwise a kill between the two starts would leave the child behind.
+The shell starts first, and then gets the id of the child. Otherwise a kill between the two starts would leave the child behind.
 """
 
 from __future__ import annotations
@@ -26,7 +26,8 @@ _lock = threading.Lock()
 class Watchdog:
     """Sends a signal to a child when this process ends. If the child leads a process group, the whole group gets it.
 
-    Start the child in a `with` block of the watchdog, and let it call `register_child` before anything else.
+    Start the child in a `with` block of the watchdog, and let it call `register_child` before anything else. If it cannot, call
+    `register` at once; a kill before that leaves the child behind.
     """
 
     def __init__(self, number: signal.Signals) -> None:
@@ -51,9 +52,13 @@ class Watchdog:
         if error_type is not None:
             self.cancel()
 
+    def register(self, pid: int) -> None:
+        """Tell the shell the id of the child."""
+        os.write(self._id_writing, b"%d\n" % pid)
+
     def register_child(self) -> None:
-        """Call this in the child. It takes no lock, so it is safe in the fork of a process with threads."""
-        os.write(self._id_writing, b"%d\n" % os.getpid())
+        """Call this in the child."""
+        self.register(os.getpid())
         self._close_id_pipe()
 
     def _close_id_pipe(self) -> None:

@@ -111,3 +111,12 @@ def test_child_ends_if_its_owner_is_killed_in_the_middle_of_the_start(tmp_path, 
     finally:
         if is_alive(pid):
             os.kill(pid, signal.SIGKILL)
+
+
+def test_start_runs_no_fork_handler_of_its_owner():
+    program = """import os, pathlib
+from tautolog.local.process import ChildProcess
+os.register_at_fork(before=lambda: os._exit(3))
+ChildProcess('it', ['true'], pathlib.Path(os.devnull)).wait()
+"""
+    assert subprocess.run([sys.executable, "-c", program], check=False).returncode == 0
