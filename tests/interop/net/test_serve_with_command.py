@@ -44,7 +44,6 @@ def test_command_gets_the_addresses_and_the_streams_and_decides_the_exit_code(tm
     ("words", "code", "message"),
     [
         (["echo"], 64, "unexpected extra argument"),
-        (["--"], 64, "a command must follow"),
         (["--", "echo a"], 127, "sh -c"),
         (["--", os.devnull], 126, "cannot be run"),
         (["--topic=a:0", "--", "echo"], 64, "0 is not a number from 1"),
@@ -98,3 +97,11 @@ def test_other_output_of_the_broker_goes_to_standard_error(options):
     done = run(*options, "--ready-file", "/dev/stdout", "--", "echo", "tested")
     assert (done.returncode, done.stdout) == (0, "tested\n")
     assert '{"bootstrap"' in done.stderr
+
+
+def test_dashes_without_a_command_serve_as_usual():
+    words = [*SERVE, "--listen=127.0.0.1:0", "--child", "--"]
+    with subprocess.Popen(words, stdin=subprocess.PIPE, stdout=subprocess.PIPE, stderr=subprocess.PIPE) as serve:
+        assert b"127.0.0.1" in serve.stdout.readline()
+        serve.terminate()
+        assert b"no command follows" in serve.communicate()[1]

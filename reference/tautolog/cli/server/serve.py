@@ -43,7 +43,9 @@ class _Serve(click.Command):
             return super().invoke(ctx)
         options, command = ctx.meta.pop(__name__)
         if not command:
-            raise Usage("a command must follow --, as in: tautolog serve --dev -- npm test")
+            # Scripts end their options in this way, as in `serve -- "$@"`.
+            printing.problem("no command follows --, so the broker runs until it is stopped")
+            return super().invoke(ctx)
         from tautolog.cli.server import with_command
 
         return with_command.run(options, command, child=ctx.params["child"])

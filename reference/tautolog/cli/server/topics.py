@@ -4,6 +4,7 @@ from __future__ import annotations
 
 import re
 from collections.abc import Callable, Iterable, Mapping
+from itertools import pairwise
 from typing import Final
 
 from tautolog.cli.errors import Usage
@@ -39,7 +40,7 @@ def of_variables(variables: Mapping[str, str]) -> list[str]:
             and texts[-1].endswith(tuple(f"{sign}{word}" for sign in ":=" for word in _POLICIES))
         ):
             texts[-1] += f",{text}"
-        elif texts and _continues(texts[-1], text):
+        elif texts and "=" in text.partition(":")[0]:
             texts[-1] += f",{text}"  # `read` refuses it
         else:
             texts.append(text)
@@ -66,7 +67,7 @@ def _split_at_spaces(entry: str) -> list[str]:
 
 
 def _continues(topic: str, word: str) -> bool:
-    """Whether a word is a number, a policy or a config of the topic before it, as in `a:3,1` or `a:1:1 compact`."""
+    """Whether a word is a number, a policy or a config of the topic before it, as in `a:3 1` or `a:1:1 compact`."""
     if word.isdecimal():
         return not re.fullmatch(r"[^:]+:\d+:\d+", topic)  # after both numbers, it is a name such as 2024
     return "=" in word.partition(":")[0] or (word in _POLICIES and ":" in topic)
@@ -101,12 +102,16 @@ def surprises(texts: Iterable[str]) -> list[str]:
     """Return warnings about valid texts whose result is probably not the intended one."""
     warnings = []
     earlier: dict[str, str] = {}
-    for text in texts:
+    for before, text in pairwise(["", *texts]):
         name = _topic(text).name
         if earlier.get(name, text) != text:
             warnings.append(f"the topic {name} is given twice: {text} replaces {earlier[name]}")
         elif name.startswith("-") and name not in earlier:
             warnings.append(f"the list of topics has a topic named {name}; it is not read as an option or as YAML")
+        elif before and _continues(before, text):
+            warnings.append(
+                f"the list of topics has a topic named {name}; if it is a part of {before}, write {before}:{text}"
+            )
         earlier[name] = text
     return warnings
 
