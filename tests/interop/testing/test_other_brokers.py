@@ -227,6 +227,7 @@ def test_slow_broker_passes_with_a_time_scale(other):
 @pytest.mark.usefixtures("impatient")
 def test_broker_that_does_not_come_back_is_named(monkeypatch, fault):
     monkeypatch.setattr(health, "DEAD_MS", 1000)
+    monkeypatch.setattr(health, "START_MS", 2000)
     with Kafka() as kafka:
         cluster = with_a_record(ExternalKafka(kafka.bootstrap, stop=lambda _: getattr(kafka, fault)(), start=str))
         cluster.fault("stop", 1)
@@ -234,6 +235,19 @@ def test_broker_that_does_not_come_back_is_named(monkeypatch, fault):
         with pytest.raises(unusable.DeadBrokerError, match=f"broker 1 at {kafka.bootstrap} is dead"):
             cluster.assert_holds()
         kafka.kill()
+
+
+def test_broker_may_be_silent_for_longer_while_it_starts(monkeypatch):
+    monkeypatch.setattr(health, "DEAD_MS", 0)
+    with Kafka() as kafka:
+        starting = threading.Timer(1, kafka.restart)
+        target = ExternalKafka(kafka.bootstrap, stop=lambda _: kafka.kill(), start=lambda _: starting.start())
+        cluster = with_a_record(target)
+        cluster.fault("stop", 1)
+        try:
+            cluster.assert_holds()
+        finally:
+            starting.join()
 
 
 def test_unusable_broker_is_not_shrunk(other):

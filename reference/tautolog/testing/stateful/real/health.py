@@ -25,7 +25,11 @@ from tautolog.testing.stateful.unusable import (
 )
 
 DEAD_MS: Final = 40_000
-"""How long a broker may be silent. It includes the start of a JVM, if the function `start` does not wait for it."""
+"""How long a broker may be silent."""
+START_MS: Final = 90_000
+"""How long it may be silent after a fault, because the function `start` need not wait for a JVM. A cluster has this time to heal."""
+RECENT_MS: Final = 20_000
+"""An older failure does not show that a broker is still silent."""
 FAILING_MS: Final = 20_000
 """How long a broker that is alive may fail each request of one API and one client."""
 LEAST_FAILURES: Final = 3
@@ -52,6 +56,9 @@ class Health:
         self.last_failure = ""
         self._time_scale = time_scale
         self._faultless_since_ms: int | None = 0
+        self._start_deadline_ms = 0
+        self._suspects: dict[tuple[str, int], tuple[Destination, int]] = {}
+        """The brokers that have been silent for `DEAD_MS`, each with the time of its last failure."""
         self._silences: dict[tuple[str, int], list[int]] = {}
         self._failures: dict[tuple[str, Destination, int], list[int]] = {}
         """By client, address and API key: the times of the requests that have failed since the last success."""
@@ -59,8 +66,19 @@ class Health:
     def expect_responses(self, since_ms: int | None) -> None:
         """None means that a process has a fault. That excuses all brokers, because the others may wait for it."""
         self._faultless_since_ms = since_ms
+        self._start_deadline_ms = 0 if since_ms is None else since_ms + START_MS
+        self._suspects.clear()
         self._silences.clear()
         self._failures.clear()
+
+    def check_silences(self, now_ms: int) -> None:
+        """Report a dead broker as soon as its time to start is over, or the run would blame the cluster for not healing."""
+        while self._suspects and now_ms >= self._start_deadline_ms:
+            endpoint, (address, failed_ms) = self._suspects.popitem()
+            if now_ms - failed_ms <= RECENT_MS:
+                seconds = (now_ms - min(self._silences[endpoint])) * self._time_scale // 1000
+                problem = f"it has no fault, and has not responded for {seconds} s ({self.last_failure})"
+                self.report(DeadBrokerError(f"{self.name(address)} is dead or unreachable: {problem}"))
 
     def name(self, address: Destination) -> str:
         """How a message calls the broker at an address."""
@@ -81,6 +99,7 @@ class Health:
         """Note a response. It is `late` if its client has given up."""
         address, request, response = connection.address, exchange.request, exchange.response
         self._silences.pop(address[:2], None)
+        self._suspects.pop(address[:2], None)
         if request.key == keys.METADATA:
             self.node_ids |= {(broker.host, broker.port): broker.node_id for broker in response.brokers}
         if request.key != keys.API_VERSIONS and getattr(response, "error_code", 0) == ErrorCode.UNSUPPORTED_VERSION:
@@ -100,10 +119,9 @@ class Health:
             return
         silence = self._silences.setdefault(address[:2], [])
         silence.append(max(self._faultless_since_ms, now_ms if exchange is None else exchange.sent_ms))
-        if len(silence) > 1 and (silent_ms := now_ms - min(silence)) >= DEAD_MS:
-            seconds = silent_ms * self._time_scale // 1000
-            problem = f"it has no fault, and has not responded for {seconds} s ({self.last_failure})"
-            self.report(DeadBrokerError(f"{self.name(address)} is dead or unreachable: {problem}"))
+        if len(silence) > 1 and now_ms - min(silence) >= DEAD_MS:
+            self._suspects[address[:2]] = address, now_ms
+            self.check_silences(now_ms)
         # Each connection begins with ApiVersions, so a broker that gets another request has been alive just before.
         if exchange is None or exchange.request.key == keys.API_VERSIONS:
             return
@@ -121,6 +139,8 @@ class Health:
     def _keeps_failing(self, connection: BrokerConnection, exchange: Exchange, now_ms: int) -> bool:
         if self._faultless_since_ms is None or exchange.sent_ms < self._faultless_since_ms or connection.is_disturbed:
             return False
+        if now_ms < self._start_deadline_ms and self._silences.keys() - {connection.address[:2]}:
+            return False  # it may wait for a broker that is still starting
         failures = self._failures.setdefault((connection.client, connection.address, exchange.request.key), [])
         failures.append(exchange.sent_ms)
         return len(failures) >= LEAST_FAILURES and now_ms - failures[0] >= FAILING_MS

@@ -150,6 +150,7 @@ class SocketTransport:
         end_ms = self._now_ms() + duration_ms
         while True:
             self._notify()
+            self.health.check_silences(self._now_ms())
             if (diagnosis := self.health.diagnosis) is not None:
                 self.health.diagnosis = None
                 raise diagnosis
