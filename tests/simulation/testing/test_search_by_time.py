@@ -20,7 +20,7 @@ def test_examples_differ_and_go_on_until_the_time_is_over(monkeypatch):
     class Observed(KafkaMachine):
         def teardown(self):
             super().teardown()
-            if self._is_set_up:
+            if self._has_stock_clients:
                 stories.add(tuple(map(str, self.cluster._steps)))
                 sends.append(self.cluster.counts["sends"])
 

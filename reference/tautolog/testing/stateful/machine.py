@@ -83,7 +83,7 @@ def _aims(machine: KafkaMachine) -> Sequence[tuple[str, str]]:
 
 
 def _lacks(machine: KafkaMachine) -> Collection[str]:
-    return () if _is_simulated(machine) else machine._connected().lacks  # noqa: SLF001  # a part of the machine
+    return () if _is_simulated(machine) else machine._cluster_before_set_up().lacks  # noqa: SLF001  # a part of the machine
 
 
 def _needs(feature: str) -> Callable[[_Rule], _Rule]:
@@ -113,7 +113,7 @@ def _workloads(machine: KafkaMachine) -> st.SearchStrategy[Workload | None]:
     if isinstance(machine.target, SimulatedKafka):
         brokers, version = machine.target.brokers, 2
     else:
-        admin = machine._connected()._session.admin  # noqa: SLF001  # a part of the machine
+        admin = machine._cluster_before_set_up()._session.admin  # noqa: SLF001  # a part of the machine
         brokers, version = len(admin.brokers), admin.transaction_version
         chosen = attrs.evolve(chosen, every_ms=chosen.every_ms or REAL_EVERY_MS)
         if chosen.retention_ms is None:  # the clocks may differ, so a short retention would excuse any loss
@@ -196,7 +196,7 @@ class KafkaMachine(RuleBasedStateMachine):
             raise InvalidArgument(problem)
         self.transactional = FIRST_TRANSACTIONAL
         self._seed = 0
-        self._in_transaction = self._deleted = self._is_set_up = False
+        self._in_transaction = self._deleted = self._has_stock_clients = False
         self._drawn_workload: Workload | None = None
         self._cluster: Cluster | None = None
 
@@ -205,18 +205,20 @@ class KafkaMachine(RuleBasedStateMachine):
         """The cluster of this example."""
         # The cluster starts with the first rule that needs it, because Hypothesis drops many examples before that rule
         # while it shrinks.
-        if not self._is_set_up:
-            self._is_set_up = True
-            self._set_up(self._connected())
-            self._start_workload()
-        return self._connected()
+        if not self._has_stock_clients:
+            self._has_stock_clients = True
+            self._set_up(self._cluster_before_set_up())
+            self.__start_workload()
+        return self._cluster_before_set_up()
 
-    def _connected(self) -> Cluster:
+    def _cluster_before_set_up(self) -> Cluster:
         if self._cluster is None:
             self._cluster = Cluster(self.target, seed=self._seed, fail_on_known_flaws=self.fail_on_known_flaws)
         return self._cluster
 
-    def _start_workload(self) -> None:
+    # Two underscores keep these likely names free for subclasses.
+
+    def __start_workload(self) -> None:
         if (drawn := self._drawn_workload) is None:
             return
         config: dict[str, object] = {"min.insync.replicas": drawn.min_insync_replicas, "segment.ms": 2000}
@@ -229,12 +231,12 @@ class KafkaMachine(RuleBasedStateMachine):
             config["delete.retention.ms"] = 2000
         options = attrs.asdict(drawn, filter=attrs.filters.exclude("min_insync_replicas", "compacted", "retention_ms"))
         started = self.cluster.start_workload(config, seed=self._seed, **options)
-        self._require_created("the topics of the workload", started)
+        self.__require_created("the topics of the workload", started)
 
     def _set_up(self, cluster: Cluster) -> None:
         for topic, partitions in (("orders", 2), ("events", 1)):
-            self._require_created(f"the topic {topic}", cluster.create_topic(topic, partitions))
-        started = [self._start_producer("idempotent"), self._start_producer("plain")]
+            self.__require_created(f"the topic {topic}", cluster.create_topic(topic, partitions))
+        started = [self.__start_producer("idempotent"), self.__start_producer("plain")]
         if "transactions" not in cluster.lacks:
             started.append(
                 cluster.start_producer(FIRST_TRANSACTIONAL, transactional_id="payments", timeout_ms=SETUP_MS)
@@ -243,12 +245,12 @@ class KafkaMachine(RuleBasedStateMachine):
             started += [self._start_consumer(member, SETUP_MS) for member in ("member-1", "member-2")]
         assert all(result.ok for result in started), "a client has not started, although there was no fault"
 
-    def _require_created(self, topics: str, result: CallResult) -> None:
+    def __require_created(self, topics: str, result: CallResult) -> None:
         if result.status == "refused" and not _is_simulated(self):  # by its ACLs, or by its policy for configs
             raise UnusableKafkaError(f"this Kafka refuses to create {topics}: {result.error}")
         assert result.ok, f"{topics} could not be created: {result}"
 
-    def _start_producer(self, producer: str) -> CallResult:
+    def __start_producer(self, producer: str) -> CallResult:
         idempotent = producer == "idempotent" and "idempotence" not in self.cluster.lacks
         return self.cluster.start_producer(producer, idempotent=idempotent)
 
@@ -262,8 +264,8 @@ class KafkaMachine(RuleBasedStateMachine):
     def start(self, seed: int, workload: Workload | None = None) -> None:
         """Choose the seed and the background workload."""
         self._seed, self._drawn_workload = seed, workload
-        if self._is_set_up:  # by a subclass
-            self._start_workload()
+        if self._has_stock_clients:  # by a subclass
+            self.__start_workload()
         available = _faults(self.target)
         faults = {
             name: getattr(getattr(type(self), name), "fault", None) for name in dir(type(self)) if name != "TestCase"
@@ -320,7 +322,7 @@ class KafkaMachine(RuleBasedStateMachine):
     @rule(producer=PRODUCERS)
     def restart_producer(self, producer: str) -> None:
         """Kill a producer, and start it again."""
-        self._start_producer(producer)
+        self.__start_producer(producer)
 
     # transactions
 
