@@ -114,6 +114,20 @@ def test_held_message_arrives_after_its_sender_has_given_up(response, stored):
         assert numbers(cluster.read("orders")) == [1]
 
 
+def test_batch_that_is_out_of_sequence_stays_unknown_while_an_earlier_attempt_can_arrive():
+    with started() as cluster:
+        cluster.send("shop", "orders")
+        for _ in range(5):
+            cluster.hold("Produce", "shop")
+        cluster.send("shop", "orders", timeout_ms=1900)
+        second = cluster.send("shop", "orders", timeout_ms=0)
+        cluster.wait(12_000)
+        assert (second.status, second.error) == ("unknown", "OUT_OF_ORDER_SEQUENCE_NUMBER")
+        cluster.release()
+        cluster.wait(50)
+        assert numbers(cluster.read("orders")) == [1, 2, 3]
+
+
 def end_late(cluster, first, second, **producer):
     """The first attempt to end a transaction arrives in the next one. Return what a consumer gets."""
     cluster.create_topic("other")

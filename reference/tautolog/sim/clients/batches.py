@@ -66,6 +66,7 @@ class Batch:
         "created_ms",
         "deadline_ms",
         "epoch",
+        "may_arrive",
         "maybe_written",
         "not_before_ms",
         "outcome",
@@ -85,6 +86,8 @@ class Batch:
         self.epoch = -1
         self.sequence = -1
         self.attempts = 0
+        self.may_arrive = False
+        """Whether an attempt got no response."""
         self.maybe_written = False
         """Whether the broker may have appended the batch without an answer."""
         self.outcome = ""

@@ -324,6 +324,7 @@ class Producer(ClusterClient):
             self.refresh_soon()
             for lane, batch in batches:
                 batch.maybe_written = batch.maybe_written or outcome.sent
+                batch.may_arrive |= outcome.sent
                 self._again(lane, batch, 0, outcome.reason)
             return
         assert isinstance(outcome, ProduceResponse)
@@ -367,9 +368,10 @@ class Producer(ClusterClient):
     def _forgotten(self, lane: Lane, batch: Batch, error: int) -> None:
         """Handle a rejected sequence number: an earlier batch is missing, or the broker has forgotten this producer.
 
-        The broker accepts sequence numbers only in order, so no earlier attempt has written this batch.
+        The broker accepts sequence numbers only in order, so no earlier attempt has written this batch. But one without a response can
+        still arrive, behind the missing batch.
         """
-        batch.maybe_written = False
+        batch.maybe_written = batch.may_arrive
         earlier = [other for other in (*lane.queue, *lane.in_flight) if 0 <= other.sequence < batch.sequence]
         if batch.outcome:
             return
