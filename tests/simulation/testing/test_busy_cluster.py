@@ -117,9 +117,9 @@ def test_held_message_arrives_after_its_sender_has_given_up(response, stored):
 def test_batch_that_is_out_of_sequence_stays_unknown_while_an_earlier_attempt_can_arrive():
     with started() as cluster:
         cluster.send("shop", "orders")
-        for _ in range(5):
+        for _ in range(6):
             cluster.hold("Produce", "shop")
-        cluster.send("shop", "orders", timeout_ms=1900)
+        cluster.send("shop", "orders", timeout_ms=1990)
         second = cluster.send("shop", "orders", timeout_ms=0)
         cluster.wait(12_000)
         assert (second.status, second.error) == ("unknown", "OUT_OF_ORDER_SEQUENCE_NUMBER")
