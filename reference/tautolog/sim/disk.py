@@ -227,10 +227,11 @@ class SimDisk:
         if self.checks:
             true = max(min(length, self.checks.length(path) - position), 0)
             self.checks.agrees(path, "the length of a read", len(data), true)
-            may_differ = self.system.page_cache is None or self.losses.of(
-                _WRONG_BYTES | Cause.SPOILING, top_folder(path)
-            )
-            if not may_differ and data != self._file(path).content[position : position + length]:
+            if (
+                self.system.page_cache is not None
+                and data != self._file(path).content[position : position + length]
+                and not self.losses.of(_WRONG_BYTES | Cause.SPOILING, top_folder(path))
+            ):
                 raise InvariantBroken(f"a read of {path} at position {position} has returned bytes that are not there")
         return data
 

@@ -133,9 +133,9 @@ class OffsetLimits:
         if Protection.COMMITTED_OFFSET_LIMIT in self._runtime.without:
             return []
         index = result.partition_index
-        state, own = self._metadata.image.partition(topic, index), self._replicas.get(topic, index)
-        if committed.log_epoch < 0 or state is None:
+        if committed.log_epoch < 0 or (state := self._metadata.image.partition(topic, index)) is None:
             return []
+        own = self._replicas.get(topic, index)
 
         def check(epoch: int | None, client_epoch: int | None = None) -> OffsetCheck:
             query = EpochQuery(topic, index, state.leader, state.leader_epoch, epoch)

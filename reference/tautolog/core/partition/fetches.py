@@ -300,7 +300,7 @@ class Fetches:
             replica_id=fetch.replica_id,
             from_follower=fetch.version >= _FOLLOWERS_SINCE,
         )
-        if data.records and len(data.records) > max(limit, SHARE_BYTES):
+        if data.records and (size := len(data.records)) > limit and size > SHARE_BYTES:
             fetch.large_batch = self._large_batches.admit(fetch.peer, partition, data.records, fetch.loading)
             fetch.lacks_room = fetch.large_batch is None
             data.records = b"" if fetch.large_batch is None else fetch.large_batch.records

@@ -272,7 +272,8 @@ class AnswerQueue(ByteQueue):
     def answering(self, peer: Peer, size: int, batch: LargeBatch | None = None) -> None:
         """The core has made an answer. It counts at once, because one append can end the waits of all consumers in one step."""
         if size > SHARE_BYTES and peer.listener != CONTROLLERS:
-            self.release_batch(peer.connection)
+            if peer.connection in self.batch_of:
+                self.release_batch(peer.connection)
             if batch is not None:
                 self._count_batch(SHARE_BYTES if batch.readers else len(batch.records))
                 batch.readers.add(peer.connection)
