@@ -28,6 +28,7 @@ TABLES = {  # the arguments, and the number of lines
 GATES = {  # they have goals and an exit code instead of a table of rounds
     "benchmarks.bugs": ("known KIP_106_CLEAN_ELECTION --seconds 0.1", "of 1 bugs found"),
     "benchmarks.growth": ("connections --size 20", "connections"),
+    "benchmarks.stateful": ("--seconds 0.01 --rounds 1", "transactions"),
 }
 
 
