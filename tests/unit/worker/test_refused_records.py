@@ -34,6 +34,8 @@ ANSWERS = {
 class Producer:
     """Kafka refuses its records. `error` is raised when a second producer begins."""
 
+    needs_new_epoch = False
+
     def __init__(self, error):
         self._error = error
 
