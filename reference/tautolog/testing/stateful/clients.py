@@ -66,7 +66,7 @@ class RecordedClient:
         self.name = name
         self.is_alive = True
         self._around = around
-        self._model, self._history, self._prefix = around.model, around.history, around.transport.prefix
+        self._model, self._history, self.prefix = around.model, around.history, around.transport.prefix
         common = {"bootstrap": around.transport.bootstrap, "client_id": name, "request_timeout_ms": REQUEST_MS}
         self._node: Any = kind(around.choices.stream(f"client/{name}"), **common, **options)
         self.host = around.transport.start_client(name, self._node)

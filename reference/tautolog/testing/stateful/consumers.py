@@ -99,7 +99,7 @@ class RecordedConsumer(RecordedClient):
                 self._node.after(POLL_MS, stay)
 
         def subscribe(now: Instant) -> None:
-            self._node.subscribe(now, [self._prefix + topic for topic in topics])
+            self._node.subscribe(now, [self.prefix + topic for topic in topics])
             stay()
 
         self.topics = topics
@@ -209,10 +209,10 @@ class RecordedConsumer(RecordedClient):
         self._act(self._node.close)
 
     def _place(self, real: TopicPartition) -> TopicPartition:
-        return real[0].removeprefix(self._prefix), real[1]
+        return real[0].removeprefix(self.prefix), real[1]
 
     def _real(self, place: TopicPartition) -> TopicPartition:
-        return self._prefix + place[0], place[1]
+        return self.prefix + place[0], place[1]
 
     def _fetched(self, real: TopicPartition, data: PartitionData) -> None:
         place, records = self._place(real), self._node.positions[real].buffered

@@ -206,8 +206,8 @@ class KafkaMachine(RuleBasedStateMachine):
         # The cluster starts with the first rule that needs it, because Hypothesis drops many examples before that rule
         # while it shrinks.
         if not self._has_stock_clients:
-            self._has_stock_clients = True
-            self._set_up(self._cluster_before_set_up())
+            cluster, self._has_stock_clients = self._cluster_before_set_up(), True
+            self._set_up(cluster)
             self.__start_workload()
         return self._cluster_before_set_up()
 

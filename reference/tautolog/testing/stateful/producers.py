@@ -74,7 +74,7 @@ class RecordedProducer(RecordedClient):
         def send(now: Instant) -> None:
             sent.content = content._replace(timestamp_ms=now.wall_ms)
             options = {"key": content.key, "partition": record.partition, "headers": content.headers}
-            ticket = self._node.send(now, self._prefix + record.topic, content.value, **options)
+            ticket = self._node.send(now, self.prefix + record.topic, content.value, **options)
             self._sends[ticket] = sent, result, operation
 
         self.in_flight += 1
@@ -194,11 +194,11 @@ class RecordedTransactions(RecordedProducer):
         result = CallResult(value={owner.place: offset for owner, offset in polled.offsets.items()})
         commits = [self._model.groups.commit(owner, offset, opened.model) for owner, offset in polled.offsets.items()]
         opened.offsets.append((self._history.begin(self.name, "commit", result.value.items(), group=group), commits))
-        offsets = {(self._prefix + topic, index): offset for (topic, index), offset in result.value.items()}
+        offsets = {(self.prefix + topic, index): offset for (topic, index), offset in result.value.items()}
         self.groups[group] = None
 
         def send(now: Instant) -> None:
-            self._node.send_offsets(now, self._prefix + group, offsets, polled.generation, polled.member_id)
+            self._node.send_offsets(now, self.prefix + group, offsets, polled.generation, polled.member_id)
             self._sent_offsets.append((result, commits))
 
         self._act(send)

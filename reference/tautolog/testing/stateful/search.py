@@ -44,8 +44,8 @@ def search(machine: type[Any], arguments: list[Any], seconds: float, steps: int,
             except Exception as raised:  # noqa: BLE001  # it is raised again below
                 raise _Found(raised) from None
             finally:
-                if self._has_stock_clients and self._cluster is not None:
-                    totals.update(examples=1, **self._cluster.counts)
+                if self._has_stock_clients:
+                    totals.update(examples=1, **self.cluster.counts)
             if error is not None and is_failure(error):
                 raise _Found(error)
 
