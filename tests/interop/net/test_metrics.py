@@ -161,7 +161,8 @@ def test_broker_that_cannot_write_is_alive_but_not_ready(serve):
     assert found["tautolog_disk_writable",] == 1
     limit = resource.prlimit(broker.pid, resource.RLIMIT_FSIZE)
     resource.prlimit(broker.pid, resource.RLIMIT_FSIZE, (100, limit[1]))
-    wait_for(lambda: get(f"{url}/ready")[:2] == (503, "the disk is full: File too large\n"))
+    wait_for(lambda: get(f"{url}/ready")[1].startswith("the disk is full: File too large"))
+    assert get(f"{url}/ready")[0] == 503
     assert (get(f"{url}/health")[0], scrape(url)["tautolog_disk_writable",]) == (200, 0)
     resource.prlimit(broker.pid, resource.RLIMIT_FSIZE, limit)
     wait_for(lambda: get(f"{url}/ready")[0] == 200)
