@@ -153,7 +153,8 @@ def test_docs_and_dashboard_name_the_served_metrics(served, url):
 
 @pytest.mark.slow
 @pytest.mark.skipif(not hasattr(resource, "prlimit"), reason="only Linux limits another process")
-def test_broker_that_cannot_write_is_alive_but_not_ready(serve):
+def test_broker_that_cannot_write_is_alive_but_not_ready(serve, monkeypatch):
+    monkeypatch.setenv("PYTHONDONTWRITEBYTECODE", "1")  # the limit would leave truncated .pyc files for later brokers
     broker = serve(arguments=("--metrics=127.0.0.1:0", "--set=disk.stall.timeout.ms=1000"))
     (url,) = metrics_urls(broker)
     found = scrape(url)

@@ -40,6 +40,7 @@ EXPECTED = {  # by page and group: the topics of its handlers, and a text in its
     "scale-workers order-processor": ("orders", "{'id': 7"),
     "send-from-a-worker billing": ("orders", 'invoice {"total":20}'),
     "send-from-a-worker shop": ("welcomes", 'welcome, {"id":7'),
+    "come-from-celery-or-faststream shop": ("welcomes", 'welcome, {"id":7'),
     "trace-a-worker shop": ("orders", '"order.id": 7'),
     "use-postgresql bank": ("payments transfers refunds fees", "[(4, 80)]"),
 }
