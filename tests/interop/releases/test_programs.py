@@ -43,6 +43,7 @@ EXPECTED = {  # by page and group: the topics of its handlers, and a text in its
     "come-from-celery-or-faststream shop": ("welcomes", 'welcome, {"id":7'),
     "trace-a-worker shop": ("orders", '"order.id": 7'),
     "use-postgresql bank": ("payments transfers refunds fees", "[(4, 80)]"),
+    "5d0d0964 use-postgresql bank": ("payments transfers fees", "[(3, 60)]"),
 }
 
 
@@ -62,7 +63,7 @@ def working(folder, code, bootstrap, **environment):
 @pytest.mark.parametrize("name", PROGRAMS)
 def test_program_of_a_released_guide_has_its_effect(name, serve, tmp_path, request):
     _, page, group = name.split()
-    topics, effect = EXPECTED[f"{page} {group}"]
+    topics, effect = EXPECTED.get(name) or EXPECTED[f"{page} {group}"]
     bootstrap = serve(settings={"group.initial.rebalance.delay.ms": "0", "offsets.topic.num.partitions": "1"}).bootstrap
     places = [TopicPartition(topic, 0) for topic in topics.split()]
     (tmp_path / "bank-is-up").touch()
