@@ -28,7 +28,7 @@ from pathlib import Path
 from typing import Any, Final, NamedTuple
 
 from tautolog.core.metadata.records import NO_LEADER
-from tautolog.core.partition.fetcher import CHANNEL
+from tautolog.core.partition.follower.fetcher import CHANNEL
 from tautolog.core.runtime.node import Call, Effect, Failure, FailureKind, Reply
 from tautolog.core.runtime.protections import Protection
 from tautolog.protocol.errors import ErrorCode

@@ -26,7 +26,7 @@ from tautolog.core.configs.broker import BrokerConfig
 from tautolog.core.configs.definitions import Source
 from tautolog.core.configs.effective import log_config
 from tautolog.core.log.log import Log
-from tautolog.core.log.retention import newest_ms
+from tautolog.core.log.retention.expiry import newest_ms
 from tautolog.core.quorum import notes
 from tautolog.core.runtime.ports import StorageError
 from tautolog.core.runtime.problems import OwnProblem

@@ -31,9 +31,9 @@ from tautolog.core.metadata import features
 from tautolog.core.metadata.image import Image
 from tautolog.core.metadata.listed import Listed
 from tautolog.core.metadata.publisher import Changes, Metadata
-from tautolog.core.partition.fetches import Fetches
+from tautolog.core.partition.fetch.fetches import Fetches
 from tautolog.core.partition.partition import Partition
-from tautolog.core.partition.refused import RefusedBatches
+from tautolog.core.partition.produce.refused import RefusedBatches
 from tautolog.core.partition.replicas import Replicas
 from tautolog.core.peers import Peers
 from tautolog.core.producer_ids import ProducerIds

@@ -11,10 +11,10 @@ from collections.abc import Callable, Sequence
 from typing import Any
 
 from tautolog.core.log.log import Log
-from tautolog.core.partition.joining import Following
 from tautolog.core.partition.partition import Partition
+from tautolog.core.partition.produce.joining import Following
+from tautolog.core.partition.produce.validation import Checked
 from tautolog.core.partition.results import Appended
-from tautolog.core.partition.validation import Checked
 from tautolog.core.runtime.ports import Instant
 from tautolog.net.disk.storage import FileStorage
 from tautolog.protocol.errors import ErrorCode

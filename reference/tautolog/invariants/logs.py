@@ -14,10 +14,10 @@ from typing import Final
 
 import attrs
 
-from tautolog.core.log.aside import intact
+from tautolog.core.log.corruption.aside import intact
 from tautolog.core.log.log import Log
-from tautolog.core.log.scan import scan
-from tautolog.core.log.segment import Segment
+from tautolog.core.log.segments.scan import scan
+from tautolog.core.log.segments.segment import Segment
 from tautolog.protocol.messages._base import Buffer
 from tautolog.protocol.records.batch import Batch, parse
 from tautolog.protocol.records.control import ControlType, read_end_marker

@@ -19,8 +19,8 @@ from tautolog.core.coordinator.backlog import RETRY_MS
 from tautolog.core.groups.classic.group import ClassicGroup, GroupState
 from tautolog.core.groups.share.group import ShareGroup
 from tautolog.core.metadata import disks
-from tautolog.core.partition.flushes import NEVER
 from tautolog.core.partition.folders import DELETED
+from tautolog.core.partition.produce.flushes import NEVER
 from tautolog.core.quorum import quorum as quorum_module
 from tautolog.core.runtime.node import Effect, Report, Synced
 from tautolog.core.runtime.ports import Instant

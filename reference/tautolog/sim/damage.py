@@ -10,11 +10,11 @@ from collections.abc import Callable, Iterator
 from contextlib import suppress
 from typing import Final, NamedTuple
 
-from tautolog.core.log import manifest
-from tautolog.core.log.aside import checkpoint_of
-from tautolog.core.log.checkpoint import FILE, Checkpoint
-from tautolog.core.log.compaction import SWAP
-from tautolog.core.log.segment import LOG, file_name, offsets_of
+from tautolog.core.log.checkpoints import manifest
+from tautolog.core.log.checkpoints.checkpoint import FILE, Checkpoint
+from tautolog.core.log.compaction.cleaner import SWAP
+from tautolog.core.log.corruption.aside import checkpoint_of
+from tautolog.core.log.segments.segment import LOG, file_name, offsets_of
 from tautolog.core.quorum import losses
 from tautolog.core.runtime.node import METADATA_FOLDER
 from tautolog.protocol.records.batch import CHECKED_FROM, HEADER_SIZE, Batch, batches

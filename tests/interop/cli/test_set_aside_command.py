@@ -6,7 +6,7 @@ import shutil
 import pytest
 
 from support.command import command
-from tautolog.core.log import aside
+from tautolog.core.log.corruption import aside
 from tautolog.local.served import Served
 from tautolog.net.disk.storage import FileStorage
 from tautolog.protocol.records.batch import assign, parse

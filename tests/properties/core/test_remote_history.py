@@ -7,7 +7,7 @@ import pytest
 from support.broker.stepper import WALL_MS
 from support.sizes import seeds
 from support.tiered.tiered_cluster import TieredCluster, value_of
-from tautolog.core.log.producers import ProducerStates
+from tautolog.core.log.producers.states import ProducerStates
 from tautolog.protocol.records.batch import batches
 from tautolog.protocol.records.control import ControlType, EndMarker
 from tautolog.protocol.records.record import build

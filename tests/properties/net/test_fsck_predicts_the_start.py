@@ -15,7 +15,7 @@ from support.broker.stepper import WALL_MS
 from support.broker.whole_broker import WholeBroker
 from support.command import command
 from support.wire.raw_client import produce_request
-from tautolog.core.log.manifest import Manifest
+from tautolog.core.log.checkpoints.manifest import Manifest
 from tautolog.core.runtime.ports import StorageError
 from tautolog.net.disk.directory import CLEAN, LAST_RUN, claim
 from tautolog.net.disk.storage import FileStorage

@@ -5,9 +5,9 @@ import pytest
 from support.broker.stepper import WALL_MS
 from support.clusters.cluster_world import ClusterWorld
 from tautolog.campaign.swarm.interruptions import Interruptions
-from tautolog.core.log.aside import Reason, entries
-from tautolog.core.partition.cuts import cut_aside
-from tautolog.core.partition.fetcher import Fetcher
+from tautolog.core.log.corruption.aside import Reason, entries
+from tautolog.core.partition.follower.fetcher import Fetcher
+from tautolog.core.partition.follower.truncation import cut_aside
 from tautolog.core.repair.confirming import Confirmations
 from tautolog.core.runtime.problems import Problems
 from tautolog.invariants.observer import Observer

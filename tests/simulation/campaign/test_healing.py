@@ -12,10 +12,10 @@ from tautolog.campaign.run import Run, run_seed
 from tautolog.campaign.swarm import ending
 from tautolog.campaign.swarm.features import Focus, draw_mix
 from tautolog.core.controller.last_followers import LastFollowers
+from tautolog.core.log.checkpoints.manifest import Manifest
 from tautolog.core.log.log import Log
-from tautolog.core.log.manifest import Manifest
-from tautolog.core.log.recovery import Recovery
-from tautolog.core.partition.synced_ends import SyncedEnds
+from tautolog.core.log.recovery.loader import Recovery
+from tautolog.core.partition.losses.synced_ends import SyncedEnds
 from tautolog.core.runtime.problems import OwnProblem, Problems
 from tautolog.invariants.logs import LogCopy
 from tautolog.invariants.replicas.durable import DurableRecords

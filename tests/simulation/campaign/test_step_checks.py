@@ -12,7 +12,7 @@ from support.sizes import size
 from tautolog.campaign import run as runs
 from tautolog.campaign.plans import known_bug, run_plan
 from tautolog.campaign.profiles import PROFILES
-from tautolog.core.log.producers import ProducerStates
+from tautolog.core.log.producers.states import ProducerStates
 from tautolog.core.runtime.protections import Protection
 from tautolog.invariants import loading, steps
 from tautolog.invariants.observer import Observer

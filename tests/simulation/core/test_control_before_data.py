@@ -2,7 +2,7 @@
 
 import pytest
 
-from tautolog.core.partition.fetcher import Fetcher
+from tautolog.core.partition.follower.fetcher import Fetcher
 from tautolog.core.quorum.follower import Follower
 from tautolog.core.runtime.node import FailureKind, Peer
 from tautolog.experiments.cluster import three_brokers

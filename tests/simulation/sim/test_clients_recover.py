@@ -2,7 +2,7 @@
 
 from support.clusters.sim_lab import BROKER, Lab, commit
 from tautolog.core.broker import Broker
-from tautolog.core.partition.fetches import BY_RACK
+from tautolog.core.partition.fetch.fetches import BY_RACK
 from tautolog.protocol.errors import ErrorCode
 from tautolog.sim.choices import Seeded
 from tautolog.sim.clients.consumer import Assigned, Committing, Consumer, Found

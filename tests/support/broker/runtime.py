@@ -3,9 +3,9 @@
 from functools import partial
 
 from tautolog.core.configs.broker import BrokerConfig
+from tautolog.core.log.checkpoints.recovery_work import RecoveryWork
 from tautolog.core.log.config import LogConfig
 from tautolog.core.log.log import Log
-from tautolog.core.log.work import RecoveryWork
 from tautolog.core.metadata import data_version
 from tautolog.core.metadata.publisher import Metadata
 from tautolog.core.metadata.records import Endpoint, RegisterBrokerRecord, SupportedFeature

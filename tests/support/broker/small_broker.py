@@ -12,8 +12,8 @@ from support.broker.metadata import WrittenMetadata
 from support.broker.stepper import WALL_MS, Counting, PartOfBroker
 from tautolog.core.configs.broker import BrokerConfig
 from tautolog.core.metadata.publisher import Metadata
-from tautolog.core.partition.fetches import Fetches
-from tautolog.core.partition.refused import RefusedBatches
+from tautolog.core.partition.fetch.fetches import Fetches
+from tautolog.core.partition.produce.refused import RefusedBatches
 from tautolog.core.partition.replicas import Replicas
 from tautolog.core.quotas import Quotas
 from tautolog.core.remote.port import ObjectStore

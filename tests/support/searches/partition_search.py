@@ -25,7 +25,7 @@ from tautolog.core.metadata.records import (
     TopicRecord,
     encode,
 )
-from tautolog.core.partition.isr_changes import IsrChanges
+from tautolog.core.partition.leader.isr_changes import IsrChanges
 from tautolog.core.partition.replicas import Replicas
 from tautolog.core.replication.commits import Progress
 from tautolog.core.runtime.node import CONTROLLERS

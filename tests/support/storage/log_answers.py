@@ -5,7 +5,7 @@ from typing import NamedTuple
 
 import pytest
 
-from tautolog.core.log.producers import ProducerBatch, ProducerStates
+from tautolog.core.log.producers.states import ProducerBatch, ProducerStates
 from tautolog.protocol.errors import ErrorCode
 from tautolog.protocol.records.batch import MAX_SEQUENCE
 from tautolog.protocol.records.control import ControlType, EndMarker

@@ -5,7 +5,7 @@ from __future__ import annotations
 import contextlib
 import random
 
-from tautolog.core.log.checkpoint import FILE, Checkpoint
+from tautolog.core.log.checkpoints.checkpoint import FILE, Checkpoint
 from tautolog.core.log.config import LogConfig
 from tautolog.core.log.log import Log
 from tautolog.core.runtime.ports import Instant

@@ -2,7 +2,7 @@
 
 from support.storage.log_history import newest_ms
 from tautolog.common.steps import finish
-from tautolog.core.log.producers import ProducerStates
+from tautolog.core.log.producers.states import ProducerStates
 from tautolog.core.remote.objects import decode_index
 
 

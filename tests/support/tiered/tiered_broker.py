@@ -16,11 +16,11 @@ from tautolog.core.configs.tiering import ENABLE
 from tautolog.core.controller import remote_logs
 from tautolog.core.controller.claims import Claims
 from tautolog.core.log.config import LogConfig
-from tautolog.core.log.integrity import Watch
+from tautolog.core.log.corruption.integrity import Watch
 from tautolog.core.log.log import Log
 from tautolog.core.metadata import records
+from tautolog.core.partition.cleanup.permits import Permits
 from tautolog.core.partition.partition import Partition
-from tautolog.core.partition.permits import Permits
 from tautolog.core.remote import claims, keys, sizes
 from tautolog.core.remote.objects import decode_published, decode_state
 from tautolog.core.remote.place import DirectoryPlace

@@ -12,7 +12,7 @@ from pathlib import Path
 import pytest
 
 from support.storage import power
-from tautolog.core.log.manifest import Manifest
+from tautolog.core.log.checkpoints.manifest import Manifest
 from tautolog.core.runtime.limits import NodeLimits
 from tautolog.core.runtime.ports import StorageError, StorageFull, SyncFailed
 from tautolog.net.disk import storage as storage_module

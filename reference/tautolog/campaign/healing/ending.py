@@ -29,7 +29,7 @@ from tautolog.campaign.swarm.health import errors
 from tautolog.campaign.swarm.interruptions import Interruptions
 from tautolog.campaign.swarm.obstacles import Obstacles
 from tautolog.core.controller.by_logs import TIMEOUT
-from tautolog.core.log import aside
+from tautolog.core.log.corruption import aside
 from tautolog.core.partition.partition import Partition
 from tautolog.core.runtime.ports import StorageError
 from tautolog.net.monitor import health

@@ -18,8 +18,8 @@ from collections.abc import Callable
 from functools import partial
 from typing import Any
 
-from tautolog.core.log import aside
-from tautolog.core.log.aside import SetAsideRecords
+from tautolog.core.log.corruption import aside
+from tautolog.core.log.corruption.aside import SetAsideRecords
 from tautolog.core.metadata.records import NO_LEADER, PartitionChangeRecord
 from tautolog.core.partition.folders import folder_of
 from tautolog.invariants.observer import Node, Observer, Replica, Rule

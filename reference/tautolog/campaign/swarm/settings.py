@@ -14,7 +14,7 @@ from tautolog.campaign.swarm import neighbours, shipped
 from tautolog.campaign.swarm.features import Feature, Focus, Mix
 from tautolog.campaign.swarm.operators import logins
 from tautolog.core.metadata import displaced
-from tautolog.core.partition.fetches import BY_RACK
+from tautolog.core.partition.fetch.fetches import BY_RACK
 from tautolog.core.repair import scrubber
 from tautolog.core.runtime.limits import SHIPPED, NodeLimits
 from tautolog.core.share.states import RETRY_MS

@@ -15,7 +15,7 @@ from typing import Final
 
 from tautolog.client.remote_restore.bucket import Bucket, for_each
 from tautolog.client.remote_restore.description import Description, loss
-from tautolog.core.log.producers import ProducerStates
+from tautolog.core.log.producers.states import ProducerStates
 from tautolog.core.remote import keys
 from tautolog.core.remote.objects import Chunk, decode_index, encode_published
 from tautolog.core.remote.segments import RemoteLog, RemoteSegment

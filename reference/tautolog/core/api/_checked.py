@@ -5,7 +5,7 @@ from __future__ import annotations
 from typing import Final
 
 from tautolog.common.steps import ENTRY, RECORD, Steps
-from tautolog.core.partition.validation import Checked, InvalidBatch, check_quickly, reading
+from tautolog.core.partition.produce.validation import Checked, InvalidBatch, check_quickly, reading
 from tautolog.core.runtime.limits import BYTES_A_BATCH, SMALL_PRODUCE_BYTES
 from tautolog.core.services import Services
 from tautolog.protocol.errors import ErrorCode

@@ -23,7 +23,7 @@ from functools import partial
 from typing import Final, NamedTuple, TypeAlias
 
 from tautolog.common.steps import ENTRY, Steps
-from tautolog.core.log.lookup import TimestampOffset
+from tautolog.core.log.segments.lookup import TimestampOffset
 from tautolog.core.partition.partition import Partition
 from tautolog.core.remote import searching
 from tautolog.core.remote.searching import Result, Search

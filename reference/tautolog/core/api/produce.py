@@ -34,10 +34,10 @@ from tautolog.core.api._acks import ALL, Awaited, DelayedAnswer, refuse
 from tautolog.core.api._checked import checking_all, same_producer, survey
 from tautolog.core.api._verified import Confirmation, continues_transaction, copy_records, not_in_transaction, verified
 from tautolog.core.metadata.names import INTERNAL
-from tautolog.core.partition.joining import Following
 from tautolog.core.partition.partition import Partition
+from tautolog.core.partition.produce.joining import Following
+from tautolog.core.partition.produce.validation import Checked, marked_zstd
 from tautolog.core.partition.results import Appended
-from tautolog.core.partition.validation import Checked, marked_zstd
 from tautolog.core.quotas import PRODUCED
 from tautolog.core.remote.backpressure import REFUSAL
 from tautolog.core.runtime.limits import SHIPPED

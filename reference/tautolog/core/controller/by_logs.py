@@ -1,6 +1,6 @@
 """Carries out the elections by the logs: it collects the reports, keeps the time of each wait, and writes the result.
 
-`core/replication/elections_by_logs.py` has the rules, and `partition/reports.py` sends the reports. They are only in the memory of the
+`core/replication/elections_by_logs.py` has the rules, and `partition/losses/reports.py` sends the reports. They are only in the memory of the
 active controller, so the brokers send them again to the next one.
 
 The metadata keeps what a follower that returns much later needs (`metadata/doubts.py`): lost and crashed replicas, and the last elections
@@ -88,7 +88,7 @@ class ByLogs:
     def report(self, body: ReportLogsRequest) -> ErrorCode:
         """Handle ReportLogs.
 
-        A follower reports to say that its leader lacks records, and a leader to say how far it is synced (`partition/synced_ends.py`).
+        A follower reports to say that its leader lacks records, and a leader to say how far it is synced (`partition/losses/synced_ends.py`).
         A leader reports a loss that its election has not known.
         """
         image = self._controller.image

@@ -22,7 +22,7 @@ from tautolog.common.steps import finish
 from tautolog.core.configs.definitions import Resource
 from tautolog.core.confirmed_metadata import PAUSED
 from tautolog.core.errors import InvariantBroken
-from tautolog.core.log import aside
+from tautolog.core.log.corruption import aside
 from tautolog.core.metadata import data_version
 from tautolog.core.metadata.image import Image, PartitionImage
 from tautolog.core.metadata.publisher import Metadata

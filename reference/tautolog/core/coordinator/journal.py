@@ -22,7 +22,7 @@ from tautolog.core.coordinator.replay import Replay
 from tautolog.core.log.log import Log
 from tautolog.core.metadata.image import Image
 from tautolog.core.metadata.publisher import Changes, Metadata
-from tautolog.core.partition import leadership
+from tautolog.core.partition.leader import leadership
 from tautolog.core.partition.partition import Committed, Partition
 from tautolog.core.partition.replicas import Replicas
 from tautolog.core.runtime.disk_reads import awaiting_disk
@@ -347,7 +347,7 @@ class Journal:
 
         `producer` is a producer id and its epoch. Then the records belong to the transaction of this producer. A full disk
         gives COORDINATOR_NOT_AVAILABLE, so that clients try again. No more records are taken than a batch can have. `hold` says
-        that another log will rely on them (`tautolog.core.partition.flushes`).
+        that another log will rely on them (`tautolog.core.partition.produce.flushes`).
         """
         partition = self.partition(name)
         error = self._state_of(partition)

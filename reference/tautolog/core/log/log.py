@@ -35,29 +35,29 @@ from typing import Final
 from tautolog.common import steps
 from tautolog.common.steps import ENTRY, Steps, bytes_cost, finish, restarting
 from tautolog.core.errors import IllegalChange, InvariantBroken
-from tautolog.core.log.checkpoint import FILE, Checkpoint
-from tautolog.core.log.cleaning import Due, Rounds, choose
-from tautolog.core.log.compaction import CLEANED, SWAP, WAIT, Cleaner, Round, finish_swap
+from tautolog.core.log.checkpoints.checkpoint import FILE, Checkpoint
+from tautolog.core.log.checkpoints.manifest import Note
+from tautolog.core.log.checkpoints.recovery_work import BATCH_COST, LIMIT, RecoveryWork
+from tautolog.core.log.compaction.cleaner import CLEANED, SWAP, WAIT, Cleaner, Round, finish_swap
+from tautolog.core.log.compaction.rounds import Due, Rounds, choose
 from tautolog.core.log.config import LogConfig
-from tautolog.core.log.cutting import CutMark
-from tautolog.core.log.dropping import Dropped
-from tautolog.core.log.emptying import Emptying
+from tautolog.core.log.corruption.integrity import DamagedData, Integrity, Watch
+from tautolog.core.log.corruption.reindexing import Reindexing
 from tautolog.core.log.epochs import FILE as EPOCHS_FILE
 from tautolog.core.log.epochs import EpochCache
-from tautolog.core.log.index import TIME_ENTRY
-from tautolog.core.log.integrity import DamagedData, Integrity, Watch
-from tautolog.core.log.lookup import TimestampOffset, first_at, newest
-from tautolog.core.log.manifest import Note
-from tautolog.core.log.producers import ProducerStates
-from tautolog.core.log.reader import Ahead, Reader
-from tautolog.core.log.recovery import Recovery, replay_producers
-from tautolog.core.log.reindexing import Reindexing
-from tautolog.core.log.retention import FUTURE_MS, count_expired, loading_candidates, newest_ms
-from tautolog.core.log.rolling import must_roll
-from tautolog.core.log.scan import PIECE
-from tautolog.core.log.segment import LOG, MAX_RELATIVE_OFFSET, Found, Report, Segment, file_name, offsets_of
-from tautolog.core.log.snapshots import Snapshots
-from tautolog.core.log.work import BATCH_COST, LIMIT, RecoveryWork
+from tautolog.core.log.producers.snapshots import Snapshots
+from tautolog.core.log.producers.states import ProducerStates
+from tautolog.core.log.recovery.loader import Recovery, replay_producers
+from tautolog.core.log.retention.deletion import Dropped
+from tautolog.core.log.retention.expiry import FUTURE_MS, count_expired, loading_candidates, newest_ms
+from tautolog.core.log.segments.index import TIME_ENTRY
+from tautolog.core.log.segments.lookup import TimestampOffset, first_at, newest
+from tautolog.core.log.segments.reader import Ahead, Reader
+from tautolog.core.log.segments.rolling import must_roll
+from tautolog.core.log.segments.scan import PIECE
+from tautolog.core.log.segments.segment import LOG, MAX_RELATIVE_OFFSET, Found, Report, Segment, file_name, offsets_of
+from tautolog.core.log.truncation.full import Emptying
+from tautolog.core.log.truncation.marker import CutMark
 from tautolog.core.runtime.clock import BEFORE_ALL_MS
 from tautolog.core.runtime.disk_reads import DiskIterator, DiskReads, awaiting_disk
 from tautolog.core.runtime.limits import NodeLimits

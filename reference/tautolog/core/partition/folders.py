@@ -17,7 +17,7 @@ from collections.abc import Callable, Container, Mapping
 from typing import Final
 
 from tautolog.common.steps import FILE, removal_cost
-from tautolog.core.log import aside
+from tautolog.core.log.corruption import aside
 from tautolog.core.metadata.image import Image
 from tautolog.core.runtime.node import METADATA_FOLDER
 from tautolog.core.runtime.ports import StorageError

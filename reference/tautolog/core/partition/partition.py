@@ -21,10 +21,10 @@ from tautolog.core.log.epochs import NO_EPOCH
 from tautolog.core.log.log import Log
 from tautolog.core.metadata import image
 from tautolog.core.metadata.doubts import NO_DOUBTS
-from tautolog.core.partition.flushes import Flushes, SyncOrder
-from tautolog.core.partition.joining import Following, join
+from tautolog.core.partition.produce.flushes import Flushes, SyncOrder
+from tautolog.core.partition.produce.joining import Following, join
+from tautolog.core.partition.produce.validation import Checked, InvalidBatch, check_quickly, reading
 from tautolog.core.partition.results import Appended, failed
-from tautolog.core.partition.validation import Checked, InvalidBatch, check_quickly, reading
 from tautolog.core.remote.segments import RemoteLog
 from tautolog.core.replication import truncation
 from tautolog.core.replication.commits import InSync, fence, has_min_isr

@@ -24,27 +24,27 @@ from tautolog.core.configs.broker import BrokerConfig
 from tautolog.core.configs.definitions import Resource
 from tautolog.core.controller.last_followers import holds_commits
 from tautolog.core.errors import InvariantBroken
-from tautolog.core.log.aside import is_entry
+from tautolog.core.log.checkpoints.recovery_work import RecoveryWork
 from tautolog.core.log.config import LogConfig
+from tautolog.core.log.corruption.aside import is_entry
+from tautolog.core.log.corruption.integrity import Watch
 from tautolog.core.log.epochs import NO_EPOCH
-from tautolog.core.log.integrity import Watch
 from tautolog.core.log.log import Log
-from tautolog.core.log.work import RecoveryWork
 from tautolog.core.metadata import image
 from tautolog.core.metadata.image import Topic
 from tautolog.core.metadata.names import INTERNAL
 from tautolog.core.metadata.publisher import Changes, Metadata
 from tautolog.core.metadata.records import NO_LEADER
-from tautolog.core.partition.aside_records import AsideRecords
-from tautolog.core.partition.flushes import Flushes, SyncOrder, wants_flushes
+from tautolog.core.partition.cleanup.leftovers import Leftovers
+from tautolog.core.partition.cleanup.maintenance import Maintenance
+from tautolog.core.partition.cleanup.permits import Permits
 from tautolog.core.partition.folders import Folders, folder_of, owned_folders
-from tautolog.core.partition.leftovers import Leftovers
-from tautolog.core.partition.maintenance import Maintenance
-from tautolog.core.partition.notes import Notes
+from tautolog.core.partition.losses.aside_records import AsideRecords
+from tautolog.core.partition.losses.notes import Notes
+from tautolog.core.partition.losses.synced_ends import SyncedEnds
 from tautolog.core.partition.partition import Partition
-from tautolog.core.partition.permits import Permits
+from tautolog.core.partition.produce.flushes import Flushes, SyncOrder, wants_flushes
 from tautolog.core.partition.replication import Replication
-from tautolog.core.partition.synced_ends import SyncedEnds
 from tautolog.core.partition.turns import Turns
 from tautolog.core.remote.reading import RemoteReads
 from tautolog.core.remote.restarting import Restarts

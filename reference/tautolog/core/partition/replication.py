@@ -8,12 +8,12 @@ from tautolog.core.channel import ControllerChannel
 from tautolog.core.configs.broker import BrokerConfig
 from tautolog.core.configs.throttles import FOLLOWER_RATE, FOLLOWER_REPLICAS, LEADER_RATE, LEADER_REPLICAS
 from tautolog.core.metadata.publisher import Metadata
-from tautolog.core.partition.fetcher import Fetcher
-from tautolog.core.partition.followers import Followers
-from tautolog.core.partition.isr_changes import IsrChanges
+from tautolog.core.partition.follower.divergence import Shortening
+from tautolog.core.partition.follower.fetcher import Fetcher
+from tautolog.core.partition.leader.followers import Followers
+from tautolog.core.partition.leader.isr_changes import IsrChanges
+from tautolog.core.partition.losses.reports import LogReports
 from tautolog.core.partition.partition import Partition
-from tautolog.core.partition.reports import LogReports
-from tautolog.core.partition.shortening import Shortening
 from tautolog.core.partition.throttles import Throttle
 from tautolog.core.remote.backpressure import Backpressure
 from tautolog.core.runtime.node import Token

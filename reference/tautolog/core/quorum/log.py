@@ -10,10 +10,10 @@ from collections.abc import Callable, Iterable, Iterator, Sequence
 from typing import Final
 
 from tautolog.common.steps import KIBIBYTE, RECORD
+from tautolog.core.log.checkpoints.recovery_work import RecoveryWork
 from tautolog.core.log.config import LogConfig
-from tautolog.core.log.integrity import Watch
+from tautolog.core.log.corruption.integrity import Watch
 from tautolog.core.log.log import Log
-from tautolog.core.log.work import RecoveryWork
 from tautolog.core.quorum import snapshots
 from tautolog.core.quorum.losses import UNKNOWN, Losses, Position, UnreadableMetadataError
 from tautolog.core.quorum.records import ControlType, FirstBatch, control_type, read_voters

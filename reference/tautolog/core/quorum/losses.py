@@ -36,10 +36,10 @@ from contextlib import suppress
 from typing import Final, NamedTuple
 
 from tautolog.common.steps import finish
-from tautolog.core.log import aside
-from tautolog.core.log.recovery import INVALID
-from tautolog.core.log.scan import scan
-from tautolog.core.log.segment import LOG, file_name, offsets_of
+from tautolog.core.log.corruption import aside
+from tautolog.core.log.recovery.loader import INVALID
+from tautolog.core.log.segments.scan import scan
+from tautolog.core.log.segments.segment import LOG, file_name, offsets_of
 from tautolog.core.quorum import notes, state
 from tautolog.core.quorum.snapshots import SnapshotId
 from tautolog.core.runtime.node import METADATA_FOLDER

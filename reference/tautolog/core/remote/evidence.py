@@ -18,7 +18,7 @@ import attrs
 
 from tautolog.common.steps import ENTRY, RECORD, Steps, restarting
 from tautolog.core.log.log import Log
-from tautolog.core.log.retention import count_expired, loading_candidates
+from tautolog.core.log.retention.expiry import count_expired, loading_candidates
 from tautolog.core.metadata.publisher import Metadata
 from tautolog.core.partition.partition import Partition
 from tautolog.core.remote import keys

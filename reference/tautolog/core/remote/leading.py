@@ -4,7 +4,7 @@ Its tasks do not wait for each other:
 
 * The *copy* uploads the next complete segment below the last stable offset, and asks the controller to publish it.
 * The *move* asks the controller for a later start offset, for DeleteRecords. It needs no store.
-* The *expiry* does the same for retention, when the configs are confirmed (`tautolog.core.partition.permits`).
+* The *expiry* does the same for retention, when the configs are confirmed (`tautolog.core.partition.cleanup.permits`).
 * The *upkeep* describes the partition in the store, and sweeps its folder (`upkeep`).
 
 None of them changes the log. Each replica deletes its own segments when its image has the result (`tiering`).
@@ -19,11 +19,11 @@ from typing import NamedTuple
 
 from tautolog.common.steps import Steps
 from tautolog.core.channel import ControllerChannel
-from tautolog.core.log.producers import ProducerStates
-from tautolog.core.log.segment import Segment
+from tautolog.core.log.producers.states import ProducerStates
+from tautolog.core.log.segments.segment import Segment
 from tautolog.core.metadata.publisher import Metadata
+from tautolog.core.partition.cleanup.permits import Permit, Permits
 from tautolog.core.partition.partition import Partition
-from tautolog.core.partition.permits import Permit, Permits
 from tautolog.core.remote import keys, policy
 from tautolog.core.remote.changes import asking
 from tautolog.core.remote.claim_view import ClaimView

@@ -6,7 +6,7 @@ batch covers neither its offset nor its leader epoch, so the index has a checksu
 The index object has two sections, so that a read does not load the producers:
 
     index      magic 4 · version 2 · upload id 16 · chunks 4 · aborted transactions 4 · the chunks · the transactions · crc32c 4
-    producers  a snapshot as in `core/log/producers.py`, which has its own checksum
+    producers  a snapshot as in `core/log/producers/states.py`, which has its own checksum
 
 The objects that describe the bucket are JSON, so that people and other programs can read them.
 """
@@ -20,7 +20,7 @@ from operator import attrgetter
 from struct import Struct
 from typing import Any, Final, NamedTuple
 
-from tautolog.core.log.aborted import Aborted
+from tautolog.core.log.producers.aborted import Aborted
 from tautolog.core.remote.segments import EpochStart, RemoteSegment
 from tautolog.protocol.messages._base import Buffer
 from tautolog.protocol.records.crc32c import crc32c

@@ -20,8 +20,8 @@ from tautolog.common.steps import ENTRY, Steps, restarting
 from tautolog.core.log.config import LogConfig
 from tautolog.core.log.epochs import NO_EPOCH
 from tautolog.core.log.log import Log
-from tautolog.core.log.retention import count_expired, loading_candidates, newest_ms
-from tautolog.core.log.segment import Segment
+from tautolog.core.log.retention.expiry import count_expired, loading_candidates, newest_ms
+from tautolog.core.log.segments.segment import Segment
 from tautolog.core.remote.backpressure import Unsent
 from tautolog.core.remote.segments import RemoteLog
 from tautolog.core.runtime.disk_reads import awaiting_disk

@@ -17,8 +17,8 @@ from struct import Struct
 from typing import Any, Final, NamedTuple, TypeVar
 
 from tautolog.core.configs.broker import BrokerConfig
-from tautolog.core.log import producers
-from tautolog.core.log.aborted import LAST_OFFSET, Aborted
+from tautolog.core.log.producers import states as producers
+from tautolog.core.log.producers.aborted import LAST_OFFSET, Aborted
 from tautolog.core.metadata.publisher import Metadata
 from tautolog.core.partition.partition import Partition
 from tautolog.core.remote import keys

@@ -23,10 +23,10 @@ from functools import partial
 from typing import Final
 
 from tautolog.common.steps import FILE, Steps
-from tautolog.core.log.aside import Reason
-from tautolog.core.log.producers import Producer, ProducerStates
+from tautolog.core.log.corruption.aside import Reason
+from tautolog.core.log.producers.states import Producer, ProducerStates
 from tautolog.core.metadata import image
-from tautolog.core.partition.cuts import cut_aside
+from tautolog.core.partition.follower.truncation import cut_aside
 from tautolog.core.partition.partition import Partition
 from tautolog.core.remote.cache import called_back, loading
 from tautolog.core.remote.reading import RemoteReads

@@ -12,7 +12,7 @@ from itertools import islice
 from typing import Final, TypeAlias
 
 from tautolog.common.steps import ENTRY, RECORD, Steps
-from tautolog.core.log.lookup import TimestampOffset, search_batch
+from tautolog.core.log.segments.lookup import TimestampOffset, search_batch
 from tautolog.core.partition.partition import Partition
 from tautolog.core.remote.cache import Unreadable, loading
 from tautolog.core.remote.reading import RemoteReads

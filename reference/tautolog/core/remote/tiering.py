@@ -20,8 +20,8 @@ from tautolog.core.configs.broker import BrokerConfig
 from tautolog.core.configs.definitions import Resource
 from tautolog.core.log.log import Log
 from tautolog.core.metadata.publisher import Changes, Metadata
+from tautolog.core.partition.cleanup.permits import Permit
 from tautolog.core.partition.partition import Partition
-from tautolog.core.partition.permits import Permit
 from tautolog.core.partition.replicas import Replicas
 from tautolog.core.remote import policy
 from tautolog.core.remote.ages import Ages

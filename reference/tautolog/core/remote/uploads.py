@@ -17,7 +17,7 @@ from typing import Final
 from tautolog.common.steps import RECORD, Steps, bytes_cost
 from tautolog.core.configs.broker import BrokerConfig
 from tautolog.core.log.log import Log
-from tautolog.core.log.producers import ProducerStates
+from tautolog.core.log.producers.states import ProducerStates
 from tautolog.core.remote import keys
 from tautolog.core.remote.backpressure import Backpressure
 from tautolog.core.remote.keys import UploadName

@@ -1,4 +1,4 @@
-"""Decides whether a leader may tell a former replica that it has its records. That one then deletes its folder (`partition/leftovers.py`).
+"""Decides whether a leader may tell a former replica that it has its records. That one then deletes its folder (`partition/cleanup/leftovers.py`).
 
 The epochs and the end of a log say nothing about its bytes, and the deleted folders may have had the last good copy:
 
@@ -17,8 +17,8 @@ from functools import partial
 from typing import Final
 
 from tautolog.common.steps import ENTRY, Steps
+from tautolog.core.log.corruption.survey import surveying
 from tautolog.core.log.log import Log
-from tautolog.core.log.survey import surveying
 from tautolog.core.partition.partition import Partition
 from tautolog.core.runtime.node import Durable
 from tautolog.core.runtime.ports import StorageError

@@ -10,7 +10,7 @@ from collections.abc import Iterator
 from typing import Final
 
 from tautolog.common.steps import Steps, restarting
-from tautolog.core.log.survey import check_cost, surveying
+from tautolog.core.log.corruption.survey import check_cost, surveying
 from tautolog.core.quorum.quorum import Quorum
 from tautolog.core.quorum.snapshots import SnapshotId
 from tautolog.core.runtime.node import METADATA_FOLDER

@@ -9,7 +9,7 @@ from __future__ import annotations
 from functools import partial
 
 from tautolog.common.steps import FILE, bytes_cost
-from tautolog.core.log.integrity import BatchPlace, Damage
+from tautolog.core.log.corruption.integrity import BatchPlace, Damage
 from tautolog.core.log.log import Log
 from tautolog.core.repair.copies import Copy, NoCopy, Repairing, RepairSource
 from tautolog.core.runtime.disk_reads import awaiting_disk

@@ -17,10 +17,10 @@ from functools import partial
 from typing import Final
 
 from tautolog.common.steps import RECORD, Steps
-from tautolog.core.log.integrity import BatchPlace
+from tautolog.core.log.corruption.integrity import BatchPlace
+from tautolog.core.log.corruption.survey import check_cost
 from tautolog.core.log.log import Log
-from tautolog.core.log.segment import Segment
-from tautolog.core.log.survey import check_cost
+from tautolog.core.log.segments.segment import Segment
 from tautolog.core.repair.copies import Copy, NoCopy, Repairing, RepairSource
 from tautolog.core.repair.replacing import NewSegment, Replacement
 from tautolog.core.runtime.runtime import Runtime

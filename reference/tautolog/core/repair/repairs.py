@@ -16,10 +16,10 @@ from functools import partial
 from typing import Final
 
 from tautolog.core.configs.broker import BrokerConfig
-from tautolog.core.log.compaction import WAIT, Stopped
-from tautolog.core.log.integrity import Damage, Watch
-from tautolog.core.log.segment import Segment
-from tautolog.core.log.survey import surveying
+from tautolog.core.log.compaction.cleaner import WAIT, Stopped
+from tautolog.core.log.corruption.integrity import Damage, Watch
+from tautolog.core.log.corruption.survey import surveying
+from tautolog.core.log.segments.segment import Segment
 from tautolog.core.metadata.publisher import Metadata
 from tautolog.core.partition.partition import Partition
 from tautolog.core.repair import copies

@@ -10,12 +10,12 @@ from itertools import islice
 from typing import Final
 
 from tautolog.common.steps import FILE, Steps
-from tautolog.core.log.aborted import Aborted
-from tautolog.core.log.compaction import CLEANED, WAIT, Stopped
-from tautolog.core.log.integrity import BatchPlace
+from tautolog.core.log.compaction.cleaner import CLEANED, WAIT, Stopped
+from tautolog.core.log.corruption.integrity import BatchPlace
+from tautolog.core.log.corruption.survey import check_cost
 from tautolog.core.log.log import Log
-from tautolog.core.log.segment import Segment
-from tautolog.core.log.survey import check_cost
+from tautolog.core.log.producers.aborted import Aborted
+from tautolog.core.log.segments.segment import Segment
 from tautolog.core.repair.copies import Repairing
 from tautolog.core.runtime.ports import StorageError
 from tautolog.core.runtime.runtime import Runtime

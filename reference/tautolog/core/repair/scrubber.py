@@ -14,8 +14,8 @@ from typing import Final
 
 from tautolog.common.steps import ENTRY, Steps
 from tautolog.core.configs.broker import BrokerConfig
+from tautolog.core.log.corruption.survey import surveying
 from tautolog.core.log.log import Log
-from tautolog.core.log.survey import surveying
 from tautolog.core.metadata.publisher import Metadata
 from tautolog.core.partition.replicas import Replicas
 from tautolog.core.quorum.quorum import Quorum

@@ -221,7 +221,7 @@ class AnswerQueue(ByteQueue):
     leaves in `QUICK_MS`, and else shrinks to what leaves in that time. So a slow consumer keeps little, and never takes the room of quick ones.
 
     A large batch counts once in `total`, and each further reader counts the piece that its transport may copy. These bytes hold back only
-    other large batches (`tautolog.core.partition.large_batches`).
+    other large batches (`tautolog.core.partition.fetch.large_batches`).
     """
 
     __slots__ = ("_batch_bytes", "_first_window", "batch_of", "batches", "least_noted", "windows")

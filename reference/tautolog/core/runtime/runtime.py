@@ -88,7 +88,7 @@ class Runtime:
         self.without = without
         self.limits = limits
         self.syncs_at_intervals = False
-        """`--fsync interval`. Only then must the core order the syncs of different logs (`tautolog.core.partition.flushes`)."""
+        """`--fsync interval`. Only then must the core order the syncs of different logs (`tautolog.core.partition.produce.flushes`)."""
         self.reached: set[Situation] = set() if reached is None else reached
         self.storage = storage
         self.chance = chance

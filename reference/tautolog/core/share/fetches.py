@@ -16,10 +16,10 @@ import attrs
 from tautolog.core.configs.broker import BrokerConfig
 from tautolog.core.metadata import features
 from tautolog.core.metadata.publisher import Changes, Metadata
-from tautolog.core.partition.large_batches import LargeBatches
+from tautolog.core.partition.fetch.large_batches import LargeBatches
+from tautolog.core.partition.fetch.reads import read_partition, stops_early
+from tautolog.core.partition.fetch.waiting import WaitingFetches, Watched
 from tautolog.core.partition.partition import Partition
-from tautolog.core.partition.reads import read_partition, stops_early
-from tautolog.core.partition.waiting import WaitingFetches, Watched
 from tautolog.core.quotas import CONSUMED, Quotas
 from tautolog.core.remote.reading import RemoteReads
 from tautolog.core.runtime.node import MayUse, Peer, Request, Token

@@ -3,7 +3,7 @@
 A producer with a transactional id gets a producer id and an epoch. A later producer with the same id gets the next epoch, which fences the
 earlier one. When a transaction ends, the coordinator first writes its decision into `__transaction_state`. When this record is committed,
 the client gets its answer, and `markers` writes the end into each partition. The state is in `transaction`, and the model `transactions`
-explains why this is correct. `tautolog.core.partition.flushes` has the order in which these writes become durable.
+explains why this is correct. `tautolog.core.partition.produce.flushes` has the order in which these writes become durable.
 
 While markers are missing, each request of the producer gets CONCURRENT_TRANSACTIONS, whatever its id and epoch. The producer already
 has the identity of its next transaction then, and any other error would be fatal for it (KAFKA-18464, KAFKA-18660). Only the begin of that

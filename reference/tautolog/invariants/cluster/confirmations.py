@@ -12,7 +12,7 @@ from typing import Any, Final
 
 from tautolog.core.coordinator.partitioned import partition_of
 from tautolog.core.metadata.names import OFFSETS_TOPIC, SHARE_STATE_TOPIC, TRANSACTIONS_TOPIC
-from tautolog.core.partition.flushes import NEVER
+from tautolog.core.partition.produce.flushes import NEVER
 from tautolog.core.share.batches import name_of
 from tautolog.invariants.logs import Entry
 from tautolog.invariants.observer import Asked, Node, Replica, Rule

@@ -33,8 +33,8 @@ from tautolog.core.groups.share.heartbeats import ShareHeartbeats
 from tautolog.core.groups.share.states import ShareStates
 from tautolog.core.groups.streams.group import StreamsGroup
 from tautolog.core.groups.streams.tasks import ACTIVE
-from tautolog.core.log.scan import scan
-from tautolog.core.log.segment import Segment
+from tautolog.core.log.segments.scan import scan
+from tautolog.core.log.segments.segment import Segment
 from tautolog.core.metadata.publisher import Changes, Metadata
 from tautolog.core.partition.partition import Committed, Partition
 from tautolog.core.producer_ids import ProducerIds

@@ -13,7 +13,7 @@ from functools import partial
 from typing import Final
 
 from tautolog.core.broker import Broker
-from tautolog.core.log import checkpoint
+from tautolog.core.log.checkpoints import checkpoint
 from tautolog.core.log.log import Log
 from tautolog.core.metadata.names import INTERNAL
 from tautolog.core.partition.partition import Partition

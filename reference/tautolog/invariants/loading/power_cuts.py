@@ -13,7 +13,7 @@ from zlib import crc32
 
 from tautolog.core.broker import Broker
 from tautolog.core.log.log import Log
-from tautolog.core.log.scan import scan
+from tautolog.core.log.segments.scan import scan
 from tautolog.core.partition.partition import Partition
 from tautolog.core.runtime.node import METADATA_FOLDER
 from tautolog.invariants import Check, Running

@@ -9,9 +9,9 @@ from __future__ import annotations
 from collections.abc import Collection
 from copy import copy
 
-from tautolog.core.log.aborted import AbortedIndex
 from tautolog.core.log.log import Log
-from tautolog.core.log.producers import Producer, ProducerStates
+from tautolog.core.log.producers.aborted import AbortedIndex
+from tautolog.core.log.producers.states import Producer, ProducerStates
 from tautolog.sim import probes
 
 

@@ -1,7 +1,7 @@
 """Knows the index files that a power cut may tear.
 
 A checkpoint refers only to synced index files, so a damaged one is usually a bug. But a log also builds a missing index of an old segment
-again, and saves it without a checkpoint (`tautolog.core.log.reindexing`). A power cut may tear such a file until it is synced. If its
+again, and saves it without a checkpoint (`tautolog.core.log.corruption.reindexing`). A power cut may tear such a file until it is synced. If its
 process is killed first, no later one syncs it. The log must only notice the damage, whenever it next needs this index.
 """
 
@@ -11,7 +11,7 @@ from collections.abc import Callable, Iterable
 from itertools import pairwise
 
 from tautolog.core.log.log import Log
-from tautolog.core.log.segment import INDEX, LOG, TIMEINDEX
+from tautolog.core.log.segments.segment import INDEX, LOG, TIMEINDEX
 from tautolog.sim.disk import Event, SimDisk
 
 

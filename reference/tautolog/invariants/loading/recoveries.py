@@ -9,14 +9,14 @@ from typing import Any, Final
 import attrs
 
 from tautolog.core.broker import Broker
-from tautolog.core.log import checkpoint
+from tautolog.core.log.checkpoints import checkpoint
+from tautolog.core.log.checkpoints.recovery_work import BATCH_COST, RecoveryWork
 from tautolog.core.log.config import LogConfig
-from tautolog.core.log.index import OffsetIndex, TimeIndex
 from tautolog.core.log.log import Log
-from tautolog.core.log.segment import LOG, Report, Segment
-from tautolog.core.log.work import BATCH_COST, RecoveryWork
+from tautolog.core.log.segments.index import OffsetIndex, TimeIndex
+from tautolog.core.log.segments.segment import LOG, Report, Segment
 from tautolog.core.metadata.image import Topic
-from tautolog.core.partition.maintenance import RETENTION
+from tautolog.core.partition.cleanup.maintenance import RETENTION
 from tautolog.core.partition.partition import Partition
 from tautolog.core.runtime.ports import Instant
 from tautolog.invariants.loading.comparison import Comparison, Difference, Rules

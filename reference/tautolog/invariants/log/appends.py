@@ -5,7 +5,7 @@ from __future__ import annotations
 from collections.abc import Callable
 from functools import partial
 
-from tautolog.core.partition.flushes import NEVER
+from tautolog.core.partition.produce.flushes import NEVER
 from tautolog.core.runtime.node import Call
 from tautolog.core.runtime.ports import Instant
 from tautolog.invariants.logs import Entry

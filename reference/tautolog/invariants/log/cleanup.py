@@ -18,9 +18,9 @@ from functools import partial
 from typing import Any, TypeAlias
 
 from tautolog.core.configs import effective
-from tautolog.core.log import compaction
+from tautolog.core.log.compaction import cleaner as compaction
 from tautolog.core.log.config import LogConfig
-from tautolog.core.log.segment import Segment
+from tautolog.core.log.segments.segment import Segment
 from tautolog.core.runtime.ports import Instant
 from tautolog.core.runtime.slices import Work
 from tautolog.invariants.logs import Entry

@@ -5,7 +5,7 @@ from __future__ import annotations
 from collections.abc import Iterator
 from typing import Final, TypeAlias
 
-from tautolog.core.partition.refused import KEEP_MS
+from tautolog.core.partition.produce.refused import KEEP_MS
 from tautolog.invariants.logs import Entry
 from tautolog.invariants.observer import Asked, Node, Observer, Replica, Rule
 from tautolog.protocol.errors import ErrorCode

@@ -7,9 +7,10 @@ from __future__ import annotations
 
 from collections.abc import Callable
 
-from tautolog.core.log import aside, cutting
-from tautolog.core.log.compaction import SWAP
-from tautolog.core.log.segment import LOG
+from tautolog.core.log.compaction.cleaner import SWAP
+from tautolog.core.log.corruption import aside
+from tautolog.core.log.segments.segment import LOG
+from tautolog.core.log.truncation import marker as cutting
 from tautolog.invariants.observer import Node, Observer, Replica, Rule
 from tautolog.sim import probes
 from tautolog.sim.disk import SimDisk

@@ -9,9 +9,9 @@ from collections.abc import Callable
 from contextlib import suppress
 from typing import NamedTuple
 
-from tautolog.core.log.aside import checkpoint_of
-from tautolog.core.log.manifest import Note
-from tautolog.core.log.survey import BATCH_START
+from tautolog.core.log.checkpoints.manifest import Note
+from tautolog.core.log.corruption.aside import checkpoint_of
+from tautolog.core.log.corruption.survey import BATCH_START
 from tautolog.invariants.replicas.durable import batch_files, durable_files, synced_bytes
 from tautolog.protocol.records.batch import Batch, check, parse
 from tautolog.protocol.records.errors import RecordsError

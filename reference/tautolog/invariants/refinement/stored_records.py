@@ -16,9 +16,9 @@ from typing import Any, ClassVar, Final, NamedTuple
 import attrs
 
 from tautolog.core.broker import Broker
-from tautolog.core.log import manifest
+from tautolog.core.log.checkpoints import manifest
+from tautolog.core.log.checkpoints.manifest import Note
 from tautolog.core.log.log import Log
-from tautolog.core.log.manifest import Note
 from tautolog.core.metadata.doubts import Doubts
 from tautolog.core.metadata.records import (
     SAME_LEADER,

@@ -12,10 +12,10 @@ from typing import Any
 
 import attrs
 
-from tautolog.core.partition.fetcher import RETRY_MS, Fetcher
-from tautolog.core.partition.followers import FollowerSession
+from tautolog.core.partition.follower.divergence import DISPUTE_MS
+from tautolog.core.partition.follower.fetcher import RETRY_MS, Fetcher
+from tautolog.core.partition.leader.followers import FollowerSession
 from tautolog.core.partition.partition import Partition
-from tautolog.core.partition.shortening import DISPUTE_MS
 from tautolog.core.runtime.node import Failure, Outcome
 from tautolog.core.runtime.timers import Action
 from tautolog.invariants.observer import Node, Observer, Replica, Rule

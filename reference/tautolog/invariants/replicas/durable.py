@@ -25,8 +25,8 @@ from typing import Final
 
 import attrs
 
-from tautolog.core.log.compaction import SWAP
-from tautolog.core.log.segment import LOG
+from tautolog.core.log.compaction.cleaner import SWAP
+from tautolog.core.log.segments.segment import LOG
 from tautolog.core.partition.folders import DELETED
 from tautolog.core.runtime.problems import SET_ASIDE
 from tautolog.invariants.logs import Committed, Entry

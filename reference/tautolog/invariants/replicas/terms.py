@@ -12,7 +12,7 @@ from functools import partial
 from typing import Any
 
 from tautolog.core.metadata.image import Topic
-from tautolog.core.partition.followers import FollowerSession
+from tautolog.core.partition.leader.followers import FollowerSession
 from tautolog.core.partition.partition import Partition
 from tautolog.invariants.observer import Node, Observer, Replica, Rule
 from tautolog.protocol.messages.alter_partition import AlterPartitionRequest, BrokerState

@@ -18,7 +18,7 @@ from pathlib import Path
 from typing import NamedTuple
 
 from tautolog.common.stray_files import is_stray
-from tautolog.core.log import manifest
+from tautolog.core.log.checkpoints import manifest
 from tautolog.core.metadata import data_version
 from tautolog.core.runtime.node import METADATA_FOLDER
 from tautolog.net.disk.system import REAL, System, missing_folders, read_file, write_file
@@ -208,7 +208,7 @@ def _text(raw: bytes) -> str:
 def kept_data(root: Path, system: System = REAL, say: Callable[[str, str], None] | None = None) -> bool:
     """Whether the directory has all writes of the last incarnation: it stopped cleanly, or no reboot and no failed sync has come since.
 
-    This says nothing about a single log: its opening finds out whether it has lost records (`tautolog.core.log.recovery`). But the
+    This says nothing about a single log: its opening finds out whether it has lost records (`tautolog.core.log.recovery.loader`). But the
     openings rely on the manifest, so a damaged one counts as a power cut. `say` gets a level and a line about that.
 
     This also records the start of a new incarnation. The record is durable before the broker writes anything else, so after a power cut the

@@ -19,19 +19,19 @@ import attrs
 from tautolog.common.steps import finish
 from tautolog.core.configs import effective
 from tautolog.core.configs.broker import BrokerConfig
-from tautolog.core.log import aside
-from tautolog.core.log.checkpoint import FILE, Checkpoint
+from tautolog.core.log.checkpoints.checkpoint import FILE, Checkpoint
+from tautolog.core.log.checkpoints.manifest import Manifest
 from tautolog.core.log.config import LogConfig
+from tautolog.core.log.corruption import aside
+from tautolog.core.log.corruption.integrity import Watch
 from tautolog.core.log.epochs import NO_EPOCH
-from tautolog.core.log.integrity import Watch
 from tautolog.core.log.log import Log
-from tautolog.core.log.manifest import Manifest
-from tautolog.core.log.recovery import INVALID
-from tautolog.core.log.segment import LOG, file_name, offsets_of
+from tautolog.core.log.recovery.loader import INVALID
+from tautolog.core.log.segments.segment import LOG, file_name, offsets_of
 from tautolog.core.metadata.image import Image, PartitionImage
 from tautolog.core.metadata.publisher import Metadata
 from tautolog.core.partition.folders import DELETED, Folders, owned_folders
-from tautolog.core.partition.reports import has_loss
+from tautolog.core.partition.losses.reports import has_loss
 from tautolog.core.quorum import state
 from tautolog.core.quorum.log import MetadataLog
 from tautolog.core.quorum.losses import UnreadableMetadataError, accepting_command

@@ -16,7 +16,7 @@ import errno
 from pathlib import Path
 from typing import Final
 
-from tautolog.core.log import manifest
+from tautolog.core.log.checkpoints import manifest
 from tautolog.core.runtime.limits import SHIPPED, NodeLimits
 from tautolog.core.runtime.node import METADATA_FOLDER
 from tautolog.core.runtime.ports import StorageFull

@@ -34,7 +34,7 @@ from pathlib import Path
 from typing import TypeVar
 
 from tautolog.common.stray_files import is_stray
-from tautolog.core.log import checkpoint
+from tautolog.core.log.checkpoints import checkpoint
 from tautolog.core.quorum import state
 from tautolog.core.runtime.limits import SHIPPED, NodeLimits
 from tautolog.core.runtime.ports import Extent, NotCached, StorageError, StorageFull, SyncFailed

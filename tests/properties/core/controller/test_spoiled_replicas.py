@@ -13,7 +13,7 @@ from support.clusters.checked_cluster import CheckedCluster
 from support.clusters.checked_writer import Writer
 from support.draws import drawn
 from support.sizes import size
-from tautolog.core.log import aside
+from tautolog.core.log.corruption import aside
 from tautolog.protocol.records.record import batch_records
 from tautolog.sim.cluster import CONTROLLER_ID
 

@@ -12,13 +12,14 @@ from support.sizes import size
 from support.storage.log_history import History
 from support.storage.memory_disk import MemoryDisk
 from tautolog.common.steps import finish
-from tautolog.core.log import aside, checkpoint
+from tautolog.core.log.checkpoints import checkpoint
+from tautolog.core.log.checkpoints.manifest import Manifest
 from tautolog.core.log.config import LogConfig
-from tautolog.core.log.integrity import DamagedData, Watch
+from tautolog.core.log.corruption import aside
+from tautolog.core.log.corruption.integrity import DamagedData, Watch
+from tautolog.core.log.corruption.survey import surveying
 from tautolog.core.log.log import Log
-from tautolog.core.log.manifest import Manifest
-from tautolog.core.log.segment import INDEX
-from tautolog.core.log.survey import surveying
+from tautolog.core.log.segments.segment import INDEX
 from tautolog.core.runtime.ports import Instant, StorageError
 from tautolog.protocol.records.batch import HEADER_SIZE
 from tautolog.protocol.records.timestamps import mend

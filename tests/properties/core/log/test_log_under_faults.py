@@ -18,12 +18,12 @@ from support.storage.log_losses import Losses, check_clean_part
 from support.storage.refusing_disk import RefusingDisk
 from tautolog.common.steps import finish
 from tautolog.core.log import epochs
+from tautolog.core.log.checkpoints.recovery_work import RecoveryWork
 from tautolog.core.log.config import LogConfig
-from tautolog.core.log.dropping import StillThere
 from tautolog.core.log.log import Log
-from tautolog.core.log.recovery import replay_producers
-from tautolog.core.log.segment import INDEX, LOG, SNAPSHOT, TIMEINDEX
-from tautolog.core.log.work import RecoveryWork
+from tautolog.core.log.recovery.loader import replay_producers
+from tautolog.core.log.retention.deletion import StillThere
+from tautolog.core.log.segments.segment import INDEX, LOG, SNAPSHOT, TIMEINDEX
 from tautolog.core.runtime.limits import NodeLimits
 from tautolog.core.runtime.ports import Instant
 from tautolog.invariants.logs import Entries, Entry

@@ -9,7 +9,7 @@ from support.draws import drawn
 from support.sizes import size
 from tautolog.common.steps import finish
 from tautolog.core.log.config import LogConfig
-from tautolog.core.partition.validation import InvalidBatch, check_quickly, reading
+from tautolog.core.partition.produce.validation import InvalidBatch, check_quickly, reading
 from tautolog.protocol.errors import ErrorCode
 from tautolog.protocol.records.batch import OVERHEAD, Batch, check, parse, stamp
 from tautolog.protocol.records.codecs import Codec, packed

@@ -6,7 +6,7 @@ from support.broker.runtime import FakeRuntime
 from support.draws import drawn
 from support.sizes import size
 from tautolog.core.log.config import LogConfig
-from tautolog.core.partition.flushes import NEVER, Flushes, wants_flushes
+from tautolog.core.partition.produce.flushes import NEVER, Flushes, wants_flushes
 
 
 class SlowDisk(FakeRuntime):

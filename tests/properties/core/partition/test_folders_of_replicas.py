@@ -14,7 +14,7 @@ import pytest
 from support.broker.runtime import FakeRuntime
 from support.draws import drawn
 from support.sizes import size
-from tautolog.core.log import aside
+from tautolog.core.log.corruption import aside
 from tautolog.core.metadata import records
 from tautolog.core.metadata.image import Image
 from tautolog.core.partition.folders import folder_of

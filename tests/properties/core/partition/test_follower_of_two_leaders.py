@@ -15,11 +15,11 @@ from support.draws import drawn
 from support.sizes import size
 from tautolog.core.configs.throttles import FOLLOWER_RATE, FOLLOWER_REPLICAS
 from tautolog.core.log.config import LogConfig
-from tautolog.core.partition.fetcher import ANSWER_MS, Fetcher
-from tautolog.core.partition.flushes import NEVER, Flushes
-from tautolog.core.partition.reports import LogReports
+from tautolog.core.partition.follower.divergence import Shortening
+from tautolog.core.partition.follower.fetcher import ANSWER_MS, Fetcher
+from tautolog.core.partition.losses.reports import LogReports
+from tautolog.core.partition.produce.flushes import NEVER, Flushes
 from tautolog.core.partition.results import failed
-from tautolog.core.partition.shortening import Shortening
 from tautolog.core.partition.throttles import Throttle
 from tautolog.core.runtime.limits import NodeLimits
 from tautolog.core.runtime.node import Answer, Failure, FailureKind

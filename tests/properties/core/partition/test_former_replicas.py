@@ -10,14 +10,14 @@ from support.broker.runtime import FakeRuntime
 from support.draws import drawn
 from support.sizes import size
 from tautolog.core.configs import effective
-from tautolog.core.log import aside
+from tautolog.core.log.corruption import aside
+from tautolog.core.log.corruption.integrity import Watch
 from tautolog.core.log.epochs import EpochCache
-from tautolog.core.log.integrity import Watch
 from tautolog.core.metadata import records
 from tautolog.core.metadata.doubts import NO_DOUBTS, DoubtfulElection, Doubts
-from tautolog.core.partition.aside_records import AsideRecords
+from tautolog.core.partition.cleanup.leftovers import AT_ONCE, Leftovers
 from tautolog.core.partition.folders import Folders, folder_of
-from tautolog.core.partition.leftovers import AT_ONCE, Leftovers
+from tautolog.core.partition.losses.aside_records import AsideRecords
 from tautolog.core.runtime.limits import NodeLimits
 from tautolog.core.runtime.node import Answer, Failure, FailureKind
 from tautolog.protocol.errors import ErrorCode

@@ -13,7 +13,7 @@ from support.draws import drawn
 from support.sizes import size
 from tautolog.core.configs.throttles import LEADER_RATE, LEADER_REPLICAS
 from tautolog.core.log.config import LogConfig
-from tautolog.core.partition.followers import EXPECTED_MS, Followers
+from tautolog.core.partition.leader.followers import EXPECTED_MS, Followers
 from tautolog.core.partition.throttles import LOOK_AGAIN_MS, PORTION_MS, Throttle
 from tautolog.core.runtime.limits import NodeLimits
 from tautolog.core.runtime.node import Durable

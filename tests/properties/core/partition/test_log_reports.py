@@ -14,8 +14,8 @@ from support.sizes import size
 from tautolog.core.metadata.doubts import NO_DOUBTS, Doubts, Loss, LostReplica
 from tautolog.core.metadata.image import PartitionImage
 from tautolog.core.metadata.records import RegisterBrokerRecord
-from tautolog.core.partition import synced_ends
-from tautolog.core.partition.reports import AT_ONCE, MOST_EPOCHS, LogReports
+from tautolog.core.partition.losses import synced_ends
+from tautolog.core.partition.losses.reports import AT_ONCE, MOST_EPOCHS, LogReports
 from tautolog.core.runtime.node import Answer, Failure, FailureKind
 from tautolog.protocol.errors import ErrorCode
 from tautolog.protocol.messages.report_logs import ReportLogsResponse

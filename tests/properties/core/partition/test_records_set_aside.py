@@ -11,14 +11,14 @@ import pytest
 
 from support.broker.runtime import FakeRuntime
 from tautolog.core.configs import effective
-from tautolog.core.log import aside
-from tautolog.core.log.scan import PIECE
-from tautolog.core.log.segment import LOG, file_name
+from tautolog.core.log.corruption import aside
+from tautolog.core.log.segments.scan import PIECE
+from tautolog.core.log.segments.segment import LOG, file_name
 from tautolog.core.metadata.doubts import NO_DOUBTS, DoubtfulElection, Doubts
 from tautolog.core.metadata.image import PartitionImage
 from tautolog.core.metadata.records import RegisterBrokerRecord, TopicRecord
-from tautolog.core.partition.aside_records import LOOK_MS, AsideRecords
 from tautolog.core.partition.folders import Folders, folder_of
+from tautolog.core.partition.losses.aside_records import LOOK_MS, AsideRecords
 from tautolog.core.partition.partition import Partition
 from tautolog.core.runtime.problems import SEVERITIES
 from tautolog.protocol.records.record import build

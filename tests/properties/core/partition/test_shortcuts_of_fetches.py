@@ -12,8 +12,8 @@ from support.broker.placed_partitions import Placed, place
 from support.draws import drawn
 from support.sizes import size
 from tautolog.core.log.config import LogConfig
-from tautolog.core.partition.fetches import Fetches
-from tautolog.core.partition.reads import read_partition
+from tautolog.core.partition.fetch.fetches import Fetches
+from tautolog.core.partition.fetch.reads import read_partition
 from tautolog.core.quotas import Quotas
 from tautolog.core.runtime.limits import SHIPPED
 from tautolog.core.runtime.node import Reply, Request

@@ -13,12 +13,12 @@ import pytest
 from support.broker.runtime import FakeRuntime
 from support.draws import drawn
 from support.sizes import size
-from tautolog.core.log import aside
+from tautolog.core.log.corruption import aside
 from tautolog.core.metadata.doubts import NO_DOUBTS, DoubtfulElection, Doubts
 from tautolog.core.metadata.records import RegisterBrokerRecord
-from tautolog.core.partition.cuts import AGAIN_MS, cut_aside
-from tautolog.core.partition.reports import LogReports
-from tautolog.core.partition.shortening import Shortening
+from tautolog.core.partition.follower.divergence import Shortening
+from tautolog.core.partition.follower.truncation import AGAIN_MS, cut_aside
+from tautolog.core.partition.losses.reports import LogReports
 from tautolog.protocol.records.record import build
 
 END = 5

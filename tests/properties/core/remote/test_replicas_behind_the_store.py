@@ -13,7 +13,7 @@ from support.sizes import size
 from support.storage.log_history import IDEMPOTENT
 from support.tiered.remote_contents import check_producers
 from support.tiered.tiered_broker import TOPIC, TieredBroker
-from tautolog.core.log import aside
+from tautolog.core.log.corruption import aside
 from tautolog.core.log.log import Log
 from tautolog.core.remote import keys
 from tautolog.core.runtime.store_calls import Get, ListObjects

@@ -16,10 +16,10 @@ from support.sizes import size
 from support.storage.log_history import History
 from support.storage.memory_disk import MemoryDisk
 from tautolog.common.steps import finish
-from tautolog.core.log import checkpoint
-from tautolog.core.log.compaction import CLEANED
+from tautolog.core.log.checkpoints import checkpoint
+from tautolog.core.log.compaction.cleaner import CLEANED
 from tautolog.core.log.config import LogConfig
-from tautolog.core.log.integrity import Watch
+from tautolog.core.log.corruption.integrity import Watch
 from tautolog.core.partition.partition import Partition
 from tautolog.core.repair import copies, repairs, scrubber
 from tautolog.core.runtime.node import Answer, Failure, FailureKind

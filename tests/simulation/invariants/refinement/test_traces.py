@@ -13,7 +13,7 @@ from tautolog.campaign.profiles import PROFILES
 from tautolog.campaign.run import run_seed
 from tautolog.cli.evidence.conform import conform
 from tautolog.cli.evidence.simulate import simulate
-from tautolog.core.log.producers import ProducerStates
+from tautolog.core.log.producers.states import ProducerStates
 from tautolog.invariants.choice import Checks
 from tautolog.invariants.refinement import groups
 from tautolog.protocol.errors import ErrorCode

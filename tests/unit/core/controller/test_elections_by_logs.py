@@ -8,14 +8,14 @@ from tautolog.core.controller.by_logs import ByLogs
 from tautolog.core.controller.disks import handed_over
 from tautolog.core.controller.last_followers import LastFollowers
 from tautolog.core.controller.partitions import UNCLEAN
-from tautolog.core.log import aside
+from tautolog.core.log.corruption import aside
 from tautolog.core.log.log import Log
-from tautolog.core.log.segment import LOG, file_name
+from tautolog.core.log.segments.segment import LOG, file_name
 from tautolog.core.metadata import data_version, disks
 from tautolog.core.metadata.doubts import NO_DOUBTS
-from tautolog.core.partition import notes
-from tautolog.core.partition.fetcher import Fetcher
-from tautolog.core.partition.notes import PAUSE_MS, Notes
+from tautolog.core.partition.follower.fetcher import Fetcher
+from tautolog.core.partition.losses import notes
+from tautolog.core.partition.losses.notes import PAUSE_MS, Notes
 from tautolog.core.partition.replicas import OPEN_AGAIN_MS
 from tautolog.core.replication.elections import Rules
 from tautolog.core.runtime.node import Failure, FailureKind
@@ -309,7 +309,7 @@ def test_tail_may_be_acknowledged_if_the_notes_of_the_commits_are_lost(spoil):
 
 
 def test_notes_of_the_commits_stay_small_and_complete(monkeypatch):
-    monkeypatch.setattr("tautolog.core.log.manifest.SPARE_BYTES", 0)
+    monkeypatch.setattr("tautolog.core.log.checkpoints.manifest.SPARE_BYTES", 0)
     world = World(partitions=2)
     for _ in range(20):
         world.write(1)
@@ -447,7 +447,7 @@ def test_next_controller_gets_the_first_partitions_first(monkeypatch):
         return report(by_logs, body)
 
     monkeypatch.setattr(ByLogs, "report", noting)
-    monkeypatch.setattr("tautolog.core.partition.reports.AT_ONCE", 1)
+    monkeypatch.setattr("tautolog.core.partition.losses.reports.AT_ONCE", 1)
     world.processes[1].start()
     assert world.run(10_000, lambda: len(heard.get(epoch, ())) >= 4)
     world.controller().step(lambda _: world.controller().broker.quorum.resign())

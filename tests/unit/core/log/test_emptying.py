@@ -6,8 +6,8 @@ import pytest
 
 from support.sizes import seeds
 from support.storage.logs import FOLDER, PowerGone, Seeded, TryLog, at, everything
-from tautolog.core.log import aside
-from tautolog.core.log.integrity import Watch
+from tautolog.core.log.corruption import aside
+from tautolog.core.log.corruption.integrity import Watch
 from tautolog.core.log.log import Log
 from tautolog.core.runtime.ports import StorageError
 

@@ -7,12 +7,12 @@ import pytest
 from support.sizes import seeds
 from support.storage.logs import FOLDER, Seeded, TryLog, at, everything
 from tautolog.common.steps import finish
-from tautolog.core.log import aside
-from tautolog.core.log.checkpoint import FILE, Checkpoint
-from tautolog.core.log.compaction import CLEANED, WAIT
-from tautolog.core.log.integrity import DamagedData, Watch
+from tautolog.core.log.checkpoints.checkpoint import FILE, Checkpoint
+from tautolog.core.log.compaction.cleaner import CLEANED, WAIT
+from tautolog.core.log.compaction.rewriting import emptied
+from tautolog.core.log.corruption import aside
+from tautolog.core.log.corruption.integrity import DamagedData, Watch
 from tautolog.core.log.log import Log
-from tautolog.core.log.rewriting import emptied
 from tautolog.core.quorum import state
 from tautolog.net.disk.storage import replacements
 from tautolog.protocol.records.batch import parse

@@ -6,7 +6,7 @@ import pytest
 
 from support.cycles import no_exception_in_a_cycle
 from support.storage.logs import TryLog, everything, offsets
-from tautolog.core.log.index import OffsetIndex, TimeIndex
+from tautolog.core.log.segments.index import OffsetIndex, TimeIndex
 from tautolog.core.runtime.ports import StorageError
 
 

@@ -4,9 +4,9 @@ import pytest
 
 from support.storage.logs import FOLDER, TryLog, at
 from tautolog.common.steps import finish
-from tautolog.core.log.checkpoint import FILE
+from tautolog.core.log.checkpoints.checkpoint import FILE
+from tautolog.core.log.corruption.survey import surveying
 from tautolog.core.log.log import Log
-from tautolog.core.log.survey import surveying
 from tautolog.core.runtime.ports import StorageError
 from tautolog.protocol.errors import ErrorCode
 from tautolog.protocol.records.batch import HEADER_SIZE

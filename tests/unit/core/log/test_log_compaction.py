@@ -5,7 +5,7 @@ import random
 import pytest
 
 from support.storage.logs import FOLDER, TryLog, at, compressed, everything, sealed
-from tautolog.core.log import compaction
+from tautolog.core.log.compaction import cleaner as compaction
 from tautolog.core.runtime.limits import NodeLimits
 from tautolog.core.runtime.ports import StorageError
 from tautolog.protocol.records.batch import check, parse

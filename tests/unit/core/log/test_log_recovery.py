@@ -5,9 +5,9 @@ import contextlib
 import pytest
 
 from support.storage.logs import FOLDER, TryLog, everything
-from tautolog.core.log.checkpoint import FILE, Checkpoint
+from tautolog.core.log.checkpoints.checkpoint import FILE, Checkpoint
+from tautolog.core.log.checkpoints.recovery_work import BATCH_COST
 from tautolog.core.log.epochs import FILE as EPOCHS_FILE
-from tautolog.core.log.work import BATCH_COST
 from tautolog.core.runtime.ports import StorageError, SyncFailed
 from tautolog.protocol.records.record import build
 

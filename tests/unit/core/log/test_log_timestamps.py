@@ -3,7 +3,7 @@
 import pytest
 
 from support.storage.logs import TryLog, appended_at, compressed
-from tautolog.core.log.lookup import TimestampOffset
+from tautolog.core.log.segments.lookup import TimestampOffset
 from tautolog.protocol.records.record import Record
 
 

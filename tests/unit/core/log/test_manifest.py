@@ -8,11 +8,11 @@ import pytest
 from support.sizes import seeds, size
 from support.storage.logs import START, Seeded
 from tautolog.common.steps import finish
-from tautolog.core.log import aside
+from tautolog.core.log.checkpoints.manifest import Manifest, Note, read
 from tautolog.core.log.config import LogConfig
-from tautolog.core.log.integrity import Watch
+from tautolog.core.log.corruption import aside
+from tautolog.core.log.corruption.integrity import Watch
 from tautolog.core.log.log import Log
-from tautolog.core.log.manifest import Manifest, Note, read
 from tautolog.core.runtime.ports import StorageError
 from tautolog.protocol.records.batch import assign, parse
 from tautolog.protocol.records.record import build

@@ -5,7 +5,7 @@ import struct
 import pytest
 
 from support.storage.logs import TryLog
-from tautolog.core.log.producers import ProducerBatch, ProducerStates
+from tautolog.core.log.producers.states import ProducerBatch, ProducerStates
 from tautolog.protocol.errors import ErrorCode
 from tautolog.protocol.records.batch import assign, parse
 from tautolog.protocol.records.control import ControlType, EndMarker, build_end_marker

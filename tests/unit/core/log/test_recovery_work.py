@@ -6,10 +6,10 @@ from support.clusters.cluster_world import ClusterWorld
 from support.storage.logs import START, TryLog, everything
 from tautolog.common.steps import FILE
 from tautolog.core.log import log as log_module
-from tautolog.core.log import work as work_module
+from tautolog.core.log.checkpoints import recovery_work as work_module
+from tautolog.core.log.checkpoints.recovery_work import BATCH_COST, RecoveryWork
 from tautolog.core.log.config import LogConfig
 from tautolog.core.log.log import Log
-from tautolog.core.log.work import BATCH_COST, RecoveryWork
 from tautolog.core.runtime.limits import NodeLimits
 from tautolog.protocol.records.batch import assign, parse
 from tautolog.protocol.records.record import build

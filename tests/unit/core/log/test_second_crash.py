@@ -5,8 +5,8 @@ from contextlib import suppress
 import pytest
 
 from support.storage.logs import FOLDER, Seeded, TryLog, everything
-from tautolog.core.log.dropping import StillThere
 from tautolog.core.log.log import Log
+from tautolog.core.log.retention.deletion import StillThere
 
 OUTCOMES = range(30)
 

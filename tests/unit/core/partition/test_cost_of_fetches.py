@@ -5,8 +5,8 @@ import pytest
 from support.broker.small_broker import SmallBroker, batch, found
 from support.calls import calls
 from support.clusters.cluster_world import ClusterWorld
-from tautolog.core.partition.fetcher import Fetcher
-from tautolog.core.partition.followers import Followers
+from tautolog.core.partition.follower.fetcher import Fetcher
+from tautolog.core.partition.leader.followers import Followers
 
 
 def with_topic(partitions):

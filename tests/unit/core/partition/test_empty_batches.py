@@ -3,7 +3,7 @@
 import pytest
 
 from support.tiered.tiered_cluster import TIERED, TOPIC, TieredCluster, fetch_request, offsets_of, value_of
-from tautolog.core.partition import reads
+from tautolog.core.partition.fetch import reads
 from tautolog.protocol.records.batch import batches
 
 KEYS = b"abzczzzzzzzzdzze"

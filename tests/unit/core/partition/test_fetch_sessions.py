@@ -1,7 +1,7 @@
 import pytest
 
 from support.broker.small_broker import SmallBroker, batch, found
-from tautolog.core.partition.sessions import EVICTION_MS
+from tautolog.core.partition.fetch.sessions import EVICTION_MS
 from tautolog.protocol.errors import ErrorCode
 
 SIZE = len(batch())

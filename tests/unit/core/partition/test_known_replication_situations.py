@@ -3,7 +3,7 @@
 import pytest
 
 from support.clusters.operated_cluster import TOPIC, OperatedCluster
-from tautolog.core.partition.fetches import BY_RACK
+from tautolog.core.partition.fetch.fetches import BY_RACK
 from tautolog.protocol.errors import ErrorCode
 from tautolog.protocol.messages.fetch import FetchPartition, FetchRequest, FetchTopic
 

@@ -7,7 +7,7 @@ import pytest
 
 from support.broker.small_broker import START, SmallBroker, batch
 from support.storage.logs import compressed, sealed
-from tautolog.core.log import compaction
+from tautolog.core.log.compaction import cleaner as compaction
 from tautolog.core.runtime.limits import NodeLimits
 from tautolog.protocol.errors import ErrorCode
 from tautolog.protocol.messages.produce import PartitionProduceData, ProduceRequest, TopicProduceData

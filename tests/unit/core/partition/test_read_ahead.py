@@ -4,7 +4,7 @@ import pytest
 
 from support.broker.small_broker import SmallBroker, batch, found
 from support.storage.logs import TryLog, offsets
-from tautolog.core.partition import read_ahead
+from tautolog.core.partition.fetch import read_ahead
 from tautolog.core.runtime.limits import NodeLimits
 from tautolog.protocol.errors import ErrorCode
 

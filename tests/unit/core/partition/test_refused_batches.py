@@ -3,7 +3,7 @@
 import pytest
 
 from support.broker.whole_broker import WholeBroker
-from tautolog.core.partition import refused
+from tautolog.core.partition.produce import refused
 from tautolog.protocol.errors import ErrorCode
 from tautolog.protocol.records.record import build
 from tautolog.sim import requests

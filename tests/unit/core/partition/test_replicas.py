@@ -3,7 +3,7 @@ import pytest
 from support.broker.small_broker import START, SmallBroker, batch
 from support.broker.whole_broker import WholeBroker
 from support.storage.logs import Seeded
-from tautolog.core.log import manifest
+from tautolog.core.log.checkpoints import manifest
 from tautolog.core.log.log import Log
 from tautolog.core.metadata.image import Topic
 from tautolog.core.partition.folders import Folders, folder_of

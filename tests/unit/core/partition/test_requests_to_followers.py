@@ -5,7 +5,7 @@ from __future__ import annotations
 import pytest
 
 from support.clusters.cluster_world import ClusterWorld
-from tautolog.core.partition.fetches import BY_RACK
+from tautolog.core.partition.fetch.fetches import BY_RACK
 from tautolog.protocol.errors import ErrorCode
 from tautolog.protocol.messages.fetch import FetchRequest
 from tautolog.protocol.messages.list_offsets import ListOffsetsPartition, ListOffsetsRequest, ListOffsetsTopic

@@ -4,7 +4,7 @@ import pytest
 
 from support.clusters.damaged_cluster import DamagedCluster
 from tautolog.common.steps import finish
-from tautolog.core.log.cleaning import Due
+from tautolog.core.log.compaction.rounds import Due
 from tautolog.sim import probes
 
 

@@ -7,11 +7,11 @@ from support.broker.small_broker import SmallBroker, batch
 from support.clusters.damaged_cluster import DamagedCluster
 from support.storage.logs import Seeded
 from support.tiered.tiered_cluster import TOPIC, TieredCluster
-from tautolog.core.log import aside
-from tautolog.core.log.aside import Reason
+from tautolog.core.log.corruption import aside
+from tautolog.core.log.corruption.aside import Reason
 from tautolog.core.metadata.image import MOST_DELETED_TOPICS, Image
 from tautolog.core.metadata.records import RemoveTopicRecord, TopicRecord
-from tautolog.core.partition.cuts import cut_aside
+from tautolog.core.partition.follower.truncation import cut_aside
 from tautolog.net.monitor.metrics import Metrics
 from tautolog.protocol.errors import ErrorCode
 from tautolog.protocol.messages.discard_set_aside import DiscardSetAsideRequest

@@ -4,7 +4,7 @@ import pytest
 
 from support.broker.piped_broker import PipedBroker
 from support.broker.stepper import WALL_MS
-from tautolog.core.partition import shared_reads
+from tautolog.core.partition.fetch import shared_reads
 from tautolog.protocol.codec import decode_response, encode_response
 from tautolog.protocol.errors import ErrorCode
 from tautolog.protocol.messages.api_keys import DELETE_RECORDS, FETCH, PRODUCE

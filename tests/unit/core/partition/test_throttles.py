@@ -6,7 +6,7 @@ import pytest
 
 from support.clusters.cluster_world import ClusterWorld
 from tautolog.core.configs.definitions import Resource
-from tautolog.core.partition import followers
+from tautolog.core.partition.leader import followers
 from tautolog.protocol.messages.create_topics import CreatableReplicaAssignment, CreatableTopic, CreateTopicsRequest
 from tautolog.protocol.messages.describe_configs import DescribeConfigsRequest, DescribeConfigsResource
 from tautolog.sim import requests

@@ -4,7 +4,7 @@ import pytest
 
 from support.tiered.tiered_cluster import MIB, TIERED, TOPIC, TieredCluster, fetch_request, offsets_of, value_of
 from tautolog.core.configs.definitions import Resource
-from tautolog.core.partition import reads
+from tautolog.core.partition.fetch import reads
 from tautolog.core.remote import cache, keys
 from tautolog.core.runtime.store_calls import Get
 from tautolog.protocol.errors import ErrorCode

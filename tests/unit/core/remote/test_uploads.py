@@ -6,8 +6,8 @@ from support.broker.stepper import WALL_MS
 from support.tiered.tiered_cluster import TOPIC, TieredCluster, value_of
 from tautolog.common.steps import finish
 from tautolog.core.disk_state import DiskProblem, DiskProblemKind
-from tautolog.core.log.aborted import Aborted
-from tautolog.core.log.producers import ProducerStates
+from tautolog.core.log.producers.aborted import Aborted
+from tautolog.core.log.producers.states import ProducerStates
 from tautolog.core.metadata.publisher import Metadata
 from tautolog.core.remote import keys, tiering, uploads
 from tautolog.core.remote.objects import PartitionDescription, decode_published, decode_state

@@ -1,0 +1,122 @@
+"""The checkpoint of a log: a small file that lists its segments, and says where the scan of the log starts after a crash.
+
+It is written when all data below its recovery point is durable. It is a text with one name and its numbers in each line.
+The last line has a checksum. If the file is missing or damaged, the whole log is scanned.
+"""
+
+from __future__ import annotations
+
+from bisect import bisect_right
+from collections.abc import Sequence
+from typing import Any, Final, NamedTuple
+
+from tautolog.core.log.segments.segment import Segment
+from tautolog.protocol.messages._base import Buffer
+from tautolog.protocol.records.crc32c import crc32c
+
+FILE: Final = "log-checkpoint"
+_VERSION: Final = 0
+_LISTS: Final = "segments", "sizes", "rewritten", "swapping"
+
+
+class Checkpoint(NamedTuple):
+    """The recovery point of a log, and the offsets that must survive a restart.
+
+    The recovery point is the offset up to which batches, indexes, epochs and producer states are synced. It is at
+    `position` in the segment that starts at `segment`. At this point, the index files had `index_entries` and
+    `time_entries` entries. The largest timestamp was `max_timestamp`, in the batch that ends with `max_offset`.
+    """
+
+    start_offset: int = 0
+    high_watermark: int = 0
+    recovery_point: int = 0
+    segment: int = 0
+    position: int = 0
+    index_entries: int = 0
+    time_entries: int = 0
+    max_timestamp: int = -1
+    max_offset: int = 0
+    snapshot: int = -1
+    """The offset of the producer snapshot for the recovery point, or -1 if there were no producers."""
+    cleaned_to: int = 0
+    """The first offset that the cleaner has not processed."""
+    discarded_to: int = 0
+    """If not 0, the log is empty, and all segment files must go (`emptying`). The value is the offset at which these
+    files ended."""
+    segments: tuple[int, ...] = ()
+    """The base offsets of the segments up to `segment` (`listing`). A checkpoint from before data version 5 has none."""
+    sizes: tuple[int, ...] = ()
+    """The size of each segment in `segments`, in bytes. A size counts only for a segment before `segment`, and not
+    while a swap is announced."""
+    rewritten: tuple[int, ...] = ()
+    """The base offsets of the segments with `Segment.rewritten`. The size does not tell them apart: the file from
+    before a merge can have the same size, but it ends too early."""
+    swapping: tuple[int, ...] = ()
+    """The segments that a rewritten file is about to replace, or has just replaced."""
+    copying: int = 0
+    """If not 0, rewritten files that are not announced are from a repair that has not ended. They replace nothing, and can go."""
+    shortenings: int = 0
+    """How often the log has given up records below the end in the manifest. That end counts only with the same number."""
+    last_epoch: int = 0
+    """The leader epoch of the record before the recovery point, if known. A file of the epochs that lacks it is an older one."""
+    number: int = 0
+    """A number that grows with each checkpoint of a log, so that a checkpoint from an older copy of the directory does
+    not replace a newer one."""
+
+    def scanning_from(self, base_offset: int, *, snapshot: int) -> Checkpoint:
+        """Return a checkpoint for the same log that requires a scan from the start of this segment."""
+        kept = bisect_right(self.segments, base_offset)
+        return self._replace(
+            recovery_point=base_offset,
+            segment=base_offset,
+            position=0,
+            index_entries=0,
+            time_entries=0,
+            max_timestamp=-1,
+            max_offset=base_offset,
+            snapshot=snapshot,
+            segments=self.segments[:kept],
+            sizes=self.sizes[:kept],
+            rewritten=tuple(base for base in self.rewritten if base < base_offset),
+            last_epoch=0,
+        )
+
+    def listing(self, segments: Sequence[Segment]) -> Checkpoint:
+        """Return this checkpoint with the list of these segments."""
+        kept = [one for one in segments if one.base_offset <= self.segment]
+        sizes = (max(one.size, one.listed_size) if one.base_offset < self.segment else 0 for one in kept)
+        return self._replace(
+            segments=tuple(one.base_offset for one in kept),
+            sizes=tuple(sizes),
+            rewritten=tuple(one.base_offset for one in kept if one.rewritten),
+        )
+
+    def voids(self, snapshot: int) -> bool:
+        """If the checkpoint knows no producers, earlier snapshots are from records that the log has given up."""
+        return self.snapshot < 0 < self.recovery_point and snapshot <= self.recovery_point
+
+    def encode(self) -> bytes:
+        """Return the content of the file."""
+        lines = [f"version {_VERSION}\n"]
+        for name, value in self._asdict().items():
+            if value or name not in {"discarded_to", "copying", "shortenings", "last_epoch", "number", *_LISTS}:
+                lines.append(f"{name} {','.join(map(str, value)) if name in _LISTS else value}\n")
+        text = "".join(lines).encode()
+        return text + f"crc32c {crc32c(text)}\n".encode()
+
+    @classmethod
+    def decode(cls, content: Buffer) -> Checkpoint | None:
+        """Return the checkpoint in a file, or None if the file is damaged or has another version."""
+        text, separator, last = bytes(content).rpartition(b"crc32c ")
+        try:
+            if not separator or int(last) != crc32c(text):
+                return None
+            fields: dict[str, Any] = {
+                name: tuple(map(int, value.split(","))) if name in _LISTS else int(value)
+                for name, value in (line.split(" ") for line in text.decode().splitlines())
+            }
+            if fields.pop("version") != _VERSION:
+                return None
+            return cls(**fields)
+        except (ValueError, KeyError, TypeError):
+            return None

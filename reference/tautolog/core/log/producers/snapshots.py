@@ -1,0 +1,69 @@
+"""The snapshots of a log: files with the states of its producers at an offset. Recovery reads the batches after the newest one only.
+
+So after a crash, a broker recognises the retries of an idempotent producer, even if retention has deleted the original batch. Only a
+power cut during this deletion can make it forget the producer.
+"""
+
+from __future__ import annotations
+
+from collections.abc import Container, Iterable
+
+from tautolog.core.log.producers.states import ProducerStates, without_aborted
+from tautolog.core.log.segments.segment import SNAPSHOT, file_name
+from tautolog.core.runtime.ports import Storage
+
+
+class Snapshots:
+    """The snapshots in one folder, by their `offsets`. `newest` is current unless `producers.changed`, or -1."""
+
+    def __init__(self, storage: Storage, folder: str, offsets: Iterable[int] = (), newest: int = -1) -> None:
+        self.offsets = list(offsets)
+        self.newest = newest
+        self._storage = storage
+        self._folder = folder
+
+    def write(self, offset: int, producers: ProducerStates) -> None:
+        """Write the states at this offset."""
+        self._storage.replace(self._path(offset), producers.encode())
+        producers.changed = False
+        self.newest = offset
+        if offset not in self.offsets:
+            self.offsets.append(offset)
+
+    def remove_old(self, end_offset: int, needed: int, others: Container[int] = ()) -> None:
+        """Keep the last two, `others`, and `needed`: the one of a checkpoint that a recovery may find.
+
+        It can be older, because a snapshot stays when its checkpoint is given up for records that are not committed.
+        """
+        valid = sorted(offset for offset in self.offsets if offset <= end_offset)
+        kept = [offset for offset in valid if offset == needed or offset in others or offset in valid[-2:]]
+        staying = set(kept)
+        self.remove(offset for offset in self.offsets if offset not in staying)
+        self.offsets = kept
+
+    def remove_below(self, first_offset: int) -> None:
+        """Delete the snapshots that the log cannot continue, because its first segment begins later."""
+        self.remove(offset for offset in self.offsets if offset < first_offset)
+        self.offsets = [offset for offset in self.offsets if offset >= first_offset]
+
+    def remove_above(self, end_offset: int) -> None:
+        """Delete the snapshots of batches that a truncation will remove."""
+        for offset in [offset for offset in self.offsets if offset > end_offset]:
+            self._storage.remove(self._path(offset))
+            self.offsets.remove(offset)
+
+    def remove(self, offsets: Iterable[int]) -> None:
+        """Delete the files of these offsets."""
+        for offset in offsets:
+            self._storage.remove(self._path(offset))
+
+    def forget_aborted(self, markers: set[int]) -> None:
+        """Remove aborted transactions with these markers from all snapshots."""
+        for offset in self.offsets:
+            path = self._path(offset)
+            content = without_aborted(self._storage.read(path, 0, self._storage.size(path)), markers)
+            if content is not None:
+                self._storage.replace(path, content)
+
+    def _path(self, offset: int) -> str:
+        return file_name(self._folder, offset, SNAPSHOT)

@@ -1,0 +1,69 @@
+"""Decides which segments retention deletes: whole segments, the oldest first.
+
+A segment is deleted if it is below the start offset, if the log has `retention.bytes` without it, or if its newest
+record is older than `retention.ms`. The last segment can be deleted, too. The log is then empty, and the next record
+gets the next offset. A segment without timestamps is as old as its last append.
+"""
+
+from __future__ import annotations
+
+from collections.abc import Sequence
+from typing import Final
+
+from tautolog.common.steps import ENTRY
+from tautolog.core.log.config import LogConfig
+from tautolog.core.log.segments.segment import Segment
+from tautolog.core.runtime.slices import Work
+
+FUTURE_MS: Final = 60 * 60 * 1000
+"""A timestamp that is further ahead is reported. By default, producers cannot write one."""
+
+
+def count_expired(
+    segments: Sequence[Segment],
+    config: LogConfig,
+    now_ms: int,
+    start_offset: int,
+    end_offset: int,
+    high_watermark: int,
+) -> int:
+    """Return how many of the first segments can be deleted. Records at or above `high_watermark` are kept."""
+    count = 0
+    while count + 1 < len(segments) and segments[count + 1].base_offset <= start_offset:
+        count += 1
+    if not config.deletes:
+        return count
+    ends = [*(segment.base_offset for segment in segments[1:]), end_offset]
+
+    def deletable(index: int) -> bool:
+        return (
+            index < len(segments)
+            and ends[index] <= high_watermark
+            and (index + 1 < len(segments) or segments[index].size > 0)
+        )
+
+    if config.retention_bytes >= 0:
+        excess = sum(segment.size for segment in segments[count:]) - config.retention_bytes
+        while deletable(count) and excess >= segments[count].size:
+            excess -= segments[count].size
+            count += 1
+    if config.retention_ms >= 0:
+        while deletable(count) and now_ms - newest_ms(segments[count]) > config.retention_ms:
+            count += 1
+    return count
+
+
+def loading_candidates(segments: Sequence[Segment], config: LogConfig, now_ms: int, first: int) -> Work:
+    """Read the timestamps that `count_expired` will need, from the segment with the index `first` on."""
+    if config.deletes and config.retention_ms >= 0:
+        for segment in segments[first:]:
+            yield from segment.loading_times()
+            yield ENTRY
+            if now_ms - newest_ms(segment) <= config.retention_ms:
+                return
+
+
+def newest_ms(segment: Segment) -> int:
+    """Return the largest timestamp in a segment, or the time of its last append."""
+    timestamp = segment.largest[0]
+    return timestamp if timestamp >= 0 else segment.modified_ms

@@ -1,0 +1,303 @@
+"""The folders of partitions that the metadata does not give to this broker. One is deleted only with one of two proofs.
+
+* The metadata remembers that its topic was deleted. That it does not know the topic proves nothing: it may be from an old copy.
+* The leader of the partition says that it has these records, durable and intact (`repair/confirming.py`). The end of a move does not prove
+  that: the new replicas may have copied a leader that had lost records, or may have lost records themselves since. A leader of release 0.4
+  or older says it without a sync, so the folder stays until a newer one leads.
+
+Any other folder with records stays where it is, and counts as set aside. It is not renamed, so it is used again if the mistake is corrected.
+So does one whose checkpoint counts records that are gone: if the metadata is gone with them, nothing else would name the loss.
+
+To have the records means to have their offsets in the same epoch. For a replica that was in sync, only those below its high watermark
+count. Records that the leader lacks are set aside, also if the replica is moved back.
+"""
+
+from __future__ import annotations
+
+from collections.abc import Callable
+from copy import copy
+from functools import partial
+from typing import Final, cast
+
+import attrs
+
+from tautolog.common.steps import ENTRY, FILE
+from tautolog.core.log.config import LogConfig
+from tautolog.core.log.corruption import aside
+from tautolog.core.log.corruption.aside import SetAsideRecords
+from tautolog.core.log.corruption.integrity import Watch
+from tautolog.core.log.epochs import EpochCache
+from tautolog.core.log.log import Log
+from tautolog.core.metadata import data_version
+from tautolog.core.metadata.image import PartitionImage, RegisteredBroker, Topic
+from tautolog.core.metadata.publisher import Metadata
+from tautolog.core.partition.folders import Folders
+from tautolog.core.partition.losses.aside_records import AsideRecords
+from tautolog.core.partition.losses.notes import may_be_acknowledged
+from tautolog.core.partition.partition import Partition, ReturnedLog
+from tautolog.core.runtime.node import CONTROLLERS, Answer, Durable, Outcome
+from tautolog.core.runtime.ports import StorageError
+from tautolog.core.runtime.protections import Protection
+from tautolog.core.runtime.runtime import Runtime
+from tautolog.core.runtime.slices import Work
+from tautolog.protocol.messages import api_keys
+from tautolog.protocol.messages.offset_for_leader_epoch import (
+    OffsetForLeaderEpochRequest,
+    OffsetForLeaderEpochResponse,
+    OffsetForLeaderPartition,
+    OffsetForLeaderTopic,
+)
+
+ASK: Final = api_keys.OFFSET_FOR_LEADER_EPOCH, (4, 4)
+CHANNEL: Final = "leftovers"
+ANSWER_MS: Final = 2000
+AGAIN_MS: Final = 200
+AT_ONCE: Final = 500
+SYNCS_SINCE_VERSION: Final = 5
+"""The data version from which a leader syncs its log before it tells a former replica what it has."""
+
+
+@attrs.define
+class _Log:
+    """What the folder of a removed replica has. `in_sync` says that it had no committed record that its leader lacked."""
+
+    epochs: EpochCache
+    start_offset: int
+    high_watermark: int
+    end_offset: int
+    in_sync: bool
+    compacted: bool
+    shared_to: int
+    """The leader lacks the records from this offset on. The next question is about the epoch before it."""
+    unsynced_in: int = -1
+    """The broker epoch of a leader that has these records, but is of an older release and cannot say that they are
+    synced. It is not asked again in this epoch."""
+
+
+class Leftovers:
+    """`folders` has each such folder of this broker, with its log if that has been read."""
+
+    def __init__(
+        self,
+        runtime: Runtime,
+        metadata: Metadata,
+        folders: Folders,
+        records: AsideRecords,
+        watch: Watch,
+        log_config: Callable[[Topic], LogConfig],
+        node_id: int,
+    ) -> None:
+        self.folders: dict[str, _Log | None] = {}
+        self.undecided: dict[str, None] = {}
+        """The folders that wait to be read, or for the answer of a leader."""
+        self._runtime = runtime
+        self._metadata = metadata
+        self._deleter = folders
+        self._records = records
+        self._watch = watch
+        self._log_config = log_config
+        self._node_id = node_id
+        self._lacked: dict[str, int] = {}
+        """The folders with records that their leader has lacked, and that may have been acknowledged, with their first offset."""
+        self._busy = False
+        self._calls = 0
+
+    def add(self, folder: str, log: Log | None = None, *, in_sync: bool = False) -> None:
+        """Decide about a folder, also if that was done before. `log` is its log, which the caller has abandoned."""
+        if log is not None or folder not in self.folders:
+            # The recovery of a half emptied log sets its records aside.
+            self.folders[folder] = None if log is None or log.is_emptying else _describe(log, in_sync=in_sync)
+        if (known := self.folders[folder]) is not None:
+            known.shared_to = known.end_offset
+        self.undecided[folder] = None
+        deletes = self._is_deleted(folder) or (known is not None and known.start_offset == known.end_offset)
+        if Protection.SET_ASIDE in self._runtime.without:
+            deletes = deletes or log is not None
+        if deletes:
+            self._delete(folder)
+        else:
+            self._work_after(0)
+
+    def remove(self, folder: str) -> None:
+        """The folder is that of a replica of this broker again, or it is gone."""
+        if folder in self.folders:
+            del self.folders[folder]
+            self.undecided.pop(folder, None)
+            self._records.entries.pop(folder, None)
+
+    def opened(self, partition: Partition, state: PartitionImage) -> None:
+        """Keep the doubt about a folder that is moved back, because the metadata has none about a partition with one replica."""
+        log = partition.log
+        joins_only_replica = self._node_id in state.adding and len(state.replicas) - len(state.adding) == 1
+        joins_only_replica = joins_only_replica and state.leader not in state.adding  # else the move has had a failover
+        lacked_from = self._lacked.pop(log.folder, log.end_offset)
+        lacked = lacked_from < log.end_offset
+        if (lacked or self._node_id in state.adding) and log.start_offset < log.end_offset:
+            end = log.epochs.epoch_at(log.end_offset - 1), log.end_offset
+            partition.returned_with = ReturnedLog(end, lacked_from, acknowledged=lacked or joins_only_replica)
+
+    def _delete(self, folder: str) -> None:
+        self._lacked.pop(folder, None)
+        self.remove(folder)
+        self._deleter.delete(folder)
+
+    def _is_deleted(self, folder: str) -> bool:
+        return _named(folder)[1] in self._metadata.image.deleted_topics
+
+    def _topic_of(self, folder: str) -> tuple[Topic | None, int]:
+        _, topic_id, index = _named(folder)
+        topic = self._metadata.image.by_id.get(topic_id)
+        return topic if topic is not None and index < len(topic.partitions) else None, index
+
+    def _work_after(self, delay_ms: int) -> None:
+        if self.undecided and not self._busy:
+            self._busy = True
+            self._runtime.after(delay_ms, self._begin)
+
+    def _begin(self) -> None:
+        self._runtime.slices.start("the check of folders without a replica", self._working(), self._ended)
+
+    def _ended(self) -> None:
+        if not self._calls:
+            self._busy = False
+            self._work_after(AGAIN_MS)
+
+    def _working(self) -> Work:
+        for folder in list(self.undecided):
+            yield ENTRY
+            try:
+                if folder in self.undecided and self._topic_of(folder)[0] is None:
+                    self._unknown(folder)
+                    yield 4 * FILE
+                elif folder in self.undecided and self.folders[folder] is None:
+                    yield from self._reading(folder)
+            except StorageError:  # the next round tries again
+                continue
+        self._ask()
+        self._ended()
+
+    def _unknown(self, folder: str) -> None:
+        storage = self._runtime.storage
+        why = "the metadata does not know their partition, and does not remember its deletion"
+        first_offset = aside.first_offset(storage, folder)
+        if is_gone := first_offset is None:
+            point = aside.checkpoint_of(storage, folder)
+            if point.recovery_point > point.start_offset:
+                first_offset = point.start_offset
+                why = "their files are missing, so they cannot be saved, and the metadata does not know their partition"
+        del self.undecided[folder]
+        if first_offset is not None:
+            self._records.add(
+                SetAsideRecords(folder, *_named(folder), first_offset, -1, why, acknowledged=True, is_gone=is_gone)
+            )
+
+    def _reading(self, folder: str) -> Work:
+        runtime, watch = self._runtime, copy(self._watch)
+        watch.suspected = lambda _folder: None  # nobody repairs this log
+        when_durable = partial(runtime.when_durable, after=Durable.DATA)
+        topic = self._topic_of(folder)[0]
+        assert topic is not None
+        log = Log(runtime.storage, folder, self._log_config(topic), runtime.report, when_durable, watch=watch)
+        try:
+            for cost in log.opening(runtime.now, restorable=True):
+                yield cost
+                if self.folders.get(folder, False) is not None:
+                    return
+        finally:
+            log.abandon()
+        self.add(folder, log)
+
+    def _ask(self) -> None:
+        """Ask each leader where the last epoch of these logs ends in its own."""
+        image = self._metadata.image
+        by_leader: dict[int, dict[tuple[str, int], tuple[str, _Log, OffsetForLeaderPartition]]] = {}
+        for folder in list(self.undecided)[:AT_ONCE]:
+            # A partition without a leader must not hold up the others.
+            self.undecided[folder] = self.undecided.pop(folder)
+            (topic, index), log = self._topic_of(folder), self.folders[folder]
+            if topic is None or log is None:
+                continue
+            state = topic.partitions[index]
+            if state.leader in image.brokers and image.brokers[state.leader].epoch != log.unsynced_in:
+                wanted = OffsetForLeaderPartition(index, state.leader_epoch, log.epochs.epoch_at(log.shared_to - 1))
+                by_leader.setdefault(state.leader, {})[topic.name, index] = folder, log, wanted
+        for leader, asked in by_leader.items():
+            broker = image.brokers[leader]
+            if (address := broker.endpoint(CONTROLLERS)) is not None:
+                topics = [OffsetForLeaderTopic(name, [wanted]) for (name, _), (_, _, wanted) in asked.items()]
+                body, then = OffsetForLeaderEpochRequest(self._node_id, topics), partial(self._answered, broker, asked)
+                self._calls += 1
+                self._runtime.call(address, CHANNEL, *ASK, body, then, timeout_ms=ANSWER_MS, after=Durable.NOTHING)
+
+    def _answered(
+        self,
+        leader: RegisteredBroker,
+        asked: dict[tuple[str, int], tuple[str, _Log, OffsetForLeaderPartition]],
+        outcome: Outcome,
+    ) -> None:
+        self._calls -= 1
+        self._ended()
+        if not isinstance(outcome, Answer):
+            return
+        for topic in cast("OffsetForLeaderEpochResponse", outcome.message).topics:
+            for found in topic.partitions:
+                folder, log, wanted = asked[topic.topic, found.partition]
+                current = (
+                    self.folders.get(folder) is log and log.epochs.epoch_at(log.shared_to - 1) == wanted.leader_epoch
+                )
+                if current and folder in self.undecided and not found.error_code:
+                    self._compare(folder, log, leader, found.leader_epoch, found.end_offset)
+
+    def _compare(self, folder: str, log: _Log, leader: RegisteredBroker, epoch: int, end_offset: int) -> None:
+        """Find where the logs differ, as a follower does (KIP-279), and decide."""
+        asked = log.epochs.epoch_at(log.shared_to - 1)
+        log.shared_to = min(log.shared_to, end_offset)
+        # A replica that has copied a compacted log may have no batch of an epoch, and then does not know this epoch.
+        if 0 <= epoch < asked and not log.compacted:
+            log.shared_to = min(log.shared_to, log.epochs.end_offset_for(epoch, log.end_offset)[1])
+            if log.shared_to > log.start_offset and log.epochs.epoch_at(log.shared_to - 1) != epoch:
+                return
+        first_offset = max(log.shared_to, log.start_offset)
+        topic, index = self._topic_of(folder)
+        last_epoch = log.epochs.epoch_at(log.end_offset - 1)
+        state = None if topic is None else topic.partitions[index]
+        # The metadata keeps no doubts about a partition with one replica.
+        doubtful = state is None or (len(state.replicas) == 1 and not log.in_sync)
+        doubtful = doubtful or (state is not None and bool(state.doubts.passed_over(last_epoch, log.end_offset)))
+        committed = doubtful or first_offset < log.high_watermark  # the high watermark lags
+        if first_offset >= log.end_offset or (log.in_sync and not committed):
+            self._confirmed(folder, log, leader)
+            return
+        del self.undecided[folder]
+        committed = state is None or may_be_acknowledged(
+            self._watch.manifest.of(folder),
+            state.doubts,
+            first_offset,
+            (last_epoch, log.end_offset),
+            high_watermark=log.high_watermark,
+            was_behind=not doubtful,
+            syncs_always=self._watch.syncs_always,
+        )
+        if committed:
+            self._lacked[folder] = first_offset
+        why = f"the replica was moved away, but leader {leader.node_id} lacks them"
+        self._records.add(SetAsideRecords(folder, *_named(folder), first_offset, log.end_offset, why, committed))
+
+    def _confirmed(self, folder: str, log: _Log, leader: RegisteredBroker) -> None:
+        if data_version.of(leader) >= SYNCS_SINCE_VERSION:
+            self._delete(folder)
+        else:
+            log.unsynced_in = leader.epoch
+            text = f"{folder} stays until broker {leader.node_id} is upgraded, which cannot say that its copy is synced"
+            self._runtime.report("info", text)
+
+
+def _describe(log: Log, *, in_sync: bool) -> _Log:
+    compacted = log.config.compacts or log.cleaned_to > log.start_offset
+    return _Log(log.epochs, log.start_offset, log.high_watermark, log.end_offset, in_sync, compacted, log.end_offset)
+
+
+def _named(folder: str) -> tuple[str, bytes, int]:
+    named = aside.partition_of(folder)
+    assert named is not None
+    return named

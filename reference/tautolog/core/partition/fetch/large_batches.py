@@ -1,0 +1,63 @@
+"""Admits the batches that exceed the limit of their fetch. Windows cannot bound them, because a consumer must get its next batch whole.
+
+All readers of such a batch get the same buffer, which counts once in the queue of responses. If the queue has no room for a batch, its
+fetch goes on with the other partitions, or waits here. So only the readers of large batches wait for each other.
+"""
+
+from __future__ import annotations
+
+from typing import Final
+
+from tautolog.core.partition.fetch.waiting import Watched
+from tautolog.core.partition.partition import Partition, WaitingConsumer
+from tautolog.core.runtime.node import CONTROLLERS, Peer
+from tautolog.core.runtime.queues import LargeBatch
+from tautolog.core.runtime.runtime import Runtime
+from tautolog.protocol.messages._base import Buffer
+from tautolog.protocol.records.batch import HEADER_SIZE
+
+LOOK_MS: Final = 20
+"""Sockets free the room outside of the node's steps, so a timer looks for it."""
+
+
+class AwaitedRoom:
+    """The fetches that wait for the room for one batch. It keeps only the size of that batch."""
+
+    def __init__(self, size: int) -> None:
+        self.size = size
+        self.waiting: dict[WaitingConsumer, None] = {}
+
+
+class LargeBatches:
+    """The batches without room, the oldest first."""
+
+    def __init__(self, runtime: Runtime) -> None:
+        self._runtime = runtime
+        self._awaited: dict[bytes, AwaitedRoom] = {}
+        self._has_timer = False
+
+    def admit(self, peer: Peer, partition: Partition, batch: Buffer, awaited: list[Watched]) -> LargeBatch | None:
+        """Return the buffer to send in place of `batch`. Without room, `awaited` gets what to wait for."""
+        queue = self._runtime.kept_answers
+        # The header has the offset, the leader epoch, the length and the checksum.
+        key = partition.topic_id + partition.index.to_bytes(4) + bytes(batch[:HEADER_SIZE])
+        if peer.listener == CONTROLLERS or queue.has_room_for(key, len(batch)):
+            return queue.batches.get(key) or LargeBatch(key, batch, set())
+        queue.limited += 1
+        awaited.append(self._awaited.setdefault(key, AwaitedRoom(len(batch))))
+        self._look_later()
+        return None
+
+    def _look_later(self) -> None:
+        if self._awaited and not self._has_timer:
+            self._has_timer = True
+            self._runtime.after(LOOK_MS, self._look)
+
+    def _look(self) -> None:
+        self._has_timer = False
+        self._awaited = {key: room for key, room in self._awaited.items() if room.waiting}
+        self._look_later()
+        for key, room in self._awaited.items():
+            if self._runtime.kept_answers.has_room_for(key, room.size):
+                next(iter(room.waiting)).complete()  # only one in a step, because each reads megabytes
+                return

@@ -1,0 +1,242 @@
+"""Answers one partition of a consumer's fetch: checks the position, and reads the committed records after it.
+
+Records below the local log come from the object store, and those that are not in the page cache from a thread. Until they have arrived,
+the answer has no records, and the caller may wait.
+
+The cleaner leaves a batch without records at the end of each segment, where Kafka's leaves none. If an answer has only such batches,
+KafkaJS asks for them for ever, and kafka-go goes back to offset 1. So a read passes them, unless they are the last ones that the consumer
+may read: then they move its position to the end, as in Kafka.
+"""
+
+from __future__ import annotations
+
+from collections.abc import Sequence
+from typing import Final
+
+from tautolog.core.log.corruption.integrity import DamagedData
+from tautolog.core.log.producers.aborted import Aborted
+from tautolog.core.partition.fetch.sessions import Wanted
+from tautolog.core.partition.fetch.waiting import Watched
+from tautolog.core.partition.partition import Partition
+from tautolog.core.partition.results import NO_DIVERGENCE, NO_LEADER, NO_SNAPSHOT, failed
+from tautolog.core.remote.cache import NotLoaded, Unreadable
+from tautolog.core.remote.reading import RemoteReads
+from tautolog.core.remote.turns import RemoteTurns
+from tautolog.core.runtime.disk_reads import PendingRead
+from tautolog.core.runtime.node import OWN_WORK
+from tautolog.core.runtime.ports import NotCached, StorageError
+from tautolog.protocol.errors import ErrorCode
+from tautolog.protocol.messages._base import Buffer
+from tautolog.protocol.messages.fetch import AbortedTransaction, EpochEndOffset, FetchPartition, PartitionData
+from tautolog.protocol.records.batch import HEADER_SIZE, has_records, parse
+from tautolog.protocol.shared_parts import SharedPartitionData
+
+MOST_LOADING: Final = 32
+"""The partitions of one fetch that wait for the store, and as many for the disk. The others come later, because each arrival lets the fetch read all again."""
+MOST_PASSED: Final = 1000
+"""The reads without records in one step. The next step continues after them."""
+
+
+class _NotKnownError(Exception):
+    """A follower has passed empty batches, and does not know what comes after them (`_may_serve`)."""
+
+
+def with_news(positions: dict[Partition, Wanted]) -> list[Wanted]:
+    """Leave out the partitions in which `read_partition` would surely give a consumer neither records nor an error. Most are like this."""
+    return [
+        wanted
+        for partition, wanted in positions.items()
+        if (request := wanted.request).fetch_offset != partition.log.high_watermark
+        or partition.leader != partition.node_id
+        or request.last_fetched_epoch >= 0
+        or (request.current_leader_epoch != partition.leader_epoch and request.current_leader_epoch >= 0)
+    ]
+
+
+def at_end(partition: Partition, *, committed: bool) -> PartitionData:
+    """Return the result of `read_partition` for a partition without news. All consumers get the same one until an offset changes."""
+    log, data = partition.log, partition.at_end[committed]
+    # A last stable offset that has reached the high watermark cannot change before it.
+    if (
+        data is None
+        or not data.last_stable_offset == data.high_watermark == log.high_watermark
+        or data.log_start_offset != partition.log_start_offset
+    ):
+        offsets = log.high_watermark, partition.last_stable_offset, partition.log_start_offset
+        data = partition.at_end[committed] = SharedPartitionData(
+            partition.index, 0, *offsets, NO_DIVERGENCE, NO_LEADER, NO_SNAPSHOT, [] if committed else None, -1, b""
+        )
+    return data
+
+
+def read_partition(
+    partition: Partition,
+    wanted: FetchPartition,
+    max_bytes: int,
+    remote: RemoteReads | RemoteTurns,
+    loading: list[Watched],
+    *,
+    at_least_one: bool,
+    committed: bool,
+    connection: int = OWN_WORK,
+    replica_id: int = -1,
+    from_follower: bool = False,
+) -> PartitionData:
+    """Return the answer for one partition of a Fetch, with at most `max_bytes` of records.
+
+    With `at_least_one`, the first batch may be larger. `committed` means the isolation level read_committed. A
+    `replica_id` of 0 or more is a follower. With `from_follower`, a consumer may read here although another
+    broker is the leader (KIP-392). If the records must come from `remote` or the disk first, `loading` gets what to wait for.
+    """
+    log = partition.log
+    offset, start_offset = wanted.fetch_offset, partition.log_start_offset
+    if answer := _check_position(
+        partition, wanted, start_offset, replica_id, from_follower=from_follower, committed=committed
+    ):
+        return answer
+    high_watermark = log.high_watermark
+    stable = partition.last_stable_offset
+    records: Buffer = b""
+    aborted: list[AbortedTransaction] | None = [] if committed else None
+    end = stable if committed else high_watermark
+    has_room = (at_least_one or max_bytes >= HEADER_SIZE) and (
+        offset >= log.start_offset or len(loading) - from_disk(loading) < MOST_LOADING
+    )
+    if offset < end and has_room:
+        try:
+            records, ended = _next_records(
+                partition,
+                remote,
+                offset,
+                max_bytes,
+                end,
+                at_least_one=at_least_one,
+                committed=committed,
+                connection=connection,
+            )
+            if committed and ended:
+                aborted = [AbortedTransaction(one.producer_id, one.first_offset) for one in ended]
+        except _NotKnownError:
+            return failed(partition.index, ErrorCode.NOT_LEADER_OR_FOLLOWER)
+        except NotLoaded as missing:
+            loading.append(missing.entry)
+        except NotCached as missing:
+            if from_disk(loading) < MOST_LOADING:
+                loading.append(log.disk_reads.begin(missing, connection))
+        except (DamagedData, Unreadable):  # both are reported once, and clients try again
+            return failed(partition.index, ErrorCode.KAFKA_STORAGE_ERROR)
+        except StorageError as failure:
+            partition.report(
+                "error", f"{partition.topic}-{partition.index} cannot be read at offset {offset}: {failure}"
+            )
+            return failed(partition.index, ErrorCode.KAFKA_STORAGE_ERROR)
+    return PartitionData(
+        partition.index,
+        0,
+        high_watermark,
+        stable,
+        start_offset,
+        NO_DIVERGENCE,
+        NO_LEADER,
+        NO_SNAPSHOT,
+        aborted,
+        -1,
+        records,
+    )
+
+
+def stops_early(partition: Partition, offset: int, data: PartitionData, *, committed: bool) -> bool:
+    """Whether more records can be read after `data`, which `read_partition` has just returned for this offset."""
+    log = partition.log
+    if data.records and offset < log.start_offset:
+        return True  # the object store has only finished segments
+    return (log.read_end if data.records else offset) < (data.last_stable_offset if committed else data.high_watermark)
+
+
+def _check_position(
+    partition: Partition,
+    wanted: FetchPartition,
+    start_offset: int,
+    replica_id: int,
+    *,
+    from_follower: bool,
+    committed: bool,
+) -> PartitionData | None:
+    """Return the answer if this broker does not read at the position, or else None. The first reason decides the error."""
+    offset = wanted.fetch_offset
+    if 0 <= wanted.current_leader_epoch != partition.leader_epoch:
+        return failed(partition.index, partition.check_epoch(wanted.current_leader_epoch))
+    may_read_here = partition.leader == partition.node_id or (
+        from_follower and replica_id < 0 and _may_serve(partition, offset)
+    )
+    if not may_read_here:
+        return failed(partition.index, ErrorCode.NOT_LEADER_OR_FOLLOWER)
+    if replica_id >= 0 and (replica_id == partition.leader or replica_id not in partition.replicas):
+        known = wanted.current_leader_epoch >= 0
+        return failed(partition.index, ErrorCode.UNKNOWN_LEADER_EPOCH if known else ErrorCode.NOT_LEADER_OR_FOLLOWER)
+    if offset < start_offset:
+        return failed(partition.index, ErrorCode.OFFSET_OUT_OF_RANGE)
+    if wanted.last_fetched_epoch >= 0:  # the reader asks whether this log has its last record (KIP-320)
+        epoch, end = partition.end_offset_for_epoch(wanted.last_fetched_epoch)
+        if end < 0:
+            return failed(partition.index, ErrorCode.OFFSET_OUT_OF_RANGE)
+        if epoch < wanted.last_fetched_epoch or end < offset:
+            offsets = partition.high_watermark, partition.last_stable_offset, start_offset
+            diverging = EpochEndOffset(epoch, end)
+            aborted: list[AbortedTransaction] | None = [] if committed else None
+            return PartitionData(partition.index, 0, *offsets, diverging, NO_LEADER, NO_SNAPSHOT, aborted, -1, b"")
+    return failed(partition.index, ErrorCode.OFFSET_OUT_OF_RANGE) if offset > partition.log.end_offset else None
+
+
+def _next_records(
+    partition: Partition,
+    remote: RemoteReads | RemoteTurns,
+    start: int,
+    max_bytes: int,
+    end: int,
+    *,
+    at_least_one: bool,
+    committed: bool,
+    connection: int,
+) -> tuple[Buffer, Sequence[Aborted]]:
+    """Return the first batches from `start` on that have a record or reach `end`, and the aborted transactions among them."""
+    log, offset = partition.log, start
+    if partition.passed is not None:
+        state, first, after = partition.passed
+        if state == (partition.leader_epoch, log.version) and first <= start < after < end:
+            start, offset = first, after
+    for _ in range(MOST_PASSED):
+        if offset != start and not partition.leads and not _may_serve(partition, offset):
+            raise _NotKnownError
+        old = None
+        if offset < log.start_offset:
+            old = remote.read(partition, offset, max_bytes, end, at_least_one=at_least_one, connection=connection)
+        if old is not None:
+            records, offset, ended = old
+        else:
+            records = log.read_cached(max(offset, log.start_offset), max_bytes, end, at_least_one=at_least_one)
+            offset, ended = log.read_end, []
+            if committed and records and log.producers.aborted:
+                ended = log.producers.aborted_between(parse(records).base_offset, log.read_end)
+        if not records or offset >= end or has_records(records):
+            return records, ended
+        # The next read may have to wait, and the cache may lose these batches meanwhile.
+        partition.passed = (partition.leader_epoch, log.version), start, offset
+    return b"", ()
+
+
+def from_disk(loading: list[Watched]) -> int:
+    """Return how many of the reads that a fetch needs are those of the local disk."""
+    return sum(type(read) is PendingRead for read in loading)
+
+
+def _may_serve(partition: Partition, offset: int) -> bool:
+    """Whether a replica that does not lead knows what is at this offset.
+
+    Its metadata may lack the last remote segments. Or it waits for its restart, perhaps as the next leader, and OFFSET_OUT_OF_RANGE would
+    make the consumer skip records.
+    """
+    remote, log = partition.remote, partition.log
+    if remote.start_offset < 0:
+        return not (log.config.remote_storage_enable and offset < log.start_offset)
+    return not remote.end_offset <= offset < log.start_offset and partition.continues_remote()
