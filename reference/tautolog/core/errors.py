@@ -39,3 +39,12 @@ class InvariantBroken(FailedInvariant):
 
 class IllegalChange(FailedInvariant):
     """A change that is never allowed was about to happen. The log is still right, so the part loads it again (`runtime.reloading`)."""
+
+
+def require(condition: object, invariant: str, *facts: object, error: type[FailedInvariant] = IllegalChange) -> None:
+    """Raise `error` unless `condition` holds. `invariant` says what must hold, and `facts` are the values that would explain a failure.
+
+    Unlike `assert`, it also runs under `python -O`. It costs a call, so the code that runs for each request writes `if` and `raise`.
+    """
+    if not condition:
+        raise error(f"expected that {invariant}: {', '.join(map(str, facts))}".removesuffix(": "), invariant)
