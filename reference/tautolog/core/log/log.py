@@ -47,7 +47,8 @@ from tautolog.core.log.epochs import FILE as EPOCHS_FILE
 from tautolog.core.log.epochs import EpochCache
 from tautolog.core.log.producers.snapshots import Snapshots
 from tautolog.core.log.producers.states import ProducerStates
-from tautolog.core.log.recovery.loader import Recovery, replay_producers
+from tautolog.core.log.recovery.loader import load_log
+from tautolog.core.log.recovery.producers import replay_producers
 from tautolog.core.log.retention.deletion import Dropped
 from tautolog.core.log.retention.expiry import FUTURE_MS, count_expired, loading_candidates, newest_ms
 from tautolog.core.log.segments.index import TIME_ENTRY
@@ -204,26 +205,33 @@ class Log:
 
     def opening(self, now: Instant, *, restorable: bool = False, leader_epoch: int | None = None) -> Work:
         """Recover the log from the files in the folder, and report removed data. After a crash, this may wait for the disk."""
-        recovery = Recovery(self._storage, self.folder, self.config, self._report, now, self._watch)
-        yield from recovery.run(restorable=restorable, leader_epoch=leader_epoch)
-        self._install(recovery.segments)
-        self._written = recovery.checkpoint
-        self._snapshots = Snapshots(self._storage, self.folder, recovery.snapshots, recovery.checkpoint.snapshot)
-        self._cleaned_to = min(recovery.checkpoint.cleaned_to, recovery.end_offset)
+        loaded = yield from load_log(
+            self._storage,
+            self.folder,
+            self.config,
+            self._report,
+            now,
+            self._watch,
+            restorable=restorable,
+            leader_epoch=leader_epoch,
+        )
+        self._install(list(loaded.segments))
+        self._written = loaded.checkpoint
+        self._snapshots = Snapshots(self._storage, self.folder, list(loaded.snapshots), loaded.checkpoint.snapshot)
+        self._cleaned_to = min(loaded.checkpoint.cleaned_to, loaded.end_offset)
         self._noted_end = self.noted.synced_end
-        self.epochs = recovery.epochs
-        self.producers = recovery.producers
-        self.start_offset = recovery.start_offset
-        self.end_offset = recovery.end_offset
-        self.unscanned = recovery.scanned_bytes + recovery.scanned_batches * BATCH_COST
-        committed = max(recovery.checkpoint.high_watermark, recovery.committed_end, self.start_offset)
-        self.set_high_watermark(min(committed, self.end_offset), may_fall=True)
+        self.epochs = loaded.epochs
+        self.producers = loaded.producers
+        self.start_offset = loaded.start_offset
+        self.end_offset = loaded.end_offset
+        self.unscanned = loaded.scan_cost
+        self.set_high_watermark(loaded.high_watermark, may_fall=True)
         if self.unscanned > _SCANNED_MUCH:
             yield from self._preparing_checkpoint()
             self.checkpoint()
-        if recovery.was_damaged:
+        if loaded.was_damaged:
             self.integrity.load()
-        for offset in recovery.suspicions:
+        for offset in loaded.suspicions:
             self.integrity.suspect(offset)
         self._work.logs[self] = None  # after the last pause, because the owner may give up there
         if self._segments and self.end_offset > self._noted_end:

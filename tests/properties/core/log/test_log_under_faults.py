@@ -21,7 +21,7 @@ from tautolog.core.log import epochs
 from tautolog.core.log.checkpoints.recovery_work import RecoveryWork
 from tautolog.core.log.config import LogConfig
 from tautolog.core.log.log import Log
-from tautolog.core.log.recovery.loader import replay_producers
+from tautolog.core.log.recovery.producers import replay_producers
 from tautolog.core.log.retention.deletion import StillThere
 from tautolog.core.log.segments.segment import INDEX, LOG, SNAPSHOT, TIMEINDEX
 from tautolog.core.runtime.limits import NodeLimits

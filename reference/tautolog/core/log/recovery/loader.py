@@ -14,7 +14,6 @@ are a loss, which the manifest keeps.
 from __future__ import annotations
 
 from bisect import bisect_left, bisect_right
-from collections.abc import Iterator
 from contextlib import suppress
 from itertools import count, pairwise
 from math import inf
@@ -25,6 +24,7 @@ from tautolog.common import steps
 from tautolog.common.steps import RECORD, Steps, bytes_cost
 from tautolog.core.log.checkpoints.checkpoint import FILE, Checkpoint
 from tautolog.core.log.checkpoints.manifest import OLD_LOST_END
+from tautolog.core.log.checkpoints.recovery_work import BATCH_COST
 from tautolog.core.log.compaction.cleaner import SWAP, finish_swaps
 from tautolog.core.log.config import LogConfig
 from tautolog.core.log.corruption import aside
@@ -35,6 +35,7 @@ from tautolog.core.log.epochs import FILE as EPOCHS_FILE
 from tautolog.core.log.epochs import EpochCache
 from tautolog.core.log.producers.states import ProducerStates
 from tautolog.core.log.recovery import listing
+from tautolog.core.log.recovery.producers import replay_producers
 from tautolog.core.log.segments.scan import scan
 from tautolog.core.log.segments.segment import (
     INDEX,
@@ -42,7 +43,6 @@ from tautolog.core.log.segments.segment import (
     MAX_RELATIVE_OFFSET,
     SNAPSHOT,
     TIMEINDEX,
-    LostBoundary,
     Report,
     Segment,
     file_name,
@@ -52,7 +52,6 @@ from tautolog.core.log.truncation.full import finish_emptying
 from tautolog.core.log.truncation.marker import FILE as CUTTING_FILE
 from tautolog.core.runtime.ports import READ_ATTEMPTS, Instant, Storage, StorageError
 from tautolog.core.runtime.slices import Work
-from tautolog.protocol.messages._base import Buffer
 from tautolog.protocol.records.batch import HEADER, HEADER_SIZE, Batch, check
 from tautolog.protocol.records.errors import RecordsError
 from tautolog.protocol.records.timestamps import mend
@@ -109,67 +108,50 @@ class _Intact(NamedTuple):
     gaps: list[_Gap]
 
 
-def _past_damage(
-    storage: Storage, segment: Segment, offset: int, found: Iterator[tuple[Batch, Buffer]]
-) -> Iterator[tuple[Batch, Buffer]]:
-    """Yield `found`, the batches from `offset` on. Behind a damaged header, search the intact ones, or the log could never be opened."""
-    try:
-        for batch, chunk in found:
-            offset = max(offset, batch.next_offset)
-            yield batch, chunk
-    except LostBoundary:
-        for _, intact, chunk in aside.intact(storage, segment.log_path, 0):
-            if intact is not None and intact.last_offset >= offset:
-                yield intact, chunk
+class LoadedLog(NamedTuple):
+    """The state of a log after its recovery."""
+
+    segments: tuple[Segment, ...]
+    checkpoint: Checkpoint
+    epochs: EpochCache
+    producers: ProducerStates
+    snapshots: tuple[int, ...]
+    start_offset: int
+    end_offset: int
+    high_watermark: int
+    scan_cost: int
+    was_damaged: bool
+    suspicions: tuple[int, ...]
 
 
-def replay_producers(
+def load_log(
     storage: Storage,
     folder: str,
-    segments: list[Segment],
-    end_offset: int,
-    checkpoint: Checkpoint | None = None,
+    config: LogConfig,
+    report: Report,
+    now: Instant,
+    watch: Watch,
     *,
-    past_damage: bool = True,
-) -> Steps[ProducerStates]:
-    """Build the states of all producers at `end_offset`, from the best snapshot and the batches after it.
-
-    No producer has changed between the snapshot of a `checkpoint` and its recovery point, so these batches are not read.
-
-    A snapshot is useless if batches after it are deleted. A transaction would stay open for ever if its marker was among them.
-    A damaged header can hide a marker, too. Without `past_damage`, it raises `LostBoundary`.
-    """
-    starts = [segment.base_offset for segment in segments]
-    first = starts[0] if starts else end_offset
-    point = checkpoint or Checkpoint()
-    states = ProducerStates()
-    snapshot = -1
-    for offset in reversed(offsets_of(storage.list(folder), SNAPSHOT)):
-        path = file_name(folder, offset, SNAPSHOT)
-        current_to = max(offset, point.recovery_point) if offset == point.snapshot else offset
-        usable = offset <= end_offset and current_to >= first and not point.voids(offset)
-        if usable and (yield from states.loading(storage.read(path, 0, storage.size(path)))):
-            snapshot = offset
-            break
-    from_offset = max(snapshot, 0)
-    if point.snapshot == snapshot and point.recovery_point <= end_offset:
-        from_offset = max(from_offset, point.recovery_point)
-    for segment in segments[max(bisect_right(starts, from_offset) - 1, 0) :]:
-        if max(from_offset, segment.base_offset) >= end_offset:
-            break
-        found = segment.verified(from_offset, skip_damaged=True)
-        for batch, chunk in _past_damage(storage, segment, from_offset, found) if past_damage else found:
-            if batch.last_offset >= end_offset:
-                break
-            # A snapshot at the start of the log may be inside a batch, and lacks it.
-            if batch.last_offset >= from_offset:
-                mend(chunk, batch)
-                states.observe(batch, chunk)
-            yield RECORD + bytes_cost(batch.size)
-            if batch.next_offset == end_offset:  # a truncation may be about to remove a damaged batch
-                break
-    states.changed = True
-    return states
+    restorable: bool = False,
+    leader_epoch: int | None = None,
+) -> Steps[LoadedLog]:
+    """Recover the log in `folder`."""
+    log = Recovery(storage, folder, config, report, now, watch)
+    yield from log.run(restorable=restorable, leader_epoch=leader_epoch)
+    committed = max(log.checkpoint.high_watermark, log.committed_end, log.start_offset)
+    return LoadedLog(
+        tuple(log.segments),
+        log.checkpoint,
+        log.epochs,
+        log.producers,
+        tuple(log.snapshots),
+        log.start_offset,
+        log.end_offset,
+        min(committed, log.end_offset),
+        log.scanned_bytes + log.scanned_batches * BATCH_COST,
+        log.was_damaged,
+        tuple(log.suspicions),
+    )
 
 
 class Recovery:
@@ -575,7 +557,7 @@ class Recovery:
             if segment.base_offset >= until:
                 break
             found = (one[1:] for one in segment.walk(self.start_offset))
-            for batch, _ in _past_damage(self._storage, segment, self.start_offset, found):
+            for batch, _ in aside.past_damage(self._storage, segment, self.start_offset, found):
                 if batch.base_offset >= until:
                     break
                 if batch.leader_epoch > self.epochs.latest:
