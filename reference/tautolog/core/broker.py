@@ -159,7 +159,7 @@ class Broker(Services):
         return lambda: sum(
             max(end - one.high_watermark, 0)
             for one, end in behind
-            if one.leads and len(one.isr) > 1 and one.has_quorum()
+            if one.leads and len(one.isr) > 1 and one.has_min_isr()
         )
 
     def leave(self, now: Instant) -> None:

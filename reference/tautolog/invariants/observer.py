@@ -11,8 +11,8 @@ from typing import Any, NoReturn, TypeAlias, TypeVar
 
 from tautolog.core.broker import Broker
 from tautolog.core.metadata.image import Image, Topic
-from tautolog.core.partition.folders import folder_of
 from tautolog.core.partition.partition import Partition
+from tautolog.core.partition.storage.folders import folder_of
 from tautolog.core.repair import copies
 from tautolog.core.runtime.node import Call, Effect, Peer, Reply, Request
 from tautolog.core.runtime.ports import Instant

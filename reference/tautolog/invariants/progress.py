@@ -19,8 +19,8 @@ from tautolog.core.coordinator.backlog import RETRY_MS
 from tautolog.core.groups.classic.group import ClassicGroup, GroupState
 from tautolog.core.groups.share.group import ShareGroup
 from tautolog.core.metadata import disks
-from tautolog.core.partition.folders import DELETED
 from tautolog.core.partition.produce.flushes import NEVER
+from tautolog.core.partition.storage.folders import DELETED
 from tautolog.core.quorum import quorum as quorum_module
 from tautolog.core.runtime.node import Effect, Report, Synced
 from tautolog.core.runtime.ports import Instant
@@ -333,7 +333,7 @@ def _of_coordinators(node: Node, config: Callable[[str], int]) -> Iterator[Due]:
 
     def can_write(journal: Any, name: str) -> bool:
         partition = journal.partition(name)
-        return bool(partition and partition.leads and partition.has_quorum() and partition.index not in journal.unread)
+        return bool(partition and partition.leads and partition.has_min_isr() and partition.index not in journal.unread)
 
     for name, state in broker.transactions.transactions.items():
         what = f"transaction {name} of epoch {state.epoch}, changed at {state.updated_ms},"

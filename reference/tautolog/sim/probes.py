@@ -55,14 +55,14 @@ from tautolog.core.log.segments.index import TimeIndex
 from tautolog.core.log.segments.segment import Segment
 from tautolog.core.metadata.acls import Acls
 from tautolog.core.metadata.publisher import Metadata
-from tautolog.core.partition.cleanup.maintenance import Maintenance
-from tautolog.core.partition.folders import Folders
 from tautolog.core.partition.follower.fetcher import Fetcher
 from tautolog.core.partition.leader.followers import Followers
 from tautolog.core.partition.leader.isr_changes import IsrChanges
 from tautolog.core.partition.partition import Partition
 from tautolog.core.partition.replicas import Replicas
 from tautolog.core.partition.replication import Replication
+from tautolog.core.partition.storage.folders import Folders
+from tautolog.core.partition.storage.maintenance import Maintenance
 from tautolog.core.producer_ids import ProducerIds
 from tautolog.core.quorum.election import Election
 from tautolog.core.quorum.follower import Follower

@@ -14,7 +14,7 @@ from support.broker.runtime import FakeRuntime
 from support.draws import drawn
 from support.sizes import size
 from tautolog.core.coordinator.backlog import RETRY_MS, Backlog
-from tautolog.core.partition.turns import Turns
+from tautolog.core.partition.long_requests import LongRequests
 from tautolog.core.runtime.disk_reads import Pause
 from tautolog.core.runtime.limits import NodeLimits
 from tautolog.core.runtime.node import Disconnect, DiskRead, Peer
@@ -99,7 +99,7 @@ def test_step_keeps_its_budget_and_no_job_waits_for_all_others(draws):
 @drawn(size(15, 1500))
 def test_requests_of_a_connection_end_in_their_order_and_hold_up_no_other(draws):
     node = Node(draws)
-    turns = Turns(node)
+    turns = LongRequests(node)
     sent = {connection: [] for connection in range(4)}
     ended = {connection: [] for connection in sent}
     failing = []
@@ -129,7 +129,7 @@ def test_requests_of_a_connection_end_in_their_order_and_hold_up_no_other(draws)
 @drawn(size(1, 2))
 def test_connections_take_turns(draws):
     node = Node(draws)
-    turns, ended = Turns(node), []
+    turns, ended = LongRequests(node), []
     for connection in (0, 0, 0, 1, 1, 2):
         turns.now_or_later(Peer(connection, "/client"), partial(node.working, 9), partial(ended.append, connection))
     node.run(READ_MS)

@@ -7,7 +7,7 @@ from support.clusters.cluster_world import ClusterWorld
 from tautolog.campaign.swarm.interruptions import Interruptions
 from tautolog.core.log.corruption.aside import Reason, entries
 from tautolog.core.partition.follower.fetcher import Fetcher
-from tautolog.core.partition.follower.truncation import cut_aside
+from tautolog.core.partition.losses.set_aside_truncation import truncate_and_set_aside
 from tautolog.core.repair.confirming import Confirmations
 from tautolog.core.runtime.problems import Problems
 from tautolog.invariants.observer import Observer
@@ -54,7 +54,7 @@ class World(ClusterWorld):
 
     def set_aside(self, node_id):
         partition, reason = self.partition(node_id), Reason("a test says so")
-        self.act(node_id, lambda broker: cut_aside(broker, partition, 1, reason, lambda: None))
+        self.act(node_id, lambda broker: truncate_and_set_aside(broker, partition, 1, reason, lambda: None))
         self.run(100)
         return entries(self.processes[node_id].disk)[0]
 

@@ -5,7 +5,7 @@ from unittest.mock import Mock
 import pytest
 
 from tautolog.campaign.healing.ledger import Kept, Ledger
-from tautolog.core.partition.folders import DELETED
+from tautolog.core.partition.storage.folders import DELETED
 from tautolog.sim.disk import SimDisk
 from tautolog.sim.losses import Cause, Loss
 

@@ -110,7 +110,7 @@ def test_fast_producer_is_slowed_down_and_loses_nothing(compressing, monkeypatch
     with compressing() as at:
         monkeypatch.setattr(NodeLimits, "slice_cost", 1)
         at.send(produce(0) * 60).close()
-        waiting = at.lab.brokers[0].node.replicas.turns.waiting
+        waiting = at.lab.brokers[0].node.replicas.long_requests.waiting
         assert at.most(waiting.total, lambda: at.partition(0).log_end_offset == 60 * RECORDS) <= 2
         assert at.queues.records.total == 0
 

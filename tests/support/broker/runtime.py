@@ -9,8 +9,8 @@ from tautolog.core.log.log import Log
 from tautolog.core.metadata import data_version
 from tautolog.core.metadata.publisher import Metadata
 from tautolog.core.metadata.records import Endpoint, RegisterBrokerRecord, SupportedFeature
-from tautolog.core.partition.folders import folder_of
 from tautolog.core.partition.partition import Partition
+from tautolog.core.partition.storage.folders import folder_of
 from tautolog.core.runtime.limits import SHIPPED
 from tautolog.core.runtime.node import CONTROLLERS, Call, Durable, Left, Ready, Report, Synced
 from tautolog.core.runtime.ports import Instant

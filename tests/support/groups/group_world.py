@@ -38,7 +38,7 @@ class MemoryPartition:
         self.leads = True
         self.in_sync = None
 
-    def has_quorum(self):
+    def has_min_isr(self):
         return True
 
     @property

@@ -19,8 +19,8 @@ from tautolog.core.log.config import LogConfig
 from tautolog.core.log.corruption.integrity import Watch
 from tautolog.core.log.log import Log
 from tautolog.core.metadata import records
-from tautolog.core.partition.cleanup.permits import Permits
 from tautolog.core.partition.partition import Partition
+from tautolog.core.partition.storage.permits import Permits
 from tautolog.core.remote import claims, keys, sizes
 from tautolog.core.remote.objects import decode_published, decode_state
 from tautolog.core.remote.place import DirectoryPlace
@@ -257,7 +257,7 @@ class TieredBroker(StoreRuntime):
         super().wake(now)
         self.steps += 1
         before, self._local_start = self._local_start, self.log.start_offset
-        if before < self._local_start and not self.partition.cutting:
+        if before < self._local_start and not self.partition.truncating:
             claim = claims.decode(self.objects.data.get(self.claim_key)) if self.image.store_claim else None
             for offset in range(max(before, self.remote.start_offset), self._local_start):
                 segment = self.remote.segment_at(offset)

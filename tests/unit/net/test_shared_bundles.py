@@ -80,7 +80,9 @@ def test_next_request_of_a_connection_does_not_overtake_the_one_that_waits_for_i
 def test_connection_with_a_long_request_does_not_hold_back_the_bundle_of_others():
     shop = Shop()
     first_of_the_bundle = Peer(4, "")  # the broker has one connection of its own, and serves two requests alone
-    assert not shop.broker.node.replicas.turns.now_or_later(first_of_the_bundle, lambda: iter([10**9] * 50), None)
+    assert not shop.broker.node.replicas.long_requests.now_or_later(
+        first_of_the_bundle, lambda: iter([10**9] * 50), None
+    )
     shop.broker.feed_together([*shop.arrivals(idempotent), (shop.connections[5], frame(b"next", "client-5"))])
     assert shop.values().index(b"5") < shop.values().index(b"next")
 

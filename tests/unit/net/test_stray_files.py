@@ -4,7 +4,7 @@ from contextlib import closing
 
 import pytest
 
-from tautolog.core.partition.folders import folder_of
+from tautolog.core.partition.storage.folders import folder_of
 from tautolog.net.disk.overlay import Overlay
 from tautolog.net.disk.storage import FileStorage
 

@@ -13,7 +13,7 @@ from functools import partial
 from typing import Any, Final, NamedTuple
 
 from tautolog.core.metadata.names import INTERNAL
-from tautolog.core.partition.folders import DELETED
+from tautolog.core.partition.storage.folders import DELETED
 from tautolog.invariants.logs import Entry
 from tautolog.invariants.observer import Asked, Node, Observer, Replica, Rule
 from tautolog.protocol.messages.offset_for_leader_epoch import OffsetForLeaderEpochRequest

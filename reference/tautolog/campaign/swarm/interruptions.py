@@ -21,7 +21,7 @@ from typing import Any
 from tautolog.core.log.corruption import aside
 from tautolog.core.log.corruption.aside import SetAsideRecords
 from tautolog.core.metadata.records import NO_LEADER, PartitionChangeRecord
-from tautolog.core.partition.folders import folder_of
+from tautolog.core.partition.storage.folders import folder_of
 from tautolog.invariants.observer import Node, Observer, Replica, Rule
 from tautolog.protocol.topic_partition import TopicIdPartition
 from tautolog.sim import probes

@@ -65,7 +65,7 @@ class DelayedAnswer:
             self._progress = broker.after(0, self._answer_first)
 
     def _ended(self, number: int, partition: Partition, answer: PartitionProduceResponse, error: ErrorCode) -> None:
-        if not error and self._all_replicas and not partition.has_quorum():
+        if not error and self._all_replicas and not partition.has_min_isr():
             error = ErrorCode.NOT_ENOUGH_REPLICAS_AFTER_APPEND
         if error:
             refuse(answer, error)

@@ -70,7 +70,7 @@ def may_share(broker: Services, peer: Peer, request: Request) -> bool:
         return False
     # If the bundle had to wait for its turn, later requests on the same connections could overtake the bundle.
     small, transactional = survey(body)
-    return small and not transactional and peer.connection not in broker.replicas.turns.waiting
+    return small and not transactional and peer.connection not in broker.replicas.long_requests.waiting
 
 
 def _of_one_partition(batches: list[PartitionProduceData]) -> int:

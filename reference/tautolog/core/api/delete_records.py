@@ -41,7 +41,7 @@ def handle(broker: Services, peer: Peer, request: Request) -> DeleteRecordsRespo
         if _answer(broker, request, response, deleted) is not None:
             broker.reply(request.token, response)
 
-    if broker.replicas.turns.now_or_later(peer, partial(_deleting, broker, body, response, deleted), later):
+    if broker.replicas.long_requests.now_or_later(peer, partial(_deleting, broker, body, response, deleted), later):
         return _answer(broker, request, response, deleted)
     return None
 

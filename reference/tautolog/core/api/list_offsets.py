@@ -83,7 +83,7 @@ def handle(broker: Services, peer: Peer, request: Request) -> ListOffsetsRespons
     later: _Later = []
     begin = partial(_answering, broker, request, response, later)
     finish = partial(_finish, broker, request, response, later)
-    if broker.replicas.turns.now_or_later(peer, begin, finish):
+    if broker.replicas.long_requests.now_or_later(peer, begin, finish):
         if not later:
             return response
         finish()

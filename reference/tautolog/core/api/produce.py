@@ -81,7 +81,7 @@ def handle(broker: Services, peer: Peer, request: Request) -> ProduceResponse | 
     produce = _Produce(broker, peer, request, body)
     if transactional and body.transactional_id is None:
         produce.error = ErrorCode.TRANSACTIONAL_ID_AUTHORIZATION_FAILED
-    turns = broker.replicas.turns
+    turns = broker.replicas.long_requests
     # A small request also waits behind a long one of its connection, because the records of a producer must keep their order.
     if small and peer.connection not in turns.waiting:
         if request.bundle:  # only batches that were checked first can share a write
@@ -231,7 +231,7 @@ class _Produce:
             return Appended(ErrorCode.NOT_LEADER_OR_FOLLOWER)
         if self.outside and (name, data.index) in self.outside:
             return not_in_transaction(self.outside[name, data.index])
-        if acks == ALL and not partition.has_quorum():
+        if acks == ALL and not partition.has_min_isr():
             # The batch could not be committed now. It is refused before the append, so a retry makes no duplicate.
             return Appended(ErrorCode.NOT_ENOUGH_REPLICAS, log_start_offset=partition.log_start_offset)
         if partition.log.config.remote_storage_enable and broker.tiering.backpressure.refuses(name):
@@ -364,7 +364,7 @@ class _Produce:
 
     def take_turn(self) -> bool:
         """Check the batches. Return True if that was quick; otherwise the request goes on in slices, and answers by itself."""
-        turns = self.broker.replicas.turns
+        turns = self.broker.replicas.long_requests
         if self.body.transactional_id is None and self._count() > self.broker.limits.wide_produce_batches:
             return turns.now_or_later(self.peer, self._appending, None)
         return turns.now_or_later(self.peer, self._checking, self.verify_and_answer)

@@ -1,6 +1,6 @@
 """Carries out the elections by the logs: it collects the reports, keeps the time of each wait, and writes the result.
 
-`core/replication/elections_by_logs.py` has the rules, and `partition/losses/reports.py` sends the reports. They are only in the memory of the
+`core/replication/elections_by_logs.py` has the rules, and `partition/losses/log_reports.py` sends the reports. They are only in the memory of the
 active controller, so the brokers send them again to the next one.
 
 The metadata keeps what a follower that returns much later needs (`metadata/doubts.py`): lost and crashed replicas, and the last elections

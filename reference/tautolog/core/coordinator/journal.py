@@ -353,7 +353,7 @@ class Journal:
         error = self._state_of(partition)
         if error or partition is None:
             return error
-        if not partition.has_quorum():
+        if not partition.has_min_isr():
             self._complain(
                 partition.index, "accepts no writes", "it has fewer in-sync replicas than min.insync.replicas"
             )

@@ -109,7 +109,6 @@ class Partition:
         "_unannounced",
         "_uncommitted",
         "at_end",
-        "cutting",
         "deletions",
         "doubts",
         "flushes",
@@ -133,6 +132,7 @@ class Partition:
         "sync_order",
         "topic",
         "topic_id",
+        "truncating",
         "waiting",
         "wanted_start",
         "was_in_sync",
@@ -183,7 +183,7 @@ class Partition:
         self._unannounced = 0
         self._stable = 0  # the last stable offset when the waiting fetches were informed
         self._held = False  # whether there were committed records above it
-        self.cutting = False
+        self.truncating = False
         """On a follower: the log is being truncated. No append is allowed until this is durable."""
         self._uncommitted: deque[tuple[int, int]] = deque()
         self._awaited: deque[tuple[int, Committed]] = deque()
@@ -365,7 +365,7 @@ class Partition:
         """Whether the high watermark includes all commits of earlier leaders. A new leader must first get fetches (KIP-207)."""
         return self.in_sync is None or self.high_watermark >= self.in_sync.epoch_start
 
-    def has_quorum(self) -> bool:
+    def has_min_isr(self) -> bool:
         """Whether enough replicas are in sync for `acks=all`."""
         return self.in_sync is None or has_min_isr(self.isr, self.replicas, self.log.config.min_insync_replicas)
 
@@ -498,11 +498,11 @@ class Partition:
         """
 
         def done() -> None:
-            self.cutting = False
+            self.truncating = False
             then()
 
         self.log.truncate(end_offset, done)
-        self.cutting = True
+        self.truncating = True
         self.log.lower_high_watermark(end_offset)
 
     def discard(self, then: Action) -> None:
@@ -522,11 +522,11 @@ class Partition:
         """On a follower: remove everything. `then` is called when an append at `offset` is possible."""
 
         def done() -> None:
-            self.cutting = False
+            self.truncating = False
             then()
 
         self.log.restart_at(offset, done)
-        self.cutting = True
+        self.truncating = True
 
     def follow(self, high_watermark: int, log_start_offset: int) -> None:
         """On a follower: use the leader's high watermark and start offset (`fetch_high_watermark` in the model).

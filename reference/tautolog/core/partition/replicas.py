@@ -35,17 +35,17 @@ from tautolog.core.metadata.image import Topic
 from tautolog.core.metadata.names import INTERNAL
 from tautolog.core.metadata.publisher import Changes, Metadata
 from tautolog.core.metadata.records import NO_LEADER
-from tautolog.core.partition.cleanup.leftovers import Leftovers
-from tautolog.core.partition.cleanup.maintenance import Maintenance
-from tautolog.core.partition.cleanup.permits import Permits
-from tautolog.core.partition.folders import Folders, folder_of, owned_folders
-from tautolog.core.partition.losses.aside_records import AsideRecords
-from tautolog.core.partition.losses.notes import Notes
+from tautolog.core.partition.long_requests import LongRequests
+from tautolog.core.partition.losses.former_replicas import FormerReplicas
+from tautolog.core.partition.losses.manifest_writer import ManifestWriter
+from tautolog.core.partition.losses.set_aside_store import SetAsideStore
 from tautolog.core.partition.losses.synced_ends import SyncedEnds
 from tautolog.core.partition.partition import Partition
 from tautolog.core.partition.produce.flushes import Flushes, SyncOrder, wants_flushes
 from tautolog.core.partition.replication import Replication
-from tautolog.core.partition.turns import Turns
+from tautolog.core.partition.storage.folders import Folders, folder_of, owned_folders
+from tautolog.core.partition.storage.maintenance import Maintenance
+from tautolog.core.partition.storage.permits import Permits
 from tautolog.core.remote.reading import RemoteReads
 from tautolog.core.remote.restarting import Restarts
 from tautolog.core.remote.searching import Searches
@@ -83,7 +83,7 @@ class Replicas:
         self._node_id = node_id
         self._started = False
         self._log_configs: dict[tuple[tuple[str, str], ...], LogConfig] = {}
-        self._notes = Notes(runtime)
+        self._notes = ManifestWriter(runtime)
         self._folders = Folders(runtime, self._notes.forget)
         self._work = RecoveryWork(runtime.limits)
         self.watch = Watch()
@@ -99,15 +99,17 @@ class Replicas:
         self._maintenance = Maintenance(
             runtime, config, self.partitions, self._work, self.failures, self.reload, self.permits
         )
-        self.aside = AsideRecords(runtime, metadata, self._folders, self.partitions)
-        self.leftovers = Leftovers(runtime, metadata, self._folders, self.aside, self.watch, self.log_config, node_id)
+        self.aside = SetAsideStore(runtime, metadata, self._folders, self.partitions)
+        self.leftovers = FormerReplicas(
+            runtime, metadata, self._folders, self.aside, self.watch, self.log_config, node_id
+        )
         self.watch.set_aside, self.watch.sets_aside = self.aside.found_soon, True
         if Protection.SET_ASIDE in runtime.without:
             self.watch.sets_aside = False
         self.synced_ends = SyncedEnds(runtime, channel, metadata, config, self.partitions, node_id)
         self.changes_configs: Callable[[Log, Mapping[str, str]], bool] = lambda _log, _configs: False
         """`ForgottenConfigs.opened`."""
-        self.turns = Turns(runtime)
+        self.long_requests = LongRequests(runtime)
         self.remote_reads = remote_reads
         self.searches = Searches(runtime, remote_reads)
         self.restarts = Restarts(runtime, remote_reads, self._state_of, self._leave, self._place_again)

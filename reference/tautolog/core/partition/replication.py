@@ -8,11 +8,11 @@ from tautolog.core.channel import ControllerChannel
 from tautolog.core.configs.broker import BrokerConfig
 from tautolog.core.configs.throttles import FOLLOWER_RATE, FOLLOWER_REPLICAS, LEADER_RATE, LEADER_REPLICAS
 from tautolog.core.metadata.publisher import Metadata
-from tautolog.core.partition.follower.divergence import Shortening
 from tautolog.core.partition.follower.fetcher import Fetcher
 from tautolog.core.partition.leader.followers import Followers
 from tautolog.core.partition.leader.isr_changes import IsrChanges
-from tautolog.core.partition.losses.reports import LogReports
+from tautolog.core.partition.losses.log_reports import LogReports
+from tautolog.core.partition.losses.truncation_guard import TruncationGuard
 from tautolog.core.partition.partition import Partition
 from tautolog.core.partition.throttles import Throttle
 from tautolog.core.remote.backpressure import Backpressure
@@ -41,7 +41,7 @@ class Replication:
         node_id: int,
     ) -> None:
         self.reports = LogReports(runtime, channel, metadata, node_id)
-        self._shortening = Shortening(runtime, metadata, self.reports)
+        self._shortening = TruncationGuard(runtime, metadata, self.reports)
         self.backpressure: Backpressure | None = None
         """The limit on records that wait for their upload. Tiered storage sets this attribute."""
         self._restart = restart

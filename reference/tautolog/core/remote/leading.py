@@ -4,7 +4,7 @@ Its tasks do not wait for each other:
 
 * The *copy* uploads the next complete segment below the last stable offset, and asks the controller to publish it.
 * The *move* asks the controller for a later start offset, for DeleteRecords. It needs no store.
-* The *expiry* does the same for retention, when the configs are confirmed (`tautolog.core.partition.cleanup.permits`).
+* The *expiry* does the same for retention, when the configs are confirmed (`tautolog.core.partition.storage.permits`).
 * The *upkeep* describes the partition in the store, and sweeps its folder (`upkeep`).
 
 None of them changes the log. Each replica deletes its own segments when its image has the result (`tiering`).
@@ -22,8 +22,8 @@ from tautolog.core.channel import ControllerChannel
 from tautolog.core.log.producers.states import ProducerStates
 from tautolog.core.log.segments.segment import Segment
 from tautolog.core.metadata.publisher import Metadata
-from tautolog.core.partition.cleanup.permits import Permit, Permits
 from tautolog.core.partition.partition import Partition
+from tautolog.core.partition.storage.permits import Permit, Permits
 from tautolog.core.remote import keys, policy
 from tautolog.core.remote.changes import asking
 from tautolog.core.remote.claim_view import ClaimView
@@ -197,7 +197,7 @@ class Leading:
             or not self._shared.claim.may_write
             or self.pauses
             or log.config.remote_log_copy_disable
-            or partition.cutting
+            or partition.truncating
             or not partition.continues_remote()
             or (not remote.segments and 0 <= remote.start_offset < log.start_offset)  # the start moves first
             or self._may_find_forgotten()

@@ -26,7 +26,7 @@ from tautolog.common.steps import FILE, Steps
 from tautolog.core.log.corruption.aside import Reason
 from tautolog.core.log.producers.states import Producer, ProducerStates
 from tautolog.core.metadata import image
-from tautolog.core.partition.follower.truncation import cut_aside
+from tautolog.core.partition.losses.set_aside_truncation import truncate_and_set_aside
 from tautolog.core.partition.partition import Partition
 from tautolog.core.remote.cache import called_back, loading
 from tautolog.core.remote.reading import RemoteReads
@@ -104,13 +104,13 @@ class Restarts:
         del self._running[partition]
         if partition in self._writing:
             del self._writing[partition]
-            partition.cutting = False
+            partition.truncating = False
         if self._state_of(partition) is not None:
             self._place(partition)
 
     def _steps(self, task: Task, partition: Partition, leader_start: int) -> Work:
         try:
-            if partition.cutting:
+            if partition.truncating:
                 yield from self._syncing(task)
             elif not partition.continues_remote():
                 yield from self._restarting(task, partition, leader_start)
@@ -140,9 +140,11 @@ class Restarts:
         if count < len(segments):  # retention may have removed it, and this image may not have the new start yet
             yield from task.sleep(AGAIN_MS)
         is_needed = count < len(segments) and remote.segment_at(segments[count].end_offset - 1) == segments[count]
-        if is_needed and before == (log.version, log.end_offset) and not (partition.cutting or partition.leads):
+        if is_needed and before == (log.version, log.end_offset) and not (partition.truncating or partition.leads):
             reason = Reason("the object store lacks their copy", acknowledged=True)
-            yield from called_back(task, partial(cut_aside, self._runtime, partition, log.start_offset, reason))
+            yield from called_back(
+                task, partial(truncate_and_set_aside, self._runtime, partition, log.start_offset, reason)
+            )
         return count == len(segments)
 
     def _restarting(self, task: Task, partition: Partition, leader_start: int) -> Work:
@@ -159,12 +161,12 @@ class Restarts:
             yield from states.loading((yield from loading(task, partial(self._reads.producers, partition, last))))
         if not (yield from self._setting_aside(task, partition)):
             return
-        if before != (log.version, log.end_offset) or partition.cutting:
+        if before != (log.version, log.end_offset) or partition.truncating:
             return
         if partition.leads or partition.remote.end_offset < offset or partition.continues_remote():
             return
         self._leave(partition)
-        self._writing[partition], partition.cutting = None, True
+        self._writing[partition], partition.truncating = None, True
         self._runtime.reached.add(Situation.REMOTE_RESTART)
         old_end = log.end_offset
         if old_end >= offset:  # or after a crash, the files above `offset` could pass for those of the new log
@@ -188,7 +190,7 @@ class Restarts:
         aborted = {ended.producer_id for ended in index.aborted if ended.last_offset >= segment.end_offset}
         for known in self._unended(partition):
             state = self._state_of(partition)
-            if state is None or state.leader != partition.node_id or partition.leads or partition.cutting:
+            if state is None or state.leader != partition.node_id or partition.leads or partition.truncating:
                 return
             if partition.remote.segments[-1:] != [segment]:
                 return

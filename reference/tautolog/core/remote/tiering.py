@@ -20,9 +20,9 @@ from tautolog.core.configs.broker import BrokerConfig
 from tautolog.core.configs.definitions import Resource
 from tautolog.core.log.log import Log
 from tautolog.core.metadata.publisher import Changes, Metadata
-from tautolog.core.partition.cleanup.permits import Permit
 from tautolog.core.partition.partition import Partition
 from tautolog.core.partition.replicas import Replicas
+from tautolog.core.partition.storage.permits import Permit
 from tautolog.core.remote import policy
 from tautolog.core.remote.ages import Ages
 from tautolog.core.remote.backpressure import Backpressure
@@ -390,13 +390,13 @@ class Tiering:
         # A short local retention must not make a remote segment of each few records.
         interval = self._runtime.now.monotonic_ms // self._interval_ms()
         is_old = ages.rolled_in != interval and policy.is_old(log, self._runtime.now.wall_ms)
-        if not partition.cutting and (is_old or policy.should_roll(log, disk_is_full=self.needs_room)):
+        if not partition.truncating and (is_old or policy.should_roll(log, disk_is_full=self.needs_room)):
             ages.rolled_in = interval
             log.roll(self._runtime.now)
             yield FILE
         # Segments leave long before the usual checkpoint. Without one, their deletion would read them all in one step.
         yield from log.completing_checkpoint()
-        if _needs_checkpoint(log) and not partition.cutting and not self._disk_is_full:
+        if _needs_checkpoint(log) and not partition.truncating and not self._disk_is_full:
             yield from log.checkpointing()
         if Protection.REMOTE_COPY_BEFORE_DELETE in self._runtime.without:
             yield from log.deleting_expired(self._runtime.now, lambda: log.end_offset)
@@ -453,6 +453,6 @@ def _deletable_below(partition: Partition) -> int:
     A follower may have other records than the published ones, so it keeps its segments until it has compared its log
     with the leader's.
     """
-    if partition.cutting or not policy.agrees(partition.log, partition.remote):
+    if partition.truncating or not policy.agrees(partition.log, partition.remote):
         return -1
     return min(partition.remote.end_offset, partition.high_watermark)

@@ -1,4 +1,4 @@
-"""Decides whether a leader may tell a former replica that it has its records. That one then deletes its folder (`partition/cleanup/leftovers.py`).
+"""Decides whether a leader may tell a former replica that it has its records. That one then deletes its folder (`partition/losses/former_replicas.py`).
 
 The epochs and the end of a log say nothing about its bytes, and the deleted folders may have had the last good copy:
 

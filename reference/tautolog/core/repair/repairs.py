@@ -230,7 +230,7 @@ class Repairs:
             ends = [
                 min(one.end.offset, remote_end) for one in log.integrity.unrepaired if one.start.offset < remote_end
             ]
-            if not ends or ends[-1] <= log.start_offset or partition.cutting or not partition.continues_remote():
+            if not ends or ends[-1] <= log.start_offset or partition.truncating or not partition.continues_remote():
                 return
             stored = self.stored_below((partition.topic, partition.index), partition, ends[-1])
             if stored >= ends[0]:

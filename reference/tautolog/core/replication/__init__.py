@@ -50,5 +50,5 @@ These functions act on the results of the rules, and have the sessions, throttle
 | A broker fails, stops or registers. | `Brokers._moved_away`, `Brokers._register_process` | `core/controller/brokers.py` |
 | A partition has no leader. | `ByLogs.elected` | `core/controller/by_logs.py` |
 | A follower hears that its log diverges. | `Fetcher._diverges` | `core/partition/follower/fetcher.py` |
-| It truncates, or disputes the leader. | `Shortening.diverges` | `core/partition/follower/divergence.py` |
+| It truncates, or disputes the leader. | `TruncationGuard.diverges` | `core/partition/losses/truncation_guard.py` |
 """

@@ -132,7 +132,7 @@ class LogsLoad(Check):
         log = partition.log
         for other, disk in running:
             replica = other.replicas.get(partition.topic, partition.index)
-            if replica is None or other is broker or replica.topic_id != partition.topic_id or replica.cutting:
+            if replica is None or other is broker or replica.topic_id != partition.topic_id or replica.truncating:
                 continue
             if _position(log) == _position(replica.log) and not (
                 disk.is_damaged(log.folder) or is_cleaned(log) or is_cleaned(replica.log)
@@ -196,7 +196,7 @@ def _settled(running: Running) -> Iterator[tuple[Broker, SimDisk, Partition]]:
     """The partitions that have had records, and whose truncation is not half done."""
     for broker, disk in running:
         for partition in broker.replicas.partitions.values():
-            if partition.log.end_offset and not partition.cutting and not disk.is_damaged(partition.log.folder):
+            if partition.log.end_offset and not partition.truncating and not disk.is_damaged(partition.log.folder):
                 yield broker, disk, partition
 
 

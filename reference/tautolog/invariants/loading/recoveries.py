@@ -16,8 +16,8 @@ from tautolog.core.log.log import Log
 from tautolog.core.log.segments.index import OffsetIndex, TimeIndex
 from tautolog.core.log.segments.segment import LOG, Report, Segment
 from tautolog.core.metadata.image import Topic
-from tautolog.core.partition.cleanup.maintenance import RETENTION
 from tautolog.core.partition.partition import Partition
+from tautolog.core.partition.storage.maintenance import RETENTION
 from tautolog.core.runtime.ports import Instant
 from tautolog.invariants.loading.comparison import Comparison, Difference, Rules
 from tautolog.invariants.loading.producer_states import normal_states

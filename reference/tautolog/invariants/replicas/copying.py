@@ -12,9 +12,9 @@ from typing import Any
 
 import attrs
 
-from tautolog.core.partition.follower.divergence import DISPUTE_MS
 from tautolog.core.partition.follower.fetcher import RETRY_MS, Fetcher
 from tautolog.core.partition.leader.followers import FollowerSession
+from tautolog.core.partition.losses.truncation_guard import DISPUTE_MS
 from tautolog.core.partition.partition import Partition
 from tautolog.core.runtime.node import Failure, Outcome
 from tautolog.core.runtime.timers import Action
@@ -97,7 +97,7 @@ class FollowerFetches(Rule):
                 continue  # KIP-73 allows this
             elif _syncs_its_copy(node, partition):
                 continue  # the end of a run waits for its move
-            elif position.due_ms is not None and partition.cutting:
+            elif position.due_ms is not None and partition.truncating:
                 self._postpone(replica, RETRY_MS)
             elif position.due_ms is not None and position.due_ms + 1 < node.now_ms and _timers_have_run(node):
                 text = f"a follower does not ask for offset {replica.log.end_offset}, so its replication stops"
@@ -131,7 +131,7 @@ class FollowerFetches(Rule):
             or replica.update().first != start
         ):
             refused = data.diverging_epoch.epoch >= 0 or data.high_watermark < 0
-            pause_ms = DISPUTE_MS if refused and log.end_offset == end and not partition.cutting else RETRY_MS
+            pause_ms = DISPUTE_MS if refused and log.end_offset == end and not partition.truncating else RETRY_MS
             self._postpone(replica, max(pause_ms, node.broker.config.get_int("replica.fetch.backoff.ms")))
         return result
 

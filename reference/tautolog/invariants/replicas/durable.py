@@ -27,7 +27,7 @@ import attrs
 
 from tautolog.core.log.compaction.cleaner import SWAP
 from tautolog.core.log.segments.segment import LOG
-from tautolog.core.partition.folders import DELETED
+from tautolog.core.partition.storage.folders import DELETED
 from tautolog.core.runtime.problems import SET_ASIDE
 from tautolog.invariants.logs import Committed, Entry
 from tautolog.invariants.observer import Asked, Due, Node, Observer, Replica, Rule

@@ -30,8 +30,8 @@ from tautolog.core.log.recovery.loader import INVALID
 from tautolog.core.log.segments.segment import LOG, file_name, offsets_of
 from tautolog.core.metadata.image import Image, PartitionImage
 from tautolog.core.metadata.publisher import Metadata
-from tautolog.core.partition.folders import DELETED, Folders, owned_folders
-from tautolog.core.partition.losses.reports import has_loss
+from tautolog.core.partition.losses.log_reports import has_loss
+from tautolog.core.partition.storage.folders import DELETED, Folders, owned_folders
 from tautolog.core.quorum import state
 from tautolog.core.quorum.log import MetadataLog
 from tautolog.core.quorum.losses import UnreadableMetadataError, accepting_command

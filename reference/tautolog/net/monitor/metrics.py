@@ -161,7 +161,7 @@ class Metrics:
         held = self._broker.replicas.partitions.values()
         led = [partition for partition in held if partition.leads]
         behind = [partition for partition in led if len(partition.isr) < len(partition.replicas)]
-        stopped = sum(not partition.has_quorum() for partition in behind)
+        stopped = sum(not partition.has_min_isr() for partition in behind)
         for name, text, number in (
             ("partitioncount", "Replicas on this broker.", len(held)),
             ("leadercount", "Partitions that this broker leads.", len(led)),

@@ -15,9 +15,9 @@ from support.draws import drawn
 from support.sizes import size
 from tautolog.core.configs.throttles import FOLLOWER_RATE, FOLLOWER_REPLICAS
 from tautolog.core.log.config import LogConfig
-from tautolog.core.partition.follower.divergence import Shortening
 from tautolog.core.partition.follower.fetcher import ANSWER_MS, Fetcher
-from tautolog.core.partition.losses.reports import LogReports
+from tautolog.core.partition.losses.log_reports import LogReports
+from tautolog.core.partition.losses.truncation_guard import TruncationGuard
 from tautolog.core.partition.produce.flushes import NEVER, Flushes
 from tautolog.core.partition.results import failed
 from tautolog.core.partition.throttles import Throttle
@@ -77,7 +77,7 @@ class Follower(Placed):
         self.all = self.create("slow", 3, config, {FOLLOWER_REPLICAS: "*"})
         self.all += self.create("free", 1, LogConfig(remote_storage_enable=True), {})
         self.throttle = SeenThrottle(self, self.metadata, self.config, FOLLOWER_RATE, FOLLOWER_REPLICAS, node_id=1)
-        shortening = Shortening(self, self.metadata, LogReports(self, self.controller, self.metadata, 1))
+        shortening = TruncationGuard(self, self.metadata, LogReports(self, self.controller, self.metadata, 1))
         parts = self, self.metadata, self.config, self.throttle, self, shortening
         self.leaders = {
             one: Leader(one, Fetcher(*parts, backpressure=self, node_id=1, leader_id=one)) for one in (2, 3)

@@ -15,9 +15,9 @@ from tautolog.core.log.corruption.integrity import Watch
 from tautolog.core.log.epochs import EpochCache
 from tautolog.core.metadata import records
 from tautolog.core.metadata.doubts import NO_DOUBTS, DoubtfulElection, Doubts
-from tautolog.core.partition.cleanup.leftovers import AT_ONCE, Leftovers
-from tautolog.core.partition.folders import Folders, folder_of
-from tautolog.core.partition.losses.aside_records import AsideRecords
+from tautolog.core.partition.losses.former_replicas import AT_ONCE, FormerReplicas
+from tautolog.core.partition.losses.set_aside_store import SetAsideStore
+from tautolog.core.partition.storage.folders import Folders, folder_of
 from tautolog.core.runtime.limits import NodeLimits
 from tautolog.core.runtime.node import Answer, Failure, FailureKind
 from tautolog.protocol.errors import ErrorCode
@@ -42,8 +42,10 @@ class Broker:
         runtime.register(2)
         runtime.metadata.image.apply(records.TopicRecord("events", TOPIC_ID))
         config, folders = effective.log_config(runtime.config, {}), Folders(runtime)
-        self.set_aside = AsideRecords(runtime, runtime.metadata, folders, {})
-        self.leftovers = Leftovers(runtime, runtime.metadata, folders, self.set_aside, Watch(), lambda _: config, 1)
+        self.set_aside = SetAsideStore(runtime, runtime.metadata, folders, {})
+        self.leftovers = FormerReplicas(
+            runtime, runtime.metadata, folders, self.set_aside, Watch(), lambda _: config, 1
+        )
         self.leader, self.leader_end, self.errors, runtime.callee = EpochCache(), 0, 0, self.answer
 
     def open(self, epochs, replicas, doubts):

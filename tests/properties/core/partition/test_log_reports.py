@@ -15,7 +15,7 @@ from tautolog.core.metadata.doubts import NO_DOUBTS, Doubts, Loss, LostReplica
 from tautolog.core.metadata.image import PartitionImage
 from tautolog.core.metadata.records import RegisterBrokerRecord
 from tautolog.core.partition.losses import synced_ends
-from tautolog.core.partition.losses.reports import AT_ONCE, MOST_EPOCHS, LogReports
+from tautolog.core.partition.losses.log_reports import AT_ONCE, MOST_EPOCHS, LogReports
 from tautolog.core.runtime.node import Answer, Failure, FailureKind
 from tautolog.protocol.errors import ErrorCode
 from tautolog.protocol.messages.report_logs import ReportLogsResponse
@@ -181,9 +181,9 @@ def test_report_is_not_lost_by_a_change_while_it_is_under_way(draws):
         assert (reported(shared), reports.pending) == (None if broker.is_old else 0, False), (
             "the report to a controller that may be too old, and the wait for it"
         )
-    shared.cutting = True
+    shared.truncating = True
     assert reported(shared) is None, "the report of a log that is being cut"
-    shared.cutting = False
+    shared.truncating = False
     runtime.run(300)
     assert list(broker.known) == [shared.index], "the reports after a cut"
     runtime.metadata.image.apply(RegisterBrokerRecord(2, bytes(16), 1, [], [], None))

@@ -17,9 +17,9 @@ from tautolog.core.log.segments.segment import LOG, file_name
 from tautolog.core.metadata.doubts import NO_DOUBTS, DoubtfulElection, Doubts
 from tautolog.core.metadata.image import PartitionImage
 from tautolog.core.metadata.records import RegisterBrokerRecord, TopicRecord
-from tautolog.core.partition.folders import Folders, folder_of
-from tautolog.core.partition.losses.aside_records import LOOK_MS, AsideRecords
+from tautolog.core.partition.losses.set_aside_store import LOOK_MS, SetAsideStore
 from tautolog.core.partition.partition import Partition
+from tautolog.core.partition.storage.folders import Folders, folder_of
 from tautolog.core.runtime.problems import SEVERITIES
 from tautolog.protocol.records.record import build
 from tautolog.sim.choices import SeededStream
@@ -91,12 +91,12 @@ class Broker(FakeRuntime):
         log = self.open_log(folder_of("event", TOPIC_ID, 0), config)
         topic_id = bytes(16) if case.twist == "other topic" else TOPIC_ID
         self.partition = partition = Partition("events", topic_id, 0, log, node_id=1, report=self.report)
-        self.records = AsideRecords(self, self.metadata, Folders(self), {("events", 0): partition})
+        self.records = SetAsideStore(self, self.metadata, Folders(self), {("events", 0): partition})
         replicas = [1] if case.twist == "alone" else [2, 1]
         isr = [2] if case.twist == "out of sync" else replicas
         partition.update(PartitionImage(replicas, isr, 2, 8, 0, doubts=case.doubts), self.now, frozenset())
         partition.append_fetched(batches(case.log), self.now)
-        log.high_watermark, partition.cutting = case.committed, case.twist == "cutting"
+        log.high_watermark, partition.truncating = case.committed, case.twist == "cutting"
         log.delete_before(case.start)
         self.folder = folder = aside.new_folder(self.storage, log.folder, 1)  # the name of its topic is shortened
         if case.twist != "no description":
@@ -126,7 +126,7 @@ def test_entry_goes_only_when_its_log_has_had_the_same_batches(case, unreadable)
         partition.log.high_watermark = 4
     assert broker.state() == case.result
 
-    partition.cutting, partition.log.high_watermark = False, 4
+    partition.truncating, partition.log.high_watermark = False, 4
     result = "gone" if case.twist in {"later", "cutting"} else case.result
     assert broker.state() == result
 

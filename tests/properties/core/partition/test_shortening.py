@@ -16,9 +16,9 @@ from support.sizes import size
 from tautolog.core.log.corruption import aside
 from tautolog.core.metadata.doubts import NO_DOUBTS, DoubtfulElection, Doubts
 from tautolog.core.metadata.records import RegisterBrokerRecord
-from tautolog.core.partition.follower.divergence import Shortening
-from tautolog.core.partition.follower.truncation import AGAIN_MS, cut_aside
-from tautolog.core.partition.losses.reports import LogReports
+from tautolog.core.partition.losses.log_reports import LogReports
+from tautolog.core.partition.losses.set_aside_truncation import AGAIN_MS, truncate_and_set_aside
+from tautolog.core.partition.losses.truncation_guard import TruncationGuard
 from tautolog.protocol.records.record import build
 
 END = 5
@@ -47,7 +47,7 @@ class Follower(FakeRuntime):
         self.register(1, BROKER_EPOCH)
         self.disputes, self.named, self.fetches = [], [], []
         self.callee = self.disputes.append
-        self.shortening = Shortening(self, self.metadata, LogReports(self, self.controller, self.metadata, 1))
+        self.shortening = TruncationGuard(self, self.metadata, LogReports(self, self.controller, self.metadata, 1))
         self.partition = self.open_partition("events", bytes(16), 0)
         self.log, rolls_at = self.partition.log, draws.choose("a second segment begins at", [None, *range(1, END)])
         self.log.integrity.watch.set_aside = self.named.append
@@ -60,7 +60,7 @@ class Follower(FakeRuntime):
             )
 
     def fetch_again(self):
-        self.fetches.append("while it is cut" if self.partition.cutting else "after the cut")
+        self.fetches.append("while it is cut" if self.partition.truncating else "after the cut")
 
 
 def draw_doubts(draws, kind, offset):
@@ -177,10 +177,12 @@ def test_cut_that_the_disk_interrupts_loses_no_record(draws):
         log.close()
     operation = draws.choose("the disk refuses to", ["truncate", "truncate", "remove", "rename", "replace"])
     disk.fail(operation, f"{log.folder}/*", after=draws.choose("after so many successes", [0, 0, 1]))
-    cut_aside(follower, follower.partition, offset, aside.Reason("the test cuts them"), follower.fetch_again)
+    truncate_and_set_aside(
+        follower, follower.partition, offset, aside.Reason("the test cuts them"), follower.fetch_again
+    )
     follower.run(AGAIN_MS + 100)
     disk.heal()
     entries = [one for one in aside.entries(disk) if one.folder in follower.named]
     kept = {batch.base_offset for one in entries for batch, _ in aside.batches(disk, one)}
     assert sorted(kept.union(range(log.end_offset))) == [*range(END)]
-    assert not follower.partition.cutting
+    assert not follower.partition.truncating

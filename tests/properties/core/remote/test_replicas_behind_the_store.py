@@ -124,7 +124,7 @@ class Broker(TieredBroker):
         def unfinished():
             if not leads and self.log.start_offset < start:
                 self.restarts.begin(self.partition, leader_start)  # as after each fetch
-            if (self.log.start_offset, self.partition.leads, self.partition.cutting) != (start, leads, False):
+            if (self.log.start_offset, self.partition.leads, self.partition.truncating) != (start, leads, False):
                 yield f"the replica does not continue at offset {start}, but begins at {self.log.start_offset}"
 
         trouble = self.draws.choose(
@@ -141,7 +141,7 @@ class Broker(TieredBroker):
         elif trouble == "a write fails":
             self.disk.fails_in = self.draws.choose("it is number", range(1, 6 if may_crash else 3))
         elif trouble == "a power cut":
-            self.run(50, lambda: self.partition.cutting)
+            self.run(50, lambda: self.partition.truncating)
             self.run(self.draws.choose("ms after the cut begins", range(8)))
             self.disk.power_cut(self.stream)
             self.start()
@@ -154,9 +154,9 @@ class Broker(TieredBroker):
 
     def _try_power_cuts(self, start):
         """Before each sync, a copy of the disk has a part of the old log, or the new one with its producers."""
-        self.run(50, lambda: self.partition.cutting)
+        self.run(50, lambda: self.partition.truncating)
         for _ in range(6):
-            for _ in range(3 * self.partition.cutting):
+            for _ in range(3 * self.partition.truncating):
                 disk = copy(self.disk)
                 disk.power_cut(self.stream)
                 log = Log(disk, self.log.folder, self.log_config, lambda *_: None, lambda _: None)

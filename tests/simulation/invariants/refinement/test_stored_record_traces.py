@@ -15,7 +15,7 @@ from tautolog.campaign.run import run_seed
 from tautolog.core.broker import Broker
 from tautolog.core.log.checkpoints.manifest import Manifest
 from tautolog.core.partition.follower.fetcher import Fetcher
-from tautolog.core.partition.losses.reports import LogReports
+from tautolog.core.partition.losses.log_reports import LogReports
 from tautolog.core.repair.confirming import Confirmations
 from tautolog.core.runtime.protections import Protection
 from tautolog.core.runtime.runtime import Runtime

@@ -14,8 +14,8 @@ from tautolog.core.log.segments.segment import LOG, file_name
 from tautolog.core.metadata import data_version, disks
 from tautolog.core.metadata.doubts import NO_DOUBTS
 from tautolog.core.partition.follower.fetcher import Fetcher
-from tautolog.core.partition.losses import notes
-from tautolog.core.partition.losses.notes import PAUSE_MS, Notes
+from tautolog.core.partition.losses import manifest_writer
+from tautolog.core.partition.losses.manifest_writer import PAUSE_MS, ManifestWriter
 from tautolog.core.partition.replicas import OPEN_AGAIN_MS
 from tautolog.core.replication.elections import Rules
 from tautolog.core.runtime.node import Failure, FailureKind
@@ -447,7 +447,7 @@ def test_next_controller_gets_the_first_partitions_first(monkeypatch):
         return report(by_logs, body)
 
     monkeypatch.setattr(ByLogs, "report", noting)
-    monkeypatch.setattr("tautolog.core.partition.losses.reports.AT_ONCE", 1)
+    monkeypatch.setattr("tautolog.core.partition.losses.log_reports.AT_ONCE", 1)
     world.processes[1].start()
     assert world.run(10_000, lambda: len(heard.get(epoch, ())) >= 4)
     world.controller().step(lambda _: world.controller().broker.quorum.resign())
@@ -931,7 +931,9 @@ def test_only_replica_goes_on_without_the_records_that_a_reload_sets_aside():
 
 
 def test_interrupted_truncation_of_committed_records_is_no_loss(monkeypatch):
-    monkeypatch.setattr(Notes, "_take_ends", lambda *_: None)  # or the truncation would wait for its announcement
+    monkeypatch.setattr(
+        ManifestWriter, "_take_ends", lambda *_: None
+    )  # or the truncation would wait for its announcement
     world = World((1, 2))
     world.write(4)
     world.run(600)
@@ -1274,7 +1276,7 @@ def test_leader_that_cannot_commit_shows_what_was_committed_before_a_power_cut()
 
 
 def test_each_of_many_busy_logs_is_noted_within_a_second(monkeypatch):
-    monkeypatch.setattr(notes, "AT_ONCE", 2)
+    monkeypatch.setattr(manifest_writer, "AT_ONCE", 2)
     world = World((1, 2), partitions=21)
     for index in range(21):
         world.produce(1, "t", index, b"1")

@@ -22,7 +22,9 @@ def cleaned():
     tried.checkpoint()
     while tried.compact(at(2000)):
         pass
-    aside.describe(tried.disk, "aside", 2, 4, aside.Reason("as in `cut_aside`, the folder is durable first"))
+    aside.describe(
+        tried.disk, "aside", 2, 4, aside.Reason("as in `truncate_and_set_aside`, the folder is durable first")
+    )
     tried.close()
     assert offsets(tried) == [0, 2, 3]
     return lambda: TryLog(tried.disk.copy(), **SETTINGS)

@@ -6,7 +6,7 @@ from support.storage.logs import Seeded
 from tautolog.core.log.checkpoints import manifest
 from tautolog.core.log.log import Log
 from tautolog.core.metadata.image import Topic
-from tautolog.core.partition.folders import Folders, folder_of
+from tautolog.core.partition.storage.folders import Folders, folder_of
 from tautolog.core.runtime.ports import Instant, StorageError
 from tautolog.protocol.errors import ErrorCode
 from tautolog.protocol.records.record import records

@@ -11,7 +11,7 @@ from tautolog.core.log.corruption import aside
 from tautolog.core.log.corruption.aside import Reason
 from tautolog.core.metadata.image import MOST_DELETED_TOPICS, Image
 from tautolog.core.metadata.records import RemoveTopicRecord, TopicRecord
-from tautolog.core.partition.follower.truncation import cut_aside
+from tautolog.core.partition.losses.set_aside_truncation import truncate_and_set_aside
 from tautolog.net.monitor.metrics import Metrics
 from tautolog.protocol.errors import ErrorCode
 from tautolog.protocol.messages.discard_set_aside import DiscardSetAsideRequest
@@ -45,7 +45,9 @@ class Cutting:
         self.disk.sync_all()
 
     def cut(self, offset):
-        cut_aside(self.broker, self.partition, offset, REASON, lambda: self.ended.append(self.partition.log_end_offset))
+        truncate_and_set_aside(
+            self.broker, self.partition, offset, REASON, lambda: self.ended.append(self.partition.log_end_offset)
+        )
 
     def one_sync(self):
         """Run what waits for the next sync, and leave its writes unsynced."""
@@ -67,9 +69,9 @@ class TestCut:
     def test_keeps_the_records_and_names_them_also_after_a_restart(self, offset):
         world = Cutting()
         world.cut(offset)
-        assert world.partition.cutting
+        assert world.partition.truncating
         world.finish()
-        assert (world.ended, world.partition.cutting) == ([offset], False)
+        assert (world.ended, world.partition.truncating) == ([offset], False)
         assert aside_offsets(world.disk) == list(range(offset, 12))
         again = SmallBroker(world.disk, topics=[world.topic])
         for broker in (world.broker, again):

@@ -5,7 +5,7 @@ from unittest.mock import Mock
 
 import pytest
 
-from tautolog.core.partition.turns import Turns
+from tautolog.core.partition.long_requests import LongRequests
 from tautolog.core.runtime.limits import SHIPPED, NodeLimits
 from tautolog.core.runtime.node import Peer
 from tautolog.core.runtime.ports import Instant
@@ -17,7 +17,7 @@ from tautolog.sim.disk import SimDisk
 @pytest.mark.parametrize("arrival_ms", range(4))
 def test_short_request_does_not_overtake_a_long_one_that_is_just_done(limits, arrival_ms):
     runtime = Runtime(SimDisk(), Mock(), limits=limits)
-    turns, ended = Turns(runtime), []
+    turns, ended = LongRequests(runtime), []
 
     def send(name, costs):
         if turns.now_or_later(Peer(1, "/client"), lambda: (cost for cost in costs), partial(ended.append, name)):

@@ -77,7 +77,7 @@ def test_dead_letter_is_written_after_a_failure(crashes, monkeypatch):
     world, member = member_with_records(ENABLED)
     partition = world.broker.replicas.get(TOPIC, 0)
     with monkeypatch.context() as patch:
-        patch.setattr(type(partition), "has_quorum", lambda one: one is not partition)
+        patch.setattr(type(partition), "has_min_isr", lambda one: one is not partition)
         assert member.answer((0, 0, AcknowledgeType.REJECT), (1, 4, AcknowledgeType.ACCEPT)) == 0
         member.leave()
         wait(world, 3000)

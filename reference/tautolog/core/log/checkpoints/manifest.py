@@ -1,7 +1,7 @@
 """The manifest of a node: what each of its logs has had, so that an opening compares the files with facts and does not guess.
 
 A checkpoint writes several files for one log, so it lags by a minute. A note costs one small append for all logs, and lags by less than a
-second (`partition/losses/notes.py`). The manifest is outside of the logs' folders, so it outlives their loss.
+second (`partition/losses/manifest_writer.py`). The manifest is outside of the logs' folders, so it outlives their loss.
 
 Each line has a checksum and a JSON object, and the last note about a folder counts. Each process begins a new file, because the last one may
 end in a torn line, and so does a file that has grown too long. Its first line has all notes. The older files go when it is durable.

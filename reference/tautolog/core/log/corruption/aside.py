@@ -164,7 +164,7 @@ def read_entry(storage: Storage, folder: str) -> SetAsideRecords | None:
 
 
 def entries(storage: Storage) -> list[SetAsideRecords]:
-    """Return the entries of all cuts on a disk. This changes nothing. `partition.leftovers` knows more, which need the metadata."""
+    """Return the entries of all cuts on a disk. This changes nothing. `partition.losses.former_replicas` knows more, which need the metadata."""
     folders = filter(is_entry, (name.removesuffix("/") for name in storage.list("")))
     return [entry for folder in folders if (entry := read_entry(storage, folder)) is not None]
 

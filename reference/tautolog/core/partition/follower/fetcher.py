@@ -25,7 +25,7 @@ from tautolog.core.configs.broker import BrokerConfig
 from tautolog.core.configs.definitions import Source
 from tautolog.core.errors import InvariantBroken
 from tautolog.core.metadata.publisher import Metadata
-from tautolog.core.partition.follower.divergence import Shortening
+from tautolog.core.partition.losses.truncation_guard import TruncationGuard
 from tautolog.core.partition.partition import Partition
 from tautolog.core.partition.throttles import Throttle
 from tautolog.core.remote.backpressure import Backpressure
@@ -84,7 +84,7 @@ class Fetcher:
         config: BrokerConfig,
         throttle: Throttle,
         restart: Callable[[Partition, int], None],
-        shortening: Shortening,
+        shortening: TruncationGuard,
         *,
         backpressure: Backpressure | None,
         node_id: int,
@@ -268,7 +268,7 @@ class Fetcher:
             partition = self._partitions[key]
             if key in self._syncing:
                 continue
-            if partition.cutting:
+            if partition.truncating:
                 self._later(partition, RETRY_MS)
                 continue
             log = partition.log

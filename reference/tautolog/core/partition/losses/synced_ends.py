@@ -21,7 +21,7 @@ from tautolog.core.configs.broker import BrokerConfig
 from tautolog.core.metadata import data_version
 from tautolog.core.metadata.doubts import SINCE_VERSION
 from tautolog.core.metadata.publisher import Metadata
-from tautolog.core.partition.losses.reports import AT_ONCE, REPORT_LOGS
+from tautolog.core.partition.losses.log_reports import AT_ONCE, REPORT_LOGS
 from tautolog.core.partition.partition import Partition
 from tautolog.core.runtime.node import Answer, Durable, Outcome
 from tautolog.core.runtime.runtime import Runtime

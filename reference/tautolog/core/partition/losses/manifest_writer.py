@@ -55,7 +55,7 @@ def may_be_acknowledged(
     return not all(one.seemed_complete and (syncs_always or not one.after_crash) for one in doubts.passed_over(*end))
 
 
-class Notes:
+class ManifestWriter:
     """Writes `manifest`. An idle broker has no timer for it."""
 
     def __init__(self, runtime: Runtime) -> None:

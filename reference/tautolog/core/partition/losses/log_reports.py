@@ -179,7 +179,7 @@ class LogReports:
         if own is None or not self.possible:
             self._send_after(AGAIN_MS)
             return
-        sent = dict(islice((one for one in self._unsent.items() if not one[0].cutting), AT_ONCE))
+        sent = dict(islice((one for one in self._unsent.items() if not one[0].truncating), AT_ONCE))
         body = ReportLogsRequest(self._node_id, own.epoch, [self._described(*one) for one in sent.items()])
         self._busy = True
         self._channel.send(*REPORT_LOGS, body, partial(self._answered, sent, own.epoch))
@@ -221,7 +221,7 @@ class LogReports:
         for partition, leader_epoch in sent.items():
             if self._unsent.get(partition) == leader_epoch:
                 del self._unsent[partition]
-        self._send_after(0 if any(not partition.cutting for partition in self._unsent) else AGAIN_MS)
+        self._send_after(0 if any(not partition.truncating for partition in self._unsent) else AGAIN_MS)
 
     def _lost_replicas(self, lost: list[Partition]) -> OwnProblem:
         """An operator must know the price of `give-up` before running it, and the command must cost no more than that."""

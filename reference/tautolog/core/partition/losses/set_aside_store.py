@@ -23,8 +23,8 @@ from tautolog.core.log.segments.scan import PIECE
 from tautolog.core.metadata import data_version
 from tautolog.core.metadata.doubts import SINCE_VERSION
 from tautolog.core.metadata.publisher import Metadata
-from tautolog.core.partition.folders import Folders
 from tautolog.core.partition.partition import Partition
+from tautolog.core.partition.storage.folders import Folders
 from tautolog.core.runtime.node import Durable
 from tautolog.core.runtime.ports import StorageError
 from tautolog.core.runtime.problems import SET_ASIDE, OwnProblem
@@ -58,7 +58,7 @@ class Piece(NamedTuple):
     damaged: bool = False
 
 
-class AsideRecords:
+class SetAsideStore:
     """`entries` has what is set aside on this broker, by its folder."""
 
     def __init__(
@@ -204,7 +204,7 @@ class AsideRecords:
 
     def _partition_of(self, entry: SetAsideRecords) -> Partition | None:
         partition = self._partitions.get((entry.topic, entry.partition))
-        return None if partition is None or partition.topic_id != entry.topic_id or partition.cutting else partition
+        return None if partition is None or partition.topic_id != entry.topic_id or partition.truncating else partition
 
     def _comparing_one(self, entry: SetAsideRecords, partition: Partition) -> Work:
         log, version = partition.log, partition.log.version

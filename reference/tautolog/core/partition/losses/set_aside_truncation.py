@@ -25,8 +25,10 @@ AGAIN_MS: Final = 5000
 """The pause after an error of the disk. Each attempt may fill the disk for a moment."""
 
 
-def cut_aside(runtime: Runtime, partition: Partition, end_offset: int, reason: Reason, then: Action) -> None:
-    """`Partition.truncate`, but the records stay in files. `partition.cutting` is true until `then` is called.
+def truncate_and_set_aside(
+    runtime: Runtime, partition: Partition, end_offset: int, reason: Reason, then: Action
+) -> None:
+    """`Partition.truncate`, but the records stay in files. `partition.truncating` is true until `then` is called.
 
     If the leader epoch changes first, or the disk fails, `then` is called although the log was not cut. So the caller must compare the
     logs again. Raises `StorageError`.
@@ -60,7 +62,7 @@ class _Cut:
         self._copies = self._offset > log.start_offset and self._position < self._segment.size
 
     def begin(self) -> None:
-        self._partition.cutting = True
+        self._partition.truncating = True
         self._runtime.slices.start(f"the cut of {self._log.folder}", self._copying(), self._give_up)
 
     def _is_wanted(self) -> bool:
@@ -126,5 +128,5 @@ class _Cut:
             self._runtime.after(AGAIN_MS, self._end)
 
     def _end(self) -> None:
-        self._partition.cutting = False
+        self._partition.truncating = False
         self._then()

@@ -31,10 +31,10 @@ from tautolog.core.log.log import Log
 from tautolog.core.metadata import data_version
 from tautolog.core.metadata.image import PartitionImage, RegisteredBroker, Topic
 from tautolog.core.metadata.publisher import Metadata
-from tautolog.core.partition.folders import Folders
-from tautolog.core.partition.losses.aside_records import AsideRecords
-from tautolog.core.partition.losses.notes import may_be_acknowledged
+from tautolog.core.partition.losses.manifest_writer import may_be_acknowledged
+from tautolog.core.partition.losses.set_aside_store import SetAsideStore
 from tautolog.core.partition.partition import Partition, ReturnedLog
+from tautolog.core.partition.storage.folders import Folders
 from tautolog.core.runtime.node import CONTROLLERS, Answer, Durable, Outcome
 from tautolog.core.runtime.ports import StorageError
 from tautolog.core.runtime.protections import Protection
@@ -74,7 +74,7 @@ class _Log:
     synced. It is not asked again in this epoch."""
 
 
-class Leftovers:
+class FormerReplicas:
     """`folders` has each such folder of this broker, with its log if that has been read."""
 
     def __init__(
@@ -82,7 +82,7 @@ class Leftovers:
         runtime: Runtime,
         metadata: Metadata,
         folders: Folders,
-        records: AsideRecords,
+        records: SetAsideStore,
         watch: Watch,
         log_config: Callable[[Topic], LogConfig],
         node_id: int,

@@ -22,8 +22,8 @@ from tautolog.core.configs.broker import BrokerConfig
 from tautolog.core.log.checkpoints.recovery_work import RecoveryWork
 from tautolog.core.log.compaction.rounds import Due
 from tautolog.core.log.log import Log
-from tautolog.core.partition.cleanup.permits import Permit, Permits
 from tautolog.core.partition.partition import Partition
+from tautolog.core.partition.storage.permits import Permit, Permits
 from tautolog.core.runtime.clock import BEFORE_ALL_MS
 from tautolog.core.runtime.node import Durable
 from tautolog.core.runtime.ports import StorageError
@@ -137,7 +137,7 @@ class Maintenance:
     def _retaining(self, partition: Partition, due: Due, log: Log) -> Work:
         runtime, by_time = self._runtime, self._deletes_by_time(partition)
         emptied = log.start_offset == log.end_offset and log.segments and log.segments[-1].size
-        if emptied and not partition.cutting and not log.config.remote_storage_enable:
+        if emptied and not partition.truncating and not log.config.remote_storage_enable:
             log.roll(runtime.now)  # else the last segment would stay until the next append
         led, expiry_ms = partition.leads, min(due.wall_ms, runtime.clock.expiry_ms)
         for cost in log.retaining(runtime.now, expiry_ms, by_time=by_time, below=due.end_offset):

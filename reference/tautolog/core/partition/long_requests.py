@@ -36,7 +36,7 @@ def _until_pause(work: Work) -> Steps[Pause | None]:
     return None
 
 
-class Turns:
+class LongRequests:
     """The line of one broker. `waiting` counts the requests of each connection in it."""
 
     def __init__(self, runtime: Runtime) -> None:

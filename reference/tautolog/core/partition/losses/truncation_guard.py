@@ -21,9 +21,9 @@ from typing import Final
 from tautolog.core.log.corruption.aside import Reason
 from tautolog.core.log.epochs import NO_EPOCH
 from tautolog.core.metadata.publisher import Metadata
-from tautolog.core.partition.follower.truncation import cut_aside
-from tautolog.core.partition.losses.notes import may_be_acknowledged
-from tautolog.core.partition.losses.reports import LogReports
+from tautolog.core.partition.losses.log_reports import LogReports
+from tautolog.core.partition.losses.manifest_writer import may_be_acknowledged
+from tautolog.core.partition.losses.set_aside_truncation import truncate_and_set_aside
 from tautolog.core.partition.partition import Partition, ReturnedLog
 from tautolog.core.replication import truncation
 from tautolog.core.runtime.protections import Protection
@@ -34,7 +34,7 @@ DISPUTE_MS: Final = 200
 """The pause before a follower that has disputed its leader fetches again."""
 
 
-class Shortening:
+class TruncationGuard:
     """The decisions for the followers of one broker. Its methods may raise `StorageError`."""
 
     def __init__(self, runtime: Runtime, metadata: Metadata, reports: LogReports) -> None:
@@ -77,7 +77,7 @@ class Shortening:
             was_behind=was_behind,
             syncs_always=log.integrity.watch.syncs_always,
         )
-        cut_aside(self._runtime, partition, offset, Reason(why, acknowledged), again)
+        truncate_and_set_aside(self._runtime, partition, offset, Reason(why, acknowledged), again)
 
     def disputes_epoch(self, partition: Partition, again: Action) -> bool:
         """Dispute a leader whose epoch is older than the last record here. The metadata is an older copy then, and must skip epochs."""
