@@ -7,13 +7,16 @@ converted when they are used.
 from __future__ import annotations
 
 import re
-from collections.abc import Callable, Mapping
+from collections.abc import Callable, Mapping, Sequence
 from enum import Enum, IntEnum
 from functools import cache, lru_cache
 from ipaddress import ip_address
 from typing import Final
 
 from tautolog.core.configs import tables
+from tautolog.core.configs.declaration import declared
+from tautolog.core.configs.other_topic_configs import OtherTopicConfigs
+from tautolog.core.log.config import LogConfig
 
 
 class Source(IntEnum):
@@ -88,20 +91,29 @@ class BadValue(ValueError):  # noqa: N818  # describes the value
 class Definition:
     """One config and its valid values."""
 
-    __slots__ = ("check", "default", "effect", "importance", "internal", "mode", "name", "rule", "synonyms", "type")
+    __slots__ = ("check", "default", "effect", "internal", "mode", "name", "rule", "synonyms", "type")
 
-    def __init__(self, line: str, *, of_broker: bool) -> None:
-        cells = line.split("|")
-        effect, _, self.rule = cells.pop(1).partition(" ")
+    def __init__(
+        self,
+        name: str,
+        effect: str,
+        kind: str,
+        default: str | None,
+        check: str,
+        *,
+        mode: str = "cluster",
+        synonyms: Sequence[str] = (),
+        internal: bool = False,
+    ) -> None:
+        effect, _, self.rule = effect.partition(" ")
         self.effect = Effect(effect)
-        self.name = cells[0]
-        self.type = cells[1]
-        self.default = None if cells[2] == "~" else cells[2]
-        self.check = cells[3]
-        self.importance = cells[4]
-        self.mode = (cells[5] if len(cells) > 5 else "static") if of_broker else "cluster"
-        self.internal = "internal" in cells[5:]
-        self.synonyms = [] if of_broker or len(cells) < 6 or not cells[5] else cells[5].split(",")
+        self.name = name
+        self.type = kind
+        self.default = default
+        self.check = check
+        self.mode = mode
+        self.synonyms = list(synonyms)
+        self.internal = internal
 
     @property
     def sensitive(self) -> bool:
@@ -311,15 +323,32 @@ _RULES: dict[str, Callable[[Definition, Value], None]] = {
 }
 
 
-def _table(text: str, *, of_broker: bool = False) -> dict[str, Definition]:
-    definitions = (Definition(line, of_broker=of_broker) for line in text.splitlines())
-    return {definition.name: definition for definition in definitions}
+def _from_line(line: str, *, of_broker: bool = False) -> Definition:
+    name, effect, kind, default, check, *more = line.split("|")
+    definition = Definition(name, effect, kind, None if default == "~" else default, check, internal="internal" in more)
+    if of_broker:
+        definition.mode = more[0] if more else "static"
+    elif more and more[0]:
+        definition.synonyms = more[0].split(",")
+    return definition
+
+
+def _table(text: str) -> dict[str, Definition]:
+    return {definition.name: definition for definition in map(_from_line, text.splitlines())}
 
 
 @cache
 def broker() -> Mapping[str, Definition]:
     """All broker configs by name, in Kafka's order."""
-    return _table(tables.BROKER, of_broker=True)
+    synonyms = {
+        heir.synonyms[0]: Definition(
+            heir.synonyms[0], heir.effect.value, heir.type, heir.default, heir.check, internal=heir.internal
+        )
+        for heir in topic().values()
+        if len(heir.synonyms) == 1
+    }
+    listed = [synonyms.get(line) or _from_line(line, of_broker=True) for line in tables.BROKER.splitlines()]
+    return {definition.name: definition for definition in listed} | synonyms
 
 
 @cache
@@ -331,7 +360,14 @@ def broker_defaults() -> Mapping[str, str]:
 @cache
 def topic() -> Mapping[str, Definition]:
     """All topic configs by name, in Kafka's order."""
-    return _table(tables.TOPIC)
+    order: list[str] = []
+    found = {}
+    for name, kind, default, spec in (*declared(LogConfig()), *declared(OtherTopicConfigs())):
+        order.insert(order.index(spec.after) + 1 if spec.after else len(order), name)
+        found[name] = Definition(
+            name, spec.effect, kind, default, spec.check, synonyms=spec.synonyms, internal=spec.internal
+        )
+    return {name: found[name] for name in order}
 
 
 @cache

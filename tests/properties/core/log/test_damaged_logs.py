@@ -34,7 +34,7 @@ class StoppedLog:
     def __init__(self, draws, policy="delete"):
         self.draws, self.disk, self.unsynced = draws, MemoryDisk(), []
         interval = draws.choose("index.interval.bytes", [0, 150, 4096])
-        self.config = LogConfig((policy,), segment_bytes=600, index_interval_bytes=interval)
+        self.config = LogConfig(cleanup_policy=(policy,), segment_bytes=600, index_interval_bytes=interval)
         self.history, self.places = History(0, 0), {}
         self.open()
         self.append(4)

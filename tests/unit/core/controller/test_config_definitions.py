@@ -2,8 +2,10 @@
 
 import pytest
 
-from tautolog.core.configs import definitions
+from tautolog.core.configs import definitions, effective
+from tautolog.core.configs.broker import BrokerConfig
 from tautolog.core.configs.definitions import BadValue
+from tautolog.core.log.config import LogConfig
 
 ONE_OF = "String must be one of: CreateTime, LogAppendTime"
 TABLES = (definitions.broker, definitions.topic, definitions.group, definitions.client_metrics)
@@ -21,10 +23,8 @@ def test_every_config_of_kafka_exists():
 
 
 def test_topic_defaults_equal_broker_defaults():
-    broker = definitions.broker()
-    for definition in definitions.topic().values():
-        if len(definition.synonyms) == 1:
-            assert broker[definition.synonyms[0]].default == definition.default
+    """Synonyms in other units, such as `log.retention.hours`, have defaults of their own."""
+    assert effective.log_config(BrokerConfig({}), {}) == LogConfig()
 
 
 @pytest.mark.parametrize(

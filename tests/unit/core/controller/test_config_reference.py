@@ -18,5 +18,11 @@ def test_every_config_is_in_a_row_of_its_section():
 
 def test_broker_and_group_configs_have_their_defaults():
     page = config_reference.render()
-    assert "`offsets.retention.minutes=10080`" in page
-    assert "`share.auto.offset.reset=latest`" in page
+    assert "| `offsets.retention.minutes` | `10080` | read-only |" in page
+    assert "| `share.auto.offset.reset` | `latest` |" in page
+
+
+def test_every_topic_config_is_explained_in_one_sentence():
+    meanings = config_reference.meanings()
+    for name in definitions.topic():
+        assert re.findall(r"\.(?: |$)", meanings[name]) == ["."], name
