@@ -597,7 +597,7 @@ CONFIGS = {
 
 def draw_config(draws, policy, **fixed):
     chosen = {name: draws.choose(name, values) for name, values in CONFIGS.items() if name not in fixed}
-    return LogConfig(tuple(policy.split(",")), min_cleanable_dirty_ratio=0, **chosen, **fixed)
+    return LogConfig(cleanup_policy=tuple(policy.split(",")), min_cleanable_dirty_ratio=0, **chosen, **fixed)
 
 
 @pytest.mark.slow

@@ -72,7 +72,7 @@ class TwoReplicas(RepairingNode):
 
     def open(self, folder, watch):
         config = LogConfig(
-            ("compact",) if self.compacts else ("delete",),
+            cleanup_policy=("compact",) if self.compacts else ("delete",),
             segment_bytes=1 << 20
             if self.is_large
             else self.draws.choose(f"segment.bytes of {folder}", [400, 700, 1500]),
