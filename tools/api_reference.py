@@ -11,8 +11,8 @@ from tautolog.protocol import schema
 HEAD = """\
 # Supported APIs
 
-This page lists the requests of the Kafka protocol that the broker serves. [Compatibility](compatibility.md) has the features, and
-[differences](differences.md) the responses that are not those of Apache Kafka.
+This page lists the Kafka protocol requests that the broker supports. [Compatibility](compatibility.md) lists the features, and
+[differences](differences.md) lists the responses that differ from Apache Kafka's.
 
 `python -m tools` generates the page from `reference/tautolog/core/api/`. Each API has a module there, whose docstring has the details.
 

@@ -36,7 +36,7 @@ OTHERS: dict[str, list[Other]] = {
         Other(
             "A stored record is larger than `max.decompressed.message.bytes`",
             "the config limits only new records",
-            "compaction and searches by time fail",
+            "compaction and timestamp lookups fail",
             Why.HANG,
         ),
         Other(
@@ -50,14 +50,14 @@ OTHERS: dict[str, list[Other]] = {
             "One partition twice in a Produce request", "appends both batches", "appends only the second one", Why.LOSS
         ),
         Other(
-            "The first batch of a producer gets a temporary error, and the second one is under way",
-            "refuses the second batch until the first one comes again, for at most a minute; a new leader can still append it",
+            "A producer's first batch gets a retriable error while its second batch is in flight",
+            "rejects the second batch until the first is retried, for at most a minute; a new leader can still append the second batch",
             "can append the second batch; then the first one is lost (KAFKA-15591)",
             Why.LOSS,
         ),
         Other(
-            "The cleaner removes all records of the last batch of a segment",
-            "the empty batch stays, so that a start can tell compaction from a lost file; fetches skip it",
+            "The cleaner removes all records from a segment's last batch",
+            "the empty batch stays, so that startup recovery can tell compaction from a lost file; fetches skip it",
             "keeps such a batch only at the end of the cleaned part or of the log (KAFKA-20452)",
             Why.LOSS,
         ),
@@ -75,7 +75,7 @@ OTHERS: dict[str, list[Other]] = {
         ),
         Other(
             "The disk is full",
-            "the broker hands its partitions over, serves reads of the others, and returns when there is room",
+            "the broker hands its partitions over, serves reads for those that it keeps, and rejoins when space is available",
             "the broker stops",
             Why.HANG,
         ),
@@ -84,19 +84,19 @@ OTHERS: dict[str, list[Other]] = {
         Other(
             "A leader has fewer committed records than a follower, for example after a restore from a snapshot",
             "the follower keeps them, and the leader loses its leadership",
-            "the follower cuts its log",
+            "the follower truncates its log",
             Why.LOSS,
         ),
         Other(
             "All replicas have crashed, for example in a power cut without `--fsync always`",
             "waits a limited time for their logs, and elects the most complete one",
-            "elects the last known leader, and the others cut their logs to its end",
+            "elects the last known leader, and the other replicas truncate their logs to match",
             Why.LOSS,
         ),
         Other(
-            "A power cut has taken records below a committed offset",
-            "with `--fsync interval`, OffsetFetch returns the offset at which the log has continued; it responds with "
-            "COORDINATOR_LOAD_IN_PROGRESS for a limited time while the leader of a named partition is away",
+            "Records below a committed offset are lost in a power cut",
+            "with `--fsync interval`, OffsetFetch returns the offset at which the log resumed; it responds with "
+            "COORDINATOR_LOAD_IN_PROGRESS for a limited time while the leader of a requested partition is offline",
             "returns the committed offset, so a consumer that does not validate it skips new records",
             Why.LOSS,
         ),
@@ -107,15 +107,15 @@ OTHERS: dict[str, list[Other]] = {
             Why.HANG,
         ),
         Other(
-            "A machine loses its power",
-            "by default, it has synced all but the last second; in a simulated test, all that it has acknowledged",
-            "it has only the records that the kernel has written by itself",
+            "A machine loses power",
+            "by default, it has synced all but the last second; in a simulated test, everything that it has acknowledged",
+            "it has only the records that the kernel has flushed on its own",
             Why.LOSS,
         ),
         Other(
-            "The only replica of a partition is restored from a snapshot",
+            "The sole replica of a partition is restored from a snapshot",
             "the partition is offline if the metadata knows of newer records",
-            "gives their offsets to new records",
+            "reuses their offsets for new records",
             Why.LOSS,
         ),
         Other(
@@ -125,13 +125,13 @@ OTHERS: dict[str, list[Other]] = {
             Why.LOSS,
         ),
         Other(
-            "A start finds intact batches behind damage or a missing file",
+            "Startup recovery finds intact batches after corrupt data or a missing file",
             "sets them aside or repairs the log",
             "deletes them",
             Why.LOSS,
         ),
         Other(
-            "The only replica of a partition has a new disk, or has lost its folder",
+            "The sole replica of a partition has a new disk, or has lost its directory",
             "the partition is offline until the disk returns, or an operator gives it up",
             "serves an empty partition from offset 0",
             Why.LOSS,
@@ -139,19 +139,19 @@ OTHERS: dict[str, list[Other]] = {
         Other(
             "The clocks of all brokers jump ahead",
             "expiry continues after `clock.settle.ms`, which is 0 in a simulated test",
-            "expiry continues at once",
+            "expiry continues immediately",
             Why.LOSS,
         ),
         Other(
-            "The clock of one broker is wrong",
-            "[nothing expires on it](clocks-and-identity.md#clocks), and followers delete by time only after their leader",
-            "each replica deletes by its own clock",
+            "One broker's clock is wrong",
+            "[nothing expires on it](clocks-and-identity.md#clocks), and followers apply time-based retention only after their leader does",
+            "each replica deletes according to its own clock",
             Why.LOSS,
         ),
         Other(
-            "Two clusters with one `cluster.id`, a cloned broker, or voters with older copies",
-            "[are refused](clocks-and-identity.md#foundings), and health says why",
-            "only a second broker with another directory is refused, while the first one runs",
+            "Two clusters with the same `cluster.id`, a cloned broker, or voters with older copies",
+            "[are rejected](clocks-and-identity.md#foundings), and `cluster health` reports why",
+            "only a second broker with a different directory is rejected, while the first is running",
             Why.LOSS,
         ),
     ],
@@ -159,14 +159,14 @@ OTHERS: dict[str, list[Other]] = {
         Other(
             "Anonymous clients of a cluster with users", "need `allow.anonymous.listeners`", "are served", Why.SECURITY
         ),
-        Other("The first user, if no client could connect afterwards", "POLICY_VIOLATION", "is created", Why.SECURITY),
+        Other("Creating the first user, if no client could connect afterwards", "POLICY_VIOLATION", "succeeds", Why.SECURITY),
         Other("PLAIN without users in `sasl.jaas.config`", "accepts the SCRAM users", "accepts nobody", Why.RELEASE),
-        Other("A frame before authentication", "has at most 64 KB", "has at most 512 KB by default", Why.SECURITY),
+        Other("A frame before authentication", "is limited to 64 KB", "is limited to 512 KB by default", Why.SECURITY),
         Other(
-            "A changed file with a certificate", "is used at once", "is used after a change of the config", Why.RELEASE
+            "A changed certificate file", "is used immediately", "is used after a config change", Why.RELEASE
         ),
         Other(
-            "Rare attributes in a subject",
+            "Rare attributes in a certificate subject",
             "have a name, such as `emailAddress=`",
             "have a number and a hex value",
             Why.RELEASE,
@@ -174,30 +174,30 @@ OTHERS: dict[str, list[Other]] = {
     ],
     "Authorization and limits": [
         Other(
-            "A request beyond one of the [limits](limits.md)",
-            "refused as that page says",
-            "has other limits, or none",
+            "A request that exceeds one of the [limits](limits.md)",
+            "rejected as described on that page",
+            "has different limits, or none",
             Why.LIMIT,
         ),
         Other(
-            "A permission ends while a fetch waits",
+            "A permission is revoked while a fetch is waiting",
             "TOPIC_AUTHORIZATION_FAILED",
             "this fetch still gets records",
             Why.SECURITY,
         ),
         Other(
-            "A peer without ClusterAction on the listener for nodes",
+            "A peer without ClusterAction on the inter-node listener",
             "closes the connection",
             "checks each request",
             Why.SECURITY,
         ),
         Other(
-            "A connection above `max.connections`, or one that would wait more than 5 seconds for a creation rate",
+            "A connection above `max.connections`, or one that would wait more than 5 seconds because of a connection rate limit",
             "is closed",
-            "waits without a limit",
+            "waits indefinitely",
             Why.HANG,
         ),
-        Other("A host name in `max.connections.per.ip.overrides` or a quota", "is refused", "is resolved", Why.MISSING),
+        Other("A host name in `max.connections.per.ip.overrides` or a quota", "is rejected", "is resolved", Why.MISSING),
         Other("`controller_mutation_rate` for a client id", "INVALID_REQUEST", "applies", Why.MISSING),
         Other(
             "An old request version above `controller_mutation_rate`",
@@ -208,7 +208,7 @@ OTHERS: dict[str, list[Other]] = {
     ],
     "Consumer groups": [
         Other(
-            "A request to describe groups or transactions names one twice",
+            "A request to describe groups or transactions lists the same one twice",
             "one result",
             "one for each entry",
             Why.LIMIT,
@@ -225,15 +225,15 @@ OTHERS: dict[str, list[Other]] = {
             "the first request gets no response",
             Why.HANG,
         ),
-        Other("A JoinGroup names one protocol twice", "counts it once", "refuses all other members", Why.HANG),
+        Other("A JoinGroup names one protocol twice", "counts it once", "rejects all other members", Why.HANG),
         Other(
             "A static member restarts in a full group",
             "gets its place back",
-            "GROUP_MAX_SIZE_REACHED, so nobody reads its partitions until its old session ends",
+            "GROUP_MAX_SIZE_REACHED, so nobody reads its partitions until its old session expires",
             Why.HANG,
         ),
         Other(
-            "A static member restarts with another subscription",
+            "A static member restarts with a different subscription",
             "the offsets of its new topics stay",
             "they can expire or be deleted until the next rebalance",
             Why.LOSS,
@@ -264,8 +264,8 @@ OTHERS: dict[str, list[Other]] = {
         ),
         Other(
             "The last member of a consumer or streams group leaves",
-            "`offsets.retention.minutes` counts from now, as in a classic group",
-            "counts from each commit, so a restart of all members can cost the offsets of quiet partitions",
+            "`offsets.retention.minutes` counts from that moment, as in a classic group",
+            "counts from each commit, so a restart of all members can lose the offsets of idle partitions",
             Why.LOSS,
         ),
         Other(
@@ -276,27 +276,27 @@ OTHERS: dict[str, list[Other]] = {
         ),
         Other(
             "A classic group would become a consumer group, but an assignment has user data",
-            "refused, except for the assignors `range`, `roundrobin`, `sticky` and `cooperative-sticky`",
-            "refused (KAFKA-18134)",
+            "rejected, except for the assignors `range`, `roundrobin`, `sticky` and `cooperative-sticky`",
+            "rejected (KAFKA-18134)",
             Why.RELEASE,
         ),
         Other(
             "A record in `__consumer_offsets` has a later version",
             "reads the fields that it knows (KIP-915)",
-            "refuses the record (KAFKA-18672)",
+            "rejects the record (KAFKA-18672)",
             Why.RELEASE,
         ),
     ],
     "Share groups": [
         Other(
-            "A topic is created after the group has subscribed to its name, or is created again",
-            "the group begins at offset 0, as in an added partition; it remembers 100 names of missing topics",
+            "A topic is created after the group has subscribed to its name, or is recreated",
+            "the group starts at offset 0, as for an added partition; it remembers up to 100 missing topic names",
             "`share.auto.offset.reset` decides, so `latest` can skip the first records",
             Why.LOSS,
         ),
         Other(
             "WriteShareGroupState with a later epoch",
-            "refuses a later state epoch, and stores a later leader epoch",
+            "rejects a later state epoch, and stores a later leader epoch",
             "accepts the write, and keeps both epochs (KAFKA-19456)",
             Why.GUARANTEE,
         ),
@@ -309,18 +309,18 @@ OTHERS: dict[str, list[Other]] = {
         Other(
             "ShareFetch names an unknown topic id",
             "UNKNOWN_TOPIC_ID for this topic",
-            "UNKNOWN_SERVER_ERROR for this request and all later ones of the session",
+            "UNKNOWN_SERVER_ERROR for this request and all later ones in the session",
             Why.HANG,
         ),
         Other(
             "The dead-letter topic is not available",
-            "tries until the dead letter is written; the start offset waits",
+            "retries until the dead letter is written; the start offset does not advance",
             "tries at most five times, and then archives the record without a dead letter",
             Why.LOSS,
         ),
         Other(
-            "The dead-letter topic refuses the timestamp, because the clocks of two brokers differ",
-            "tries until the dead letter is written; the start offset waits",
+            "The dead-letter topic rejects the timestamp, because the clocks of two brokers differ",
+            "retries until the dead letter is written; the start offset does not advance",
             "archives the record without a dead letter",
             Why.LOSS,
         ),
@@ -328,14 +328,14 @@ OTHERS: dict[str, list[Other]] = {
     ],
     "Streams groups": [
         Other(
-            "The assignor `sticky`",
-            "has the same goals, but can choose other tasks for a member",
+            "The `sticky` assignor",
+            "has the same goals, but can choose different tasks for a member",
             "has its own order",
             Why.MISSING,
         ),
         Other(
             "`streams.rack.aware.assignment.tags`",
-            "standby tasks prefer members with other values of the tags",
+            "standby tasks prefer members with different tag values",
             "only reports missing tags",
             Why.RELEASE,
         ),
@@ -346,7 +346,7 @@ OTHERS: dict[str, list[Other]] = {
             Why.HANG,
         ),
         Other(
-            "A member commits with its current epoch for a task that it does not have",
+            "A member commits with its current epoch for a task that it does not own",
             "UNKNOWN_MEMBER_ID",
             "accepts the commit",
             Why.GUARANTEE,
@@ -360,7 +360,7 @@ OTHERS: dict[str, list[Other]] = {
     ],
     "Administration": [
         Other(
-            "A request of a node with a quorum epoch of 2^30 or more that is not the next one",
+            "A node sends a quorum epoch that is 2^30 or more and is not the next epoch",
             "INVALID_REQUEST",
             "has no such limit",
             Why.SECURITY,
@@ -373,25 +373,25 @@ OTHERS: dict[str, list[Other]] = {
         ),
         Other(
             "A broker with tiered partitions starts without an object store",
-            "serves the local records, returns KAFKA_STORAGE_ERROR for the others, and health says why",
+            "serves the local records, returns KAFKA_STORAGE_ERROR for the others, and `cluster health` reports why",
             "does not start (KAFKA-15267)",
             Why.HANG,
         ),
         Other("Metadata 12-13 for a topic without name and id", "INVALID_REQUEST", "UNKNOWN_SERVER_ERROR", Why.INVALID),
         Other(
-            "DescribeConfigs has more than four equal entries", "describes four of them", "describes each", Why.LIMIT
+            "DescribeConfigs has more than four identical entries", "describes four of them", "describes each", Why.LIMIT
         ),
         Other("AlterConfigs names a resource twice", "INVALID_REQUEST", "never responds", Why.HANG),
         Other(
-            "A new number of threads in a dynamic config",
+            "A new thread count in a dynamic config",
             "is accepted",
             "must be between half and twice the old number",
             Why.RELEASE,
         ),
         Other(
-            "The process of a leader is killed",
+            "A leader's process is killed",
             "Metadata waits up to one second for the next leader, and lists the killed broker for 3 more seconds, because librdkafka then finds the new leader sooner",
-            "names the killed leader until its session ends, 9 seconds by default",
+            "names the killed leader until its session expires, 9 seconds by default",
             Why.HANG,
         ),
         Other(
@@ -408,8 +408,8 @@ OTHERS: dict[str, list[Other]] = {
         ),
         Other(
             "UnregisterBroker for a running broker",
-            "the broker registers again at once",
-            "the broker serves no partition until its next start",
+            "the broker registers again immediately",
+            "the broker serves no partitions until it restarts",
             Why.HANG,
         ),
         Other("Broker loggers", "one, named `root`", "one for each class", Why.MISSING),
@@ -420,23 +420,23 @@ OTHERS: dict[str, list[Other]] = {
 HEAD = """# Differences from Apache Kafka
 
 This page lists the cases in which Tautolog responds differently from Apache Kafka 4.4.0. [Compatibility](compatibility.md) lists the
-features that are missing, and the last section here has the details that are [not built](#not-built).
+features that are missing, and the last section here lists the details that are [not built](#not-built).
 
-The column "why" gives the reason for a difference: Kafka loses data, hangs or stops there, or the difference protects security, a proved guarantee,
+The "why" column gives the reason for a difference: Kafka loses data, hangs or stops there, or the difference protects security, a proved guarantee,
 a limit, or the users of earlier releases of Tautolog.
 
 The tables leave out two kinds of differences, which matter only to a program that expects one exact response:
 
 - An invalid request, such as a batch with an unknown codec, can get a specific error where Kafka returns UNKNOWN_SERVER_ERROR.
-- While a coordinator loads, a leader changes or a topic is deleted, a request can get another retriable error than in Kafka, or succeed.
+- While a coordinator loads, a leader changes or a topic is deleted, a request can get a different retriable error than in Kafka, or succeed.
 
-`python -m tools` generates the page from `tools/differences.py` and `tests/conformance/differences.py`, which have each such case.
+`python -m tools` generates the page from `tools/differences.py` and `tests/conformance/differences.py`, which include these cases too.
 """
 
 RECORDED = """
 ## Other differences
 
-The tests repeat conversations that were recorded with Apache Kafka, and find these differences.
+The tests replay conversations recorded against Apache Kafka, and find these differences.
 """
 
 WITHOUT_ROW = (Why.INVALID, Why.ALSO, Why.MISSING)
@@ -445,7 +445,7 @@ WITHOUT_ROW = (Why.INVALID, Why.ALSO, Why.MISSING)
 NOT_BUILT = """
 ## Not built
 
-Tautolog lacks these details of Kafka. They have none of the reasons above.
+Tautolog does not implement these details of Kafka's behaviour. None of the reasons above applies to them.
 """
 
 

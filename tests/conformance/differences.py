@@ -46,8 +46,8 @@ _UNCONFIRMED = (
 _PRODUCE = {"*Produce 1?*": "NOT_ENOUGH_REPLICAS"}
 _OFFSETS = {"*TxnOffsetCommit ?": "COORDINATOR_NOT_AVAILABLE"}
 _UNCOMMITTED = (
-    "The log of a coordinator cannot commit. Requests that would see an uncommitted change wait, and get NOT_COORDINATOR after "
-    "`offsets.commit.timeout.ms`. Kafka reads the last committed state, and has other retriable errors for changes."
+    "While a coordinator's log cannot commit, requests that would see an uncommitted change wait, and get NOT_COORDINATOR after "
+    "`offsets.commit.timeout.ms`. Kafka reads the last committed state, and returns different retriable errors for changes."
 )
 _MEMBERS_IN_MEMORY = (
     "Heartbeat and LeaveGroup of a classic group work while the log of the coordinator cannot commit. Kafka returns "
@@ -64,7 +64,7 @@ IN_BETWEEN: list[Difference] = [
         "markers_are_not_written",
         Why.HANG,
         "With transaction version 1, a new transaction cannot begin until the markers of the last commit are written. If the producer "
-        "aborts it meanwhile, that succeeds, unless the coordinator has changed. Kafka returns INVALID_TXN_STATE, which is fatal for librdkafka.",
+        "aborts it in the meantime, the abort succeeds, unless the coordinator has changed. Kafka returns INVALID_TXN_STATE, which is fatal for librdkafka.",
         {"later: EndTxn 4 abort after 1 True": "NONE"},
     ),
     *_in_between("markers_of_a_fenced_producer_are_not_written", Why.ALSO, _UNCONFIRMED, _PRODUCE | _OFFSETS),
@@ -85,7 +85,7 @@ IN_BETWEEN: list[Difference] = [
     *_in_between(
         "follower_of_the_transaction_coordinator_stands_still",
         Why.MISSING,
-        "DescribeTransactions and ListTransactions show a decision before it is committed. Kafka shows the state before it.",
+        "DescribeTransactions and ListTransactions show a decision before it is committed. Kafka shows the previous state.",
         {"*Transactions ? *": "NONE transaction_state=PrepareCommit"},
     ),
     *_in_between(
@@ -126,15 +126,15 @@ IN_BETWEEN: list[Difference] = [
     *_in_between(
         "partition_moves",
         Why.RELEASE,
-        "CreatePartitions while the first partition of the topic moves: new partitions get the replication factor that the move aims at. "
-        "Kafka counts the old and the new replicas together, and refuses the request if it has fewer brokers.",
+        "CreatePartitions while the topic's first partition is being reassigned: new partitions get the target replication factor. "
+        "Kafka counts the old and the new replicas together, and rejects the request if there are fewer brokers than that.",
         {"admin: CreatePartitions 3 *": "*"},
     ),
     *_in_between(
         "coordinator_does_not_know_of_its_move",
         Why.HANG,
-        "A coordinator does not know yet that it was replaced. It gives retriable errors, because it asks its followers before it fences "
-        "a client. In Kafka, it stops the clients of its successor with fatal errors.",
+        "A coordinator that does not yet know that it was replaced returns retriable errors, because it checks with its followers before it fences "
+        "a client. In Kafka, such a coordinator stops its successor's clients with fatal errors.",
         _PRODUCE | {"*": "NOT_COORDINATOR"},
     ),
     *_in_between(
@@ -192,38 +192,38 @@ DIFFERENCES: list[Difference] = [
         "clients_limited_by_quotas",
         "/4/reads-101-kb/1",
         Why.HANG,
-        "A consumer above its quota gets its records, and then has to wait. Kafka sends no records. So it never delivers a batch that is "
-        "larger than the quota of a whole window.",
+        "A consumer over its quota gets its records, and then has to wait. Kafka sends no records, so it never delivers a batch that is "
+        "larger than the quota for a whole window.",
     ),
     Difference(
         "static_member_returns_between_cooperative_rebalances",
         "/1/answer/*",
         Why.HANG,
-        "A static member gives up partitions in a cooperative rebalance, and restarts before it joins again. Tautolog starts the second "
+        "A static member gives up partitions in a cooperative rebalance, and restarts before it rejoins. Tautolog starts the second "
         "rebalance. Kafka does not, so nobody reads these partitions until the group changes again.",
     ),
     Difference(
         "consumer_group_commits_of_old_epochs",
         "/9/answer/topics/0/partitions/0/error_code",
         Why.GUARANTEE,
-        "A member of a consumer group (KIP-848) cannot commit a new offset of a partition that it has lost: UNKNOWN_MEMBER_ID. The "
-        "other offsets of the request are stored, and the member keeps its partitions, but its client reports the error. Kafka accepts "
-        "this with the current member epoch, and overwrites the offset of the new owner (`tautolog bugs KIP_1251_ASSIGNMENT_EPOCH`).",
+        "A member of a consumer group (KIP-848) cannot commit a new offset for a partition that it has lost: UNKNOWN_MEMBER_ID. The "
+        "other offsets in the request are stored, and the member keeps its partitions, but its client reports the error. Kafka accepts "
+        "the commit with the current member epoch, and overwrites the new owner's offset (`tautolog bugs KIP_1251_ASSIGNMENT_EPOCH`).",
     ),
     Difference(
         "consumer_group_commits_of_old_epochs",
         "/10/answer/groups/0/topics/0/partitions/1/committed_offset",
         Why.GUARANTEE,
-        "If such a member only repeats the position at which it has left the partition, the commit succeeds, also in a transaction, but "
-        "that position is not stored. After a move or a restart, the coordinator refuses this position, too. So remove lost partitions "
-        "from what you commit.",
+        "If such a member only commits the position at which it left the partition, the commit succeeds, even in a transaction, but "
+        "that position is not stored. Once the coordinator has moved or restarted, it rejects this position too, so remove lost partitions "
+        "from your commits.",
     ),
     Difference(
         "fetch_of_a_backlog_does_not_wait",
         "/*/the minimum is above the limit of the partition",
         Why.HANG,
-        "A fetch that cannot take all records of a partition is answered at once, also below `fetch.min.bytes`. If that is above "
-        "`max.partition.fetch.bytes`, Kafka lets each fetch of a backlog wait its whole time.",
+        "A fetch that cannot fit all of a partition's records returns immediately, even below `fetch.min.bytes`. If that config is above "
+        "`max.partition.fetch.bytes`, Kafka delays each fetch from a backlog for the full wait time.",
         "at once",
     ),
     Difference(
@@ -258,6 +258,6 @@ DIFFERENCES: list[Difference] = [
         "group_features_switched_off",
         "/14/answer/*/delivery_count",
         Why.LIMIT,
-        "`share.version=0` releases the acquired records. Tautolog counts their delivery for the delivery limit. Kafka forgets it.",
+        "`share.version=0` releases the acquired records. Tautolog counts their delivery towards the delivery limit. Kafka forgets it.",
     ),
 ]

@@ -1,4 +1,4 @@
-"""Gives each fault one name in all tools, although the tools store some faults under other keys.
+"""Translates between the names of a tool's faults and the keys under which that tool stores them.
 
 The *name* is what users write and read, such as `cut-off`. The *key* is what a tool has in its tables, plans, histories and JSON.
 Keys cannot change, because users have stored them. So a tool also accepts its keys, and `_` for `-`, as in the name of a method.
