@@ -150,7 +150,7 @@ OTHERS: dict[str, list[Other]] = {
         ),
         Other(
             "Two clusters with the same `cluster.id`, a cloned broker, or voters with older copies",
-            "[are rejected](clocks-and-identity.md#foundings), and `cluster health` reports why",
+            "[are rejected](clocks-and-identity.md#a-cluster-bootstrapped-twice), and `cluster health` reports why",
             "only a second broker with a different directory is rejected, while the first is running",
             Why.LOSS,
         ),
@@ -159,12 +159,15 @@ OTHERS: dict[str, list[Other]] = {
         Other(
             "Anonymous clients of a cluster with users", "need `allow.anonymous.listeners`", "are served", Why.SECURITY
         ),
-        Other("Creating the first user, if no client could connect afterwards", "POLICY_VIOLATION", "succeeds", Why.SECURITY),
+        Other(
+            "Creating the first user, if no client could connect afterwards",
+            "POLICY_VIOLATION",
+            "succeeds",
+            Why.SECURITY,
+        ),
         Other("PLAIN without users in `sasl.jaas.config`", "accepts the SCRAM users", "accepts nobody", Why.RELEASE),
         Other("A frame before authentication", "is limited to 64 KB", "is limited to 512 KB by default", Why.SECURITY),
-        Other(
-            "A changed certificate file", "is used immediately", "is used after a config change", Why.RELEASE
-        ),
+        Other("A changed certificate file", "is used immediately", "is used after a config change", Why.RELEASE),
         Other(
             "Rare attributes in a certificate subject",
             "have a name, such as `emailAddress=`",
@@ -197,7 +200,9 @@ OTHERS: dict[str, list[Other]] = {
             "waits indefinitely",
             Why.HANG,
         ),
-        Other("A host name in `max.connections.per.ip.overrides` or a quota", "is rejected", "is resolved", Why.MISSING),
+        Other(
+            "A host name in `max.connections.per.ip.overrides` or a quota", "is rejected", "is resolved", Why.MISSING
+        ),
         Other("`controller_mutation_rate` for a client id", "INVALID_REQUEST", "applies", Why.MISSING),
         Other(
             "An old request version above `controller_mutation_rate`",
@@ -379,7 +384,10 @@ OTHERS: dict[str, list[Other]] = {
         ),
         Other("Metadata 12-13 for a topic without name and id", "INVALID_REQUEST", "UNKNOWN_SERVER_ERROR", Why.INVALID),
         Other(
-            "DescribeConfigs has more than four identical entries", "describes four of them", "describes each", Why.LIMIT
+            "DescribeConfigs has more than four identical entries",
+            "describes four of them",
+            "describes each",
+            Why.LIMIT,
         ),
         Other("AlterConfigs names a resource twice", "INVALID_REQUEST", "never responds", Why.HANG),
         Other(
