@@ -9,7 +9,7 @@ REMOVES = re.compile(
     r"(?:storage|system)\.(?:remove|truncate|overwrite|rename|replace|unlink|ftruncate)\b"
     r"|(?:log|partition)\.(?:truncate|discard|overwrite|swapping)\b"
     r"|\.(?:restart_at|delete_before|deleting_expired|retaining|drop_segments_below_start|unlink)\b"
-    r"|(?:store|folders|deleter)\.delete\b|segment\.remove\b|\btruncate_and_set_aside\(|\bdelete_async\b|\brmtree\b"
+    r"|(?:store|folders|deleter)\.delete\b|(?:segment|folder)\.remove\b|\btruncate_and_set_aside\(|\bdelete_async\b|\brmtree\b"
 )
 
 

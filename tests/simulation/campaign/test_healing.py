@@ -14,7 +14,7 @@ from tautolog.campaign.swarm.features import Focus, draw_mix
 from tautolog.core.controller.last_followers import LastFollowers
 from tautolog.core.log.checkpoints.manifest import Manifest
 from tautolog.core.log.log import Log
-from tautolog.core.log.recovery.loader import Recovery
+from tautolog.core.log.recovery import loader
 from tautolog.core.partition.losses.synced_ends import SyncedEnds
 from tautolog.core.runtime.problems import OwnProblem, Problems
 from tautolog.invariants.logs import LogCopy
@@ -59,7 +59,7 @@ def test_fault_that_takes_the_last_copy_is_not_blamed_on_the_cluster():
 @pytest.mark.parametrize("is_noted", [False, True])
 def test_damage_in_a_power_cut_may_end_with_a_warning_only_beyond_the_synced_end(is_noted, monkeypatch):
     if is_noted:  # the broker ignores its note
-        monkeypatch.setattr(Recovery, "_read_facts", without_the_synced_end(Recovery._read_facts))
+        monkeypatch.setattr(loader, "_read_facts", without_the_synced_end(loader._read_facts))
     else:
         monkeypatch.setattr(Log, "end_to_note", lambda log: setattr(log, "grows", False) or (0, 0))
     faults = [Fault(2500, "power-off", ("broker-1",), 10), Fault(2500, "bit-rot", ("broker-1",), repairable=True)]
@@ -69,12 +69,7 @@ def test_damage_in_a_power_cut_may_end_with_a_warning_only_beyond_the_synced_end
 
 
 def without_the_synced_end(read_facts):
-    def reading(recovery, *arguments):
-        known = read_facts(recovery, *arguments)
-        recovery._synced_end = recovery.committed_end = 0
-        return known
-
-    return reading
+    return lambda *arguments, **options: read_facts(*arguments, **options)._replace(synced_end=0, committed_end=0)
 
 
 def test_partition_that_waits_for_a_machine_that_never_returns_is_a_failure(monkeypatch):

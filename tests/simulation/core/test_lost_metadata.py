@@ -8,7 +8,7 @@ from tautolog.core.channel import TRY_MS
 from tautolog.core.configs.definitions import Resource
 from tautolog.core.confirmed_metadata import PAUSED, QUIET_MS
 from tautolog.core.controller.recovery import ClusterRecovery, NotRecoverable
-from tautolog.core.log.recovery.loader import INVALID
+from tautolog.core.log.recovery.folder import INVALID
 from tautolog.core.quorum import losses, notes
 from tautolog.core.quorum.committed import SAVE_MS
 from tautolog.core.quorum.log import MetadataLog

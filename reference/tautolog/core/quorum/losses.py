@@ -37,7 +37,7 @@ from typing import Final, NamedTuple
 
 from tautolog.common.steps import finish
 from tautolog.core.log.corruption import aside
-from tautolog.core.log.recovery.loader import INVALID
+from tautolog.core.log.recovery.folder import INVALID
 from tautolog.core.log.segments.scan import scan
 from tautolog.core.log.segments.segment import LOG, file_name, offsets_of
 from tautolog.core.quorum import notes, state

@@ -9,7 +9,7 @@ from collections.abc import Sequence
 from typing import Final, NamedTuple
 
 from tautolog.core.log.corruption import aside
-from tautolog.core.log.recovery.loader import INVALID
+from tautolog.core.log.recovery.folder import INVALID
 from tautolog.core.log.segments.segment import LOG, file_name, offsets_of
 from tautolog.core.quorum import snapshots, state
 from tautolog.core.quorum.losses import Position

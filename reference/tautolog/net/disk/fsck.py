@@ -26,7 +26,7 @@ from tautolog.core.log.corruption import aside
 from tautolog.core.log.corruption.integrity import Watch
 from tautolog.core.log.epochs import NO_EPOCH
 from tautolog.core.log.log import Log
-from tautolog.core.log.recovery.loader import INVALID
+from tautolog.core.log.recovery.folder import INVALID
 from tautolog.core.log.segments.segment import LOG, file_name, offsets_of
 from tautolog.core.metadata.image import Image, PartitionImage
 from tautolog.core.metadata.publisher import Metadata

@@ -1,1 +1,36 @@
-"""Recovery."""
+"""Loads a log from its files, after a clean shutdown, a crash or a power cut. Kafka's counterpart is `LogLoader`.
+
+A crash keeps everything that the process has written, although its last write may be incomplete. A power cut keeps what was synced,
+and an arbitrary part of the later writes. Two files say how much of a log must have survived:
+
+    start offset            recovery point           synced end               end of the files
+         |---- trusted, not read ----|---- must be valid ----|---- may be torn ----|
+                              (the checkpoint)        (the manifest)
+
+The batches after the recovery point are the *tail*. Recovery scans the tail, and truncates the log at the first invalid batch. Beyond
+the synced end, that is normally a *torn write*: an append that the crash or the power cut has interrupted. The invariant is:
+
+    The loaded log has no invalid batch in its tail. If it lacks a record below its synced end, the manifest records a loss.
+
+A replica reports a loss before it can lead, so that the other replicas do not truncate their intact logs to match. Recovery can itself
+be interrupted, so it makes a loss durable before it removes the evidence, and a copy before it removes the original. A log that is not
+`LogFacts.restorable` records no loss here; the metadata log keeps its own record (`core/quorum/losses.py`).
+
+Each step looks at the files, gets a verdict from a pure function, and then acts. `tautolog fsck` runs the same steps on an overlay that
+keeps their writes in memory. Read the modules in this order:
+
+1. `loader`: the steps, and their result.
+2. `facts`: what recovery has seen, as immutable data.
+3. `verdicts`: what follows from these facts.
+4. `folder`: access to the files, and when recovery must sync.
+5. `interrupted`: completes a truncation, a swap or a deletion that the last process has begun.
+6. `scanner`, then `tail`: find the end of the log, and truncate it there.
+7. `producers`, `epochs`: the state that is derived from the batches.
+
+That covers a healthy disk. Skip the calls into these two folders at first:
+
+* `corrupt/`: bit rot, and files that were durable but are missing.
+* `restored/`: directories that somebody has copied, so that they mix files of different ages.
+
+`docs/decisions/0021-a-node-knows-what-it-has-stored.md` gives the reasons for this design, and its limits.
+"""

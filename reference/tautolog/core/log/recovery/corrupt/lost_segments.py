@@ -1,0 +1,90 @@
+"""Keeps the offsets of lost data below the recovery point in the log, so that a repair can fill them.
+
+All records there were committed. Truncating the log would give up the intact ones after the loss, and skipping the lost offsets would hide
+it. So each function adds an offset to `LogFolder.suspicions`, where the open log then looks for the corrupt range.
+"""
+
+from __future__ import annotations
+
+from bisect import bisect_right
+from contextlib import suppress
+from itertools import pairwise
+from math import inf
+
+from tautolog.common.steps import Steps
+from tautolog.core.log.recovery.facts import LogFacts
+from tautolog.core.log.recovery.folder import LogFolder, batch_cost
+from tautolog.core.log.segments.scan import scan
+from tautolog.core.log.segments.segment import (
+    INDEX,
+    LOG,
+    TIMEINDEX,
+    Segment,
+)
+from tautolog.protocol.records.errors import RecordsError
+from tautolog.protocol.records.timestamps import mend
+
+
+def add_placeholders(folder: LogFolder, facts: LogFacts, missing: list[int]) -> list[int]:
+    """Create an empty file for each `missing` segment, and one for missing first segments. Return the base offsets of all segments."""
+    bases, start = folder.offsets(LOG), facts.start_offset
+    if facts.restorable and bases and start < bases[0] <= folder.checkpoint.segment:
+        # A later start offset would look like retention. If this replica led, its followers would delete the same records.
+        first = max((base for base in folder.offsets(INDEX) if base <= start), default=start)
+        _add_placeholder(folder, first, start, bases[0])
+        bases.insert(0, first)
+    for base in missing:
+        _add_placeholder(folder, base, base, bases[bisect_right(bases, base)])
+    return sorted([*bases, *missing])
+
+
+def _add_placeholder(folder: LogFolder, base: int, first_offset: int, end_offset: int) -> None:
+    folder.storage.append(folder.file(base), b"")
+    folder.remove(base, INDEX)
+    folder.remove(base, TIMEINDEX)
+    folder.report("error", f"{folder.path}: the files with the offsets {first_offset} to {end_offset - 1} are missing")
+    folder.suspicions.append(first_offset)
+
+
+def compare_sizes(folder: LogFolder, facts: LogFacts, segments: list[Segment]) -> None:
+    """Compare each segment before the recovery point with its size in the checkpoint. A shorter file has lost its end.
+
+    A longer file may be from before its compaction. It must be cleaned again, or its values would outlive their tombstones.
+    """
+    checkpoint = folder.checkpoint
+    sizes, rewritten = dict(zip(checkpoint.segments, checkpoint.sizes, strict=False)), set(checkpoint.rewritten)
+    for segment, following in pairwise(segments):
+        base = segment.base_offset
+        if base < checkpoint.segment and base not in checkpoint.swapping:
+            segment.listed_size, segment.rewritten = sizes.get(base, 0), base in rewritten
+            if 0 < segment.listed_size < segment.size and folder.config.compacts:
+                folder.checkpoint = checkpoint._replace(cleaned_to=min(folder.checkpoint.cleaned_to, base))
+            is_reported = max(base, facts.start_offset) in folder.suspicions
+            if segment.size < segment.listed_size and following.base_offset > facts.start_offset and not is_reported:
+                folder.report("warning", f"{segment.log_path} has {segment.size} bytes, but had {segment.listed_size}")
+                folder.suspicions.append(following.base_offset - 1)
+
+
+def skip_corrupt_batches(folder: LogFolder, segment: Segment) -> Steps[bool]:
+    """Check the segment of the recovery point, whose indexes are lost. Return whether it is corrupt before that point.
+
+    A scan from the start of the segment would then truncate committed records, so the segment skips to the recovery point.
+    """
+    folder.report("warning", f"{segment.log_path}: index missing or damaged, built again")
+    checkpoint, end_offset, epoch = folder.checkpoint, segment.base_offset, 0
+    with suppress(RecordsError):
+        for position, batch, chunk in scan(folder.storage, segment.log_path, 0, checkpoint.position, verify=True):
+            if not end_offset <= batch.base_offset < batch.next_offset <= checkpoint.recovery_point:
+                break
+            if not epoch <= batch.leader_epoch <= (checkpoint.last_epoch or inf):  # older checkpoints have no epoch
+                break
+            mend(chunk, batch)
+            segment.note(batch, position)
+            end_offset, epoch = batch.next_offset, batch.leader_epoch
+            yield batch_cost(batch)
+    if segment.size == checkpoint.position:
+        return False
+    folder.report("error", f"{segment.log_path} is damaged at position {segment.size}, and is kept for a repair")
+    folder.suspicions.append(end_offset)
+    segment.skip_to(checkpoint.position, (checkpoint.max_timestamp, checkpoint.max_offset))
+    return True

@@ -1,0 +1,42 @@
+"""Recovers the leader epochs below the recovery point. They are normally in their file; those that it lacks are read from the batches."""
+
+from __future__ import annotations
+
+from tautolog.common.steps import RECORD, Steps, bytes_cost
+from tautolog.core.log.corruption import aside
+from tautolog.core.log.epochs import FILE as EPOCHS_FILE
+from tautolog.core.log.epochs import EpochCache
+from tautolog.core.log.recovery.folder import LogFolder
+from tautolog.core.log.segments.segment import (
+    Segment,
+)
+
+
+def read_epochs(folder: LogFolder, segments: list[Segment], start_offset: int, end_offset: int) -> Steps[EpochCache]:
+    """Return the epochs of the records from `start_offset` to below `end_offset`, which are in `segments`."""
+    epochs, stored = EpochCache(), []
+    if EPOCHS_FILE in folder.names:
+        if not epochs.load(folder.read(EPOCHS_FILE)):
+            folder.report("warning", f"{folder.path}/{EPOCHS_FILE} is damaged: epochs are read from the log")
+        elif max(epochs.latest, 0) >= folder.checkpoint.last_epoch:  # or the file is older than the checkpoint
+            stored = epochs.entries
+            if not stored or stored[0][1] <= start_offset:
+                epochs.truncate_from_end(end_offset)
+                return epochs
+
+    # A valid file lacks the first epochs if a power cut has undone a deletion, but has kept the file that the deletion wrote.
+    epochs, until = EpochCache(), min(end_offset, stored[0][1]) if stored else end_offset
+    for segment in segments:
+        if max(segment.base_offset, start_offset) >= until:
+            break
+        batches = (found[1:] for found in segment.walk(start_offset))
+        for batch, _ in aside.past_damage(folder.storage, segment, start_offset, batches):
+            if batch.base_offset >= until:
+                break
+            if batch.leader_epoch > epochs.latest:
+                epochs.assign(batch.leader_epoch, batch.base_offset)
+            yield RECORD + bytes_cost(batch.size)
+    for epoch, first_offset in stored:
+        if first_offset < end_offset:
+            epochs.assign(epoch, first_offset)
+    return epochs

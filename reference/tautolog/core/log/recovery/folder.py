@@ -1,0 +1,100 @@
+"""The files of the log that is being recovered, and the two rules for when recovery syncs.
+
+After a crash, the files may show writes that are only in the page cache, and a power cut can still undo them. Therefore:
+
+* Before recovery removes a file because the checkpoint says so, it calls `sync_once`. Otherwise the removal could outlive its reason.
+* A step that frees offsets sets `needs_sync`. Otherwise the old records could return, and mix with new ones at the same offsets.
+
+A start that has nothing to remove or complete does not wait for the disk.
+"""
+
+from __future__ import annotations
+
+from collections.abc import Sequence
+from typing import Final
+
+import attrs
+
+from tautolog.common.steps import RECORD
+from tautolog.core.log.checkpoints.checkpoint import FILE as CHECKPOINT_FILE
+from tautolog.core.log.checkpoints.checkpoint import Checkpoint
+from tautolog.core.log.config import LogConfig
+from tautolog.core.log.corruption.integrity import Watch
+from tautolog.core.log.segments.segment import (
+    LOG,
+    Report,
+    file_name,
+    offsets_of,
+)
+from tautolog.core.runtime.ports import Storage
+from tautolog.protocol.records.batch import Batch
+
+INVALID: Final = ".log.invalid"
+"""The suffix of a file with the bytes that were truncated at the offset in its name. It is removed once the log starts after that offset."""
+
+
+@attrs.define
+class LogFolder:
+    """The folder `path` during one recovery. Each method that uses the disk may raise `StorageError`."""
+
+    storage: Storage
+    path: str
+    config: LogConfig
+    report: Report
+    wall_ms: int
+    watch: Watch
+    names: dict[str, None] = attrs.Factory(dict)
+    """The files at the last `refresh`, in order, except those that `remove` has removed since."""
+    checkpoint: Checkpoint = attrs.Factory(Checkpoint)
+    """The checkpoint with recovery's changes so far. Without a valid file, it is that of an empty log."""
+    suspicions: list[int] = attrs.Factory(list)
+    """Becomes `LoadedLog.suspicions`."""
+    needs_sync: bool = False
+    _has_synced: bool = False
+
+    def refresh(self) -> None:
+        """List the files."""
+        self.names = dict.fromkeys(self.storage.list(self.path))
+
+    def offsets(self, suffix: str) -> list[int]:
+        """Return the offsets in the `names` with this suffix, in ascending order."""
+        return offsets_of(list(self.names), suffix)
+
+    def file(self, offset: int, suffix: str = LOG) -> str:
+        """Return the path of a file that is named after an offset."""
+        return file_name(self.path, offset, suffix)
+
+    def read(self, name: str) -> bytes:
+        """Return the content of a small file."""
+        path = f"{self.path}/{name}"
+        return bytes(self.storage.read(path, 0, self.storage.size(path)))
+
+    def remove(self, offset: int, suffix: str, into: str | None = None) -> None:
+        """Delete a file, or move it to the folder `into`."""
+        if into is None:
+            self.storage.remove(self.file(offset, suffix))
+        else:
+            self.storage.rename(self.file(offset, suffix), file_name(into, offset, suffix))
+        self.names.pop(f"{offset:020d}{suffix}", None)
+
+    def write_checkpoint(self, checkpoint: Checkpoint, *, needs_sync: bool = True) -> None:
+        """Replace the checkpoint atomically."""
+        self.storage.replace(f"{self.path}/{CHECKPOINT_FILE}", checkpoint.encode())
+        self.checkpoint = checkpoint
+        self.needs_sync |= needs_sync
+
+    def sync_once(self) -> None:
+        """Make the checkpoint that recovery has read durable."""
+        if not self._has_synced:
+            self.storage.sync_all()
+            self._has_synced = True
+
+
+def containing(bases: Sequence[int], offset: int) -> int:
+    """Return the base offset of the segment that contains `offset`, or else of the first segment, or 0."""
+    return max((base for base in bases if base <= offset), default=min(bases, default=0))
+
+
+def batch_cost(batch: Batch) -> int:
+    """The cost of scanning one batch, for work in slices."""
+    return 2 * RECORD + (batch.size >> 10)

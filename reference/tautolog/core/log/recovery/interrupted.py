@@ -1,0 +1,68 @@
+"""Completes the changes that the last process has begun.
+
+A swap, a truncation and a deletion each change several files, and a crash can come between any two. So the log first announces the change
+in its checkpoint, or with a marker file. Recovery reads the announcement, and does the remaining steps. Each of them is idempotent.
+"""
+
+from __future__ import annotations
+
+from tautolog.core.errors import require
+from tautolog.core.log.compaction.cleaner import finish_swaps
+from tautolog.core.log.recovery import verdicts
+from tautolog.core.log.recovery.facts import LogFacts
+from tautolog.core.log.recovery.folder import INVALID, LogFolder
+from tautolog.core.log.recovery.restored import foreign
+from tautolog.core.log.segments.segment import (
+    INDEX,
+    LOG,
+    SNAPSHOT,
+    TIMEINDEX,
+)
+from tautolog.core.log.truncation import marker
+from tautolog.core.log.truncation.full import finish_emptying
+
+
+def complete_swaps(folder: LogFolder) -> None:
+    """Let each `.swap` file of the cleaner replace its old segments, and delete the files that it had not finished."""
+    foreign.remove_unannounced_swaps(folder)
+    folder.names = dict.fromkeys(finish_swaps(folder.storage, folder.path, list(folder.names)))
+
+
+def complete_truncation(folder: LogFolder) -> None:
+    """Sync a truncation that may not be durable, and finish the truncation of a whole log."""
+    if marker.FILE in folder.names:
+        for name in folder.names:
+            folder.storage.mark_dirty(f"{folder.path}/{name}")
+        folder.sync_once()
+        folder.needs_sync = True  # later steps may remove files that this truncation has left
+    checkpoint = folder.checkpoint
+    if checkpoint.discarded_to:
+        folder.report("info", f"{folder.path}: its truncation to offset {checkpoint.start_offset} is completed")
+        folder.checkpoint = finish_emptying(folder.storage, folder.path, checkpoint, folder.watch, folder.wall_ms)
+        folder.refresh()
+
+
+def remove_obsolete_files(folder: LogFolder, facts: LogFacts, bases: list[int]) -> list[int]:
+    """Remove the files that a new start offset has made obsolete. Return the base offsets of the remaining segments."""
+    checkpoint = folder.checkpoint
+    for offset in filter(checkpoint.voids, folder.offsets(SNAPSHOT)):
+        folder.sync_once()
+        folder.remove(offset, SNAPSHOT)
+    for offset in folder.offsets(INVALID):
+        if offset < facts.start_offset:
+            folder.remove(offset, INVALID)
+    obsolete = verdicts.segments_before_restart(facts, checkpoint, bases)
+    for base in obsolete:
+        require(base < facts.start_offset, "an obsolete segment begins below the log's start", folder.path, base)
+        folder.sync_once()
+        folder.remove(base, LOG)
+        folder.needs_sync = True  # the empty log may go back to these offsets
+    return bases[len(obsolete) :]
+
+
+def remove_orphaned_indexes(folder: LogFolder, bases: set[int]) -> None:
+    """Remove the indexes that belong to none of these segments."""
+    for suffix in (INDEX, TIMEINDEX):
+        for base in folder.offsets(suffix):
+            if base not in bases:
+                folder.remove(base, suffix)

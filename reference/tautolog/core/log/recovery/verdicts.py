@@ -1,0 +1,93 @@
+"""The decisions of a recovery: which segments belong to the log, and whether missing records are a loss. They touch no file.
+
+The bytes alone cannot tell a torn write from corruption. Kafka truncates the log in both cases, so a replica can lose committed records
+and still be elected. Treating both as a loss would take healthy partitions offline after each power cut. So each verdict compares what
+recovery has found with what was known to be durable (`LogFacts`).
+
+`tests/unit/core/log/test_recovery_verdicts.py` has a table of situations for each function.
+"""
+
+from __future__ import annotations
+
+from bisect import bisect_left
+from enum import Enum, auto
+
+from tautolog.core.log.checkpoints.checkpoint import Checkpoint
+from tautolog.core.log.recovery.facts import LogFacts
+
+
+class BatchVerdict(Enum):
+    """Why a batch in the tail is invalid. The log is truncated there in any case, but only corruption is a loss."""
+
+    TORN = auto()
+    CORRUPT = auto()
+    CORRUPT_IF_FULL_LENGTH = auto()
+    """A killed process can leave a write incomplete, but cannot leave wrong bytes. So the batch is torn only if the file ends inside it."""
+
+
+def invalid_batch(facts: LogFacts, offset: int) -> BatchVerdict:
+    """Decide why the batch that should begin with `offset` is invalid."""
+    if offset < facts.synced_end:
+        return BatchVerdict.CORRUPT
+    return BatchVerdict.CORRUPT_IF_FULL_LENGTH if facts.no_power_cut else BatchVerdict.TORN
+
+
+def power_cut_explains(facts: LogFacts, offset: int) -> bool:
+    """Whether a hole at `offset`, with intact batches after it, can be the result of a power cut. Unsynced pages persist in any order."""
+    is_unsynced = offset >= max(facts.synced_end, facts.recovery_point) and not facts.lost_checkpoint
+    return is_unsynced and not facts.no_power_cut
+
+
+class HeadVerdict(Enum):
+    """What to do with a log, given its first segment."""
+
+    KEEP = auto()
+    ADVANCE_START = auto()
+    """Durable segments are missing, and nothing can restore them. The log starts with the first segment that is left."""
+    DISCARD_ALL = auto()
+    """A power cut has taken an unsynced first segment, and kept later ones. As after any gap in the tail, they leave the log."""
+
+
+def head(facts: LogFacts, bases: list[int]) -> HeadVerdict:
+    """Decide whether the segments with these base offsets can be used."""
+    if not bases or bases[0] <= facts.start_offset:
+        return HeadVerdict.KEEP
+    if bases[0] <= facts.recovery_point and not facts.restorable:
+        return HeadVerdict.ADVANCE_START
+    return HeadVerdict.DISCARD_ALL
+
+
+def first_needed_offset(facts: LogFacts, scan_base: int, bases: list[int]) -> int:
+    """Return the offset below which segments can be deleted. The checkpoint lets the scan begin in the segment `scan_base`.
+
+    The batches of the tail update the producer states, so they are needed even if they are below the start offset.
+    """
+    return min(facts.start_offset, scan_base) if facts.has_checkpoint and scan_base in bases else facts.start_offset
+
+
+def segments_before_restart(facts: LogFacts, checkpoint: Checkpoint, bases: list[int]) -> list[int]:
+    """Return the old segments of a log that has deleted everything, and starts again with a segment that has no file.
+
+    That segment has got no record yet, or was never synced. Without this rule, the last old segment would seem to contain the start offset.
+    """
+    has_restarted = checkpoint.segment <= facts.start_offset and not checkpoint.position
+    return bases[: bisect_left(bases, checkpoint.segment)] if has_restarted and checkpoint.segment not in bases else []
+
+
+def start_of_empty_log(facts: LogFacts) -> int:
+    """Return the next offset of a log that has no record left.
+
+    It skips the offsets that are known to be used, unless their records may be restored. A later start would then look like retention:
+    the replica would not fetch the records again, and if it became the leader, its followers would delete them, too.
+    """
+    return facts.start_offset if facts.restorable else max(facts.start_offset, facts.recovery_point)
+
+
+def lost_checkpointed_records(facts: LogFacts, end_offset: int) -> bool:
+    """Whether a log that ends at `end_offset` must record a loss up to its recovery point. Deleted records are not lost."""
+    return facts.restorable and max(facts.start_offset, end_offset) < facts.recovery_point
+
+
+def lost_committed_records(facts: LogFacts, end_offset: int, set_aside_to: int) -> bool:
+    """Whether a log that ends at `end_offset` must record a loss up to its committed end. Records that are set aside are not lost."""
+    return facts.restorable and max(end_offset, set_aside_to) < facts.committed_end

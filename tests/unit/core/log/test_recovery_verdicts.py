@@ -1,0 +1,153 @@
+"""The decisions of a recovery, with one named situation in each row."""
+
+import pytest
+
+from tautolog.core.log.checkpoints.checkpoint import Checkpoint
+from tautolog.core.log.recovery import verdicts
+from tautolog.core.log.recovery.corrupt.headers import epoch_fits
+from tautolog.core.log.recovery.corrupt.salvage import IntactRange, OffsetGap, decide
+from tautolog.core.log.recovery.facts import LogFacts
+from tautolog.core.log.recovery.restored.listing import FileEnd, classify
+from tautolog.core.log.recovery.verdicts import BatchVerdict, HeadVerdict
+
+POWER_CUT = LogFacts(start_offset=10, recovery_point=20, synced_end=30, committed_end=30, restorable=True)
+CRASH = POWER_CUT._replace(no_power_cut=True)
+NOT_RESTORABLE = POWER_CUT._replace(restorable=False)
+NO_MANIFEST = POWER_CUT._replace(synced_end=0, committed_end=0)
+DELETED_TO_25 = POWER_CUT._replace(start_offset=25)
+
+
+def situations(columns, **rows):
+    return pytest.mark.parametrize(columns, list(rows.values()), ids=list(rows))
+
+
+@situations(
+    "facts, offset, verdict",
+    last_synced_batch_after_a_power_cut=(POWER_CUT, 29, BatchVerdict.CORRUPT),
+    last_synced_batch_after_a_crash=(CRASH, 29, BatchVerdict.CORRUPT),
+    first_unsynced_batch_after_a_power_cut=(POWER_CUT, 30, BatchVerdict.TORN),
+    first_unsynced_batch_after_a_crash=(CRASH, 30, BatchVerdict.CORRUPT_IF_FULL_LENGTH),
+    nothing_proves_the_sync=(NO_MANIFEST, 29, BatchVerdict.TORN),
+)
+def test_invalid_batch(facts, offset, verdict):
+    assert verdicts.invalid_batch(facts, offset) is verdict
+
+
+@situations(
+    "facts, offset, explains",
+    hole_in_unsynced_data=(POWER_CUT, 30, True),
+    hole_in_synced_data=(POWER_CUT, 29, False),
+    hole_below_the_recovery_point=(NO_MANIFEST, 19, False),
+    power_has_not_failed=(CRASH, 30, False),
+    recovery_point_is_unknown=(POWER_CUT._replace(lost_checkpoint=True), 30, False),
+)
+def test_power_cut_explains(facts, offset, explains):
+    assert verdicts.power_cut_explains(facts, offset) is explains
+
+
+@situations(
+    "facts, bases, verdict",
+    no_segment=(POWER_CUT, [], HeadVerdict.KEEP),
+    first_segment_begins_at_the_start=(POWER_CUT, [10, 20], HeadVerdict.KEEP),
+    start_is_inside_the_first_segment=(POWER_CUT, [5, 20], HeadVerdict.KEEP),
+    durable_segment_is_lost_for_good=(NOT_RESTORABLE, [20], HeadVerdict.ADVANCE_START),
+    gap_reaches_into_the_tail=(NOT_RESTORABLE, [21], HeadVerdict.DISCARD_ALL),
+    restorable_log_never_starts_later=(POWER_CUT, [20], HeadVerdict.DISCARD_ALL),
+)
+def test_head(facts, bases, verdict):
+    assert verdicts.head(facts, bases) is verdict
+
+
+@situations(
+    "facts, scan_base, offset",
+    scan_begins_after_the_start=(CRASH, 15, 10),
+    scan_begins_below_the_start=(DELETED_TO_25, 15, 15),
+    segment_of_the_scan_is_gone=(DELETED_TO_25, 12, 25),
+    no_checkpoint=(CRASH._replace(has_checkpoint=False), 0, 10),
+)
+def test_first_needed_offset(facts, scan_base, offset):
+    assert verdicts.first_needed_offset(facts, scan_base, [0, 15, 22]) == offset
+
+
+@situations(
+    "checkpoint, bases, obsolete",
+    new_segment_has_no_file=(Checkpoint(segment=10), [0, 5, 12], [0, 5]),
+    new_segment_has_a_file=(Checkpoint(segment=10), [0, 5, 10], []),
+    missing_segment_had_records=(Checkpoint(segment=10, position=70), [0, 5], []),
+    old_segment_contains_the_start=(Checkpoint(segment=11), [0, 5], []),
+)
+def test_segments_before_restart(checkpoint, bases, obsolete):
+    assert verdicts.segments_before_restart(CRASH, checkpoint, bases) == obsolete
+
+
+@situations(
+    "facts, offset",
+    records_may_be_restored=(POWER_CUT, 10),
+    records_are_lost_for_good=(NOT_RESTORABLE, 20),
+    records_were_deleted=(DELETED_TO_25._replace(restorable=False), 25),
+)
+def test_start_of_empty_log(facts, offset):
+    assert verdicts.start_of_empty_log(facts) == offset
+
+
+@situations(
+    "facts, end_offset, set_aside_to, lost_checkpointed, lost_committed",
+    log_reaches_the_synced_end=(POWER_CUT, 30, 0, False, False),
+    log_reaches_only_the_recovery_point=(POWER_CUT, 20, 0, False, True),
+    log_ends_below_the_recovery_point=(POWER_CUT, 19, 0, True, True),
+    checkpointed_records_were_deleted=(DELETED_TO_25, 19, 0, False, True),
+    missing_records_are_set_aside=(POWER_CUT, 25, 30, False, False),
+    this_process_had_committed_more=(CRASH._replace(committed_end=31), 30, 0, False, True),
+    nobody_can_restore_them=(NOT_RESTORABLE, 19, 0, False, False),
+)
+def test_losses(facts, end_offset, set_aside_to, lost_checkpointed, lost_committed):
+    assert verdicts.lost_checkpointed_records(facts, end_offset) is lost_checkpointed
+    assert verdicts.lost_committed_records(facts, end_offset, set_aside_to) is lost_committed
+
+
+@situations(
+    "previous, epoch, following, fits",
+    between_its_neighbours=(3, 4, 5, True),
+    above_the_next_batch=(3, 4, 3, False),
+    below_the_previous_batch=(3, 2, 3, False),
+    two_batches_outvote_the_previous_one=(3, 2, 2, True),
+    next_batch_is_the_corrupt_one=(3, 4, 1, True),
+    last_batch_goes_back=(3, 2, None, False),
+    last_batch_is_ahead_of_old_metadata=(3, 132, None, True),
+    last_batch_is_too_far_ahead=(3, 133, None, False),
+    whole_log_is_far_ahead_of_the_metadata=(500, 501, None, True),
+)
+def test_epoch_fits(previous, epoch, following, fits):
+    assert epoch_fits(epoch, previous, following, known_epoch=5) is fits
+
+
+@situations(
+    "facts, offset, intact, offsets, acknowledged, lost_end",
+    power_cut_has_torn_the_tail=(POWER_CUT, 30, IntactRange(30, 40), (30, 40), False, None),
+    bit_rot_after_a_crash=(CRASH, 30, IntactRange(30, 40), (30, 40), True, 0),
+    nobody_can_restore_them=(NOT_RESTORABLE, 25, IntactRange(25, 40), (25, 40), True, None),
+    intact_batch_is_only_a_value=(CRASH, 25, IntactRange(10, 12), (10, 26), True, 0),
+    synced_batch_is_corrupt=(CRASH, 25, IntactRange(25, 40, (OffsetGap(25, 28, False),)), (25, 40), True, 0),
+    synced_file_is_too_short=(CRASH, 25, IntactRange(25, 40, (OffsetGap(25, 35, True),)), (35, 40), True, 30),
+    unsynced_file_is_missing=(CRASH, 25, IntactRange(25, 40, (OffsetGap(30, 35, True),)), (25, 40), True, 0),
+)
+def test_salvage(facts, offset, intact, offsets, acknowledged, lost_end):
+    plan = decide(facts, offset, intact, "", is_corrupt=verdicts.invalid_batch(facts, offset) is not BatchVerdict.TORN)
+    assert (plan.first_offset, plan.end_offset) == offsets
+    assert (plan.reason.acknowledged, plan.lost_end) == (acknowledged, lost_end)
+
+
+@situations(
+    "state, previous, foreign, missing",
+    ordinary_segment=("listed present", None, False, False),
+    old_file_beside_the_merged_one=("present", FileEnd(30, True), True, False),
+    old_file_without_the_merged_one=("present", FileEnd(20, True), True, True),
+    deleted_file=("listed", FileEnd(20, True), False, True),
+    merged_into_the_previous_file=("listed", FileEnd(30, True), False, False),
+    deleted_after_a_corrupt_file=("listed", FileEnd(15, False), False, False),
+    swap_has_not_begun=("listed announced present", FileEnd(20, True), False, False),
+    swap_has_left_the_file=("announced present", FileEnd(30, True), True, False),
+)
+def test_segment_at_offset_20(state, previous, foreign, missing):
+    flags = {flag: flag in state for flag in ("listed", "announced", "present")}
+    assert classify(20, previous, **flags) == (foreign, missing)
