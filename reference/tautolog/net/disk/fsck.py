@@ -1,7 +1,8 @@
-"""Finds the damage in a data directory, and predicts the result of a start on it. The directory is never written.
+"""Finds the corruption in a data directory, and predicts the result of a start on it. The directory is never written.
 
-The prediction runs the recovery code of the broker on an `Overlay`. A start trusts all data below the recovery point of a log. So
-this module also reads each batch that the start keeps, and checks its checksum and its offsets.
+The prediction runs the broker's own recovery on an `Overlay`, which keeps all writes in memory. So it reaches the same verdicts as a start
+(`core/log/recovery/verdicts.py`). A start trusts all data below the recovery point of a log, so this module also reads each batch that the
+start keeps, and checks its checksum and its offsets.
 
 The prediction is about this directory alone. In a cluster, the node then copies missing records from the leaders.
 """
@@ -19,7 +20,6 @@ import attrs
 from tautolog.common.steps import finish
 from tautolog.core.configs import effective
 from tautolog.core.configs.broker import BrokerConfig
-from tautolog.core.log.checkpoints.checkpoint import FILE, Checkpoint
 from tautolog.core.log.checkpoints.manifest import Manifest
 from tautolog.core.log.config import LogConfig
 from tautolog.core.log.corruption import aside
@@ -54,9 +54,9 @@ class Kind(StrEnum):
     LOST = "lost"
     """Records are missing, or the start removes them."""
     CORRUPT = "corrupt"
-    """The start keeps damaged data. Its readers get errors until another replica has repaired it."""
+    """The start keeps corrupt data. Its readers get errors until another replica has repaired it."""
     SET_ASIDE = "set-aside"
-    """The broker has set records aside. They wait for an operator, and are no damage."""
+    """The broker has set records aside. They wait for an operator, and do not count as corruption."""
     RECOVERY = "recovery"
     """The broker writes this line to its log when it recovers the files."""
 
@@ -188,13 +188,8 @@ class Inspection:
         if has_loss(log, partition, self._node_id):
             text = f"{folder}: records from offset {log.end_offset} on are lost; without another replica, the partition waits"
             self._add(Kind.LOST, folder, text)
-        complete_from = log.end_offset if config.compacts else self._checkpoint(folder).cleaned_to
+        complete_from = log.end_offset if config.compacts else aside.checkpoint_of(self._before, folder).cleaned_to
         return log, self._verify(folder, log.start_offset, log.end_offset, complete_from, log)
-
-    def _checkpoint(self, folder: str) -> Checkpoint:
-        path = f"{folder}/{FILE}"
-        size = self._before.size(path)
-        return (Checkpoint.decode(self._before.read(path, 0, size)) if size else None) or Checkpoint()
 
     def _losses(self, folder: str, start: int, end: int) -> None:
         """Compare the recovered log, from `start` to `end`, with its files and its checkpoint before the recovery."""
@@ -210,7 +205,7 @@ class Inspection:
             text = f"{folder}: the start removes {removed} bytes from offset {end} on"
             kept = "; it sets these aside" if records else ""
             self._add(Kind.LOST, folder, f"{text} (intact records in them: {records}){kept}")
-        known = self._checkpoint(folder)
+        known = aside.checkpoint_of(self._before, folder)
         for first, following in ((known.start_offset, min(start, known.high_watermark)), (end, known.high_watermark)):
             if first < following:
                 text = f"{folder}: offsets {first} to {following - 1} were committed, and are missing after the start"
@@ -220,7 +215,7 @@ class Inspection:
         """Read a recovered log, and count its intact records. Below `complete_from`, compaction may have removed offsets."""
         storage, records = self._runtime.storage, 0
         segments = _segments(storage, folder)
-        unbroken = {one.log_path for one in log.segments if one.needs_last_offset} if log else set()
+        unbroken = {segment.log_path for segment in log.segments if segment.needs_last_offset} if log else set()
         for index, (expected, path) in enumerate(segments):
             limit = segments[index + 1][0] if index + 1 < len(segments) else end
             position, offset = 0, expected
@@ -256,15 +251,15 @@ def _records(storage: Storage, path: str, position: int) -> int:
 def _with_right_epochs(log: Log, found: Iterator[tuple[int, Batch]]) -> Iterator[tuple[int, Batch]]:
     """No checksum covers the leader epoch. As for a broker, it is right if the log's list of epochs or a neighbour has it too."""
     before = None
-    for one, following in pairwise(chain(found, [None])):
-        assert one is not None
-        batch = one[1]
+    for current, following in pairwise(chain(found, [None])):
+        assert current is not None
+        batch = current[1]
         listed = log.epochs.epoch_at(batch.last_offset) if batch.last_offset >= log.start_offset else NO_EPOCH
         if listed == NO_EPOCH or batch.leader_epoch in {listed, before, following and following[1].leader_epoch}:
             before = batch.leader_epoch
-            yield one
+            yield current
 
 
 def _intact(storage: Storage, path: str, position: int) -> Iterator[tuple[int, Batch]]:
-    """Yield each batch with a right checksum, and its position. After damaged bytes, search for the next batch."""
+    """Yield each batch with a right checksum, and its position. After corrupt bytes, search for the next batch."""
     return ((at, batch) for at, batch, _ in aside.intact(storage, path, position) if batch is not None)

@@ -1,11 +1,12 @@
 """The files of records that are set aside: a replica had to give them up, but they may be the last copy.
 
-Each cut has a folder of its own beside the folder of its partition: `orders-0@FGhl8-1FQe2tXLCl1cf8Ww-aside1767225600000`. The number is
-the time of the cut, so a name is never used twice. The folder has segment files without indexes, and a description. It does not depend on
-the partition, so it outlives a move of the replica and the deletion of the topic.
+Each truncation that sets records aside creates an *entry*, which is a folder beside that of its partition:
+`orders-0@FGhl8-1FQe2tXLCl1cf8Ww-aside1767225600000`. The number is the time of the truncation, so a name is never used twice. The folder
+has segment files without indexes, and a description. It outlives a move of the replica and the deletion of the topic.
 
-Whole segments are renamed, which needs no space. Only the rest of the segment in which the log ends is copied. The copy has the suffix
-`.copying` until it is durable, and the log is cut only after its new name is durable, too. So a start may remove such a file, and no other.
+Whole segments are renamed, which needs no space. Only the truncated part of the log's new last segment is copied. The copy has the suffix
+`.copying` until it is durable, and the log is truncated only after its final name is durable, too. So the log still has the records of any
+`.copying` file, and a start may remove it.
 """
 
 from __future__ import annotations
@@ -43,7 +44,7 @@ _LONGEST_NAME: Final = 240
 
 
 class Reason(NamedTuple):
-    """Why records are set aside, in a few words. `acknowledged` is false only if it is likely that no producer got an answer for them.
+    """Why records are set aside, in a few words. `acknowledged` is false only if it is likely that no producer got a response for them.
 
     `differs` is false as long as nothing shows that the partition has gone on without them.
     """
@@ -54,7 +55,7 @@ class Reason(NamedTuple):
 
 
 class SetAsideRecords(NamedTuple):
-    """The records of one cut, from `first_offset` to below `end_offset`. That may be `UNKNOWN_END`. `topic` may be shortened."""
+    """The records of one entry, from `first_offset` to below `end_offset`. The end may be `UNKNOWN_END`, and `topic` may be abbreviated."""
 
     folder: str
     topic: str
@@ -89,11 +90,11 @@ def partition_of(folder: str) -> tuple[str, bytes, int] | None:
 
 def new_folder(storage: Storage, log_folder: str, wall_ms: int) -> str:
     """Return an unused name for the records of the log in `log_folder`."""
-    topic, _, rest = log_folder.rpartition("@")[0].rpartition("-")
+    topic, _, index = log_folder.rpartition("@")[0].rpartition("-")
     number = max(wall_ms, 0)
     while True:
-        tail = f"-{rest}@{log_folder.rpartition('@')[2]}{_MARK}{number}"
-        folder = topic[: _LONGEST_NAME - len(tail)] + tail
+        suffix = f"-{index}@{log_folder.rpartition('@')[2]}{_MARK}{number}"
+        folder = topic[: _LONGEST_NAME - len(suffix)] + suffix
         if not storage.list(folder):
             return folder
         number += 1
@@ -119,7 +120,7 @@ def files(storage: Storage, folder: str) -> list[str]:
 
 
 def tidy(storage: Storage, folder: str) -> None:
-    """Remove what a cut has left that ended before it changed its log. Raises `StorageError`."""
+    """Remove the unfinished copy of an interrupted truncation, and the description if no records remain. Raises `StorageError`."""
     for name in storage.list(folder):
         if name.endswith(COPYING):
             storage.remove(f"{folder}/{name}")
@@ -135,7 +136,7 @@ def first_offset(storage: Storage, folder: str) -> int | None:
 
 
 def checkpoint_of(storage: Storage, folder: str) -> Checkpoint:
-    """Return the checkpoint in a folder, or that of an empty log if it is missing or damaged."""
+    """Return the checkpoint in a folder, or that of an empty log if it is missing or corrupt."""
     path = f"{folder}/{CHECKPOINT}"
     size = storage.size(path)
     return (Checkpoint.decode(storage.read(path, 0, size)) if size else None) or Checkpoint()
@@ -151,20 +152,13 @@ def read_entry(storage: Storage, folder: str) -> SetAsideRecords | None:
         fields = json.loads(bytes(storage.read(path, 0, storage.size(path))) if DESCRIPTION in names else b"")
         offsets = int(fields["first_offset"]), int(fields["end_offset"])
         reason = Reason(str(fields["why"]), bool(fields["acknowledged"]), bool(fields.get("differs", True)))
-        return SetAsideRecords(folder, *named, *offsets, reason.why, reason.acknowledged, reason.differs)
     except (ValueError, KeyError, TypeError, OverflowError):
-        return SetAsideRecords(
-            folder,
-            *named,
-            first_offset(storage, folder) or 0,
-            UNKNOWN_END,
-            "their description is lost",
-            acknowledged=True,
-        )
+        offsets, reason = (first_offset(storage, folder) or 0, UNKNOWN_END), Reason("their description is lost")
+    return SetAsideRecords(folder, *named, *offsets, *reason)
 
 
 def entries(storage: Storage) -> list[SetAsideRecords]:
-    """Return the entries of all cuts on a disk. This changes nothing. `partition.losses.former_replicas` knows more, which need the metadata."""
+    """Return all entries on a disk. This changes nothing. `partition.losses.former_replicas` knows more, which need the metadata."""
     folders = filter(is_entry, (name.removesuffix("/") for name in storage.list("")))
     return [entry for folder in folders if (entry := read_entry(storage, folder)) is not None]
 
@@ -178,7 +172,7 @@ def batches(storage: Storage, entry: SetAsideRecords) -> Iterator[tuple[Batch, B
 
 
 def intact(storage: Storage, path: str, position: int) -> Iterator[tuple[int, Batch | None, Buffer]]:
-    """`scan` for a file that may be damaged. For damaged bytes it yields no batch, and the position at which the search continues."""
+    """`scan` for a file that may be corrupt. For corrupt bytes it yields None as the batch, with the position at which the search continues."""
     size = storage.size(path)
     while position < size:
         try:
@@ -194,7 +188,7 @@ def intact(storage: Storage, path: str, position: int) -> Iterator[tuple[int, Ba
 def past_damage(
     storage: Storage, segment: Segment, offset: int, found: Iterator[tuple[Batch, Buffer]]
 ) -> Iterator[tuple[Batch, Buffer]]:
-    """Yield `found`, the batches from `offset` on. Behind a damaged header, search the intact ones, or the log could never be opened."""
+    """Yield `found`, the batches from `offset` on. After a corrupt header, search for intact batches, so that the log can still open."""
     try:
         for batch, chunk in found:
             offset = max(offset, batch.next_offset)

@@ -1,6 +1,6 @@
-"""Checks a part of a log, and finds the borders of each damaged range in it. The segments must only grow meanwhile.
+"""Checks a part of a log, and finds the boundaries of each corrupt range in it. The segments must only grow meanwhile.
 
-After damaged bytes, nothing says where the next batch begins. A value may contain a whole batch, and so may a misdirected write. So a
+After corrupt bytes, nothing says where the next batch begins. A value may contain a whole batch, and so may a misdirected write. So a
 batch ends the range only if its offset and its epoch fit there, and if the batch after it is intact, too, or the index names it.
 """
 
@@ -27,7 +27,7 @@ BATCH_START: Final = re.compile(rb"(?=\x00.{7}[\x00-\x07].{7}\x02.{4}\x00)", re.
 
 _PIECE: Final = 1 << 18
 _SECTORS: Final = 4096
-"""The step over bytes that the disk cannot read."""
+"""The number of bytes that a survey skips when the disk cannot read them."""
 
 
 class Surveyed(NamedTuple):
@@ -56,12 +56,12 @@ def surveying(integrity: Integrity, offset: int, max_bytes: int) -> Steps[Survey
             return False
         return not any(damage.start.position < place.position <= damage.end.position for damage in known)
 
-    def rest(_: Found | None) -> Iterator[Found]:
+    def remaining(_: Found | None) -> Iterator[Found]:
         return _walk(integrity, segment, place, min(max_bytes + _SECTORS, _PIECE))
 
     ended = False
     while not ended and not is_enough():
-        batches = DiskIterator(integrity.storage, rest)
+        batches = DiskIterator(integrity.storage, remaining)
         try:
             while walked := (yield from batches.next()):
                 (position, batch, chunk), place = walked, place_after(walked)
@@ -88,7 +88,7 @@ def surveying(integrity: Integrity, offset: int, max_bytes: int) -> Steps[Survey
 
 
 def _rebuilding(integrity: Integrity, segment: Segment, why: str) -> Steps[None]:
-    """Indexes must not be built from damaged headers, so the whole segment is checked first."""
+    """Indexes must not be built from corrupt headers, so the whole segment is checked first."""
     batches = integrity.walking(segment, BatchPlace(0, segment.base_offset), piece=_PIECE)
     try:
         while found := (yield from batches.next()):
@@ -100,7 +100,10 @@ def _rebuilding(integrity: Integrity, segment: Segment, why: str) -> Steps[None]
 
 
 def _beginning(integrity: Integrity, segment: Segment, offset: int) -> Steps[tuple[BatchPlace, bool]]:
-    """A survey looks at a known range again from its start, because a repair may have made it smaller."""
+    """Return where the survey of `offset` begins, and whether the index entry for it was right.
+
+    A known corrupt range is checked again from its start, because a repair may have made it smaller.
+    """
     earliest = BatchPlace(0, segment.base_offset)
     yield FILE
     for damage in integrity.damages:
@@ -118,7 +121,7 @@ def _beginning(integrity: Integrity, segment: Segment, offset: int) -> Steps[tup
     try:
         yield from segment.loading()
         place, right = yield from indexed(offset)
-        # An index entry confirms only the last offset of its batch. If that batch is bad, the range may begin before it.
+        # An index entry confirms only the last offset of its batch. If that batch is corrupt, the range may begin before it.
         while place != earliest and not (yield from is_intact(place)):
             relative = segment.index.position_before(place.position, MAX_RELATIVE_OFFSET)[1]
             place, _ = yield from indexed(segment.base_offset + relative)
@@ -129,19 +132,19 @@ def _beginning(integrity: Integrity, segment: Segment, offset: int) -> Steps[tup
 
 
 def _walk(integrity: Integrity, segment: Segment, place: BatchPlace, piece: int) -> Iterator[Found]:
-    """`Integrity.walk`, for which a batch is damaged, too, if the disk cannot read it."""
-    alone = False
+    """`Integrity.walk`, but a batch that the disk cannot read also counts as corrupt."""
+    batch_by_batch = False
     while True:
         try:
-            for found in integrity.walk(segment, place, piece=HEADER_SIZE if alone else piece):
+            for found in integrity.walk(segment, place, piece=HEADER_SIZE if batch_by_batch else piece):
                 place = place_after(found)
                 yield found
         except DamagedData:
             raise
         except StorageError as error:  # the bad sector may be anywhere in the piece
-            if alone:
+            if batch_by_batch:
                 raise DamagedData(segment, place, f"it cannot be read: {error}") from None
-            alone = True
+            batch_by_batch = True
         else:
             return
 
@@ -181,7 +184,7 @@ def _end_of_damage(integrity: Integrity, segment: Segment, start: BatchPlace) ->
 
 
 def _reading(integrity: Integrity, segment: Segment, position: int, length: int) -> Steps[Buffer | None]:
-    """Return None if the disk cannot read these bytes. If it only does not answer, this raises, because that is no damage."""
+    """Return None if the disk cannot read these bytes. A read that times out raises instead, because a slow disk is not corrupt."""
 
     def attempt() -> Buffer | None:
         with suppress(StorageError):
@@ -192,7 +195,7 @@ def _reading(integrity: Integrity, segment: Segment, position: int, length: int)
 
 
 def _continues(integrity: Integrity, segment: Segment, start: BatchPlace, stated: Batch | None, batch: Batch) -> bool:
-    """Whether the damage from `start` on ends before `batch`. `stated` is the header at `start`, which may be wrong."""
+    """Whether the corrupt range that begins at `start` ends before `batch`. `stated` is the header at `start`, which may be wrong."""
     if batch.base_offset < start.offset:
         return False
     named = segment.index.position_before(batch.position, MAX_RELATIVE_OFFSET)
