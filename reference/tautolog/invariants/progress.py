@@ -220,7 +220,9 @@ class Progress(Rule):
                 one for one in clock.deleted if any(name.startswith((f"{one}/", one + DELETED)) for name in names)
             ]
             for folder in clock.deleted:
-                if folder not in node.broker.replicas.leftovers.folders:  # it waits for its leader, or for an operator
+                if (
+                    folder not in node.broker.replicas.logs.former_replicas.folders
+                ):  # it waits for its leader, or for an operator
                     yield f"the files of the deleted replica {folder} stay", 0
 
     def _of_controller(self, node: Node, config: Callable[[str], int]) -> Iterator[Due]:

@@ -34,7 +34,7 @@ from tautolog.invariants.replicas.disks import Disks
 from tautolog.invariants.replicas.durable import DurableRecords
 from tautolog.invariants.replicas.lost import LostRecords
 from tautolog.invariants.replicas.replication import Replication
-from tautolog.invariants.replicas.terms import LeaderEpochs, Proposals
+from tautolog.invariants.replicas.terms import LeaderEpochs, PartitionInvariants, Proposals
 from tautolog.invariants.requests.fatal_errors import FatalErrors
 from tautolog.invariants.requests.permissions import Permissions
 from tautolog.net.server.node import Fsync
@@ -89,6 +89,7 @@ RULES: Final = (
     Permissions,
     Disks,
     Progress,
+    PartitionInvariants,
 )
 
 NEED_ALL_HISTORY: Final = (

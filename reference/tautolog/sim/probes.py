@@ -1,7 +1,7 @@
 """The table of all that the simulator sees of a broker beyond its public state. No other module observes a method or reads a private name.
 
 A name in capitals is a method: `probes.CONTROLLER_WRITE.around(broker.controller, wrapper)`. A name that ends in `_of` is a field:
-`probes.fetchers_of(replication)`. One that ends in `_fields` has the names of fields that a comparison leaves out.
+`probes.followers_of(replication)`. One that ends in `_fields` has the names of fields that a comparison leaves out.
 `tautolog.sim.probe` has what each kind can do.
 
 So a change of the core that would break a check breaks the import of this module, and a search for the name of the entry finds each check
@@ -58,10 +58,10 @@ from tautolog.core.metadata.publisher import Metadata
 from tautolog.core.partition.follower.fetcher import Fetcher
 from tautolog.core.partition.leader.followers import Followers
 from tautolog.core.partition.leader.isr_changes import IsrChanges
-from tautolog.core.partition.partition import Partition
 from tautolog.core.partition.replicas import Replicas
 from tautolog.core.partition.replication import Replication
 from tautolog.core.partition.storage.folders import Folders
+from tautolog.core.partition.storage.log_manager import LogManager
 from tautolog.core.partition.storage.maintenance import Maintenance
 from tautolog.core.producer_ids import ProducerIds
 from tautolog.core.quorum.election import Election
@@ -210,30 +210,22 @@ STORE_DELETE = Probe(ObjectStore, ObjectStore.delete)
 
 # replicas
 
-commit_waits_of = Field(Partition, lambda it: it._awaited)
-flush_waits_of = Field(Partition, lambda it: it._flushed)
-REPLICAS_LOG_CONFIG = Probe(Replicas, Replicas.log_config)
+LOG_MANAGER_LOG_CONFIG = Probe(LogManager, LogManager.log_config)
 REPLICAS_UPDATE = Probe(Replicas, Replicas._update)
 REPLICAS_CONFIGURE = Probe(Replicas, Replicas._configure)
-REPLICAS_CLOSES = Probe(Replicas, Replicas._closes)
+LOG_MANAGER_CLOSES = Probe(LogManager, LogManager._closes)
 started_of = Field(Replicas, lambda it: it._started)
-folders_of = Field(Replicas, lambda it: it._folders)
-maintenance_of = Field(Replicas, lambda it: it._maintenance)
 FOLDERS_DELETE = Probe(Folders, Folders.delete)
 FOLDERS_MAKE_ROOM = Probe(Folders, Folders.make_room)
 MAINTENANCE_GUARDED = Probe(Maintenance, Maintenance._guarded)
 REPLICATION_PLACED = Probe(Replication, Replication.placed)
 REPLICATION_REMOVED = Probe(Replication, Replication.removed)
 REPLICATION_FETCHER = Probe(Replication, Replication._fetcher)
-fetchers_of = Field(Replication, lambda it: it._fetchers)
 followers_of = Field(Replication, lambda it: it._followers)
 isr_changes_of = Field(Replication, lambda it: it._isr_changes)
 FETCHER_POSITIONS = Probe(Fetcher, Fetcher._positions)
 FETCHER_FETCHED = Probe(Fetcher, Fetcher._fetched)
-FETCHER_TAKE = Probe(Fetcher, Fetcher._take)
-throttled_of = Field(Fetcher, lambda it: it._held)
-syncing_copies_of = Field(Fetcher, lambda it: it._syncing)
-FOLLOWERS_NEWS = Probe(Followers, Followers._news)
+FETCHER_APPLY = Probe(Fetcher, Fetcher._apply)
 FOLLOWERS_ACKNOWLEDGED = Probe(Followers, Followers._acknowledged)
 ISR_CHANGES_PROPOSE = Probe(IsrChanges, IsrChanges._propose)
 restarting_of = Field(Restarts, lambda it: it._running)

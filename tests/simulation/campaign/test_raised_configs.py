@@ -51,7 +51,7 @@ def test_commit_is_judged_by_the_config_that_has_allowed_it(monkeypatch):
     def lower_and_raise(_now):
         topic = leader.node.image.topics["orders"]
         for topic.configs["min.insync.replicas"] in ("2", "3"):
-            leader.node.replicas._log_configs.clear()
+            leader.node.replicas.logs._log_configs.clear()
             leader.node.replicas._configure(partition, topic)
 
     monkeypatch.setattr(sim_lab, "Broker", watched)

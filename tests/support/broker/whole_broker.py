@@ -164,4 +164,4 @@ class Admin:
 
     def topic_config(self, name):
         """The configuration of the logs of a topic."""
-        return self._world.broker.replicas.log_config(self.topics[name])
+        return self._world.broker.replicas.logs.log_config(self.topics[name])

@@ -54,8 +54,8 @@ DESCRIBED = {
     **dict.fromkeys((BrokerConfig, SimDisk, IsrChanges, Image), lambda _: None),
     Timer: lambda timer: timer.action is not None,
 }
-IGNORED = {"InSync.began_ms", "FollowerSession.compared_ms", "Partition._report", "Fetcher._ended_ms"}
-IGNORED |= {"Fetcher._quick_ms", "Fetcher._warn_ms", "Fetcher._stuck"}  # times for timeouts and warnings
+IGNORED = {"InSync.began_ms", "FollowerSession.compared_ms", "Partition._report", "LeaderHealth.disconnected_ms"}
+IGNORED |= {"LeaderHealth._quick_until_ms", "LeaderHealth._next_warning_ms", "LeaderHealth.stalled_since_ms"}
 
 
 class BrokerProcess(Process):

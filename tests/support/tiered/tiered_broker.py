@@ -293,7 +293,10 @@ class TieredBroker(StoreRuntime):
         log, remote, tiering, data = self.log, self.remote, self.tiering, self.objects.data
         if log.segments and max(remote.end_offset, log.start_offset) < log.segments[-1].base_offset:
             yield f"the records from offset {remote.end_offset} on are not uploaded"
-        if self.partition.log_start_offset < self.partition.wanted_start or log.start_offset < remote.start_offset:
+        if (
+            self.partition.log_start_offset < self.partition.requested_start_offset
+            or log.start_offset < remote.start_offset
+        ):
             yield "deleted records stay"
         if not log.config.local_retention_bytes and len(log.segments) > 1:
             yield f"the copied segment at offset {log.start_offset} stays on the disk"

@@ -125,7 +125,7 @@ class Ledger(Rule):
     def watch(self, node: Node) -> None:
         """Observe the faults of its disk, and the deletion of its folders."""
         disk = node.disk
-        probes.FOLDERS_MAKE_ROOM.around(probes.folders_of(node.broker.replicas), partial(self._renaming, node))
+        probes.FOLDERS_MAKE_ROOM.around(node.broker.replicas.logs.folders, partial(self._renaming, node))
         if disk not in self._torn:
             self._torn[disk] = set()
             disk.losses.observers.append(partial(self._lose, disk))

@@ -66,13 +66,13 @@ def _deleting(broker: Services, body: DeleteRecordsRequest, response: DeleteReco
                 result.error_code = partition.delete_records(offset)
                 if not result.error_code:
                     deleted.append((partition, _start_to_come(partition), result))
-                    if partition.wanted_start > partition.log_start_offset:
+                    if partition.requested_start_offset > partition.log_start_offset:
                         broker.tiering.look((name, index))
             yield ENTRY if result.error_code else 2 * FILE
 
 
 def _start_to_come(partition: Partition) -> int:
-    return max(partition.log_start_offset, partition.wanted_start)
+    return max(partition.log_start_offset, partition.requested_start_offset)
 
 
 def _answer(
@@ -93,14 +93,14 @@ def _answer(
         return done
 
     for partition, offset, result in waiting:
-        partition.deletions.append(partial(look, partition, offset, result))
+        partition.purgatory.deletions.append(partial(look, partition, offset, result))
     return None
 
 
 def _deleted(partition: Partition, offset: int, result: DeleteRecordsPartitionResult) -> bool:
     """Whether the in-sync replicas have deleted all records before `offset`, or this broker is not the leader any more."""
     result.low_watermark = partition.low_watermark
-    if not partition.leads or offset > _start_to_come(partition):  # a new leader epoch forgets `wanted_start`
+    if not partition.leads or offset > _start_to_come(partition):  # a new leader epoch forgets `requested_start_offset`
         result.error_code = ErrorCode.NOT_LEADER_OR_FOLLOWER
         return True
     return result.low_watermark >= offset

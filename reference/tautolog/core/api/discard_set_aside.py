@@ -27,5 +27,5 @@ def handle(broker: Services, peer: Peer, request: Request) -> DiscardSetAsideRes
         broker.report("error", f"{body.folder} cannot be deleted: {error}")
         return DiscardSetAsideResponse(ErrorCode.KAFKA_STORAGE_ERROR)
     finally:
-        replicas.leftovers.remove(entry.folder)
+        replicas.logs.former_replicas.remove(entry.folder)
     return DiscardSetAsideResponse(ErrorCode.NONE)

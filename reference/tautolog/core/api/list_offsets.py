@@ -25,6 +25,7 @@ from typing import Final, NamedTuple, TypeAlias
 from tautolog.common.steps import ENTRY, Steps
 from tautolog.core.log.segments.lookup import TimestampOffset
 from tautolog.core.partition.partition import Partition
+from tautolog.core.partition.tiered_epochs import epoch_at
 from tautolog.core.remote import searching
 from tautolog.core.remote.searching import Result, Search
 from tautolog.core.remote.segments import RemoteSegment
@@ -166,7 +167,7 @@ def _look_up(
         return ListOffsetsPartitionResponse(index, 0, -1, _end(partition, body), partition.leader_epoch)
     if timestamp in {EARLIEST, EARLIEST_LOCAL, LATEST_TIERED, EARLIEST_PENDING_UPLOAD}:
         offset = _border(partition, timestamp)
-        return ListOffsetsPartitionResponse(index, 0, -1, offset, partition.epoch_at(offset) if offset >= 0 else -1)
+        return ListOffsetsPartitionResponse(index, 0, -1, offset, epoch_at(partition, offset) if offset >= 0 else -1)
 
     def answer(found: Result) -> ListOffsetsPartitionResponse:
         if isinstance(found, ErrorCode):

@@ -6,6 +6,7 @@ listener for nodes before it deletes its folder. A group coordinator asks there 
 
 from __future__ import annotations
 
+from tautolog.core.partition.tiered_epochs import end_offset_for_epoch
 from tautolog.core.runtime.node import CONTROLLERS, Peer, Request
 from tautolog.core.services import Services
 from tautolog.protocol.errors import ErrorCode
@@ -44,4 +45,4 @@ def _end_of_epoch(
         return EpochEndOffset(partition, wanted.partition)
     if is_replica and not broker.confirmations.may_confirm(partition):
         return EpochEndOffset(ErrorCode.OFFSET_NOT_AVAILABLE, wanted.partition)
-    return EpochEndOffset(0, wanted.partition, *partition.end_offset_for_epoch(wanted.leader_epoch))
+    return EpochEndOffset(0, wanted.partition, *end_offset_for_epoch(partition, wanted.leader_epoch))

@@ -23,7 +23,8 @@ from tautolog.core.log.log import Log
 from tautolog.core.metadata.image import Image
 from tautolog.core.metadata.publisher import Changes, Metadata
 from tautolog.core.partition.leader import leadership
-from tautolog.core.partition.partition import Committed, Partition
+from tautolog.core.partition.partition import Partition
+from tautolog.core.partition.purgatory import Committed
 from tautolog.core.partition.replicas import Replicas
 from tautolog.core.runtime.disk_reads import awaiting_disk
 from tautolog.core.runtime.node import Token

@@ -15,6 +15,7 @@ from functools import partial
 from typing import NamedTuple
 
 from tautolog.common.steps import FILE, Steps
+from tautolog.core.errors import require
 from tautolog.core.runtime.disk_reads import Pause
 from tautolog.core.runtime.node import Disconnect, Peer
 from tautolog.core.runtime.runtime import Runtime
@@ -118,3 +119,12 @@ class LongRequests:
     def _failed(self, peer: Peer, error: Exception) -> None:
         self._runtime.outbox.append(Disconnect(peer, ""))
         self._runtime.recover("a long request", error)
+
+    def check_invariants(self) -> None:
+        """A wrong count would let a request overtake an earlier one of its connection."""
+        counts = Counter(peer.connection for peer, _ in self._done)
+        counts.update(
+            request.peer.connection for queue in (*self._line.values(), *self._paused.values()) for request in queue
+        )
+        require(counts == self.waiting, "each unfinished long request is counted", counts, self.waiting)
+        require(self._line.keys().isdisjoint(self._paused), "a connection that waits for the disk takes no turn")

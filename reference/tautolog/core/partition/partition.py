@@ -10,30 +10,34 @@ is committed at once. Followers learn of each append, consumers only of committe
 
 from __future__ import annotations
 
-from bisect import insort
-from collections import deque
 from collections.abc import Callable, Sequence
+from functools import partial
 from itertools import islice
-from typing import Final, NamedTuple, Protocol, TypeAlias
+from typing import Final, Protocol
+
+import attrs
 
 from tautolog.common.steps import finish
+from tautolog.core.errors import IllegalChange, require
+from tautolog.core.log.config import LogConfig
 from tautolog.core.log.epochs import NO_EPOCH
 from tautolog.core.log.log import Log
 from tautolog.core.metadata import image
-from tautolog.core.metadata.doubts import NO_DOUBTS
-from tautolog.core.partition.produce.flushes import Flushes, SyncOrder
+from tautolog.core.metadata.doubts import NO_DOUBTS, Doubts
+from tautolog.core.partition.produce.flushes import Flushes, SyncOrder, wants_flushes
 from tautolog.core.partition.produce.joining import Following, join
 from tautolog.core.partition.produce.validation import Checked, InvalidBatch, check_quickly, reading
-from tautolog.core.partition.results import Appended, failed
+from tautolog.core.partition.purgatory import Committed, Purgatory, WaitingConsumer
+from tautolog.core.partition.results import Appended, ReadCache
 from tautolog.core.remote.segments import RemoteLog
-from tautolog.core.replication import truncation
 from tautolog.core.replication.commits import InSync, fence, has_min_isr
 from tautolog.core.runtime.ports import Instant, StorageError
 from tautolog.core.runtime.protections import Protection
+from tautolog.core.runtime.runtime import Runtime
 from tautolog.core.runtime.timers import Action
 from tautolog.protocol.errors import ErrorCode
 from tautolog.protocol.messages._base import Buffer
-from tautolog.protocol.messages.fetch import FetchPartition, PartitionData
+from tautolog.protocol.messages.fetch import FetchPartition
 from tautolog.protocol.records.batch import NO_PRODUCER_ID, Batch, assign, batches, check, parse, stamp
 from tautolog.protocol.records.control import EndMarker, build_end_marker
 from tautolog.protocol.records.errors import RecordsError
@@ -41,23 +45,10 @@ from tautolog.protocol.records.record import Pair, build
 from tautolog.protocol.records.timestamps import mend
 
 
-class WaitingConsumer(Protocol):
-    """A consumer's fetch that waits for records."""
-
-    @property
-    def committed(self) -> bool:
-        """Whether the consumer reads with the isolation level `read_committed`."""
-
-    def arrived(self, partition: Partition, size: int) -> None:
-        """`size` more bytes can be read."""
-
-    def complete(self) -> None:
-        """Send the answer with the available records."""
-
-
 class ReplicaFollower(Protocol):
     """A follower that copies partitions of this broker."""
 
+    node_id: int
     positions: dict[Partition, FetchPartition]
     epoch: int
     """Grows with each fetch."""
@@ -72,9 +63,6 @@ class ReplicaFollower(Protocol):
         """Let the follower name all its partitions again."""
 
 
-Committed: TypeAlias = Callable[[ErrorCode], None]
-"""Called once: with NONE when the offset is committed, or with the reason why this leader cannot commit it."""
-
 HIGH_WATERMARK: Final = -1
 """In DeleteRecords, this offset means all committed records."""
 
@@ -82,17 +70,7 @@ NO_LEADER_ID: Final = -1
 _NONE: Final = ErrorCode.NONE
 
 
-class ReturnedLog(NamedTuple):
-    """The records with which a replica joins a partition. It may have been moved away, and the others may have lost them since."""
-
-    end: tuple[int, int]
-    """The last epoch, and the end offset."""
-    lacked_from: int
-    """The offset from which a leader has said that it lacks the records, or the end offset if no leader has said so."""
-    acknowledged: bool
-    """Whether there is a sign that the records which the leader lacks may have been acknowledged."""
-
-
+@attrs.define(eq=False)
 class Partition:
     """One partition on this broker. `update` tells it who leads.
 
@@ -100,110 +78,102 @@ class Partition:
     fetches of consumers that wait for committed records, `sessions` has the followers that wait for appends.
     """
 
-    __slots__ = (
-        "_awaited",
-        "_flushed",
-        "_held",
-        "_stable",
-        "_storage_failing",
-        "_unannounced",
-        "_uncommitted",
-        "at_end",
-        "deletions",
-        "doubts",
-        "flushes",
-        "holds_commits",
-        "in_sync",
-        "index",
-        "isr",
-        "leader",
-        "leader_epoch",
-        "log",
-        "lost_in_epoch",
-        "node_id",
-        "on_commit",
-        "partition_epoch",
-        "passed",
-        "remote",
-        "replicas",
-        "report",
-        "returned_with",
-        "sessions",
-        "sync_order",
-        "topic",
-        "topic_id",
-        "truncating",
-        "waiting",
-        "wanted_start",
-        "was_in_sync",
-    )
+    topic: str
+    topic_id: bytes
+    index: int
+    log: Log
+    node_id: int = attrs.field(kw_only=True)
+    report: Callable[[str, str], None] = attrs.field(kw_only=True)
+    """Writes a line, with its level, to the broker's output."""
 
-    def __init__(
-        self,
-        topic: str,
-        topic_id: bytes,
-        index: int,
-        log: Log,
-        *,
-        node_id: int,
-        report: Callable[[str, str], None],
-    ) -> None:
-        self.topic = topic
-        self.topic_id = topic_id
-        self.index = index
-        self.log = log
-        self.remote = RemoteLog()
-        """The remote segments in the committed metadata. `log` has only the local records."""
-        self.doubts = NO_DOUBTS
-        self.holds_commits = False
-        """Whether the controller may still elect a follower that has left the in-sync replicas (`controller/last_followers.py`)."""
-        self.was_in_sync = False
-        """Whether this replica has been in sync since its log was opened. Then no older copy has taken the place of its files."""
-        self.lost_in_epoch: int | None = None
-        """The leader epoch at the opening of the log, if the opening has found a loss that an election may not know
-        (`reports`)."""
-        self.returned_with: ReturnedLog | None = None
-        self.on_commit: Callable[[Partition], None] | None = None
-        """On a leader with followers: called when the high watermark has moved."""
-        self.wanted_start = -1
-        """On the leader of a tiered partition: the start offset that DeleteRecords has asked for."""
-        self.node_id = node_id
-        self.leader = NO_LEADER_ID
-        self.leader_epoch = self.partition_epoch = -1
-        self.replicas: list[int] = []
-        self.isr: list[int] = []
-        self.waiting: dict[WaitingConsumer, None] = {}
-        self.at_end: list[PartitionData | None] = [None, None]
-        """The last answer without records, for each isolation level (`reads.at_end`)."""
-        self.passed: tuple[tuple[int, int], int, int] | None = None
-        """A range in which a read has found no record: the leader epoch and the log's version at that time, and the two
-        offsets (`reads`)."""
-        self.report = report
-        self._storage_failing = False
-        self._unannounced = 0
-        self._stable = 0  # the last stable offset when the waiting fetches were informed
-        self._held = False  # whether there were committed records above it
-        self.truncating = False
-        """On a follower: the log is being truncated. No append is allowed until this is durable."""
-        self._uncommitted: deque[tuple[int, int]] = deque()
-        self._awaited: deque[tuple[int, Committed]] = deque()
-        self._flushed: deque[tuple[int, Committed]] = deque()
-        self.flushes: Flushes | None = None
-        """None until the configs of the topic or `sync_order` ask for a flush, because appends are faster without it."""
-        self.sync_order: SyncOrder | None = None
-        self.in_sync: InSync | None = None
-        self.sessions: dict[int, ReplicaFollower] = {}
-        self.deletions: list[Callable[[], bool]] = []
-        """Requests that wait until the followers have deleted records.
+    # from the committed metadata
+    leader: int = NO_LEADER_ID
+    leader_epoch: int = -1
+    partition_epoch: int = -1
+    replicas: list[int] = attrs.Factory(list)
+    isr: list[int] = attrs.Factory(list)
+    remote: RemoteLog = attrs.Factory(RemoteLog)
+    """The segments in the object store. `log` has only the local records."""
+    holds_commits: bool = False
+    """Whether commits are paused, because the controller may still elect a follower that has left the ISR."""
 
-        Each function returns whether its request is done.
-        """
+    # as the leader, for one leader epoch
+    in_sync: InSync | None = None
+    """The positions of the followers. A sole replica needs none."""
+    sessions: dict[int, ReplicaFollower] = attrs.Factory(dict)
+    """The followers that fetch this partition, by node id."""
+    requested_start_offset: int = -1
+    """What DeleteRecords has asked of a tiered partition, whose start offset only the controller can raise."""
+
+    # as a follower
+    truncating: bool = False
+    """Whether a truncation is not durable yet. An append must wait, or a power cut could mix old records with new ones."""
+
+    # in both roles
+    purgatory: Purgatory = attrs.Factory(Purgatory)
+    waiting: dict[WaitingConsumer, None] = attrs.Factory(lambda self: self.purgatory.fetches, takes_self=True)
+    """The fetches in `purgatory`, under the name by which a fetch watches partitions and disk reads alike."""
+    read_cache: ReadCache = attrs.Factory(ReadCache)
+    flushes: Flushes | None = None
+    """None until the topic's configs or `_sync_order` ask for a sync, because appends are faster without it."""
+    _sync_order: SyncOrder | None = None
+    _storage_failing: bool = False
+
+    # only for `losses/`
+    doubts: Doubts = NO_DOUBTS
+    was_in_sync: bool = False
+    """Whether this replica has been in the ISR since its log was opened, which proves that its files are no stale backup."""
+    on_commit: Callable[[Partition], None] | None = None
+
+    def __repr__(self) -> str:
+        return f"{self.topic}-{self.index}"
+
+    # offsets
+
+    @property
+    def leads(self) -> bool:
+        return self.leader == self.node_id
+
+    @property
+    def log_start_offset(self) -> int:
+        """The first offset that is still readable. With remote segments, `log.start_offset` is only the start of the local ones."""
+        remote = self.remote
+        if remote.segments or remote.start_offset > self.log.start_offset:
+            return remote.start_offset
+        return self.log.start_offset
+
+    @property
+    def last_stable_offset(self) -> int:
+        """No open transaction has records below it (KIP-98)."""
+        log = self.log
+        stable = log.producers.last_stable_offset(log.high_watermark)
+        if stable < self.remote.start_offset:  # the log applies the start in the metadata a moment later
+            stable = min(self.remote.start_offset, log.high_watermark)
+        return stable if stable > log.start_offset else log.start_offset  # noqa: FURB136  # `max` is slower
+
+    @property
+    def high_watermark(self) -> int:
+        """All records below it are committed."""
+        return self.log.high_watermark
+
+    @property
+    def log_end_offset(self) -> int:
+        """The offset that the next record will get."""
+        return self.log.end_offset
+
+    def check_epoch(self, current_leader_epoch: int) -> ErrorCode:
+        """Compare the leader epoch of a client with the current one (KIP-320). -1 means that the client knows none."""
+        if current_leader_epoch in {self.leader_epoch, NO_EPOCH}:
+            return ErrorCode.NONE
+        return fence(self.leader_epoch, current_leader_epoch)
+
+    # changes of the role
 
     def update(self, state: image.PartitionImage, now: Instant, without: frozenset[Protection]) -> None:
         """Apply the state of this partition in the committed metadata."""
         self.remote, self.doubts = state.remote, state.doubts
         if state.partition_epoch <= self.partition_epoch:
-            # The answer to a proposal may have brought this state first, but it has no replicas.
+            # The response to AlterPartition may have brought this state first, but without the list of replicas.
             if state.partition_epoch == self.partition_epoch:
                 self.replicas = state.replicas
                 if self.in_sync is not None:
@@ -220,7 +190,8 @@ class Partition:
             return
         if new_epoch:
             self.log.epochs.assign(self.leader_epoch, self.log.end_offset)
-            self.in_sync, self.at_end = None, [None, None]  # the log may have other records at the same offsets now
+            self.in_sync = None
+            self.read_cache = ReadCache()  # the log may have other records at the same offsets now
         if self.in_sync is not None:
             self.in_sync.update(self.replicas, self.isr)
         elif len(self.replicas) > 1:
@@ -232,31 +203,22 @@ class Partition:
                 now_ms=now.monotonic_ms,
                 without=without,
             )
-        self.advance_high_watermark()
-        self.announce()
-        self.look_at_deletions()
+        self._try_commit()
+        self.purgatory.try_deletions()
+
+    def apply_metadata(self, state: image.PartitionImage, runtime: Runtime, *, holds_commits: bool) -> None:
+        """`update`, and pause or resume the commits (`core/controller/last_followers.py` says when)."""
+        was_holding, self.holds_commits = self.holds_commits, holds_commits
+        self.update(state, runtime.now, runtime.without)
+        if was_holding:
+            self._try_commit()
 
     def _step_down(self) -> None:
-        """A new leader epoch has started.
-
-        Answer the requests that wait for a commit in the old one, and the waiting fetches. They cannot go on waiting, because another
-        leader may put other records at their offsets.
-        """
-        awaited, self._awaited, self._flushed = self._awaited + self._flushed, deque(), deque()
-        self._uncommitted.clear()
-        self.wanted_start = -1
-        self.in_sync = None
+        """Drop all that was valid only in the leader epoch that has ended."""
+        self.in_sync, self.requested_start_offset = None, -1
         for session in list(self.sessions.values()):
             session.forget(self)
-        for _, committed in awaited:
-            committed(ErrorCode.NOT_LEADER_OR_FOLLOWER)
-        for fetch in list(self.waiting):
-            fetch.complete()
-        self.look_at_deletions()
-
-    @property
-    def leads(self) -> bool:
-        return self.leader == self.node_id
+        self.purgatory.abort_all()
 
     def close(self) -> None:
         """This broker no longer has the partition: answer all waiting requests."""
@@ -265,284 +227,7 @@ class Partition:
         if self.flushes is not None:
             self.flushes.close()
 
-    @property
-    def high_watermark(self) -> int:
-        """All records below it are committed."""
-        return self.log.high_watermark
-
-    @property
-    def log_start_offset(self) -> int:
-        """The first offset that is still readable. With remote segments, `log.start_offset` is only the start of the local ones."""
-        remote = self.remote
-        if remote.segments or remote.start_offset > self.log.start_offset:
-            return remote.start_offset
-        return self.log.start_offset
-
-    @property
-    def low_watermark(self) -> int:
-        """No in-sync replica has records below it. Or the metadata has this start offset, so that no later leader serves them."""
-        if self.remote.start_offset >= self.log_start_offset:
-            return self.log_start_offset
-        followers = (self.sessions.get(node_id) for node_id in self.isr if node_id != self.node_id)
-        starts = (-1 if session is None else session.positions[self].log_start_offset for session in followers)
-        return min([self.log.start_offset, *starts])
-
-    def look_at_deletions(self) -> None:
-        """A follower may have deleted records: answer the requests that waited for it."""
-        if self.deletions:
-            self.deletions = [look for look in self.deletions if not look()]
-
-    @property
-    def log_end_offset(self) -> int:
-        """The offset that the next record will get."""
-        return self.log.end_offset
-
-    @property
-    def last_stable_offset(self) -> int:
-        """No open transaction has records below it (KIP-98)."""
-        log = self.log
-        stable = log.producers.last_stable_offset(log.high_watermark)
-        if stable < self.remote.start_offset:  # the log applies the start in the metadata a moment later
-            stable = min(self.remote.start_offset, log.high_watermark)
-        return stable if stable > log.start_offset else log.start_offset  # noqa: FURB136  # `max` is slower
-
-    def epoch_at(self, offset: int) -> int:
-        """Return the leader epoch of the local or remote record at `offset`, or -1."""
-        return self.remote.epoch_at(offset) if offset < self.log.start_offset else self.log.epochs.epoch_at(offset)
-
-    def end_offset_for_epoch(self, epoch: int) -> tuple[int, int]:
-        """`Log.end_offset_for_epoch`, which also knows the epochs of the remote records."""
-        log, last = self.log, self.remote.last_epoch
-        if 0 <= epoch < last:
-            return self.remote.end_offset_for(epoch)
-        found, end_offset = log.end_offset_for_epoch(epoch)
-        only_remote = end_offset == log.start_offset or (end_offset < 0 and epoch == last)
-        if 0 <= last <= epoch and only_remote and log.epochs.epoch_at(log.start_offset) != found:
-            return last, log.start_offset
-        return found, end_offset
-
-    def continues_remote(self) -> bool:
-        """Whether the log reaches the end of the remote segments, and has their history there. True if the topic is not tiered."""
-        log, end_offset, epoch = self.log, self.remote.end_offset, self.remote.last_epoch
-        if log.end_offset < end_offset:
-            return False
-        if epoch < 0 or log.start_offset == log.end_offset == end_offset:
-            return True
-        if log.start_offset >= end_offset:
-            return log.start_offset > end_offset or not 0 <= log.epochs.epoch_at(end_offset) < epoch
-        if log.epochs.epoch_at(end_offset - 1) == epoch:
-            return True
-        try:  # if the topic was once compacted, this replica may never have had that batch
-            batch = log.batch_at(end_offset - 1)
-        except StorageError:
-            return False
-        return batch is not None and batch.base_offset >= end_offset and batch.leader_epoch >= epoch
-
-    def advance_high_watermark(self) -> None:
-        """Commit what `InSync.committed` allows, and respond to those who wait for it. `flushes` and `holds_commits` only delay that."""
-        log = self.log
-        offset = log.end_offset if self.flushes is None else self.flushed_offset
-        if self.in_sync is not None:
-            offset = self.in_sync.committed(offset, log.config.min_insync_replicas)
-        elif self.leader != self.node_id:
-            return
-        elif self.flushes is None:  # an only replica has nobody to wait for
-            log.set_high_watermark(offset)
-            return
-        if offset <= log.high_watermark or self.holds_commits:
-            return
-        log.set_high_watermark(offset)
-        if self.on_commit is not None:
-            self.on_commit(self)
-        uncommitted, awaited = self._uncommitted, self._awaited
-        while uncommitted and uncommitted[0][0] <= offset:
-            self._unannounced += uncommitted.popleft()[1]
-        while awaited and awaited[0][0] <= offset:
-            awaited.popleft()[1](ErrorCode.NONE)
-
-    @property
-    def knows_committed(self) -> bool:
-        """Whether the high watermark includes all commits of earlier leaders. A new leader must first get fetches (KIP-207)."""
-        return self.in_sync is None or self.high_watermark >= self.in_sync.epoch_start
-
-    def has_min_isr(self) -> bool:
-        """Whether enough replicas are in sync for `acks=all`."""
-        return self.in_sync is None or has_min_isr(self.isr, self.replicas, self.log.config.min_insync_replicas)
-
-    def when_committed(self, end_offset: int, then: Committed) -> None:
-        """Call `then` when all records below `end_offset` are committed, or with an error if that is not possible."""
-        if end_offset <= self.high_watermark:
-            then(ErrorCode.NONE)
-        elif not self.leads:
-            then(ErrorCode.NOT_LEADER_OR_FOLLOWER)
-        elif not self._awaited or self._awaited[-1][0] <= end_offset:
-            self._awaited.append((end_offset, then))
-        else:  # a repeated batch waits for its first copy
-            insort(self._awaited, (end_offset, then), key=lambda awaited: awaited[0])
-
-    # flushes
-
-    def hold_recovered(self) -> None:
-        """The log was just opened. Hold the records that it may have found only in the page cache, if `sync_order` concerns them."""
-        if self.sync_order is not None and self.sync_order.holds_recovered(self.log):
-            self._hold(self.sync_order, self.high_watermark)
-
-    def _hold(self, order: SyncOrder, first_offset: int) -> None:
-        log = self.log
-        if self.flushes is None:
-            self.flushes = Flushes(order.runtime, log.folder, log.recovery_point, self.flushed)
-        self.flushes.appended(first_offset, log.end_offset, log.config, hold=True)
-
-    @property
-    def flushing(self) -> bool:
-        """Whether some records are held until a sync has ended."""
-        return self.flushes is not None and bool(self.flushes.held)
-
-    @property
-    def flushed_offset(self) -> int:
-        """No record below it waits for a sync."""
-        held = None if self.flushes is None else self.flushes.held
-        return min(held[0], self.log.end_offset) if held else self.log.end_offset
-
-    def when_flushed(self, end_offset: int, then: Committed) -> None:
-        """Call `then` when no record below `end_offset` waits for a sync, or with an error if the leader changes first."""
-        if end_offset <= self.flushed_offset:
-            then(ErrorCode.NONE)
-        else:  # a repeated batch waits only for the sync of its first copy
-            insort(self._flushed, (end_offset, then), key=lambda waiting: waiting[0])
-
-    def flushed(self) -> None:
-        """A sync has ended: answer those who waited for it."""
-        offset = self.flushed_offset
-        while self._flushed and self._flushed[0][0] <= offset:
-            self._flushed.popleft()[1](ErrorCode.NONE)
-        if self.leads:
-            self.advance_high_watermark()
-            self.announce()
-
-    # followers
-
-    def check_follower(self, node_id: int, wanted: FetchPartition) -> PartitionData | None:
-        """Return None if a follower is in this epoch and has a part of this log, so that its position counts. Otherwise its answer."""
-        if not self.leads:
-            return failed(self.index, ErrorCode.NOT_LEADER_OR_FOLLOWER)
-        if wanted.current_leader_epoch not in {self.leader_epoch, NO_EPOCH}:
-            without = frozenset() if self.in_sync is None else self.in_sync.without
-            if error := fence(self.leader_epoch, wanted.current_leader_epoch, without):
-                return failed(self.index, error)
-        if node_id not in self.replicas:
-            return failed(self.index, ErrorCode.UNKNOWN_LEADER_EPOCH)
-        log, offset, last_epoch = self.log, wanted.fetch_offset, wanted.last_fetched_epoch
-        if offset <= log.start_offset:
-            return self._check_follower_at_start(wanted)
-        if last_epoch >= 0 and (diverging := truncation.divergence(log.epochs, log.end_offset, last_epoch, offset)):
-            answer = failed(self.index, ErrorCode.NONE)
-            answer.diverging_epoch = diverging
-            if diverging.epoch >= 0:
-                # The watermark tells the follower whether other records are committed in place of its own.
-                answer.high_watermark = self.high_watermark
-            return answer
-        return failed(self.index, ErrorCode.OFFSET_OUT_OF_RANGE) if offset > log.end_offset else None
-
-    def _check_follower_at_start(self, wanted: FetchPartition) -> PartitionData | None:
-        """`check_follower` if this log no longer has the follower's last record, because it was deleted or moved to the object store."""
-        log, offset = self.log, wanted.fetch_offset
-        is_tiered = self.remote.start_offset < log.start_offset <= self.remote.end_offset
-        if offset == log.start_offset:
-            # The store has the record before this log. Without it, a record of the same epoch as the first one here is as good.
-            epoch = self.remote.epoch_at(offset - 1) if is_tiered else log.epochs.epoch_at(offset)
-            has_older = 0 <= wanted.log_start_offset < offset
-            if not has_older or wanted.last_fetched_epoch in {NO_EPOCH, epoch}:
-                return None
-        if is_tiered:  # the follower compares its log with the store, or continues at the remote end
-            answer = failed(self.index, ErrorCode.OFFSET_MOVED_TO_TIERED_STORAGE)
-        elif offset < log.start_offset:
-            answer = failed(self.index, ErrorCode.OFFSET_OUT_OF_RANGE)
-        else:
-            # Its records may never have been committed, so it must remove them before its position counts. An answer without an error
-            # and without a high watermark says so.
-            answer = failed(self.index, ErrorCode.NONE)
-        answer.log_start_offset = log.start_offset
-        return answer
-
-    def acknowledged(self, node_id: int, broker_epoch: int, offset: int, now_ms: int) -> None:
-        """A follower has all records below `offset`."""
-        if self.in_sync is not None:
-            self.in_sync.fetched(node_id, broker_epoch, offset, self.log.end_offset, now_ms)
-            self.advance_high_watermark()
-
-    def append_fetched(self, records: Buffer, now: Instant) -> tuple[int, int]:
-        """On a follower: append the leader's batches, or the first ones if they are many. Return their number and their size.
-
-        Raises `StorageError`, or `RecordsError` if they do not continue this log.
-        """
-        found = list(islice(batches(records), self.log.limits.fetched_batches_at_once))
-        for batch in found:
-            if not check(records, batch.position, batch):
-                raise RecordsError(f"the batch at offset {batch.base_offset} is damaged")
-            mend(records, batch)  # an earlier version may have stored it
-        if found[0].base_offset < self.log.end_offset:
-            raise RecordsError(f"a batch at offset {found[0].base_offset} comes after {self.log.end_offset}")
-        size = found[-1].position + found[-1].size
-        self.log.append(records if size == len(records) else memoryview(records)[:size], found, now)
-        if self.sync_order is not None and self.sync_order.holds(found):
-            self._hold(self.sync_order, found[0].base_offset)
-        elif self.flushes is not None:
-            self.flushes.appended(found[0].base_offset, self.log.end_offset, self.log.config)
-        return len(found), size
-
-    def truncate(self, end_offset: int, then: Action) -> None:
-        """On a follower: remove records that the leader does not have.
-
-        `then` is called when the next append is possible.
-        """
-
-        def done() -> None:
-            self.truncating = False
-            then()
-
-        self.log.truncate(end_offset, done)
-        self.truncating = True
-        self.log.lower_high_watermark(end_offset)
-
-    def discard(self, then: Action) -> None:
-        """On a follower: remove all records, because the leader's log begins at the end of this one.
-
-        A record above the high watermark may be one that the leader never had. Then the states of the producers go, too. Otherwise
-        this replica would later confirm a repeated batch that is in no log. `then` is called when the next append is possible.
-        """
-        log = self.log
-        if self.high_watermark == log.end_offset:
-            log.delete_before(log.end_offset)
-            then()
-        else:
-            self.restart_at(log.end_offset, then)
-
-    def restart_at(self, offset: int, then: Action) -> None:
-        """On a follower: remove everything. `then` is called when an append at `offset` is possible."""
-
-        def done() -> None:
-            self.truncating = False
-            then()
-
-        self.log.restart_at(offset, done)
-        self.truncating = True
-
-    def follow(self, high_watermark: int, log_start_offset: int) -> None:
-        """On a follower: use the leader's high watermark and start offset (`fetch_high_watermark` in the model).
-
-        Inform the consumers that read here.
-        """
-        offset = min(high_watermark, self.log.end_offset)
-        if log_start_offset > self.log.start_offset:
-            self.log.delete_before(min(log_start_offset, self.log.end_offset))
-        if offset > self.high_watermark:
-            self.log.set_high_watermark(offset)
-            stable = self.last_stable_offset
-            for fetch in list(self.waiting):
-                if not fetch.committed or stable > self._stable:
-                    fetch.complete()
-            self._stable = stable
+    # the leader appends
 
     def append(
         self, records: Buffer | None, now: Instant, checked: Checked | None = None, following: Following = ()
@@ -557,21 +242,22 @@ class Partition:
         result names them. The caller appends the others with further calls, so each error comes from a call of its own.
         """
         log = self.log
-        found = (
+        verdict = (
             checked
             or check_quickly(records, log.config, now.wall_ms)
             or finish(reading(records, log.config, now.wall_ms))
         )
-        if isinstance(found, Batch):
-            batch = found
-        elif isinstance(found, InvalidBatch):
-            return self._refused(found)
+        if isinstance(verdict, Batch):
+            batch = verdict
+        elif isinstance(verdict, InvalidBatch):
+            start_offset = -1 if verdict.before_log else self.log_start_offset
+            return Appended(verdict.code, -1, -1, start_offset, verdict.message, verdict.record_errors)
         else:
-            batch, records = found
+            batch, records = verdict
         assert records is not None
         if batch.producer_id >= 0:
             known = log.producers.check(batch)
-            if not isinstance(known, ErrorCode):
+            if not isinstance(known, ErrorCode):  # a retry gets the offsets of the original batch
                 end_offset = known.last_offset + 1
                 return Appended(
                     ErrorCode.NONE, known.base_offset, known.timestamp, self.log_start_offset, end_offset=end_offset
@@ -588,11 +274,11 @@ class Partition:
             data = memoryview(bytearray(data))
         append_time = now.wall_ms if log.config.message_timestamp_type == "LogAppendTime" else -1
         offset, leader_epoch = log.end_offset, self.leader_epoch
-        for one in batches:
+        for header in batches:
             if append_time >= 0:
-                stamp(data, one, append_time, log_append_time=True)
-            assign(data, one, offset, leader_epoch)
-            offset += one.record_count
+                stamp(data, header, append_time, log_append_time=True)
+            assign(data, header, offset, leader_epoch)
+            offset += header.record_count
         if not self._write(data, batches, now):
             return Appended(ErrorCode.KAFKA_STORAGE_ERROR)
         self._appended(batches)
@@ -615,34 +301,40 @@ class Partition:
             data = data[: batches[half].position]
             del batches[half:]
 
+    def _appended(self, batches: list[Batch], *, hold: bool = False) -> None:
+        if self._sync_order is not None and (hold or self._sync_order.holds(batches)):
+            self._hold(self._sync_order, batches[0].base_offset)
+        elif self.flushes is not None:
+            for batch in batches:
+                self.flushes.appended(batch.base_offset, batch.base_offset + batch.record_count, self.log.config)
+        if self.in_sync is not None or self.flushes is not None:
+            for batch in batches:
+                self.purgatory.uncommitted_batches.append((batch.base_offset + batch.record_count, batch.size))
+        elif self.waiting:
+            self.purgatory.unannounced_bytes += batches[-1].position + batches[-1].size
+        self.advance_high_watermark()
+        if self._storage_failing:
+            self._storage_failing = False
+            self.report("info", f"{self} accepts records again")
+
+    def _storage_failed(self, error: StorageError) -> None:
+        if not self._storage_failing:
+            self._storage_failing = True
+            self.report("error", f"{self} accepts no records: {error}")
+
     def append_internal(
         self, records: Sequence[Pair], now: Instant, producer: tuple[int, int] | None = None, *, hold: bool = False
     ) -> int:
         """Append records of the broker itself, inform the waiting fetches, and return the first offset.
 
         With a producer id and epoch, the records belong to the transaction of this producer. Raises `StorageError` if
-        nothing was appended. With `hold`, this leader treats them like a batch that `sync_order` holds.
+        nothing was appended. With `hold`, this leader treats them like a batch that `SyncOrder` holds.
         """
         producer_id, epoch = producer or (NO_PRODUCER_ID, -1)
-        return self._append_built(
-            build(
-                records,
-                timestamp=now.wall_ms,
-                producer_id=producer_id,
-                producer_epoch=epoch,
-                transactional=producer is not None,
-            ),
-            now,
-            hold=hold,
+        data = build(
+            records, timestamp=now.wall_ms, producer_id=producer_id, producer_epoch=epoch, transactional=bool(producer)
         )
-
-    def _append_built(self, data: bytearray, now: Instant, *, hold: bool = False) -> int:
-        batch = parse(data)
-        assign(data, batch, self.log.end_offset, self.leader_epoch)
-        self.log.append(data, [batch], now)
-        self._appended([batch], hold=hold)
-        self.announce()
-        return batch.base_offset
+        return self._append_built(data, now, hold=hold)
 
     def end_transaction(
         self,
@@ -670,40 +362,79 @@ class Partition:
             return ErrorCode.KAFKA_STORAGE_ERROR
         return ErrorCode.NONE
 
+    def _append_built(self, data: bytearray, now: Instant, *, hold: bool = False) -> int:
+        batch = parse(data)
+        assign(data, batch, self.log.end_offset, self.leader_epoch)
+        self.log.append(data, [batch], now)
+        self._appended([batch], hold=hold)
+        self.announce()
+        return batch.base_offset
+
+    # the leader commits
+
     def announce(self) -> None:
         """Tell the followers about new records, and the waiting fetches about new committed records."""
         if self.sessions:
             for session in list(self.sessions.values()):
                 if session.positions[self].fetch_offset < self.log.end_offset:
                     session.notify(self)
-        size, self._unannounced = self._unannounced, 0
-        if size:
-            self._wake(size)
+        if self.purgatory.unannounced_bytes:
+            self.purgatory.wake_fetches(self, self.last_stable_offset, self.log.high_watermark)
 
-    def _wake(self, size: int) -> None:
-        """Tell the waiting fetches that `size` more bytes are committed.
+    def acknowledged(self, node_id: int, broker_epoch: int, offset: int, now_ms: int) -> None:
+        """A follower has all records below `offset`."""
+        if self.in_sync is not None:
+            self.in_sync.fetched(node_id, broker_epoch, offset, self.log.end_offset, now_ms)
+            self.advance_high_watermark()
 
-        While a transaction is open, a consumer with `read_committed` waits for its end, however much it has asked for.
-        """
-        before, held = self._stable, self._held
-        self._stable = stable = self.last_stable_offset
-        self._held = stable < self.high_watermark
-        for fetch in list(self.waiting):
-            if not fetch.committed or not (held or self._held):
-                fetch.arrived(self, size)
-            elif stable > before:
-                fetch.complete()
+    def advance_high_watermark(self) -> None:
+        """Commit what `InSync.committed` allows, and respond to those who wait for it. `flushes` and `holds_commits` only delay that."""
+        log = self.log
+        offset = log.end_offset if self.flushes is None else self.flushed_offset
+        if self.in_sync is not None:
+            offset = self.in_sync.committed(offset, log.config.min_insync_replicas)
+        elif self.leader != self.node_id:
+            return
+        elif self.flushes is None:  # an only replica has nobody to wait for
+            log.set_high_watermark(offset)
+            return
+        if offset <= log.high_watermark or self.holds_commits:
+            return
+        log.set_high_watermark(offset)
+        if self.on_commit is not None:
+            self.on_commit(self)
+        self.purgatory.committed(offset)
 
-    def check_epoch(self, current_leader_epoch: int) -> ErrorCode:
-        """Compare the leader epoch of a client with the current one (KIP-320). -1 means that the client knows none."""
-        if current_leader_epoch in {self.leader_epoch, NO_EPOCH}:
-            return ErrorCode.NONE
-        return fence(self.leader_epoch, current_leader_epoch)
+    def _try_commit(self) -> None:
+        """Something other than an append or a fetch may have made a commit possible."""
+        if self.leads:
+            self.advance_high_watermark()
+            self.announce()
+
+    def when_committed(self, end_offset: int, then: Committed) -> None:
+        """Call `then` when all records below `end_offset` are committed, or with an error if that is not possible."""
+        if end_offset <= self.log.high_watermark:
+            then(ErrorCode.NONE)
+        elif self.leader != self.node_id:
+            then(ErrorCode.NOT_LEADER_OR_FOLLOWER)
+        else:
+            self.purgatory.await_commit(end_offset, then)
+
+    def has_min_isr(self) -> bool:
+        """Whether enough replicas are in sync for `acks=all`."""
+        return self.in_sync is None or has_min_isr(self.isr, self.replicas, self.log.config.min_insync_replicas)
+
+    @property
+    def knows_committed(self) -> bool:
+        """Whether the high watermark includes all commits of earlier leaders. A new leader must first get fetches (KIP-207)."""
+        return self.in_sync is None or self.high_watermark >= self.in_sync.epoch_start
+
+    # the leader deletes records
 
     def delete_records(self, before: int) -> ErrorCode:
         """Raise the log start offset to `before`, or to the high watermark for -1. It never decreases.
 
-        The cleanup policy of the topic must contain `delete`. On a tiered topic, this only sets `wanted_start`.
+        The cleanup policy of the topic must contain `delete`. On a tiered topic, this only sets `requested_start_offset`.
         """
         log = self.log
         if not log.config.deletes:
@@ -712,7 +443,7 @@ class Partition:
         if not 0 <= offset <= self.high_watermark:
             return ErrorCode.OFFSET_OUT_OF_RANGE
         if log.config.remote_storage_enable or self.remote.start_offset >= 0:
-            self.wanted_start = max(self.wanted_start, offset)
+            self.requested_start_offset = max(self.requested_start_offset, offset)
         elif offset > log.start_offset:
             return self.start_at(offset)
         return ErrorCode.NONE
@@ -728,27 +459,172 @@ class Partition:
             session.notify(self)
         return ErrorCode.NONE
 
-    def _refused(self, refusal: InvalidBatch) -> Appended:
-        start_offset = -1 if refusal.before_log else self.log_start_offset
-        return Appended(refusal.code, -1, -1, start_offset, refusal.message, refusal.record_errors)
+    @property
+    def low_watermark(self) -> int:
+        """No in-sync replica has records below it. Or the metadata has this start offset, so that no later leader serves them."""
+        if self.remote.start_offset >= self.log_start_offset:
+            return self.log_start_offset
+        followers = (self.sessions.get(node_id) for node_id in self.isr if node_id != self.node_id)
+        starts = (-1 if session is None else session.positions[self].log_start_offset for session in followers)
+        return min([self.log.start_offset, *starts])
 
-    def _appended(self, batches: list[Batch], *, hold: bool = False) -> None:
-        if self.sync_order is not None and (hold or self.sync_order.holds(batches)):
-            self._hold(self.sync_order, batches[0].base_offset)
+    # a follower replicates
+
+    def append_fetched(self, records: Buffer, now: Instant) -> tuple[int, int]:
+        """On a follower: append the leader's batches, or the first ones if they are many. Return their number and their size.
+
+        Raises `StorageError`, or `RecordsError` if they do not continue this log.
+        """
+        headers = list(islice(batches(records), self.log.limits.fetched_batches_at_once))
+        for batch in headers:
+            if not check(records, batch.position, batch):
+                raise RecordsError(f"the batch at offset {batch.base_offset} is damaged")
+            mend(records, batch)  # an earlier release may have stored a wrong max timestamp
+        if headers[0].base_offset < self.log.end_offset:
+            raise RecordsError(f"a batch at offset {headers[0].base_offset} comes after {self.log.end_offset}")
+        size = headers[-1].position + headers[-1].size
+        self.log.append(records if size == len(records) else memoryview(records)[:size], headers, now)
+        if self._sync_order is not None and self._sync_order.holds(headers):
+            self._hold(self._sync_order, headers[0].base_offset)
         elif self.flushes is not None:
-            for batch in batches:
-                self.flushes.appended(batch.base_offset, batch.base_offset + batch.record_count, self.log.config)
-        if self.in_sync is not None or self.flushes is not None:
-            for batch in batches:
-                self._uncommitted.append((batch.base_offset + batch.record_count, batch.size))
-        elif self.waiting:
-            self._unannounced += batches[-1].position + batches[-1].size
-        self.advance_high_watermark()
-        if self._storage_failing:
-            self._storage_failing = False
-            self.report("info", f"{self.topic}-{self.index} accepts records again")
+            self.flushes.appended(headers[0].base_offset, self.log.end_offset, self.log.config)
+        return len(headers), size
 
-    def _storage_failed(self, error: StorageError) -> None:
-        if not self._storage_failing:
-            self._storage_failing = True
-            self.report("error", f"{self.topic}-{self.index} accepts no records: {error}")
+    def follow(self, high_watermark: int, log_start_offset: int) -> None:
+        """On a follower: use the leader's high watermark and start offset (`fetch_high_watermark` in the model).
+
+        Inform the consumers that read here.
+        """
+        if self.leader == self.node_id:
+            raise IllegalChange(f"the leader of {self} follows another broker", "a leader sets its own high watermark")
+        offset = min(high_watermark, self.log.end_offset)
+        if log_start_offset > self.log.start_offset:
+            self.log.delete_before(min(log_start_offset, self.log.end_offset))
+        if offset > self.log.high_watermark:
+            self.log.set_high_watermark(offset)
+            self.purgatory.complete_fetches(self.last_stable_offset)
+
+    def truncate(self, end_offset: int, then: Action) -> None:
+        """On a follower: remove records that the leader does not have.
+
+        `then` is called when the next append is possible.
+        """
+        require(not self.leads, "a leader never truncates its log", self)
+        self.log.truncate(end_offset, partial(self._truncated, then))
+        self.truncating = True
+        self.log.lower_high_watermark(end_offset)
+
+    def restart_at(self, offset: int, then: Action) -> None:
+        """On a follower: remove everything. `then` is called when an append at `offset` is possible."""
+        require(not self.leads, "a leader never truncates its log", self)
+        self.log.restart_at(offset, partial(self._truncated, then))
+        self.truncating = True
+
+    def discard(self, then: Action) -> None:
+        """On a follower: remove all records, because the leader's log begins at the end of this one.
+
+        A record above the high watermark may be one that the leader never had. Then the states of the producers go, too. Otherwise
+        this replica would later confirm a repeated batch that is in no log. `then` is called when the next append is possible.
+        """
+        log = self.log
+        if self.high_watermark == log.end_offset:
+            log.delete_before(log.end_offset)
+            then()
+        else:
+            self.restart_at(log.end_offset, then)
+
+    def _truncated(self, then: Action) -> None:
+        self.truncating = False
+        then()
+
+    # records that are held for a sync (`produce/flushes.py`)
+
+    @property
+    def flushing(self) -> bool:
+        """Whether some records are held until a sync has ended."""
+        return self.flushes is not None and bool(self.flushes.held)
+
+    @property
+    def flushed_offset(self) -> int:
+        """No record below it waits for a sync."""
+        held = None if self.flushes is None else self.flushes.held
+        return min(held[0], self.log.end_offset) if held else self.log.end_offset
+
+    def when_flushed(self, end_offset: int, then: Committed) -> None:
+        """Call `then` when no record below `end_offset` waits for a sync, or with an error if the leader changes first."""
+        if end_offset <= self.flushed_offset:
+            then(ErrorCode.NONE)
+        else:
+            self.purgatory.await_flush(end_offset, then)
+
+    def _hold(self, order: SyncOrder, first_offset: int) -> None:
+        self._need_flushes(order.runtime).appended(first_offset, self.log.end_offset, self.log.config, hold=True)
+
+    def _hold_recovered(self) -> None:
+        """The log was just opened. Hold the records that it may have found only in the page cache, if `SyncOrder` concerns them."""
+        if self._sync_order is not None and self._sync_order.holds_recovered(self.log):
+            self._hold(self._sync_order, self.high_watermark)
+
+    def _apply_flush_configs(self, runtime: Runtime) -> None:
+        log = self.log
+        if wants_flushes(log.config):
+            self._need_flushes(runtime).appended(min(log.high_watermark, log.end_offset), log.end_offset, log.config)
+
+    def _need_flushes(self, runtime: Runtime) -> Flushes:
+        if self.flushes is None:  # an earlier process may not have synced the records after the recovery point
+            self.flushes = Flushes(runtime, self.log.folder, self.log.recovery_point, self._flushed)
+        return self.flushes
+
+    def _flushed(self) -> None:
+        self.purgatory.flushed(self.flushed_offset)
+        self._try_commit()
+
+    # the log and its configs
+
+    def start(self, runtime: Runtime, sync_order: SyncOrder | None) -> None:
+        """Request the syncs that a newly opened log needs before its records may be committed."""
+        self._sync_order = sync_order
+        self._hold_recovered()
+        self._apply_flush_configs(runtime)
+
+    def configure(self, runtime: Runtime, config: LogConfig, sync_order: SyncOrder | None) -> None:
+        """Apply the current configs of the topic."""
+        self._sync_order = sync_order
+        if config != self.log.config:
+            self.log.config = config
+            self.log.uncleanable = False
+            self._apply_flush_configs(runtime)
+            self._try_commit()  # `min.insync.replicas` may be lower now
+
+    def replace_log(self, log: Log) -> None:
+        """Continue with a log that was reloaded from the same files. Followers and waiting requests stay."""
+        require(log.folder == self.log.folder, "a partition keeps its folder", self, log.folder)
+        old_end_offset, self.log = self.log.end_offset, log
+        self.was_in_sync = self.was_in_sync and log.end_offset >= old_end_offset
+        if self.flushes is not None:
+            self.flushes.appended(old_end_offset, log.end_offset, log.config)
+        self._hold_recovered()
+        if self.leads:
+            if log.epochs.latest < self.leader_epoch:
+                log.epochs.assign(self.leader_epoch, log.end_offset)
+            self._flushed()
+
+    def check_invariants(self) -> None:
+        """What a leader knows of its followers belongs to its current epoch, and other replicas know nothing."""
+        self.purgatory.check_invariants()
+        if not self.leads:
+            require(self.in_sync is None and not self.sessions, "only a leader tracks followers", self)
+            require(not self.purgatory.awaiting_commit, "requests wait for a commit only on the leader", self)
+        elif self.in_sync is None:
+            require(len(self.isr) <= 1, "a leader with followers in the ISR tracks their positions", self, self.isr)
+        else:
+            require(self.in_sync.isr == self.isr, "commits wait for the current ISR", self, self.in_sync.isr, self.isr)
+        for session in self.sessions.values():
+            epoch = session.positions[self].current_leader_epoch
+            is_unfenced = self.in_sync is not None and self.in_sync.without  # the simulator replays a bug of Kafka
+            require(
+                epoch in {self.leader_epoch, NO_EPOCH} or is_unfenced,
+                "positions end with their leader epoch",
+                self,
+                epoch,
+            )

@@ -8,59 +8,40 @@ only its partition fails: requests for it get NOT_LEADER_OR_FOLLOWER, and the ot
 
 from __future__ import annotations
 
-from collections import OrderedDict
-from collections.abc import Callable, Iterator, Mapping
+from collections.abc import Callable, Mapping
 from contextlib import suppress
 from functools import partial
-from itertools import filterfalse
-from typing import Final
 
-import attrs
-
-from tautolog.common.steps import ENTRY, FILE, RECORD, Steps, finish
+from tautolog.common.steps import ENTRY, RECORD, Steps, finish
 from tautolog.core.channel import ControllerChannel
-from tautolog.core.configs import effective
 from tautolog.core.configs.broker import BrokerConfig
 from tautolog.core.configs.definitions import Resource
 from tautolog.core.controller.last_followers import holds_commits
-from tautolog.core.errors import InvariantBroken
-from tautolog.core.log.checkpoints.recovery_work import RecoveryWork
-from tautolog.core.log.config import LogConfig
-from tautolog.core.log.corruption.aside import is_entry
-from tautolog.core.log.corruption.integrity import Watch
+from tautolog.core.errors import require
 from tautolog.core.log.epochs import NO_EPOCH
 from tautolog.core.log.log import Log
 from tautolog.core.metadata import image
 from tautolog.core.metadata.image import Topic
 from tautolog.core.metadata.names import INTERNAL
 from tautolog.core.metadata.publisher import Changes, Metadata
-from tautolog.core.metadata.records import NO_LEADER
 from tautolog.core.partition.long_requests import LongRequests
-from tautolog.core.partition.losses.former_replicas import FormerReplicas
-from tautolog.core.partition.losses.manifest_writer import ManifestWriter
-from tautolog.core.partition.losses.set_aside_store import SetAsideStore
 from tautolog.core.partition.losses.synced_ends import SyncedEnds
 from tautolog.core.partition.partition import Partition
-from tautolog.core.partition.produce.flushes import Flushes, SyncOrder, wants_flushes
+from tautolog.core.partition.produce.flushes import SyncOrder
 from tautolog.core.partition.replication import Replication
-from tautolog.core.partition.storage.folders import Folders, folder_of, owned_folders
+from tautolog.core.partition.storage.log_manager import LogManager
 from tautolog.core.partition.storage.maintenance import Maintenance
+from tautolog.core.partition.storage.opening import OpeningQueue
 from tautolog.core.partition.storage.permits import Permits
 from tautolog.core.remote.reading import RemoteReads
 from tautolog.core.remote.restarting import Restarts
 from tautolog.core.remote.searching import Searches
-from tautolog.core.runtime.ports import StorageError, SyncFailed
-from tautolog.core.runtime.problems import OwnProblem, named
-from tautolog.core.runtime.protections import Protection
+from tautolog.core.runtime.ports import StorageError
 from tautolog.core.runtime.runtime import Runtime
-from tautolog.core.runtime.situations import Situation
-from tautolog.core.runtime.slices import Job, Work
+from tautolog.core.runtime.slices import Work
 from tautolog.core.runtime.timers import Action
 from tautolog.protocol.errors import ErrorCode
 from tautolog.protocol.topic_partition import TopicPartition
-
-OPEN_AGAIN_MS: Final = 5000
-OPENING: Final = "opening"
 
 
 class Replicas:
@@ -79,36 +60,20 @@ class Replicas:
     ) -> None:
         self._runtime = runtime
         self._metadata = metadata
-        self._config = config
         self._node_id = node_id
         self._started = False
-        self._log_configs: dict[tuple[tuple[str, str], ...], LogConfig] = {}
-        self._notes = ManifestWriter(runtime)
-        self._folders = Folders(runtime, self._notes.forget)
-        self._work = RecoveryWork(runtime.limits)
-        self.watch = Watch()
-        self.watch.manifest = self._notes.manifest
-        self._unopened: OrderedDict[TopicPartition, Work | None] = OrderedDict()  # with the recovery, if it has begun
-        self._opener: Job | None = None
-        self._changing = False
-        self._retried: set[TopicPartition] = set()
         self.partitions: dict[TopicPartition, Partition] = {}
-        self.failures: dict[TopicPartition, set[str]] = {}
-        """For each partition with a failure, the work that has failed: `OPENING`, or a task of `maintenance`."""
-        self.permits = Permits(when_confirmed, self._is_configured)
-        self._maintenance = Maintenance(
-            runtime, config, self.partitions, self._work, self.failures, self.reload, self.permits
+        """The open partitions. The parts below share this mapping, but only this class changes it."""
+        self.logs = logs = LogManager(runtime, metadata, config, self.partitions, node_id)
+        self.watch, self.aside, self.failures = logs.watch, logs.aside, logs.failures
+        self._unopened = OpeningQueue(runtime, metadata, self.partitions, self._opening)
+        self.permits = Permits(when_confirmed, logs.is_configured)
+        self.maintenance = Maintenance(
+            runtime, config, self.partitions, logs.recovery_work, logs.failures, self.reload, self.permits
         )
-        self.aside = SetAsideStore(runtime, metadata, self._folders, self.partitions)
-        self.leftovers = FormerReplicas(
-            runtime, metadata, self._folders, self.aside, self.watch, self.log_config, node_id
-        )
-        self.watch.set_aside, self.watch.sets_aside = self.aside.found_soon, True
-        if Protection.SET_ASIDE in runtime.without:
-            self.watch.sets_aside = False
         self.synced_ends = SyncedEnds(runtime, channel, metadata, config, self.partitions, node_id)
         self.changes_configs: Callable[[Log, Mapping[str, str]], bool] = lambda _log, _configs: False
-        """`ForgottenConfigs.opened`."""
+        """Sees each newly opened log, and returns whether that has changed the broker's defaults (`ForgottenConfigs.opened`)."""
         self.long_requests = LongRequests(runtime)
         self.remote_reads = remote_reads
         self.searches = Searches(runtime, remote_reads)
@@ -116,12 +81,12 @@ class Replicas:
         self.replication = Replication(
             runtime, channel, metadata, config, self.partitions, self.restarts.begin, node_id=node_id
         )
-        runtime.problems.watch(self._problems)
+        runtime.problems.watch(logs.problems)
 
     @property
     def opening(self) -> bool:
         """Whether some logs still wait for their slice to be opened."""
-        return bool(self._unopened)
+        return bool(self._unopened.queued)
 
     @property
     def flushing(self) -> bool:
@@ -157,23 +122,21 @@ class Replicas:
     def changed(self, changes: Changes) -> None:
         """Called after each change of the metadata."""
         if not self._started:
-            self._start()
+            self._started = True
+            self.logs.start()
+            self.maintenance.start()
+            self.replication.start()
         of_brokers = any(kind == Resource.BROKER for kind, _ in changes.configs)
         if of_brokers:
-            self._log_configs.clear()
+            self.logs.invalidate_configs()
         for topic in changes.deleted:
             for index in range(len(topic.partitions)):
                 self._delete(topic, index)
         for topic_id, index in changes.partitions:
-            found = self._metadata.image.by_id.get(topic_id)
-            if found is not None:
-                self._update(found, index)
-        if self._unopened and (self._opener is None or not self._opener.running):
-            self._changing = True
-            try:
-                self._opener = self._runtime.slices.urgent.start("the opening of logs", self._opening_all())
-            finally:
-                self._changing = False
+            changed_topic = self._metadata.image.by_id.get(topic_id)
+            if changed_topic is not None:
+                self._update(changed_topic, index)
+        self._unopened.start()
         of_topics = [name for kind, name in changes.configs if kind == Resource.TOPIC]
         self._configure_topics(list(self._metadata.image.topics) if of_brokers else of_topics)
         for node_id in changes.brokers:
@@ -183,25 +146,6 @@ class Replicas:
             # The broker becomes ready in this step. From then on, only the manifest tells the next start which logs may
             # be torn.
             self.watch.manifest.try_to_write()
-
-    def _start(self) -> None:
-        self._started = True
-        runtime, owned = self._runtime, owned_folders(self._metadata.image, self._node_id)
-        others: list[str] = []
-        try:
-            others = self._folders.start(owned)
-        except StorageError as error:
-            runtime.report("error", f"the folders of old partitions cannot be renamed: {error}")
-        leftovers = list(filterfalse(is_entry, others))
-        # First the manifest, because the deletion of a leftover removes its note.
-        self.watch.manifest.load(
-            [*owned.values(), *leftovers], kept_data=self.watch.kept_data, syncs_always=self.watch.syncs_always
-        )
-        self.aside.start([folder for folder in others if is_entry(folder)])
-        for folder in leftovers:
-            self.leftovers.add(folder)
-        self._maintenance.start()
-        self.replication.start()
 
     def _update(self, topic: Topic, index: int) -> None:
         """Apply the new state of one partition."""
@@ -214,24 +158,17 @@ class Replicas:
                 self._configure(partition, topic)
             self._place(partition, state)
         else:
-            self._unopened.setdefault(key)
-            if self.leftovers.folders:
-                self.leftovers.remove(folder_of(topic.name, topic.topic_id, index))
+            self._unopened.queued.setdefault(key)
+            self.logs.reclaim(topic, index)
 
     def _place(self, partition: Partition, state: image.PartitionImage) -> None:
         state = self.replication.reports.permitted(partition, state)
-        if _would_repeat_offsets(partition.log, state):
-            state = attrs.evolve(state, leader=NO_LEADER, isr=[])  # also if the controller refuses the report
         if not self.restarts.holds_back(partition, state):
             before = partition.leader_epoch, len(partition.replicas)
-            held, partition.holds_commits = partition.holds_commits, holds_commits(self._metadata.image, state)
-            partition.update(state, self._runtime.now, self._runtime.without)
-            if held and partition.leads:
-                partition.advance_high_watermark()
-                partition.announce()
+            partition.apply_metadata(state, self._runtime, holds_commits=holds_commits(self._metadata.image, state))
             self.replication.placed(partition)
             if partition.leads and before != (partition.leader_epoch, len(partition.replicas)):
-                self._notes.commits(partition)
+                self.logs.manifest_writer.commits(partition)
                 self.synced_ends.leads(partition)
 
     def _state_of(self, partition: Partition) -> image.PartitionImage | None:
@@ -250,115 +187,36 @@ class Replicas:
 
     # opening
 
-    def _opening_all(self) -> Work:
-        try:
-            while self._unopened:
-                yield self._open(*next(iter(self._unopened)))
-        except Exception:
-            self._runtime.after(OPEN_AGAIN_MS, self._metadata.publish)  # for the other logs
-            raise
-
     def open_now(self, topic: str, index: int) -> Partition | None:
         """Open a log that waits for its slice, so that a client can use a topic as soon as it has created it."""
-        if (topic, index) in self._unopened and self._unopened[topic, index] is None:
-            self._open(topic, index)
+        self._unopened.prefer((topic, index))
         return self.partitions.get((topic, index))
-
-    def _open(self, name: str, index: int) -> int:
-        """Open a partition, and return the cost. If that is long work, do a part of it, and let the rest be the first to continue."""
-        key, spent = (name, index), 0
-        work = self._unopened.pop(key) or self._opening(self._metadata.image.topics[name], index)
-        for cost in work:
-            spent += cost
-            if spent > 5 * FILE:
-                self._unopened[key] = work
-                self._unopened.move_to_end(key, last=False)
-                return spent
-        partition = self.partitions.get(key)
-        return spent + FILE + (2 * FILE if partition is None or partition.log.segments else 0)
 
     def _opening(self, topic: Topic, index: int) -> Work:
         """Recover the log of a partition and begin to serve it."""
-        log = yield from self._recovering(topic, index)
+        log = yield from self._loading(topic, index)
         if log is None:
             return
         topic = self._metadata.image.by_id[topic.topic_id]  # it may have changed meanwhile
         runtime, key, state = self._runtime, (topic.name, index), topic.partitions[index]
         if self.changes_configs(log, topic.configs):
-            self._log_configs.clear()
+            self.logs.invalidate_configs()
             runtime.after(0, partial(self._configure_topics, list(self._metadata.image.topics)))
-        log.config = self.log_config(topic)
+        log.config = self.logs.log_config(topic)
         partition = Partition(topic.name, topic.topic_id, index, log, node_id=self._node_id, report=runtime.report)
+        require(key not in self.partitions, "a partition has only one open log", partition)
         self.partitions[key] = partition
         if self.failures.pop(key, None) is not None:
             runtime.report("info", f"{topic.name}-{index} is open again")
-        partition.sync_order = SyncOrder.of(runtime, topic)
-        partition.hold_recovered()
-        self._flush_as_configured(partition)
-        self.leftovers.opened(partition, state)
-        self.replication.reports.opened(partition, log, state)
+        partition.start(runtime, SyncOrder.of(runtime, topic))
+        self.replication.opened(partition, state, self.logs.former_replicas.returned_log(log, state))
         self._place(partition, state)
-        if topic.name in INTERNAL and not self._changing:
+        if topic.name in INTERNAL and not self._unopened.in_first_slice:
             # The coordinator has heard of the partition before it was open.
             runtime.after(0, partial(self._metadata.repeat, topic.topic_id, index))
 
-    def _recovering(self, topic: Topic, index: int) -> Steps[Log | None]:
-        """Recover a log from its files. If that fails, note the failure and try again later."""
-        runtime, key = self._runtime, (topic.name, index)
-        folder = folder_of(topic.name, topic.topic_id, index)
-        when_durable = partial(self._maintenance.when_durable, key)
-        log = Log(
-            runtime.storage,
-            folder,
-            self.log_config(topic),
-            runtime.report,
-            when_durable,
-            self._work,
-            self.watch,
-            runtime.disk_reads,
-        )
-        try:
-            self._folders.make_room(folder)
-            has_peers = len(topic.partitions[index].replicas) > 1
-            restorable = has_peers or self.replication.reports.possible
-            leader_epoch = topic.partitions[index].leader_epoch if has_peers else None
-            yield from log.opening(runtime.now, restorable=restorable, leader_epoch=leader_epoch)
-            state = self._metadata.image.by_id[topic.topic_id].partitions[index]
-            if repeats := _would_repeat_offsets(log, state):
-                # Only the first, because the others need not have been committed.
-                self.watch.manifest.note_loss_from(folder, log.end_offset)
-        except Exception as error:  # a failure stays in its partition
-            why = str(error)
-            if OPENING not in self.failures.get(key, ()) and not isinstance(error, StorageError):
-                runtime.contain(f"the opening of {topic.name}-{index}", error)
-            elif isinstance(error, (SyncFailed, InvariantBroken)):
-                raise
-        else:
-            if not repeats:
-                return log
-            why = f"its log ends at offset {log.end_offset}, but this leader has written up to {log.noted.written_end}"
-            if self.replication.reports.possible:  # the report of the loss ends this epoch
-                runtime.report("error", f"{topic.name}-{index} needs another leader: {why}")
-                return log
-        log.abandon()
-        if OPENING not in self.failures.get(key, ()):
-            runtime.reached.add(Situation.UNOPENED_LOG)
-            self.failures[key] = {OPENING}
-            runtime.report("error", f"{topic.name}-{index} cannot be opened: {why}")
-        if key not in self._retried:
-            self._retried.add(key)
-            runtime.after(OPEN_AGAIN_MS, partial(self._open_again, key))
-        return None
-
-    def _open_again(self, key: TopicPartition) -> None:
-        self._retried.discard(key)
-        if OPENING in self.failures.get(key, ()):
-            self._metadata.repeat(self._metadata.image.topics[key[0]].topic_id, key[1])
-
-    def _problems(self) -> Iterator[OwnProblem]:
-        if closed := [key for key, failed in self.failures.items() if OPENING in failed]:
-            advice = "its output has the reason, such as a wrong owner of the files; it tries again by itself"
-            yield OwnProblem("log-not-open", f"cannot open the log of {named(closed)}", advice, closed)
+    def _loading(self, topic: Topic, index: int) -> Steps[Log | None]:
+        return self.logs.loading(topic, index, partial(self.maintenance.when_durable, (topic.name, index)))
 
     def reload(self, partition: Partition) -> None:
         """Open the log of a partition again, because an exception may have left it half changed.
@@ -373,7 +231,7 @@ class Replicas:
         old.note_ends(partition.leader_epoch if partition.leads and len(partition.replicas) > 1 else NO_EPOCH)
         with suppress(StorageError):  # recovery removes what remains of a round of the cleaner
             old.abandon()
-        log = finish(self._recovering(topic, partition.index))
+        log = finish(self._loading(topic, partition.index))
         state = topic.partitions[partition.index]
         if log is not None and self.replication.reports.opened(partition, log, state, again=True) and partition.leads:
             log.abandon()  # the next opening reports the loss
@@ -384,34 +242,12 @@ class Replicas:
             self._close(self.partitions.pop(key))
             self._runtime.after(0, partial(self._metadata.repeat, partition.topic_id, partition.index))
             return
-        partition.log = log
-        partition.was_in_sync = partition.was_in_sync and log.end_offset >= old.end_offset
-        if partition.flushes is not None:
-            partition.flushes.appended(old.end_offset, log.end_offset, log.config)
-        partition.hold_recovered()
-        if partition.leads:
-            if log.epochs.latest < partition.leader_epoch:
-                log.epochs.assign(partition.leader_epoch, log.end_offset)
-            partition.flushed()
-        else:  # the fetcher must name the new position
+        partition.replace_log(log)
+        if not partition.leads:  # the fetcher must send the new position
             self.replication.removed(partition)
             self.replication.placed(partition)
 
     # configs
-
-    def log_config(self, topic: Topic) -> LogConfig:
-        """Return the current configs of a topic for its logs."""
-        key = tuple(topic.configs.items())
-        found = self._log_configs.get(key)
-        if found is None:
-            convert = effective.tiered_log_config if topic.tiered else effective.log_config
-            found = self._log_configs[key] = convert(self._config, topic.configs)
-        return found
-
-    def _is_configured(self, partition: Partition) -> bool:
-        """Whether a log has the configs of the applied metadata. A change reaches the logs in slices."""
-        topic = self._metadata.image.by_id.get(partition.topic_id)
-        return topic is not None and partition.log.config == self.log_config(topic)
 
     def _configure_topics(self, names: list[str]) -> None:
         if names:
@@ -428,78 +264,43 @@ class Replicas:
                 yield 5 * ENTRY
 
     def _configure(self, partition: Partition, topic: Topic) -> None:
-        """Give a log the current configs of its topic and of this broker."""
-        config = self.log_config(topic)
-        partition.sync_order = SyncOrder.of(self._runtime, topic)
+        config = self.logs.log_config(topic)
         if config != partition.log.config:
-            partition.log.config = config
             self.failures.pop((topic.name, partition.index), None)  # the old value may have caused the failure
-            partition.log.uncleanable = False
-            self._flush_as_configured(partition)
-            if partition.leads:  # fewer replicas may be enough now
-                partition.advance_high_watermark()
-                partition.announce()
-
-    def _flush_as_configured(self, partition: Partition) -> None:
-        log = partition.log
-        if wants_flushes(log.config):
-            if partition.flushes is None:  # an earlier process may not have synced what came after the recovery point
-                partition.flushes = Flushes(self._runtime, log.folder, log.recovery_point, partition.flushed)
-            partition.flushes.appended(min(log.high_watermark, log.end_offset), log.end_offset, log.config)
+        partition.configure(self._runtime, config, SyncOrder.of(self._runtime, topic))
 
     # deleting and stopping
 
     def retain(self) -> None:
         """Delete what retention does not keep, without waiting for its interval."""
-        self._maintenance.retain()
+        self.maintenance.retain()
 
     def _delete(self, topic: Topic, index: int) -> None:
-        """Give up one partition. `leftovers` deletes its files if that is safe."""
+        """The topic is deleted, or this broker is not among the replicas of the partition."""
         key = topic.name, index
-        partition = self.partitions.pop(key, None)
-        self._log_configs.pop(tuple(topic.configs.items()), None)
-        had_files = key in self._unopened or key in self.failures
-        self._unopened.pop(key, None)
-        self.failures.pop(key, None)
-        if partition is not None:
+        was_queued = key in self._unopened.queued
+        self._unopened.queued.pop(key, None)
+        if (partition := self.partitions.pop(key, None)) is not None:
             self._close(partition)
-            with suppress(StorageError):  # the file of the cleaner is deleted with the folder
-                partition.log.abandon()
-            self.leftovers.add(partition.log.folder, partition.log, in_sync=self._node_id in partition.isr)
-        elif had_files or self.leftovers.folders:
-            folder = folder_of(topic.name, topic.topic_id, index)
-            if had_files or folder in self.leftovers.folders:
-                self.leftovers.add(folder)
+        self.logs.release(topic, index, partition, was_queued=was_queued)
 
     def _close(self, partition: Partition) -> None:
         partition.close()
-        self.replication.removed(partition)
+        self.replication.closed(partition)
 
     def close(self) -> None:
-        """Stop cleanly: write high watermarks, producer snapshots and the marks of a clean shutdown."""
-        self._folders.close()
-        for name, index in self._unopened:  # so that the sync covers what a killed process has left in them
-            finish(self._recovering(self._metadata.image.topics[name], index))
-        prepared = [one.log for one in self.partitions.values() if self._closes(one.log, one.log.prepare_close)]
-        self._runtime.storage.sync_all()
-        self._notes.close()
-        for log in prepared:
-            self._closes(log, log.close)
+        """Shut down cleanly, so that the next start need not recover the logs."""
+        self.logs.folders.close()
+        for name, index in self._unopened.queued:  # so that the sync covers what a killed process has left in them
+            finish(self._loading(self._metadata.image.topics[name], index))
+        self.logs.close([partition.log for partition in self.partitions.values()])
 
-    def _closes(self, log: Log, action: Action) -> bool:
-        """Return whether a part of the stop of one log has succeeded. If not, the next start recovers this log."""
-        try:
-            action()
-        except StorageError as error:
-            self._runtime.report("error", f"{log.folder} was not closed cleanly: {error}")
-        except Exception as error:  # noqa: BLE001  # the other logs are still closed
-            self._runtime.contain(f"the last checkpoint of {log.folder}", error)
-        else:
-            return True
-        return False
-
-
-def _would_repeat_offsets(log: Log, state: image.PartitionImage) -> bool:
-    """The followers would not notice it if other records got the same offsets in the same epoch."""
-    note = log.noted
-    return note.written_epoch == state.leader_epoch and log.end_offset < note.written_end
+    def check_invariants(self) -> None:
+        """Check each partition, and its replication."""
+        for key, partition in self.partitions.items():
+            require(key not in self._unopened.queued, "an open log is not opened a second time", partition)
+            is_former = partition.log.folder in self.logs.former_replicas.folders
+            require(not is_former, "the folder of an open log is no candidate for deletion", partition)
+            partition.check_invariants()
+        self.replication.check_invariants()
+        self.long_requests.check_invariants()

@@ -5,6 +5,8 @@ from __future__ import annotations
 from collections.abc import Sequence
 from typing import Final
 
+import attrs
+
 from tautolog.protocol.errors import ErrorCode
 from tautolog.protocol.messages.fetch import EpochEndOffset, LeaderIdAndEpoch, PartitionData, SnapshotId
 from tautolog.protocol.records.batch import Batch
@@ -15,44 +17,30 @@ NO_SNAPSHOT: Final = SnapshotId()
 """Default fields of most answers. The answers share these objects, so do not change them."""
 
 
+@attrs.define(eq=False)
 class Appended:
-    """The result of one append: an error, or the offset of the first record.
+    """The result of one append: an error, or the offset range of the batch."""
 
-    `log_append_time_ms` is the time of the append if the topic uses LogAppendTime. For a repeated batch it is the
-    timestamp of the first append. Otherwise it is -1. `end_offset` is the offset after the batch. `joined` has the
-    headers of the following batches that were appended with the same write.
-    """
+    error: ErrorCode
+    base_offset: int = -1
+    log_append_time_ms: int = -1
+    """The time of the append if the topic uses LogAppendTime. A retry gets the timestamp of the original batch."""
+    log_start_offset: int = -1
+    message: str | None = None
+    record_errors: list[tuple[int, str]] | None = None
+    end_offset: int = -1
+    joined: Sequence[Batch] = ()
+    """The headers of the following batches that shared the write."""
 
-    __slots__ = (
-        "base_offset",
-        "end_offset",
-        "error",
-        "joined",
-        "log_append_time_ms",
-        "log_start_offset",
-        "message",
-        "record_errors",
-    )
 
-    def __init__(
-        self,
-        error: ErrorCode,
-        base_offset: int = -1,
-        log_append_time_ms: int = -1,
-        log_start_offset: int = -1,
-        message: str | None = None,
-        record_errors: list[tuple[int, str]] | None = None,
-        end_offset: int = -1,
-        joined: Sequence[Batch] = (),
-    ) -> None:
-        self.error = error
-        self.joined = joined
-        self.end_offset = end_offset
-        self.base_offset = base_offset
-        self.log_append_time_ms = log_append_time_ms
-        self.log_start_offset = log_start_offset
-        self.message = message
-        self.record_errors = record_errors
+@attrs.define(eq=False)
+class ReadCache:
+    """What `fetch/reads.py` remembers of a partition between fetches. It validates an entry before each use."""
+
+    at_end: list[PartitionData | None] = attrs.Factory(lambda: [None, None])
+    """For each isolation level, the last response to a consumer that had read everything."""
+    empty_range: tuple[tuple[int, int], int, int] | None = None
+    """A leader epoch and a version of the log, and an offset range that had only empty batches then."""
 
 
 def failed(index: int, error: ErrorCode) -> PartitionData:

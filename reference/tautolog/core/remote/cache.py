@@ -23,7 +23,7 @@ from typing import Any, Final, Generic, NamedTuple, TypeVar
 
 from tautolog.common.steps import Steps
 from tautolog.core.configs.broker import BrokerConfig
-from tautolog.core.partition.partition import WaitingConsumer
+from tautolog.core.partition.purgatory import WaitingConsumer
 from tautolog.core.remote.port import ObjectStore
 from tautolog.core.remote.rate import RateLimit
 from tautolog.core.remote.tasks import Task

@@ -24,6 +24,7 @@ from tautolog.core.log.segments.segment import Segment
 from tautolog.core.metadata.publisher import Metadata
 from tautolog.core.partition.partition import Partition
 from tautolog.core.partition.storage.permits import Permit, Permits
+from tautolog.core.partition.tiered_epochs import continues_remote
 from tautolog.core.remote import keys, policy
 from tautolog.core.remote.changes import asking
 from tautolog.core.remote.claim_view import ClaimView
@@ -93,7 +94,7 @@ class Leading:
             state_keys=shared.state_keys,
         )
         if Protection.KAFKA_15351_REMOTE_START in self._runtime.without:
-            partition.wanted_start = partition.log.start_offset
+            partition.requested_start_offset = partition.log.start_offset
 
     @property
     def current(self) -> bool:
@@ -148,12 +149,12 @@ class Leading:
     def moving_start(self) -> Work:
         """Ask for a later start offset, if there is a reason. Raises `StorageError`."""
         partition, log = self.partition, self.partition.log
-        if "expiry" not in self._tasks and partition.continues_remote():
+        if "expiry" not in self._tasks and continues_remote(partition):
             retained = yield from policy.retained_from(log, partition.remote, self._runtime.clock.expiry_ms)
             start_offset = log.start_offset if partition.remote.start_offset < 0 else partition.remote.start_offset
             if start_offset < retained <= log.high_watermark:
                 self._begin_expiry(retained)
-        offset = partition.wanted_start
+        offset = partition.requested_start_offset
         if "move" in self._tasks or (partition.remote.start_offset < 0 and offset <= log.start_offset):
             return  # the first segment brings the start
         # Without remote segments, the local start counts. It is higher if this replica has deleted records before the topic was tiered.
@@ -198,7 +199,7 @@ class Leading:
             or self.pauses
             or log.config.remote_log_copy_disable
             or partition.truncating
-            or not partition.continues_remote()
+            or not continues_remote(partition)
             or (not remote.segments and 0 <= remote.start_offset < log.start_offset)  # the start moves first
             or self._may_find_forgotten()
             or (remote.segments and self.upkeep.findings is not None and self.upkeep.findings.has_none)

@@ -28,6 +28,7 @@ from tautolog.core.log.producers.states import Producer, ProducerStates
 from tautolog.core.metadata import image
 from tautolog.core.partition.losses.set_aside_truncation import truncate_and_set_aside
 from tautolog.core.partition.partition import Partition
+from tautolog.core.partition.tiered_epochs import continues_remote
 from tautolog.core.remote.cache import called_back, loading
 from tautolog.core.remote.reading import RemoteReads
 from tautolog.core.remote.segments import RemoteSegment
@@ -81,7 +82,7 @@ class Restarts:
         if state.leader != partition.node_id or (partition.leads and state.leader_epoch <= partition.leader_epoch):
             return False
         partition.remote = state.remote
-        if partition not in self._writing and partition.continues_remote() and not self._unended(partition):
+        if partition not in self._writing and continues_remote(partition) and not self._unended(partition):
             return False
         partition.close()
         self._leave(partition)
@@ -112,7 +113,7 @@ class Restarts:
         try:
             if partition.truncating:
                 yield from self._syncing(task)
-            elif not partition.continues_remote():
+            elif not continues_remote(partition):
                 yield from self._restarting(task, partition, leader_start)
             else:
                 yield from self._ending_transactions(task, partition)
@@ -163,7 +164,7 @@ class Restarts:
             return
         if before != (log.version, log.end_offset) or partition.truncating:
             return
-        if partition.leads or partition.remote.end_offset < offset or partition.continues_remote():
+        if partition.leads or partition.remote.end_offset < offset or continues_remote(partition):
             return
         self._leave(partition)
         self._writing[partition], partition.truncating = None, True

@@ -347,7 +347,7 @@ class Tiering:
         return partition
 
     def _looking(self, key: TopicPartition, partition: Partition) -> Work:
-        partition.look_at_deletions()
+        partition.purgatory.try_deletions()
         ages, log = self._ages[key], partition.log
         yield from ages.keeping(self._runtime.clock)
         stable_offset = partition.last_stable_offset if partition.leads else None

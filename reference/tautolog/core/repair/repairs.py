@@ -22,6 +22,7 @@ from tautolog.core.log.corruption.survey import surveying
 from tautolog.core.log.segments.segment import Segment
 from tautolog.core.metadata.publisher import Metadata
 from tautolog.core.partition.partition import Partition
+from tautolog.core.partition.tiered_epochs import continues_remote
 from tautolog.core.repair import copies
 from tautolog.core.repair.copies import NoCopy, Repairing, RepairSource
 from tautolog.core.repair.overwriting import overwriting
@@ -230,7 +231,7 @@ class Repairs:
             ends = [
                 min(one.end.offset, remote_end) for one in log.integrity.unrepaired if one.start.offset < remote_end
             ]
-            if not ends or ends[-1] <= log.start_offset or partition.truncating or not partition.continues_remote():
+            if not ends or ends[-1] <= log.start_offset or partition.truncating or not continues_remote(partition):
                 return
             stored = self.stored_below((partition.topic, partition.index), partition, ends[-1])
             if stored >= ends[0]:

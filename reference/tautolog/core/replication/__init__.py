@@ -37,18 +37,19 @@ These functions act on the results of the rules, and have the sessions, throttle
 
 | when | function | in |
 |---|---|---|
-| A leader gets a fetch. | `Partition.check_follower`, then `Partition.acknowledged` and `Partition.advance_high_watermark` | `core/partition/partition.py` |
+| A leader gets a fetch. | `check_follower` | `core/partition/leader/positions.py` |
+| It counts the position. | `Partition.acknowledged`, then `Partition.advance_high_watermark` | `core/partition/partition.py` |
 | It does not count a fetch that diverges (KAFKA-13141). | `Followers._position` | `core/partition/leader/followers.py` |
 | A new leader hides its high watermark until it covers the earlier epochs (KIP-207). | `Partition.knows_committed` | `core/partition/partition.py` |
 | A producer waits for its commit. | `Partition.when_committed` | `core/partition/partition.py` |
 | A broker learns of a new leader or a new ISR. | `Partition.update` | `core/partition/partition.py` |
 | It stops fetching if it leads, or has its log compared in each new epoch (KAFKA-7164). | `Replication.placed` | `core/partition/replication.py` |
-| It ignores a response from an epoch that it has left. | `Fetcher._taking` | `core/partition/follower/fetcher.py` |
+| It ignores a response from an epoch that it has left. | `Fetcher._applying` | `core/partition/follower/fetcher.py` |
 | It drops a truncation that still waits for a sync, if it has become the leader. | `Log.truncate` | `core/log/log.py` |
 | A leader proposes an ISR. | `IsrChanges.caught_up`, `IsrChanges.start` | `core/partition/leader/isr_changes.py` |
 | The controller gets that proposal. | `Partitions._alter` | `core/controller/partitions.py` |
 | A broker fails, stops or registers. | `Brokers._moved_away`, `Brokers._register_process` | `core/controller/brokers.py` |
 | A partition has no leader. | `ByLogs.elected` | `core/controller/by_logs.py` |
-| A follower hears that its log diverges. | `Fetcher._diverges` | `core/partition/follower/fetcher.py` |
-| It truncates, or disputes the leader. | `TruncationGuard.diverges` | `core/partition/losses/truncation_guard.py` |
+| A follower hears that its log diverges, and truncates. | `Fetcher._truncate` | `core/partition/follower/fetcher.py` |
+| It keeps records that may be committed. | `TruncationGuard.intercepts_truncation` | `core/partition/losses/truncation_guard.py` |
 """

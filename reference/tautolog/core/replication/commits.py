@@ -6,7 +6,7 @@ watermark* (`InSync.committed`). The records below it are committed: consumers m
 response. Raft waits for a majority. Kafka waits for all members of a set, and takes the slow ones out of that set (`membership`).
 
 A position counts only if the follower is in the leader's epoch (`fence`), and if its records are those of the leader
-(`truncation.divergence`). `Partition.check_follower` asks both, in this order.
+(`truncation.divergence`). `check_follower` asks both, in this order.
 
 A follower learns the high watermark from the response to a later fetch. So it may have committed records and not know it.
 """
@@ -25,7 +25,7 @@ def fence(own_epoch: int, fetch_epoch: int, without: frozenset[Protection] = fro
     """Return the error for a fetch that names another leader epoch than that of this broker (KIP-320).
 
     This also stops a leader that was replaced and does not know it. Its successor has left the old epoch before it begins to lead: it
-    fetches no more, and ignores a late response (`Fetcher._taking`). So each position that the old leader gets from it, however late,
+    fetches no more, and ignores a late response (`Fetcher._applying`). So each position that the old leader gets from it, however late,
     covers only records that it still has. The old leader waits for that position, unless its successor was only eligible: but then it has
     too few in-sync replicas for any commit. So it commits nothing that its successor lacks.
 
@@ -101,7 +101,7 @@ class InSync:
 
     def fetched(self, node_id: int, broker_epoch: int, offset: int, log_end: int, now_ms: int) -> None:
         """A follower fetches from `offset`, so it has all earlier records."""
-        assert node_id in self.replicas, "the fetch has passed `Partition.check_follower`"
+        assert node_id in self.replicas, "the fetch has passed `check_follower`"
         known = self.progress.get(node_id)
         if known is None or known.broker_epoch != broker_epoch:  # a restart may have taken what it had before
             caught_up_ms = now_ms if offset >= log_end else self.began_ms

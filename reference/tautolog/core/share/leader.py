@@ -21,7 +21,8 @@ from tautolog.core.configs.broker import BrokerConfig
 from tautolog.core.configs.definitions import Resource, Value
 from tautolog.core.coordinator.backlog import RETRY_MS
 from tautolog.core.metadata.publisher import Metadata
-from tautolog.core.partition.partition import Partition, WaitingConsumer
+from tautolog.core.partition.partition import Partition
+from tautolog.core.partition.purgatory import WaitingConsumer
 from tautolog.core.partition.replicas import Replicas
 from tautolog.core.remote import searching
 from tautolog.core.runtime.ports import StorageError

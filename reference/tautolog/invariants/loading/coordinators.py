@@ -36,7 +36,8 @@ from tautolog.core.groups.streams.tasks import ACTIVE
 from tautolog.core.log.segments.scan import scan
 from tautolog.core.log.segments.segment import Segment
 from tautolog.core.metadata.publisher import Changes, Metadata
-from tautolog.core.partition.partition import Committed, Partition
+from tautolog.core.partition.partition import Partition
+from tautolog.core.partition.purgatory import Committed
 from tautolog.core.producer_ids import ProducerIds
 from tautolog.core.runtime.node import Synced
 from tautolog.core.runtime.runtime import Runtime

@@ -74,7 +74,7 @@ class LogsLoad(Check):
             return closed
 
         probes.BROKER_REPORT.before(broker, reported)
-        probes.REPLICAS_CLOSES.around(broker.replicas, checked)
+        probes.LOG_MANAGER_CLOSES.around(broker.replicas.logs, checked)
 
     def look(self, running: Running) -> None:
         self._sampler.look(self._candidates(running))

@@ -209,7 +209,7 @@ class MetadataLoads(Check):
                 partition = replicas.partitions.get(key)
                 if broker.node_id not in known.replicas or (partition is None and key in replicas.failures):
                     continue
-                wanted[key] = {"topic id": topic.topic_id, "config": twin.replicas.log_config(topic)}
+                wanted[key] = {"topic id": topic.topic_id, "config": twin.replicas.logs.log_config(topic)}
                 if partition is not None:
                     live[key] = {"topic id": partition.topic_id, "config": partition.log.config}
                     if known.leader == broker.node_id and partition in probes.restarting_of(replicas.restarts):

@@ -138,8 +138,8 @@ class Recoveries:
             if task == RETENTION:
                 self._note_idle(partition.log, broker.now)
 
-        probes.MAINTENANCE_GUARDED.before(probes.maintenance_of(broker.replicas), noting)
-        probes.REPLICAS_LOG_CONFIG.around(broker.replicas, configured)
+        probes.MAINTENANCE_GUARDED.before(broker.replicas.maintenance, noting)
+        probes.LOG_MANAGER_LOG_CONFIG.around(broker.replicas.logs, configured)
 
     def _note_idle(self, log: Log, now: Instant) -> None:
         oldest_ms = now.wall_ms - log.config.producer_id_expiration_ms

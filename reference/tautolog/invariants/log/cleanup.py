@@ -422,7 +422,7 @@ class Recovery(Rule):
                     del self._last[key]
             delete(folder)
 
-        probes.FOLDERS_DELETE.around(probes.folders_of(node.broker.replicas), delete)
+        probes.FOLDERS_DELETE.around(node.broker.replicas.logs.folders, delete)
 
     def checkpointed(self, replica: Replica) -> None:
         """A recovery does not read the data below the recovery point, so it must be durable."""

@@ -38,7 +38,7 @@ class SettingAside(Rule):
             before.pop(folder, None)
             delete(folder)
 
-        probes.FOLDERS_DELETE.around(probes.folders_of(node.broker.replicas), delete)
+        probes.FOLDERS_DELETE.around(node.broker.replicas.logs.folders, delete)
 
     def opened(self, replica: Replica) -> None:
         """The folders of this partition still have each batch that the log lacks. The first one may have got its real offset back."""

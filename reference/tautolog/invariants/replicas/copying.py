@@ -13,13 +13,13 @@ from typing import Any
 import attrs
 
 from tautolog.core.partition.follower.fetcher import RETRY_MS, Fetcher
-from tautolog.core.partition.leader.followers import FollowerSession
 from tautolog.core.partition.losses.truncation_guard import DISPUTE_MS
 from tautolog.core.partition.partition import Partition
+from tautolog.core.runtime.control import METADATA_TOPIC_ID
 from tautolog.core.runtime.node import Failure, Outcome
 from tautolog.core.runtime.timers import Action
-from tautolog.invariants.observer import Node, Observer, Replica, Rule
-from tautolog.protocol.messages.fetch import FetchableTopicResponse, FetchTopic, PartitionData
+from tautolog.invariants.observer import Asked, Node, Observer, Replica, Rule
+from tautolog.protocol.messages.fetch import FetchRequest, FetchTopic, PartitionData
 from tautolog.protocol.records.batch import parse
 from tautolog.sim import probes
 from tautolog.sim.guarantees import Guarantee
@@ -51,9 +51,9 @@ class FollowerFetches(Rule):
         def fetcher(create: Callable[[int], Fetcher], leader_id: int) -> Fetcher:
             if (found := create(leader_id)) not in observed:
                 observed.add(found)
-                probes.FETCHER_POSITIONS.around(found, partial(self._fetching, node, leader_id))
+                probes.FETCHER_POSITIONS.around(found, partial(self._fetching, node, found, leader_id))
                 probes.FETCHER_FETCHED.around(found, partial(self._fetched, node, leader_id))
-                probes.FETCHER_TAKE.around(found, partial(self._take, node))
+                probes.FETCHER_APPLY.around(found, partial(self._take, node))
             return found
 
         probes.REPLICATION_FETCHER.around(node.broker.replicas.replication, fetcher)
@@ -81,7 +81,9 @@ class FollowerFetches(Rule):
         position = self._position(replica)
         position.due_ms = max(position.due_ms or 0, replica.node.now_ms + delay_ms)
 
-    def _fetching(self, node: Node, leader_id: int, positions: Callable[[], list[FetchTopic]]) -> list[FetchTopic]:
+    def _fetching(
+        self, node: Node, fetcher: Fetcher, leader_id: int, positions: Callable[[], list[FetchTopic]]
+    ) -> list[FetchTopic]:
         topics = positions()
         named = {(topic.topic_id, part.partition): part for topic in topics for part in topic.partitions}
         for replica in node.replicas.values():
@@ -93,10 +95,8 @@ class FollowerFetches(Rule):
                 if replica in self._truncating:
                     replica.fail("a follower fetches before its truncation is durable", Guarantee.REPLICAS_AGREE)
                 position.offset, position.due_ms = wanted.fetch_offset, None
-            elif _is_held(node, partition):
-                continue  # KIP-73 allows this
-            elif _syncs_its_copy(node, partition):
-                continue  # the end of a run waits for its move
+            elif fetcher.is_paused((partition.topic_id, partition.index)):
+                continue  # KIP-73 allows a throttle, and the end of a run waits for each reassignment
             elif position.due_ms is not None and partition.truncating:
                 self._postpone(replica, RETRY_MS)
             elif position.due_ms is not None and position.due_ms + 1 < node.now_ms and _timers_have_run(node):
@@ -136,16 +136,6 @@ class FollowerFetches(Rule):
         return result
 
 
-def _is_held(node: Node, partition: Partition) -> bool:
-    fetcher = probes.fetchers_of(node.broker.replicas.replication).get(partition.leader)
-    return fetcher is not None and (partition.topic_id, partition.index) in probes.throttled_of(fetcher)
-
-
-def _syncs_its_copy(node: Node, partition: Partition) -> bool:
-    fetcher = probes.fetchers_of(node.broker.replicas.replication).get(partition.leader)
-    return fetcher is not None and (partition.topic_id, partition.index) in probes.syncing_copies_of(fetcher)
-
-
 def _timers_have_run(node: Node) -> bool:
     wake_ms = node.broker.next_wake()
     return node.step != "wake" and (wake_ms is None or wake_ms > node.now_ms)
@@ -154,19 +144,31 @@ def _timers_have_run(node: Node) -> bool:
 class FetchLimits(Rule):
     """A follower gets no more bytes of a partition than it has asked for, unless they are one batch."""
 
-    def watch(self, node: Node) -> None:
-        """Observe the answers, also those whose connection has ended."""
-        probes.FOLLOWERS_NEWS.around(probes.followers_of(node.broker.replicas.replication), partial(self._news, node))
+    requests = (FetchRequest,)
 
-    def _news(self, node: Node, news: Callable[..., Any], session: FollowerSession) -> list[FetchableTopicResponse]:
-        behind = {(partition.topic_id, partition.index): partition for partition in session.behind}
-        topics: list[FetchableTopicResponse] = news(session)
-        for topic in topics:
+    def __init__(self, observer: Observer) -> None:
+        super().__init__(observer)
+        self._limits: dict[tuple[int, int, bytes, int], int] = {}
+        """By follower, broker epoch and partition. An incremental fetch does not repeat them."""
+
+    def received(self, _node: Node, asked: Asked) -> None:
+        """Note the limits of a follower."""
+        sender = asked.body.replica_state
+        for topic in asked.body.topics if sender.replica_id >= 0 else ():
+            for part in topic.partitions if topic.topic_id != METADATA_TOPIC_ID else ():
+                self._limits[sender.replica_id, sender.replica_epoch, topic.topic_id, part.partition] = (
+                    part.partition_max_bytes
+                )
+
+    def answered(self, node: Node, asked: Asked, answer: Any) -> None:
+        """Compare a response with them."""
+        sender = asked.body.replica_state
+        for topic in answer.responses if sender.replica_id >= 0 else ():
             for data in topic.partitions:
-                wanted = session.positions.get(behind[topic.topic_id, data.partition_index])
-                if wanted is not None and data.records:  # a refusal has ended the position
-                    size, limit = len(data.records), wanted.partition_max_bytes
-                    if size > max(limit, parse(data.records).size):
-                        text = f"replica {session.node_id} gets {size} bytes of a partition, but has asked for {limit}"
-                        node.fail(text, Guarantee.READS)
-        return topics
+                size = len(data.records or b"")
+                limit = self._limits.get(
+                    (sender.replica_id, sender.replica_epoch, topic.topic_id, data.partition_index), size
+                )
+                if size > limit and size > parse(data.records).size:
+                    text = f"replica {sender.replica_id} gets {size} bytes of a partition, but has asked for {limit}"
+                    node.fail(text, Guarantee.READS)

@@ -11,14 +11,16 @@ from collections.abc import Callable, Iterator
 from functools import partial
 from typing import Any
 
+from tautolog.core.errors import FailedInvariant
 from tautolog.core.metadata.image import Topic
-from tautolog.core.partition.leader.followers import FollowerSession
+from tautolog.core.partition.leader.positions import check_follower
+from tautolog.core.partition.leader.session import FollowerSession
 from tautolog.core.partition.partition import Partition
 from tautolog.invariants.observer import Node, Observer, Replica, Rule
 from tautolog.protocol.messages.alter_partition import AlterPartitionRequest, BrokerState
 from tautolog.protocol.messages.fetch import FetchPartition
 from tautolog.sim import probes
-from tautolog.sim.guarantees import Guarantee
+from tautolog.sim.guarantees import CheckFailed, Guarantee
 
 
 class LeaderEpochs(Rule):
@@ -50,12 +52,13 @@ class LeaderEpochs(Rule):
             if state and proposal and partition.partition_epoch == partition_epoch and state.proposal is not proposal:
                 text = f"the leader forgets its proposal {list(proposal)}, which the controller may still accept"
                 replica.fail(text, Guarantee.RECORDS_SURVIVE)
-        elif partition.sessions or (state is not None and partition.in_sync is state):
+        elif state is not None and partition.in_sync is state:
             text = f"the positions of the followers in epoch {leader_epoch} still count after its end"
             replica.fail(text, Guarantee.RECORDS_SURVIVE)
         elif any(one is other for one in _waiting(partition) for other in waiting):
             text = f"a request of epoch {leader_epoch} still waits after its end, although other records may get its offsets"
             replica.fail(text, Guarantee.CONFIRMED_IS_COMMITTED)
+        _check_invariants(node, partition.check_invariants)
 
     def look(self, node: Node) -> None:
         """Ask each leader again when its log has a new epoch or a new start. The questions change nothing."""
@@ -69,15 +72,31 @@ class LeaderEpochs(Rule):
             self._asked[replica] = asked
             for follower in [one for one in partition.replicas if one != node.node_id][:1]:
                 for wanted, right in _positions(replica):
-                    if (partition.check_follower(follower, wanted) is None) != right:
+                    if (check_follower(partition, follower, wanted) is None) != right:
                         verb = "refuse" if right else "accept"
                         text = f"the leader of epoch {replica.leader_epoch} would {verb} a fetch of epoch {wanted.current_leader_epoch}"
                         text += f" at offset {wanted.fetch_offset} after a record of epoch {wanted.last_fetched_epoch}"
                         replica.fail(text, Guarantee.PROGRESS if right else Guarantee.REPLICAS_AGREE)
 
 
+class PartitionInvariants(Rule):
+    """Lets the parts of `core/partition` check their own state."""
+
+    def look(self, node: Node) -> None:
+        """Their invariants hold between two steps."""
+        _check_invariants(node, node.broker.replicas.check_invariants)
+        _check_invariants(node, node.broker.fetches.check_invariants)
+
+
+def _check_invariants(node: Node, check: Callable[[], None]) -> None:
+    try:
+        check()
+    except FailedInvariant as error:
+        raise CheckFailed(node.node_id, str(error), error.invariant) from error
+
+
 def _waiting(partition: Partition) -> list[object]:
-    return [*probes.commit_waits_of(partition), *probes.flush_waits_of(partition), *partition.waiting]
+    return [*partition.purgatory.awaiting_commit, *partition.purgatory.awaiting_flush, *partition.waiting]
 
 
 def _positions(leader: Replica) -> Iterator[tuple[FetchPartition, bool]]:

@@ -107,5 +107,5 @@ def _of_partitions(broker: Broker) -> Iterator[tuple[str, list[int]]]:
             elif len(state.isr) < len(state.replicas):
                 needed = set(state.replicas).difference(state.adding)
                 if not needed.issubset(state.isr):
-                    least = min(broker.replicas.log_config(topic).min_insync_replicas, len(needed))
+                    least = min(broker.replicas.logs.log_config(topic).min_insync_replicas, len(needed))
                     yield "under-min-isr" if len(state.isr) < least else "under-replicated", state.replicas

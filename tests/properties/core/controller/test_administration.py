@@ -17,7 +17,7 @@ from tautolog.campaign.swarm.operators.offsets import Offsets, ShareOffsets
 from tautolog.campaign.swarm.operators.records import Records
 from tautolog.campaign.swarm.operators.topics import Topics
 from tautolog.campaign.swarm.operators.transactions import Transactions
-from tautolog.core.partition.replicas import OPEN_AGAIN_MS
+from tautolog.core.partition.storage.log_manager import OPEN_AGAIN_MS
 from tautolog.invariants.loading.metadata import MetadataLoads
 from tautolog.protocol.records.record import Record
 

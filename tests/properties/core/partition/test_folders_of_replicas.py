@@ -17,8 +17,9 @@ from support.sizes import size
 from tautolog.core.log.corruption import aside
 from tautolog.core.metadata import records
 from tautolog.core.metadata.image import Image
-from tautolog.core.partition.replicas import OPEN_AGAIN_MS, Replicas
+from tautolog.core.partition.replicas import Replicas
 from tautolog.core.partition.storage.folders import folder_of
+from tautolog.core.partition.storage.log_manager import OPEN_AGAIN_MS
 from tautolog.core.runtime.limits import NodeLimits
 from tautolog.core.runtime.node import Answer
 from tautolog.protocol.errors import ErrorCode

@@ -15,7 +15,8 @@ from support.draws import drawn
 from support.sizes import size
 from tautolog.core.configs.throttles import FOLLOWER_RATE, FOLLOWER_REPLICAS
 from tautolog.core.log.config import LogConfig
-from tautolog.core.partition.follower.fetcher import ANSWER_MS, Fetcher
+from tautolog.core.partition.follower.fetcher import Fetcher
+from tautolog.core.partition.follower.leader_health import RESPONSE_MS
 from tautolog.core.partition.losses.log_reports import LogReports
 from tautolog.core.partition.losses.truncation_guard import TruncationGuard
 from tautolog.core.partition.produce.flushes import NEVER, Flushes
@@ -77,8 +78,8 @@ class Follower(Placed):
         self.all = self.create("slow", 3, config, {FOLLOWER_REPLICAS: "*"})
         self.all += self.create("free", 1, LogConfig(remote_storage_enable=True), {})
         self.throttle = SeenThrottle(self, self.metadata, self.config, FOLLOWER_RATE, FOLLOWER_REPLICAS, node_id=1)
-        shortening = TruncationGuard(self, self.metadata, LogReports(self, self.controller, self.metadata, 1))
-        parts = self, self.metadata, self.config, self.throttle, self, shortening
+        guard = TruncationGuard(self, self.metadata, LogReports(self, self.controller, self.metadata, 1))
+        parts = self, self.metadata, self.config, self.throttle, self, guard
         self.leaders = {
             one: Leader(one, Fetcher(*parts, backpressure=self, node_id=1, leader_id=one)) for one in (2, 3)
         }
@@ -162,7 +163,7 @@ class Follower(Placed):
         assert body.session_epoch == leader.epoch, (
             "a follower has two open fetches, or continues a session that has ended"
         )
-        assert (timeout_ms > WAIT_MS + ANSWER_MS) == leader.timed_out, (
+        assert (timeout_ms > WAIT_MS + RESPONSE_MS) == leader.timed_out, (
             f"a fetch has {timeout_ms} ms, but only one after a timeout may wait long"
         )
         if not leader.epoch:

@@ -47,7 +47,7 @@ class Follower(FakeRuntime):
         self.register(1, BROKER_EPOCH)
         self.disputes, self.named, self.fetches = [], [], []
         self.callee = self.disputes.append
-        self.shortening = TruncationGuard(self, self.metadata, LogReports(self, self.controller, self.metadata, 1))
+        self.guard = TruncationGuard(self, self.metadata, LogReports(self, self.controller, self.metadata, 1))
         self.partition = self.open_partition("events", bytes(16), 0)
         self.log, rolls_at = self.partition.log, draws.choose("a second segment begins at", [None, *range(1, END)])
         self.log.integrity.watch.set_aside = self.named.append
@@ -108,7 +108,8 @@ def test_follower_destroys_no_record_that_may_be_committed(draws):
     if trouble in {"append", "rename"}:
         disk.fail(trouble, f"*{aside.COPYING}")
     draws.step("the follower learns of the difference")
-    follower.shortening.diverges(partition, offset, leader_committed, follower.fetch_again)
+    if not follower.guard.intercepts_truncation(partition, offset, leader_committed, follower.fetch_again):
+        partition.truncate(offset, follower.fetch_again)
     follower.run(follower.sync_ms * (trouble == "late new epoch"))
     partition.leader_epoch += trouble.endswith("epoch")
     if follower.run(AGAIN_MS + 100, lambda: log.end_offset < END) and may_be_committed and copies:
@@ -147,7 +148,7 @@ def test_log_that_begins_again_sets_aside_what_any_doubtful_leader_has_lacked(dr
         elections=[DoubtfulElection(LEADER_EPOCH, *end, seemed_complete=True) for end in ends]
     )
     first = min(SHARED_TO[end] for end in ends)
-    assert follower.shortening.keeps_first(follower.partition, follower.fetch_again) == (first < END)
+    assert follower.guard.intercepts_restart(follower.partition, follower.fetch_again) == (first < END)
     follower.run(100)
     assert follower.log.end_offset == first
     assert set_aside(follower.storage) == [[*range(first, END)]] * (first < END)
@@ -160,7 +161,7 @@ def test_follower_disputes_a_leader_whose_epoch_it_has_seen_end(draws):
     partition = follower.partition
     partition.leader, partition.leader_epoch = 2, draws.choose("epoch of the leader", [EPOCH - 1, EPOCH])
     has_ended = partition.leader_epoch < EPOCH
-    assert follower.shortening.disputes_epoch(partition, follower.fetch_again) == has_ended
+    assert follower.guard.disputes_epoch(partition, follower.fetch_again) == has_ended
     follower.run(AGAIN_MS)
     assert len(follower.disputes) == len(follower.fetches) == has_ended
 

@@ -13,6 +13,7 @@ from support.tiered.remote_contents import check_aborted
 from support.tiered.store_runtime import Fate
 from support.tiered.tiered_broker import TieredBroker
 from tautolog.common.steps import finish
+from tautolog.core.partition.tiered_epochs import end_offset_for_epoch, epoch_at
 from tautolog.core.remote import cache, searching
 from tautolog.core.remote.cache import NotLoaded
 from tautolog.core.remote.searching import Search, Searches, candidates
@@ -65,10 +66,10 @@ class Broker(TieredBroker):
             offset, total = stream.between(max(entry.base, start), entry.end - 1), sum(len(one.data) for one in some)
             for limit, end in ((total, history.end), (total - 1, history.end), (1 << 20, some[-1].base)):
                 self.check_read(offset, limit, end, at_least_one=stream.below(2) == 0)
-            assert self.partition.epoch_at(offset) == entry.epoch, f"the epoch at offset {offset}"
+            assert epoch_at(self.partition, offset) == entry.epoch, f"the epoch at offset {offset}"
         for before, after in pairwise(history.between(start, history.end)):
             for epoch in range(before.epoch, after.epoch):
-                found = self.partition.end_offset_for_epoch(epoch)
+                found = end_offset_for_epoch(self.partition, epoch)
                 assert found == (before.epoch, after.base), f"the end of epoch {epoch}"
         times = [None, 0, *sorted({newest_ms(one) + stream.pick([0, 0, 1]) for one in history.entries})]
         self.expect_found(self.search(times), times)

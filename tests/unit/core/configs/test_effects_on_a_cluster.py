@@ -248,7 +248,7 @@ def created(name, settings):
     process.step(lambda _: process.broker.topic_creation.create([name], lambda _: None))
     assert world.run(2000, lambda: name in process.broker.image.topics)
     topic = process.broker.image.topics[name]
-    return len(topic.partitions[0].replicas), process.broker.replicas.log_config(topic).min_insync_replicas
+    return len(topic.partitions[0].replicas), process.broker.replicas.logs.log_config(topic).min_insync_replicas
 
 
 test_replicas_of_a_new_topic = shows(("default.replication.factor", 2, (1, 1), (2, 1)))(partial(created, "t"))

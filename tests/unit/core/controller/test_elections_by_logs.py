@@ -16,7 +16,7 @@ from tautolog.core.metadata.doubts import NO_DOUBTS
 from tautolog.core.partition.follower.fetcher import Fetcher
 from tautolog.core.partition.losses import manifest_writer
 from tautolog.core.partition.losses.manifest_writer import PAUSE_MS, ManifestWriter
-from tautolog.core.partition.replicas import OPEN_AGAIN_MS
+from tautolog.core.partition.storage.log_manager import OPEN_AGAIN_MS
 from tautolog.core.replication.elections import Rules
 from tautolog.core.runtime.node import Failure, FailureKind
 from tautolog.core.runtime.ports import StorageError

@@ -672,7 +672,10 @@ class TestMove:
         assert (third.broker.replicas.get("t", 0), len(folders(world, world.third))) == (None, 1)
         move(world, world.first, world.second, world.third)
         world.run(1000)
-        assert (world.stored(world.third), third.broker.replicas.leftovers.folders) == (world.stored(world.first), {})
+        assert (world.stored(world.third), third.broker.replicas.logs.former_replicas.folders) == (
+            world.stored(world.first),
+            {},
+        )
 
 
 class TestUnknownTopic:

@@ -14,7 +14,10 @@ records that are not in the page cache, and for a large batch without room (`lar
 
 from __future__ import annotations
 
+from collections.abc import Callable
 from typing import Final
+
+import attrs
 
 from tautolog.core.configs.broker import BrokerConfig
 from tautolog.core.log.log import Log
@@ -57,79 +60,54 @@ _FOLLOWERS_SINCE: Final = 11
 _NAMES_LEADER: Final = (ErrorCode.NOT_LEADER_OR_FOLLOWER, ErrorCode.FENCED_LEADER_EPOCH)
 
 
+@attrs.define(eq=False)
 class Fetch:
-    """One request: the partitions to read, the errors, and the limits.
+    """One request of a consumer."""
 
-    `max_bytes` limits all records of the answer. `urgent` is set if the answer must leave immediately.
-    """
+    peer: Peer
+    client_id: str | None
+    may_use: Callable[[str], bool] | None
+    """Whether the client may read a topic. None allows all."""
+    version: int
+    asked: Asked
+    replica_id: int
+    rack: str
+    committed: bool
+    """Whether the isolation level is `read_committed`."""
+    max_bytes: int
+    deadlines_ms: tuple[int, int]
+    """When the request arrived, and when its `max_wait_ms` ends."""
+    min_bytes: int = 0
+    urgent: bool = False
+    """Whether the response has an error or a redirection, and so must not wait."""
+    taken: dict[Wanted, int] | None = None
+    """The bytes that each partition had when the fetch began to wait."""
 
-    __slots__ = (
-        "asked",
-        "client_id",
-        "committed",
-        "counts",
-        "deadlines_ms",
-        "erroneous",
-        "follow_ups",
-        "found",
-        "is_behind",
-        "lacks_room",
-        "large_batch",
-        "loading",
-        "max_bytes",
-        "may_use",
-        "min_bytes",
-        "peer",
-        "positions",
-        "rack",
-        "replica_id",
-        "size",
-        "taken",
-        "turns",
-        "urgent",
-        "version",
-    )
+    # set by `Fetches._resolve`
+    positions: dict[Partition, Wanted] = attrs.field(init=False)
+    erroneous: Found = attrs.field(init=False)
 
-    def __init__(
-        self, peer: Peer, request: Request, asked: Asked, max_bytes: int, replica_id: int, *, committed: bool
-    ) -> None:
-        self.peer = peer
-        self.client_id = request.client_id
-        self.may_use = request.may_use
-        self.asked = asked
-        self.rack = ""
-        self.version = request.version
-        self.max_bytes = max_bytes
-        self.replica_id = replica_id
-        self.committed = committed
-        self.positions: dict[Partition, Wanted] = {}
-        self.taken: dict[Wanted, int] = {}
-        """The bytes that its partitions had when it began to wait."""
-        self.erroneous: Found = []
-        self.found: Found = []
-        self.counts: list[tuple[bytes, int, int]] = []
-        """For metrics: the topic id, the bytes and the offsets of each read."""
-        self.follow_ups: list[tuple[Log, int, int, int]] = []
-        """The reads that the next fetch of this consumer will probably ask for."""
-        self.loading: list[Watched] = []
-        """The reads from the object store and the disk that this fetch needs, and the room for its large batches."""
-        self.large_batch: LargeBatch | None = None
-        self.lacks_room = False
-        self.turns: RemoteTurns | None = None
-        self.min_bytes = 0
-        self.deadlines_ms = 0, 0
-        """When the request arrived, and when its `max_wait_ms` ends."""
-        self.size = 0
-        self.is_behind = False
-        """Whether a read has stopped before the last record that the consumer may read."""
-        self.urgent = False
+    # set by each `Fetches._read`
+    found: Found = attrs.field(init=False)
+    size: int = attrs.field(init=False)
+    is_behind: bool = attrs.field(init=False)
+    """Whether a read has stopped before the last record that the consumer may read."""
+    counts: list[tuple[bytes, int, int]] = attrs.field(init=False)
+    """For metrics: the topic id, the bytes and the number of offsets of each read."""
+    follow_ups: list[tuple[Log, int, int, int]] = attrs.field(init=False)
+    """The reads that the next fetch of this consumer will probably ask for."""
+    loading: list[Watched] = attrs.field(init=False)
+    """What the fetch waits for besides appends: the object store, the disk, or memory for a large batch."""
+    large_batch: LargeBatch | None = attrs.field(init=False)
+    lacks_room: bool = attrs.field(init=False)
+    turns: RemoteTurns | None = attrs.field(init=False)
 
     def room(self, partition: Partition) -> int:
         """How many new bytes of a partition the answer can take. A read ends with its segment."""
         wanted = self.positions[partition]
         if wanted.request.fetch_offset < partition.log.segments[-1].base_offset:
             return 0
-        return wanted.request.partition_max_bytes - self.taken.get(wanted, 0)
+        return wanted.request.partition_max_bytes - (self.taken.get(wanted, 0) if self.taken else 0)
 
 
 class Fetches:
@@ -167,11 +145,12 @@ class Fetches:
         quota = self._quotas.most(peer, request.client_id) or LARGEST_ANSWER
         max_bytes = min(LARGEST_ANSWER, body.max_bytes, self._config.get_int("fetch.max.bytes"), quota)
         replica_id = body.replica_id if version < 15 else body.replica_state.replica_id
-        fetch = Fetch(peer, request, asked, max_bytes, replica_id, committed=body.isolation_level == READ_COMMITTED)
-        fetch.rack = body.rack_id
+        committed, deadlines_ms = body.isolation_level == READ_COMMITTED, (now_ms, now_ms + body.max_wait_ms)
+        client_id, may_use, rack = request.client_id, request.may_use, body.rack_id
+        fetch = Fetch(peer, client_id, may_use, version, asked, replica_id, rack, committed, max_bytes, deadlines_ms)
         self._resolve(fetch)
         self._read(fetch)
-        fetch.min_bytes, fetch.deadlines_ms = min(body.min_bytes, fetch.max_bytes), (now_ms, now_ms + body.max_wait_ms)
+        fetch.min_bytes = min(body.min_bytes, fetch.max_bytes)
         return None if self._waits(fetch, request.token) else self._answer(fetch)
 
     def _waits(self, fetch: Fetch, token: Token) -> bool:
@@ -199,7 +178,6 @@ class Fetches:
     def _finish(self, fetch: Fetch, _: int, token: Token) -> None:
         """Answer a fetch that waited. The client may have lost a permission in this time."""
         if fetch.may_use is not None:
-            fetch.positions, fetch.erroneous = {}, []
             self._resolve(fetch)
         self._read(fetch)
         # An index has arrived, for example, and its batches come next.
@@ -209,6 +187,7 @@ class Fetches:
     def _resolve(self, fetch: Fetch) -> None:
         """Separate known partitions from unknown and forbidden ones, and find the topics of topic ids."""
         partitions = self._replicas.partitions
+        fetch.positions, fetch.erroneous = {}, []
         by_id, may_use, named_by_id = self._metadata.image.by_id, fetch.may_use, fetch.asked.by_id
         for wanted in fetch.asked.wanted.values():
             if wanted.topic is None:
@@ -250,7 +229,7 @@ class Fetches:
                 data = failed(wanted.index, self._replicas.missing(wanted.topic or "", wanted.index))
             else:
                 limit = min(request.partition_max_bytes, left)
-                read = self._read_shared if plain and partition.leads else self._read_one
+                read = self._read_shared if plain and partition.leader == partition.node_id else self._read_one
                 data = read(fetch, partition, request, limit, at_least_one=not size and not fetch.lacks_room)
                 if data.records:
                     size += len(data.records)
@@ -362,7 +341,7 @@ class Fetches:
 
     def _answer(self, fetch: Fetch) -> FetchResponse:
         found = fetch.found if len(fetch.found) == len(fetch.positions) else self._with_idle(fetch)
-        response = fetch.asked.answer(found + fetch.erroneous, self._runtime.now.monotonic_ms)
+        response = self.sessions.respond(fetch.asked, found + fetch.erroneous, self._runtime.now.monotonic_ms)
         if fetch.follow_ups and 2 * fetch.size <= fetch.max_bytes:  # else the next answer may have other partitions
             for follow_up in fetch.follow_ups:
                 self._read_ahead.expect(fetch.peer.connection, *follow_up)
@@ -392,6 +371,11 @@ class Fetches:
                 if leader is not None and address is not None:
                     endpoints[state.leader] = NodeEndpoint(state.leader, *address, leader.rack)
         response.node_endpoints = list(endpoints.values())
+
+    def check_invariants(self) -> None:
+        """Check the sessions and the waiting fetches."""
+        self.sessions.check_invariants()
+        self.waiting.check_invariants()
 
 
 def _end(fetch: Fetch, data: PartitionData) -> int:

@@ -9,10 +9,12 @@ from __future__ import annotations
 from typing import Final
 
 from tautolog.core.partition.fetch.waiting import Watched
-from tautolog.core.partition.partition import Partition, WaitingConsumer
+from tautolog.core.partition.partition import Partition
+from tautolog.core.partition.purgatory import WaitingConsumer
 from tautolog.core.runtime.node import CONTROLLERS, Peer
 from tautolog.core.runtime.queues import LargeBatch
 from tautolog.core.runtime.runtime import Runtime
+from tautolog.core.runtime.timers import Timer, is_set
 from tautolog.protocol.messages._base import Buffer
 from tautolog.protocol.records.batch import HEADER_SIZE
 
@@ -34,7 +36,7 @@ class LargeBatches:
     def __init__(self, runtime: Runtime) -> None:
         self._runtime = runtime
         self._awaited: dict[bytes, AwaitedRoom] = {}
-        self._has_timer = False
+        self._timer: Timer | None = None
 
     def admit(self, peer: Peer, partition: Partition, batch: Buffer, awaited: list[Watched]) -> LargeBatch | None:
         """Return the buffer to send in place of `batch`. Without room, `awaited` gets what to wait for."""
@@ -49,12 +51,10 @@ class LargeBatches:
         return None
 
     def _look_later(self) -> None:
-        if self._awaited and not self._has_timer:
-            self._has_timer = True
-            self._runtime.after(LOOK_MS, self._look)
+        if self._awaited and not is_set(self._timer):
+            self._timer = self._runtime.after(LOOK_MS, self._look)
 
     def _look(self) -> None:
-        self._has_timer = False
         self._awaited = {key: room for key, room in self._awaited.items() if room.waiting}
         self._look_later()
         for key, room in self._awaited.items():

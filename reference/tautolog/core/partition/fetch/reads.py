@@ -19,6 +19,7 @@ from tautolog.core.partition.fetch.sessions import Wanted
 from tautolog.core.partition.fetch.waiting import Watched
 from tautolog.core.partition.partition import Partition
 from tautolog.core.partition.results import NO_DIVERGENCE, NO_LEADER, NO_SNAPSHOT, failed
+from tautolog.core.partition.tiered_epochs import continues_remote, end_offset_for_epoch
 from tautolog.core.remote.cache import NotLoaded, Unreadable
 from tautolog.core.remote.reading import RemoteReads
 from tautolog.core.remote.turns import RemoteTurns
@@ -55,7 +56,7 @@ def with_news(positions: dict[Partition, Wanted]) -> list[Wanted]:
 
 def at_end(partition: Partition, *, committed: bool) -> PartitionData:
     """Return the result of `read_partition` for a partition without news. All consumers get the same one until an offset changes."""
-    log, data = partition.log, partition.at_end[committed]
+    log, data = partition.log, partition.read_cache.at_end[committed]
     # A last stable offset that has reached the high watermark cannot change before it.
     if (
         data is None
@@ -63,7 +64,7 @@ def at_end(partition: Partition, *, committed: bool) -> PartitionData:
         or data.log_start_offset != partition.log_start_offset
     ):
         offsets = log.high_watermark, partition.last_stable_offset, partition.log_start_offset
-        data = partition.at_end[committed] = SharedPartitionData(
+        data = partition.read_cache.at_end[committed] = SharedPartitionData(
             partition.index, 0, *offsets, NO_DIVERGENCE, NO_LEADER, NO_SNAPSHOT, [] if committed else None, -1, b""
         )
     return data
@@ -177,7 +178,7 @@ def _check_position(
     if offset < start_offset:
         return failed(partition.index, ErrorCode.OFFSET_OUT_OF_RANGE)
     if wanted.last_fetched_epoch >= 0:  # the reader asks whether this log has its last record (KIP-320)
-        epoch, end = partition.end_offset_for_epoch(wanted.last_fetched_epoch)
+        epoch, end = end_offset_for_epoch(partition, wanted.last_fetched_epoch)
         if end < 0:
             return failed(partition.index, ErrorCode.OFFSET_OUT_OF_RANGE)
         if epoch < wanted.last_fetched_epoch or end < offset:
@@ -201,8 +202,8 @@ def _next_records(
 ) -> tuple[Buffer, Sequence[Aborted]]:
     """Return the first batches from `start` on that have a record or reach `end`, and the aborted transactions among them."""
     log, offset = partition.log, start
-    if partition.passed is not None:
-        state, first, after = partition.passed
+    if partition.read_cache.empty_range is not None:
+        state, first, after = partition.read_cache.empty_range
         if state == (partition.leader_epoch, log.version) and first <= start < after < end:
             start, offset = first, after
     for _ in range(MOST_PASSED):
@@ -221,7 +222,7 @@ def _next_records(
         if not records or offset >= end or has_records(records):
             return records, ended
         # The next read may have to wait, and the cache may lose these batches meanwhile.
-        partition.passed = (partition.leader_epoch, log.version), start, offset
+        partition.read_cache.empty_range = (partition.leader_epoch, log.version), start, offset
     return b"", ()
 
 
@@ -239,4 +240,4 @@ def _may_serve(partition: Partition, offset: int) -> bool:
     remote, log = partition.remote, partition.log
     if remote.start_offset < 0:
         return not (log.config.remote_storage_enable and offset < log.start_offset)
-    return not remote.end_offset <= offset < log.start_offset and partition.continues_remote()
+    return not remote.end_offset <= offset < log.start_offset and continues_remote(partition)

@@ -14,6 +14,9 @@ from collections import OrderedDict
 from collections.abc import Callable
 from typing import Final, TypeAlias
 
+import attrs
+
+from tautolog.core.errors import require
 from tautolog.core.runtime.ports import Chance
 from tautolog.protocol.errors import ErrorCode
 from tautolog.protocol.messages._base import ZERO_UUID
@@ -88,44 +91,19 @@ class FetchSession:
         self.settled = False
 
 
+@attrs.define(eq=False)
 class Asked:
-    """One request with its session: the partitions to read, and how to answer.
+    """The partitions that one request reads, including those that only its session remembers."""
 
-    `epoch` is the epoch that the session must still have when the answer is made. It is None for a full request.
-    """
-
-    __slots__ = ("_sessions", "by_id", "epoch", "session", "starts", "wanted")
-
-    def __init__(
-        self,
-        sessions: FetchSessions,
-        wanted: dict[Key, Wanted],
-        session: FetchSession | None,
-        *,
-        starts: bool,
-        by_id: bool,
-    ) -> None:
-        self._sessions = sessions
-        self.wanted = wanted
-        self.session = session
-        self.epoch = session.epoch if session is not None else None
-        self.starts = starts
-        self.by_id = by_id
-
-    def answer(self, found: Found, now_ms: int) -> FetchResponse:
-        """Return the answer: all partitions, or only the changed ones in an incremental request."""
-        session = self.session
-        if session is None:
-            opened = self._sessions.open(self.wanted, found, now_ms, by_id=self.by_id) if self.starts else NO_SESSION
-            return FetchResponse(0, ErrorCode.NONE, opened, grouped(found), [])
-        if session.epoch != self.epoch:  # another request of the same session came while this one waited
-            return FetchResponse(0, ErrorCode.INVALID_FETCH_SESSION_EPOCH, session.id, [], [])
-        changed = [(wanted, data) for wanted, data in found if wanted.changed(data)]
-        for wanted, data in changed:
-            if data.records:  # a partition with records comes last next time, so that all partitions are read
-                key: Key = (wanted.topic_id if session.by_id else wanted.topic or "", wanted.index)
-                session.wanted[key] = session.wanted.pop(key)
-        return FetchResponse(0, ErrorCode.NONE, session.id, grouped(changed), [])
+    wanted: dict[Key, Wanted]
+    by_id: bool
+    """Whether the request names topics by their ids."""
+    session: FetchSession | None = None
+    """None for a full fetch."""
+    epoch: int | None = None
+    """The epoch that the session must still have when the response is built."""
+    starts: bool = False
+    """Whether a full fetch asks for a new session."""
 
 
 class FetchSessions:
@@ -147,7 +125,7 @@ class FetchSessions:
         if epoch in {INITIAL_EPOCH, FINAL_EPOCH}:
             if body.session_id in self._sessions:
                 self._close(self._sessions[body.session_id])
-            return Asked(self, _wanted(body, by_id=by_id), None, starts=epoch == INITIAL_EPOCH, by_id=by_id)
+            return Asked(_merge({}, body, by_id=by_id), by_id, starts=epoch == INITIAL_EPOCH)
         session = self._sessions.get(body.session_id)
         if session is None:
             return ErrorCode.FETCH_SESSION_ID_NOT_FOUND
@@ -155,18 +133,36 @@ class FetchSessions:
             return ErrorCode.INVALID_FETCH_SESSION_EPOCH
         if session.by_id != by_id:
             return ErrorCode.FETCH_SESSION_TOPIC_ID_ERROR
-        _update(session, body)
+        _merge(session.wanted, body, by_id=by_id)
+        for topic in body.forgotten_topics_data:
+            for index in topic.partitions:
+                session.wanted.pop((topic.topic_id if by_id else topic.topic, index), None)
         session.epoch = 1 if epoch == LAST_EPOCH else epoch + 1  # also if it ends, because a fetch may still wait in it
         if len(session.wanted) > MOST_PARTITIONS:
             self._close(session)
             return ErrorCode.FETCH_SESSION_ID_NOT_FOUND
         if not session.wanted:
             self._close(session)
-            return Asked(self, _wanted(body, by_id=by_id), None, starts=False, by_id=by_id)
+            return Asked(_merge({}, body, by_id=by_id), by_id)
         self._touch(session, now_ms)
-        return Asked(self, session.wanted, session, starts=False, by_id=by_id)
+        return Asked(session.wanted, by_id, session, session.epoch)
 
-    def open(self, wanted: dict[Key, Wanted], found: Found, now_ms: int, *, by_id: bool) -> int:
+    def respond(self, context: Asked, found: Found, now_ms: int) -> FetchResponse:
+        """Return the answer: all partitions, or only the changed ones in an incremental request."""
+        session = context.session
+        if session is None:
+            opened = self._open(context.wanted, found, now_ms, by_id=context.by_id) if context.starts else NO_SESSION
+            return FetchResponse(0, ErrorCode.NONE, opened, grouped(found), [])
+        if session.epoch != context.epoch:  # another request of the same session came while this one waited
+            return FetchResponse(0, ErrorCode.INVALID_FETCH_SESSION_EPOCH, session.id, [], [])
+        changed = [(wanted, data) for wanted, data in found if wanted.changed(data)]
+        for wanted, data in changed:
+            if data.records:  # a partition with records comes last next time, so that all partitions are read
+                key: Key = (wanted.topic_id if session.by_id else wanted.topic or "", wanted.index)
+                session.wanted[key] = session.wanted.pop(key)
+        return FetchResponse(0, ErrorCode.NONE, session.id, grouped(changed), [])
+
+    def _open(self, wanted: dict[Key, Wanted], found: Found, now_ms: int, *, by_id: bool) -> int:
         """Start a session with these partitions, and return its id. Return `NO_SESSION` if there is no free place."""
         if len(wanted) > MOST_PARTITIONS:
             return NO_SESSION
@@ -217,6 +213,12 @@ class FetchSessions:
         self._close(victim)
         return True
 
+    def check_invariants(self) -> None:
+        """The index for evictions agrees with the sessions."""
+        indexed = {(size, session_id) for size, sessions in self._settled.items() for session_id in sessions}
+        settled = {(session.size, session.id) for session in self._sessions.values() if session.settled}
+        require(indexed == settled, "exactly the old fetch sessions can be evicted by size", sorted(indexed ^ settled))
+
 
 def grouped(found: Found) -> list[FetchableTopicResponse]:
     """Group neighbouring partitions of the same topic."""
@@ -232,25 +234,14 @@ def grouped(found: Found) -> list[FetchableTopicResponse]:
     return topics
 
 
-def _wanted(body: FetchRequest, *, by_id: bool) -> dict[Key, Wanted]:
-    """Return the partitions of a request. If a partition occurs twice, the last one counts."""
-    wanted: dict[Key, Wanted] = {}
+def _merge(partitions: dict[Key, Wanted], body: FetchRequest, *, by_id: bool) -> dict[Key, Wanted]:
+    """Add the positions of a request to `partitions`, and return them. If a partition occurs twice, the last position counts."""
     for topic in body.topics:
-        name = None if by_id else topic.topic
-        topic_id = topic.topic_id if by_id else ZERO_UUID
-        key = topic_id if by_id else topic.topic
-        for partition in topic.partitions:
-            wanted[key, partition.partition] = Wanted(name, topic_id, partition)
-    return wanted
-
-
-def _update(session: FetchSession, body: FetchRequest) -> None:
-    for key, named in _wanted(body, by_id=session.by_id).items():
-        known = session.wanted.get(key)
-        if known is None:
-            session.wanted[key] = named
-        else:
-            known.request = named.request
-    for topic in body.forgotten_topics_data:
-        for index in topic.partitions:
-            session.wanted.pop((topic.topic_id if session.by_id else topic.topic, index), None)
+        name, topic_id = (None, topic.topic_id) if by_id else (topic.topic, ZERO_UUID)
+        for position in topic.partitions:
+            key: Key = topic_id if by_id else topic.topic, position.partition
+            if key in partitions:
+                partitions[key].request = position
+            else:
+                partitions[key] = Wanted(name, topic_id, position)
+    return partitions

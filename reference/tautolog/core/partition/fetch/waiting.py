@@ -5,10 +5,12 @@ from __future__ import annotations
 from collections.abc import Callable, Collection
 from typing import Generic, Protocol, TypeVar
 
-from tautolog.core.partition.partition import Partition, WaitingConsumer
+from tautolog.core.errors import require
+from tautolog.core.partition.partition import Partition
+from tautolog.core.partition.purgatory import WaitingConsumer
 from tautolog.core.runtime.node import Token
 from tautolog.core.runtime.runtime import Runtime
-from tautolog.core.runtime.timers import Timer
+from tautolog.core.runtime.timers import Timer, is_set
 
 
 class Limited(Protocol):
@@ -33,17 +35,24 @@ class WaitingFetch(Generic[F]):
     `committed` means the isolation level `read_committed`.
     """
 
-    __slots__ = ("_arrived", "_fetches", "_lacking", "_watched", "committed", "connection", "fetch", "timer", "token")
+    __slots__ = ("_arrived", "_completed", "_lacking", "_watched", "committed", "connection", "fetch", "timer", "token")
 
     def __init__(
-        self, fetches: WaitingFetches[F], fetch: F, connection: int, token: Token, lacking: int, *, committed: bool
+        self,
+        completed: Callable[[WaitingFetch[F]], None],
+        fetch: F,
+        connection: int,
+        token: Token,
+        lacking: int,
+        *,
+        committed: bool,
     ) -> None:
         self.fetch = fetch
         self.connection = connection
         self.token = token
         self.committed = committed
         self.timer: Timer | None = None
-        self._fetches = fetches
+        self._completed = completed
         self._lacking = lacking
         self._arrived: dict[Partition, int] = {}
         self._watched: list[Watched] = []
@@ -64,7 +73,7 @@ class WaitingFetch(Generic[F]):
     def complete(self) -> None:
         """Stop waiting and send the answer."""
         self.drop()
-        self._fetches.complete(self)
+        self._completed(self)
 
     def drop(self) -> None:
         """Stop waiting."""
@@ -89,12 +98,12 @@ class WaitingFetches(Generic[F]):
         self, fetch: F, connection: int, token: Token, *, lacking: int, committed: bool, deadline_ms: int
     ) -> WaitingFetch[F]:
         """Let a fetch wait for `lacking` bytes, until `deadline_ms`. The caller says which partitions can add them."""
-        waiting = WaitingFetch(self, fetch, connection, token, lacking, committed=committed)
+        waiting = WaitingFetch(self._complete, fetch, connection, token, lacking, committed=committed)
         waiting.timer = self._runtime.timers.at(deadline_ms, waiting.complete)
         self._waiting.setdefault(connection, {})[waiting] = None
         return waiting
 
-    def complete(self, waiting: WaitingFetch[F]) -> None:
+    def _complete(self, waiting: WaitingFetch[F]) -> None:
         """Answer a fetch that waited."""
         of_connection = self._waiting.get(waiting.connection, {})
         of_connection.pop(waiting, None)
@@ -106,3 +115,8 @@ class WaitingFetches(Generic[F]):
         """A connection has ended: remove its waiting fetches."""
         for waiting in self._waiting.pop(connection, {}):
             waiting.drop()
+
+    def check_invariants(self) -> None:
+        """No fetch waits for ever."""
+        for connection, fetches in self._waiting.items():
+            require(all(is_set(fetch.timer) for fetch in fetches), "a waiting fetch has a timeout", connection)

@@ -22,12 +22,15 @@ from typing import Final, cast
 
 from tautolog.common.steps import ENTRY, FILE, RECORD, bytes_cost
 from tautolog.core.configs.broker import BrokerConfig
-from tautolog.core.configs.definitions import Source
-from tautolog.core.errors import InvariantBroken
+from tautolog.core.errors import IllegalChange, InvariantBroken, require
 from tautolog.core.metadata.publisher import Metadata
+from tautolog.core.partition.follower.leader_health import TIMEOUT, LeaderHealth
+from tautolog.core.partition.follower.session import FetchStage, FetchState, SessionChanges
+from tautolog.core.partition.follower.throttling import ThrottledPartitions
 from tautolog.core.partition.losses.truncation_guard import TruncationGuard
 from tautolog.core.partition.partition import Partition
 from tautolog.core.partition.throttles import Throttle
+from tautolog.core.partition.tiered_epochs import continues_remote
 from tautolog.core.remote.backpressure import Backpressure
 from tautolog.core.replication import truncation
 from tautolog.core.runtime.node import CONTROLLERS, Durable, Failure, FailureKind, Outcome
@@ -57,18 +60,8 @@ CHANGES = Part.REPLICATION
 
 FETCH: Final = api_keys.FETCH, (17, 18)
 CHANNEL: Final = "replication"
-ANSWER_MS: Final = 2500
-"""Unless `replica.socket.timeout.ms` is set, a fetch is repeated on a new connection after its maximal wait and this time without a byte.
-
-A dead connection would delay all commits. If the leader is only slow, the next fetch waits for the default of that config.
-"""
-TIMEOUT: Final = "replica.socket.timeout.ms"
-WARN_MS: Final = 10_000, 60_000
-"""The time without progress until the first warning, and the time between two warnings."""
 RETRY_MS: Final = 20
 """The pause before the next request, if the leader did not answer, refused the last one, or does not lead the partition yet."""
-GONE_MS: Final = 2000
-"""How long a leader counts as gone after its connection has ended. Usually the controller chooses another one earlier."""
 
 
 class Fetcher:
@@ -84,7 +77,7 @@ class Fetcher:
         config: BrokerConfig,
         throttle: Throttle,
         restart: Callable[[Partition, int], None],
-        shortening: TruncationGuard,
+        guard: TruncationGuard,
         *,
         backpressure: Backpressure | None,
         node_id: int,
@@ -95,151 +88,79 @@ class Fetcher:
         self._config = config
         self._node_id = node_id
         self._leader_id = leader_id
-        self._partitions: dict[TopicIdPartition, Partition] = {}
-        self._changed: dict[TopicIdPartition, None] = {}
-        self._forgotten: dict[TopicIdPartition, None] = {}
-        self._trusted: set[TopicIdPartition] = set()
-        """The partitions whose logs are not compared with the leader's. It is empty unless a protection is switched off."""
-        self._asked: dict[TopicIdPartition, tuple[int, int]] = {}
-        """The leader epoch and the offset of the last request for each partition."""
-        self._failing: set[TopicIdPartition] = set()
-        """The partitions whose last append has failed. Only the first failure is logged."""
-        self._throttle = throttle
         self._backpressure = backpressure
         self._restart = restart
-        self._shortening = shortening
-        self._lagging: dict[TopicIdPartition, None] = {}
-        """The partitions that may lack committed records. The one that got records last is at the end, so they take turns."""
-        self._held: dict[TopicIdPartition, None] = {}
-        """The partitions that wait for the throttle."""
-        self._arriving: set[TopicIdPartition] = set()
-        """The replicas that a move adds, until they have reached the leader's high watermark."""
-        self._syncing: dict[TopicIdPartition, Action] = {}
-        """The partitions in `_arriving` that wait for a sync, each with the action that fetches the partition again."""
-        self._looks_later = False
-        self._has_turn = False
-        """Whether the next fetch ignores the throttle. Otherwise the fetcher of another leader could always be first."""
-        self._session_epoch = 0
-        self._busy = self._patient = False
-        self._exact = any(TIMEOUT in layer for source, layer in config.all_layers() if source is not Source.DEFAULT)
-        self._quick_ms = self._warn_ms = 0
-        self._stuck: dict[TopicIdPartition | None, int] = {}
-        """The time of the first failure in a row, for each partition and for the whole fetch (None)."""
-        self._ended_ms: int | None = None
-
-    @property
-    def gone(self) -> bool:
-        """Whether the leader's connection has just ended, so that probably its process has ended, too."""
-        return self._ended_ms is not None and self._runtime.now.monotonic_ms < self._ended_ms + GONE_MS
+        self._guard = guard
+        self.followed: dict[TopicIdPartition, FetchState] = {}
+        self.health = LeaderHealth(runtime, config, leader_id)
+        self._session = SessionChanges()
+        self._throttled = ThrottledPartitions(runtime, throttle, self.followed, self._session, self._start)
+        self._in_flight = False
+        """True from the decision to fetch until the response is applied. So there is never a second fetch."""
 
     def follow(self, partition: Partition, *, compares: bool = True) -> None:
-        """Start to copy a partition. `compares` says that the logs may be different, so the leader must compare them."""
-        key = partition.topic_id, partition.index
-        self._trusted.discard(key)
+        """Start to replicate a partition. With `compares`, the leader first checks its log for divergence."""
+        require(partition.leader == self._leader_id, "a follower fetches from its leader", partition, self._leader_id)
         if Protection.KIP_101_TRUNCATE_BY_EPOCH in self._runtime.without:
             compares = False
-        if not compares:
-            self._trusted.add(key)
-        self._partitions[key] = partition
-        self._lagging[key] = None
-        self._changed[key] = None
-        self._forgotten.pop(key, None)
-        self._ended_ms = None  # the controller has just chosen this leader
+        key = partition.topic_id, partition.index
+        state = self.followed[key] = FetchState(partition, sends_last_epoch=compares)
+        self._throttled.lagging[key] = None
+        self._session.add(key)
+        self.health.disconnected_ms = None  # the controller has just elected this leader
         topic = self._metadata.image.by_id.get(partition.topic_id)
-        moves_here = topic is not None and self._node_id in topic.partitions[partition.index].adding
-        if moves_here and self._node_id not in partition.isr and not partition.log.integrity.watch.syncs_always:
-            self._arriving.add(key)
-            self._sync_copy(partition)  # it may have caught up with the last leader, or in the last process
+        is_added = topic is not None and self._node_id in topic.partitions[partition.index].adding
+        if is_added and self._node_id not in partition.isr and not partition.log.integrity.watch.syncs_always:
+            state.stage = FetchStage.CATCHING_UP
+            self._sync_copy(key, state)  # it may have caught up with the previous leader, or before a restart
         self._start()
 
-    def _sync_copy(self, partition: Partition) -> None:
-        """Name no position in this partition until its log is durable."""
-        key, again = (partition.topic_id, partition.index), self._next_fetch(partition)
-
-        def durable() -> None:
-            if self._syncing.get(key) is again:  # else the partition has left meanwhile
-                del self._syncing[key]
-                again()
-
-        if partition.log.start_offset < partition.log.end_offset:
-            self._syncing[key], self._forgotten[key] = again, None
-            self._runtime.when_durable(durable, Durable.DATA)
-
     def leave(self, partition: Partition) -> None:
-        """Stop copying a partition."""
+        """Stop replicating a partition."""
         key = partition.topic_id, partition.index
-        if self._partitions.pop(key, None) is not None:
-            self._asked.pop(key, None)
-            self._stuck.pop(key, None)
-            if not self._partitions:
-                self._stuck.clear()
-            self._failing.discard(key)
-            self._arriving.discard(key)
-            self._syncing.pop(key, None)
-            self._lagging.pop(key, None)
-            self._held.pop(key, None)
-            self._changed.pop(key, None)
-            self._forgotten[key] = None
+        if self.followed.pop(key, None) is not None:
+            self._session.remove(key)
+            self._throttled.forget(key)
+            self.health.stalled_since_ms.pop(key, None)
+            if not self.followed:
+                self.health.stalled_since_ms.clear()
 
     def resume(self, partition: Partition) -> None:
-        """Copy a partition again if it waits for the throttle."""
-        key = partition.topic_id, partition.index
-        if key in self._held:
-            del self._held[key]
-            self._forgotten.pop(key, None)
-            self._lagging[key] = self._changed[key] = None
-            self._start()
+        """The replica has joined the ISR, so it no longer waits for the throttle."""
+        self._throttled.resume((partition.topic_id, partition.index))
 
-    def _hold_back(self) -> None:
-        """Take the partitions that must wait for the throttle out of the session."""
-        if not self._has_turn and self._throttle.wait_ms():
-            for key in [key for key in self._lagging if self._is_throttled(self._partitions[key])]:
-                del self._lagging[key]
-                self._held[key] = self._forgotten[key] = None
-        if self._held:
-            self._changed = {key: None for key in self._changed if key not in self._held}
-            self._look_later()
+    def is_paused(self, key: TopicIdPartition) -> bool:
+        """Whether a partition is left out of the fetches because it waits for the throttle, or for the sync of a new copy."""
+        return key in self._throttled.held or (key in self.followed and self.followed[key].stage is FetchStage.SYNCING)
 
-    def _is_throttled(self, partition: Partition) -> bool:
-        return self._node_id not in partition.isr and self._throttle.covers(partition)
-
-    def _look_later(self) -> None:
-        if self._held and not self._looks_later:
-            self._looks_later = True
-            self._runtime.after(self._throttle.wait_ms(), self._look_at_held)
-
-    def _look_at_held(self) -> None:
-        self._looks_later = False
-        has_room = not self._throttle.wait_ms()
-        self._has_turn = self._has_turn or (has_room and bool(self._held))
-        for partition in [self._partitions[key] for key in self._held]:
-            if has_room or not self._is_throttled(partition):
-                self.resume(partition)
-        self._look_later()
+    # the request
 
     def _start(self) -> None:
         """Fetch now, or after the current fetch."""
-        if not self._busy and self._partitions:
-            self._busy = True
+        if not self._in_flight and self.followed:
+            self._in_flight = True
             self._runtime.when_durable(self._fetch, Durable.NOTHING)
 
     def _fetch(self) -> None:
+        if not self._in_flight:
+            raise IllegalChange("a fetch has bypassed `_start`", "a follower has one fetch in flight")
+        session = self._session
         leader = self._metadata.image.brokers.get(self._leader_id)
         own = self._metadata.image.brokers.get(self._node_id)
         address = None if leader is None else leader.endpoint(CONTROLLERS)
-        if not self._partitions or address is None or own is None:
-            self._busy = False
-            if self._partitions:
+        if not self.followed or address is None or own is None:
+            self._in_flight = False
+            if self.followed:
                 self._runtime.after(RETRY_MS, self._start)
             return
-        if self._session_epoch == 0:
-            self._changed = dict.fromkeys(self._partitions)
-            self._forgotten.clear()
-        self._hold_back()
-        for key in self._changed:
-            if self._partitions[key].flushing:
+        if session.epoch == 0:
+            session.changed = dict.fromkeys(self.followed)
+            session.forgotten.clear()
+        self._throttled.hold_back()
+        for key in session.changed:
+            if self.followed[key].partition.flushing:
                 # The offset of a fetch tells the leader that these records are safe (`flushes`).
-                self._runtime.sync_folder(self._partitions[key].log.folder, self._fetch)
+                self._runtime.sync_folder(self.followed[key].partition.log.folder, self._fetch)
                 return
         timeout_ms = self._config.get_int(TIMEOUT)
         wait_ms = min(self._config.get_int("replica.fetch.wait.max.ms"), max(timeout_ms // 2, 1))
@@ -248,167 +169,196 @@ class Fetcher:
             max_wait_ms=wait_ms,
             min_bytes=1,
             max_bytes=self._config.get_int("replica.fetch.response.max.bytes"),
-            session_id=1 if self._session_epoch else 0,
-            session_epoch=self._session_epoch,
+            session_id=1 if session.epoch else 0,
+            session_epoch=session.epoch,
             topics=self._positions(),
-            forgotten_topics_data=[ForgottenTopic("", topic_id, [index]) for topic_id, index in self._forgotten],
+            forgotten_topics_data=[ForgottenTopic("", topic_id, [index]) for topic_id, index in session.forgotten],
         )
-        self._changed, self._forgotten, self._has_turn = {}, {}, False
-        self._quick_ms = self._runtime.now.monotonic_ms + wait_ms + ANSWER_MS // 2
-        if not (self._patient or self._exact):
-            timeout_ms = min(timeout_ms, wait_ms + ANSWER_MS)
+        session.changed, session.forgotten, self._throttled.has_turn = {}, {}, False
+        timeout_ms = self.health.start_fetch(wait_ms, timeout_ms)
         self._runtime.call(address, CHANNEL, *FETCH, body, self._fetched, timeout_ms=timeout_ms)
 
     def _positions(self) -> list[FetchTopic]:
         """Return the position in each partition that has changed."""
         topics: dict[bytes, list[FetchPartition]] = {}
         limit = self._config.get_int("replica.fetch.max.bytes")
-        for key in self._changed:
-            topic_id, index = key
-            partition = self._partitions[key]
-            if key in self._syncing:
+        for key in self._session.changed:
+            state = self.followed[key]
+            partition, log = state.partition, state.partition.log
+            if state.stage is FetchStage.SYNCING:
                 continue
             if partition.truncating:
-                self._later(partition, RETRY_MS)
+                self._retry_after(partition, RETRY_MS)
                 continue
-            log = partition.log
-            self._asked[key] = partition.leader_epoch, log.end_offset
-            wanted = FetchPartition(
-                index,
-                partition.leader_epoch,
-                log.end_offset,
-                log.epochs.epoch_at(log.end_offset - 1) if key not in self._trusted and log.end_offset else -1,
-                log.start_offset,
-                limit,
-            )
-            topics.setdefault(topic_id, []).append(wanted)
-        return [FetchTopic("", topic_id, partitions) for topic_id, partitions in topics.items()]
+            leader_epoch, offset = state.requested = partition.leader_epoch, log.end_offset
+            last_epoch = log.epochs.epoch_at(offset - 1) if state.sends_last_epoch and offset else -1
+            position = FetchPartition(partition.index, leader_epoch, offset, last_epoch, log.start_offset, limit)
+            topics.setdefault(partition.topic_id, []).append(position)
+        return [FetchTopic("", topic_id, positions) for topic_id, positions in topics.items()]
+
+    # the response
 
     def _fetched(self, outcome: Outcome) -> None:
         if isinstance(outcome, Failure):
-            self._session_epoch = 0
-            self._busy = False
-            self._patient = outcome.kind is FailureKind.TIMED_OUT
-            self._no_progress(None, outcome.text or outcome.kind.value)
-            if self._ended_ms is None and outcome.kind in {FailureKind.RESET, FailureKind.REFUSED}:
-                self._ended_ms = self._runtime.now.monotonic_ms
-            pause_ms = RETRY_MS * (1 + len(self._partitions) // 200)  # each attempt names all partitions
-            self._runtime.after(0 if outcome.kind is FailureKind.RESET else pause_ms, self._start)
+            self.health.failed(outcome)
+            pause_ms = RETRY_MS * (1 + len(self.followed) // 200)  # each attempt lists all partitions
+            self._new_session_after(0 if outcome.kind is FailureKind.RESET else pause_ms)
             return
-        self._ended_ms = None
-        answer = cast("FetchResponse", outcome.message)
-        if self._patient:
-            self._patient = self._runtime.now.monotonic_ms > self._quick_ms
-        if answer.error_code:
-            self._no_progress(None, f"error {answer.error_code}")
-            self._session_epoch = 0
-            self._busy = False
-            self._runtime.after(RETRY_MS, self._start)
+        response = cast("FetchResponse", outcome.message)
+        self.health.responded(response.error_code)
+        if response.error_code:
+            self._new_session_after(RETRY_MS)
             return
-        self._session_epoch += 1
-        self._stuck.pop(None, None)
-        self._take_all(
-            [((topic.topic_id, data.partition_index), data) for topic in answer.responses for data in topic.partitions]
-        )
-
-    def _take_all(self, parts: list[tuple[TopicIdPartition, PartitionData]]) -> None:
-        if self._runtime.slices.urgent.start("the replication", self._taking(parts)).running:
-            for _, data in parts:  # the server uses its buffer again after this step
+        self._session.epoch += 1
+        parts = [
+            ((topic.topic_id, data.partition_index), data) for topic in response.responses for data in topic.partitions
+        ]
+        if self._runtime.slices.urgent.start("the replication", self._applying(parts)).running:
+            for _, data in parts:  # the server reuses its buffer after this step
                 data.records = data.records and bytearray(data.records)
 
-    def _taking(self, parts: list[tuple[TopicIdPartition, PartitionData]]) -> Work:
+    def _new_session_after(self, delay_ms: int) -> None:
+        """Nobody knows which positions the leader has seen, so the next fetch sends all of them."""
+        self._session.epoch = 0
+        self._in_flight = False
+        self._runtime.after(delay_ms, self._start)
+
+    def _applying(self, parts: list[tuple[TopicIdPartition, PartitionData]]) -> Work:
         """Handle an answer, and fetch again. After each slice, a partition may be deleted, or have another leader."""
         cost = 0
         for key, data in parts:
             more = True
             while more:
                 yield cost  # before each part and not after the last one, because the next fetch acknowledges the records
-                partition = self._partitions.get(key)
+                state = self.followed.get(key)
                 # The controller may have changed the leader and chosen this one again while the answer was on its way.
-                if partition is None or self._asked.get(key) != (partition.leader_epoch, partition.log_end_offset):
+                if state is None or state.requested != (state.partition.leader_epoch, state.partition.log.end_offset):
                     cost = ENTRY
                     break
-                cost, more = self._take(partition, data)
+                cost, more = self._apply(state.partition, data)
         self._fetch()
 
-    def _take(self, partition: Partition, data: PartitionData) -> tuple[int, bool]:
+    def _apply(self, partition: Partition, data: PartitionData) -> tuple[int, bool]:
         """Handle the answer for one partition. Return the cost, and whether `data` has more records to append."""
         key = partition.topic_id, partition.index
+        state = self.followed[key]
         try:
             if data.error_code:
-                self._refused(partition, ErrorCode(data.error_code), data)
+                self._handle_error(partition, ErrorCode(data.error_code), data)
                 return RECORD, False
-            if self._stuck:
-                self._stuck.pop(key, None)
+            if self.health.stalled_since_ms:
+                self.health.stalled_since_ms.pop(key, None)
             if data.diverging_epoch.epoch >= 0:
-                self._diverges(partition, data)
+                self._truncate(state, data)
                 return 5 * FILE, False
-            if data.high_watermark < 0:  # the leader could not compare the logs (`Partition.check_follower`)
-                if self._shortening.disputes_epoch(partition, self._next_fetch(partition)):
+            if data.high_watermark < 0:  # the leader could not compare the logs (`check_follower`)
+                if self._guard.disputes_epoch(partition, self._next_fetch(partition)):
                     return RECORD, False
                 if data.log_start_offset == partition.log_end_offset:
-                    if not self._shortening.keeps_first(partition, self._next_fetch(partition)):
+                    if not self._guard.intercepts_restart(partition, self._next_fetch(partition)):
                         partition.discard(self._next_fetch(partition))
                     return 5 * FILE, False
             if Protection.KIP_320_FENCED_TRUNCATION in self._runtime.without:
-                self._trusted.add(key)  # one comparison in an epoch seemed enough
-            return self._copy(key, partition, data)
+                state.sends_last_epoch = False  # one comparison in an epoch seemed enough
+            return self._append(key, state, data)
         except (StorageError, RecordsError) as error:
-            if key not in self._failing:
-                self._failing.add(key)
+            if not state.append_failed:
+                state.append_failed = True
                 self._runtime.report("error", f"{partition.log.folder}: fetched records cannot be appended: {error}")
-            self._later(partition, self._config.get_int("replica.fetch.backoff.ms"))
+            self._retry_after(partition, self._config.get_int("replica.fetch.backoff.ms"))
         except (InvariantBroken, SyncFailed):
             raise
         except Exception as error:  # noqa: BLE001  # the other partitions of this answer continue
-            self._later(partition, self._config.get_int("replica.fetch.backoff.ms"))
+            self._retry_after(partition, self._config.get_int("replica.fetch.backoff.ms"))
             self._runtime.after(0, partial(self._runtime.recover, f"the replication of {partition.log.folder}", error))
         return FILE, False
 
-    def _diverges(self, partition: Partition, data: PartitionData) -> None:
-        """The leader lacks the last records of this log."""
-        log, without = partition.log, self._runtime.without
-        offset = truncation.common_end(log.epochs, log.end_offset, data.diverging_epoch, without)
-        if Protection.KIP_279_EPOCH_LOOKUP in without:
-            self._trusted.add((partition.topic_id, partition.index))  # one request seemed enough
-        self._runtime.reached.add(Situation.TRUNCATION)
-        self._shortening.diverges(partition, offset, data.high_watermark, self._next_fetch(partition))
-
-    def _copy(self, key: TopicIdPartition, partition: Partition, data: PartitionData) -> tuple[int, bool]:
-        """`_take` for a log that the leader's continues: append the records, and take over the high watermark and the start offset."""
-        log, cost, more = partition.log, RECORD, False
+    def _append(self, key: TopicIdPartition, state: FetchState, data: PartitionData) -> tuple[int, bool]:
+        """`_apply` for a log that the leader's continues: append the records, and take over the high watermark and the start offset."""
+        partition, log, throttled = state.partition, state.partition.log, self._throttled
+        cost, more = RECORD, False
         if data.records:
-            if self._waits_for_room(partition, data) or self._begins_earlier(partition, data):
+            if self._waits_for_room(partition, data) or self._starts_inside_batch(partition, data):
                 return 5 * FILE, False
-            if key in self._failing:  # a full disk needs the leader's deletions, also if the append fails again
+            if state.append_failed:  # a full disk needs the leader's deletions, also if the append fails again
                 partition.follow(data.high_watermark, data.log_start_offset)
             segments = len(log.segments)
             in_sync = log.end_offset >= data.high_watermark
             count, size = partition.append_fetched(data.records, self._runtime.now)
             if log.config.remote_storage_enable and self._backpressure is not None:
                 self._backpressure.appended((partition.topic, partition.index), size)
-            if self._throttle.covers(partition):
-                self._throttle.count(size, in_sync=in_sync)
+            if throttled.throttle.covers(partition):
+                throttled.throttle.count(size, in_sync=in_sync)
             cost += FILE // 2 + 2 * FILE * (len(log.segments) - segments) + RECORD * count + bytes_cost(size)
             if more := size < len(data.records):
                 data.records = memoryview(data.records)[size:]
-                self._asked[key] = partition.leader_epoch, log.end_offset
-            self._failing.discard(key)
-            self._changed[key] = None
+                state.requested = partition.leader_epoch, log.end_offset
+            state.append_failed = False
+            self._session.changed[key] = None
         # With all committed records, this replica may be in the ISR before its own metadata says so.
-        self._lagging.pop(key, None)
+        throttled.lagging.pop(key, None)
         if log.end_offset < data.high_watermark:
-            self._lagging[key] = None
-        elif key in self._arriving and not more:
-            self._arriving.remove(key)
-            self._sync_copy(partition)
+            throttled.lagging[key] = None
+        elif state.stage is FetchStage.CATCHING_UP and not more:
+            state.stage = FetchStage.FOLLOWING
+            self._sync_copy(key, state)
         start_offset = partition.log_start_offset
         log.leader_purged_to = data.last_stable_offset  # an older release sends -1
         partition.follow(data.high_watermark, data.log_start_offset)
         if partition.log_start_offset != start_offset:
-            self._changed[key] = None  # the leader may wait until the records are deleted here, too
+            self._session.changed[key] = None  # the leader may wait until the records are deleted here, too
             cost += 4 * FILE
         return cost, more
+
+    def _truncate(self, state: FetchState, data: PartitionData) -> None:
+        """The leader lacks the last records of this log."""
+        partition, log, without = state.partition, state.partition.log, self._runtime.without
+        offset = truncation.common_end(log.epochs, log.end_offset, data.diverging_epoch, without)
+        if Protection.KIP_279_EPOCH_LOOKUP in without:
+            state.sends_last_epoch = False  # one request seemed enough
+        self._runtime.reached.add(Situation.TRUNCATION)
+        fetch_again = self._next_fetch(partition)
+        if not self._guard.intercepts_truncation(partition, offset, data.high_watermark, fetch_again):
+            partition.truncate(offset, fetch_again)
+
+    def _handle_error(self, partition: Partition, error: ErrorCode, data: PartitionData) -> None:
+        log, out_of_range = partition.log, error is ErrorCode.OFFSET_OUT_OF_RANGE
+        behind = out_of_range and data.log_start_offset > log.end_offset
+        # If the log seems to continue the remote segments, the metadata of this broker does not have the last of them yet.
+        moved = error is ErrorCode.OFFSET_MOVED_TO_TIERED_STORAGE and not continues_remote(partition)
+        if (behind or moved) and self._guard.intercepts_restart(partition, self._next_fetch(partition)):
+            return
+        if out_of_range and not behind and 0 < log.start_offset == log.end_offset:
+            partition.restart_at(0, self._next_fetch(partition))  # this empty log begins behind the end of the leader's
+            return
+        if behind:
+            self._runtime.reached.add(Situation.BEHIND_LOG_START)
+            partition.log.restart_at(data.log_start_offset)  # the leader has deleted everything that is missing here
+            self._session.changed[partition.topic_id, partition.index] = None
+            return
+        reason = f"{error.name} for {partition.log.folder} at offset {partition.log.end_offset}"
+        self.health.stalled((partition.topic_id, partition.index), reason)
+        if moved:
+            self._restart(partition, data.log_start_offset)
+            self._retry_after(partition, self._config.get_int("replica.fetch.backoff.ms"))
+        else:
+            self._retry_after(partition, RETRY_MS)
+
+    # rare reasons to pause a partition
+
+    def _sync_copy(self, key: TopicIdPartition, state: FetchState) -> None:
+        """Send no position for a new replica until its log is durable (`FetchStage`)."""
+        log, next_stage, fetch_again = state.partition.log, state.stage, self._next_fetch(state.partition)
+        require(next_stage is not FetchStage.SYNCING, "a new replica waits for one sync at a time", state.partition)
+
+        def durable() -> None:
+            if self.followed.get(key) is state:  # else the partition has left meanwhile
+                state.stage = next_stage
+                fetch_again()
+
+        if log.start_offset < log.end_offset:
+            state.stage, self._session.forgotten[key] = FetchStage.SYNCING, None
+            self._runtime.when_durable(durable, Durable.DATA)
 
     def _waits_for_room(self, partition: Partition, data: PartitionData) -> bool:
         """Whether records that wait for their upload have almost filled the disk. Then the partition leaves the session for a while."""
@@ -420,12 +370,11 @@ class Fetcher:
         ):
             return False
         partition.follow(data.high_watermark, data.log_start_offset)  # only committed segments can leave the disk
-        self._changed.pop(key, None)
-        self._forgotten[key] = None
-        self._later(partition, self._config.get_int("replica.fetch.backoff.ms"))
+        self._session.remove(key)
+        self._retry_after(partition, self._config.get_int("replica.fetch.backoff.ms"))
         return True
 
-    def _begins_earlier(self, partition: Partition, data: PartitionData) -> bool:
+    def _starts_inside_batch(self, partition: Partition, data: PartitionData) -> bool:
         """Whether this log is empty and the first batch begins before it.
 
         This happens if DeleteRecords has moved the leader's start offset into a batch. Then the log restarts at the begin of the
@@ -440,58 +389,36 @@ class Fetcher:
             return False
 
         def take() -> None:
-            if self._copies(partition, leader_epoch) and log.end_offset == base_offset:
-                self._take(partition, data)
+            if self._still_follows(partition, leader_epoch) and log.end_offset == base_offset:
+                self._apply(partition, data)
                 self._start()
 
         log.restart_at(base_offset, take)
         return True
 
-    def _refused(self, partition: Partition, error: ErrorCode, data: PartitionData) -> None:
-        log, out_of_range = partition.log, error is ErrorCode.OFFSET_OUT_OF_RANGE
-        behind = out_of_range and data.log_start_offset > log.end_offset
-        # If the log seems to continue the remote segments, the metadata of this broker does not have the last of them yet.
-        moved = error is ErrorCode.OFFSET_MOVED_TO_TIERED_STORAGE and not partition.continues_remote()
-        if (behind or moved) and self._shortening.keeps_first(partition, self._next_fetch(partition)):
-            return
-        if out_of_range and not behind and 0 < log.start_offset == log.end_offset:
-            partition.restart_at(0, self._next_fetch(partition))  # this empty log begins behind the end of the leader's
-            return
-        if behind:
-            self._runtime.reached.add(Situation.BEHIND_LOG_START)
-            partition.log.restart_at(data.log_start_offset)  # the leader has deleted everything that is missing here
-            self._changed[partition.topic_id, partition.index] = None
-            return
-        reason = f"{error.name} for {partition.log.folder} at offset {partition.log.end_offset}"
-        self._no_progress((partition.topic_id, partition.index), reason)
-        if moved:
-            self._restart(partition, data.log_start_offset)
-            self._later(partition, self._config.get_int("replica.fetch.backoff.ms"))
-        else:
-            self._later(partition, RETRY_MS)
+    # retries
 
-    def _no_progress(self, key: TopicIdPartition | None, reason: str) -> None:
-        """Warn if the fetches, or those of one partition, have failed for some time."""
-        now_ms = self._runtime.now.monotonic_ms
-        stuck_ms = now_ms - self._stuck.setdefault(key, now_ms)
-        if stuck_ms >= WARN_MS[0] and now_ms >= self._warn_ms:
-            self._warn_ms = now_ms + WARN_MS[1]
-            text = f"replication from broker {self._leader_id} has made no progress for {stuck_ms // 1000} s"
-            self._runtime.report("warning", f"{text}: {reason}")
-
-    def _later(self, partition: Partition, delay_ms: int) -> None:
+    def _retry_after(self, partition: Partition, delay_ms: int) -> None:
         """Fetch a partition again after a pause, if the leader epoch is still the same."""
         self._runtime.after(delay_ms, self._next_fetch(partition))
 
     def _next_fetch(self, partition: Partition) -> Action:
-        return partial(self._again, partition, partition.leader_epoch)
+        return partial(self._fetch_again, partition, partition.leader_epoch)
 
-    def _again(self, partition: Partition, leader_epoch: int) -> None:
-        if self._copies(partition, leader_epoch):
-            self._changed[partition.topic_id, partition.index] = None
+    def _fetch_again(self, partition: Partition, leader_epoch: int) -> None:
+        if self._still_follows(partition, leader_epoch):
+            self._session.changed[partition.topic_id, partition.index] = None
             self._start()
 
-    def _copies(self, partition: Partition, leader_epoch: int) -> bool:
+    def _still_follows(self, partition: Partition, leader_epoch: int) -> bool:
         """Whether this broker still has the partition, and still follows in this leader epoch."""
-        key = partition.topic_id, partition.index
-        return self._partitions.get(key) is partition and partition.leader_epoch == leader_epoch
+        state = self.followed.get((partition.topic_id, partition.index))
+        return state is not None and state.partition is partition and partition.leader_epoch == leader_epoch
+
+    def check_invariants(self) -> None:
+        """Nothing remains of a partition that has left, or of an earlier leader epoch."""
+        require(self._session.changed.keys() <= self.followed.keys(), "a fetch lists only followed partitions")
+        for state in self.followed.values():
+            is_current = state.requested is None or state.requested[0] == state.partition.leader_epoch
+            require(is_current, "a request of an earlier leader epoch is forgotten", state.partition, state.requested)
+        self._throttled.check_invariants()

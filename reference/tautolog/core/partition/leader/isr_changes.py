@@ -24,6 +24,7 @@ from typing import Final, cast
 from tautolog.common.steps import RECORD
 from tautolog.core.channel import ControllerChannel
 from tautolog.core.configs.broker import BrokerConfig
+from tautolog.core.errors import require
 from tautolog.core.metadata import disks, image
 from tautolog.core.metadata.publisher import Metadata
 from tautolog.core.partition.partition import Partition
@@ -198,3 +199,7 @@ class IsrChanges:
         """Repeat a proposal, unless the metadata already has another state."""
         if partition.partition_epoch == partition_epoch:
             self._send_soon(partition)
+
+    def check_invariants(self) -> None:
+        """A proposal that is never sent would block all later changes of its ISR."""
+        require(self._busy or not self._proposed, "an unsent proposal waits only for a request in flight")

@@ -11,7 +11,8 @@ from collections.abc import Callable
 from functools import partial
 from typing import Final
 
-from tautolog.core.partition.partition import Committed, Partition, ReplicaFollower
+from tautolog.core.partition.partition import Partition, ReplicaFollower
+from tautolog.core.partition.purgatory import Committed
 from tautolog.core.runtime.runtime import Runtime
 from tautolog.protocol.errors import ErrorCode
 

@@ -17,7 +17,7 @@ from __future__ import annotations
 from collections.abc import Callable
 from copy import copy
 from functools import partial
-from typing import Final, cast
+from typing import Final, NamedTuple, cast
 
 import attrs
 
@@ -33,7 +33,6 @@ from tautolog.core.metadata.image import PartitionImage, RegisteredBroker, Topic
 from tautolog.core.metadata.publisher import Metadata
 from tautolog.core.partition.losses.manifest_writer import may_be_acknowledged
 from tautolog.core.partition.losses.set_aside_store import SetAsideStore
-from tautolog.core.partition.partition import Partition, ReturnedLog
 from tautolog.core.partition.storage.folders import Folders
 from tautolog.core.runtime.node import CONTROLLERS, Answer, Durable, Outcome
 from tautolog.core.runtime.ports import StorageError
@@ -72,6 +71,17 @@ class _Log:
     unsynced_in: int = -1
     """The broker epoch of a leader that has these records, but is of an older release and cannot say that they are
     synced. It is not asked again in this epoch."""
+
+
+class ReturnedLog(NamedTuple):
+    """The records with which a replica joins a partition. It may have been moved away, and the others may have lost them since."""
+
+    end: tuple[int, int]
+    """The last epoch, and the end offset."""
+    lacked_from: int
+    """The offset from which a leader has said that it lacks the records, or the end offset if no leader has said so."""
+    acknowledged: bool
+    """Whether there is a sign that the records which the leader lacks may have been acknowledged."""
 
 
 class FormerReplicas:
@@ -125,16 +135,16 @@ class FormerReplicas:
             self.undecided.pop(folder, None)
             self._records.entries.pop(folder, None)
 
-    def opened(self, partition: Partition, state: PartitionImage) -> None:
+    def returned_log(self, log: Log, state: PartitionImage) -> ReturnedLog | None:
         """Keep the doubt about a folder that is moved back, because the metadata has none about a partition with one replica."""
-        log = partition.log
         joins_only_replica = self._node_id in state.adding and len(state.replicas) - len(state.adding) == 1
         joins_only_replica = joins_only_replica and state.leader not in state.adding  # else the move has had a failover
         lacked_from = self._lacked.pop(log.folder, log.end_offset)
         lacked = lacked_from < log.end_offset
         if (lacked or self._node_id in state.adding) and log.start_offset < log.end_offset:
             end = log.epochs.epoch_at(log.end_offset - 1), log.end_offset
-            partition.returned_with = ReturnedLog(end, lacked_from, acknowledged=lacked or joins_only_replica)
+            return ReturnedLog(end, lacked_from, acknowledged=lacked or joins_only_replica)
+        return None
 
     def _delete(self, folder: str) -> None:
         self._lacked.pop(folder, None)

@@ -55,6 +55,17 @@ def has_loss(log: Log, partition: Partition | PartitionImage, node_id: int) -> b
     return _lost_end(log, partition, node_id) > log.end_offset or _is_cut(log, partition)
 
 
+def would_repeat_offsets(log: Log, state: PartitionImage) -> bool:
+    """The followers would not notice it if other records got the same offsets in the same epoch."""
+    note = log.noted
+    return note.written_epoch == state.leader_epoch and log.end_offset < note.written_end
+
+
+def elects_by_logs(metadata: Metadata) -> bool:
+    """Whether all brokers run a release that reports its logs."""
+    return not data_version.older_than(metadata.image, SINCE_VERSION)
+
+
 def _lost_end(log: Log, partition: Partition | PartitionImage, node_id: int) -> int:
     """The offset below which this log has had the records, by the manifest or the metadata. Those that are set aside are not lost."""
     synced_end = _synced_end(partition, node_id)
@@ -84,6 +95,8 @@ class LogReports:
         self._unsent: dict[Partition, int] = {}
         self._with_losses: dict[Partition, None] = {}
         """The partitions that this broker leads, and that have continued without their most complete replica."""
+        self._lost_in_epoch: dict[Partition, int] = {}
+        """The logs that were opened with a loss that the controller may not know of, each with the leader epoch at that time."""
         self._told = -1, -1
         """The epoch of the controller that has the reports, and the broker epoch in which it has got them."""
         self._busy = self._refused = False
@@ -93,7 +106,7 @@ class LogReports:
     @property
     def possible(self) -> bool:
         """Whether the cluster elects by the logs. It does not while a broker has an earlier release."""
-        return not data_version.older_than(self._metadata.image, SINCE_VERSION)
+        return elects_by_logs(self._metadata)
 
     @property
     def pending(self) -> bool:
@@ -107,14 +120,29 @@ class LogReports:
         only replica. In both cases the controller may count the replica as in sync before `state` shows it.
         """
         electable = again or self._node_id in state.isr or state.replicas == [self._node_id]
-        partition.lost_in_epoch = state.leader_epoch if electable and self._has_loss(log, state) else None
-        return partition.lost_in_epoch is not None
+        self.forget_loss(partition)
+        if electable and self._has_loss(log, state):
+            self._lost_in_epoch[partition] = state.leader_epoch
+        return partition in self._lost_in_epoch
+
+    def forget_loss(self, partition: Partition) -> None:
+        """The loss that `opened` has found no longer bars this replica from leading, or the partition is closed."""
+        self._lost_in_epoch.pop(partition, None)
 
     def permitted(self, partition: Partition, state: PartitionImage) -> PartitionImage:
+        """Return `state`, but without a leader if this replica would assign the offsets of lost records again. It then reports its log."""
+        is_barred = self._has_unhandled_loss(partition, state) and state.leader == self._node_id
+        if is_barred or would_repeat_offsets(
+            partition.log, state
+        ):  # the latter even if the controller takes no reports
+            return attrs.evolve(state, leader=NO_LEADER, isr=[])
+        return state
+
+    def _has_unhandled_loss(self, partition: Partition, state: PartitionImage) -> bool:
         """Return the state that a partition may take. With such a loss it reports its log, and does not give these offsets out again."""
-        log, epoch = partition.log, partition.lost_in_epoch
+        log, epoch = partition.log, self._lost_in_epoch.get(partition)
         if epoch is None:
-            return state
+            return False
         compared = any(one.leader_epoch > epoch for one in state.doubts.elections)
         # A later leader was elected in spite of the known loss, and takes this replica in sync only with all committed records.
         replaced = (
@@ -124,9 +152,9 @@ class LogReports:
             and self._node_id not in state.isr
         )
         if compared or replaced or not self._has_loss(log, state):
-            partition.lost_in_epoch = None
-            return state
-        return attrs.evolve(state, leader=NO_LEADER, isr=[]) if state.leader == self._node_id else state
+            self.forget_loss(partition)
+            return False
+        return True
 
     def _has_loss(self, log: Log, state: PartitionImage) -> bool:
         return has_loss(log, state, self._node_id) and self.possible
@@ -134,7 +162,7 @@ class LogReports:
     def placed(self, partition: Partition) -> None:
         """A partition has a new state."""
         log = partition.log
-        if partition.lost_in_epoch is not None:
+        if partition in self._lost_in_epoch:
             partition.was_in_sync = False
         # Until the metadata has the new end of an only replica, the records that are set aside explain its former one.
         elif self._node_id in partition.isr and (
@@ -209,7 +237,7 @@ class LogReports:
         self._refused = not isinstance(outcome, Answer) and outcome.kind is FailureKind.UNSUPPORTED
         if self._refused:
             for partition in sent:
-                partition.lost_in_epoch = None
+                self.forget_loss(partition)
         answer = cast("ReportLogsResponse", outcome.message) if isinstance(outcome, Answer) else None
         if answer is None or answer.error_code:
             self._send_after(AGAIN_MS)

@@ -20,9 +20,8 @@ from tautolog.core.log.corruption import aside
 from tautolog.core.log.corruption.aside import SetAsideRecords
 from tautolog.core.log.log import Log
 from tautolog.core.log.segments.scan import PIECE
-from tautolog.core.metadata import data_version
-from tautolog.core.metadata.doubts import SINCE_VERSION
 from tautolog.core.metadata.publisher import Metadata
+from tautolog.core.partition.losses.log_reports import elects_by_logs
 from tautolog.core.partition.partition import Partition
 from tautolog.core.partition.storage.folders import Folders
 from tautolog.core.runtime.node import Durable
@@ -220,7 +219,7 @@ class SetAsideStore:
                 self._folders.delete(entry.folder)
 
         # No other replica sends them again, or the metadata would not show that.
-        if len(partition.replicas) == 1 or data_version.older_than(self._metadata.image, SINCE_VERSION):
+        if len(partition.replicas) == 1 or not elects_by_logs(self._metadata):
             self._revise(entry.folder, differs=True)
         elif partition.node_id in partition.isr and entry.folder not in self._rated:
             yield from self._rating(entry, partition)

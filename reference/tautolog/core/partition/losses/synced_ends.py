@@ -18,10 +18,8 @@ from typing import Final, cast
 from tautolog.common.steps import ENTRY
 from tautolog.core.channel import ControllerChannel
 from tautolog.core.configs.broker import BrokerConfig
-from tautolog.core.metadata import data_version
-from tautolog.core.metadata.doubts import SINCE_VERSION
 from tautolog.core.metadata.publisher import Metadata
-from tautolog.core.partition.losses.log_reports import AT_ONCE, REPORT_LOGS
+from tautolog.core.partition.losses.log_reports import AT_ONCE, REPORT_LOGS, elects_by_logs
 from tautolog.core.partition.partition import Partition
 from tautolog.core.runtime.node import Answer, Durable, Outcome
 from tautolog.core.runtime.runtime import Runtime
@@ -98,7 +96,7 @@ class SyncedEnds:
                 offsets = log.start_offset, log.high_watermark, log.end_offset
                 logs.append(ReportedLog(one.topic_id, one.index, one.leader_epoch, *offsets, [], one.was_in_sync, 0))
             yield ENTRY
-        if logs and not data_version.older_than(self._metadata.image, SINCE_VERSION):
+        if logs and elects_by_logs(self._metadata):
             self._runtime.when_durable(partial(self._send, number, logs, then), Durable.DATA)
         else:
             then()

@@ -21,10 +21,11 @@ from typing import Final
 from tautolog.core.log.corruption.aside import Reason
 from tautolog.core.log.epochs import NO_EPOCH
 from tautolog.core.metadata.publisher import Metadata
+from tautolog.core.partition.losses.former_replicas import ReturnedLog
 from tautolog.core.partition.losses.log_reports import LogReports
 from tautolog.core.partition.losses.manifest_writer import may_be_acknowledged
 from tautolog.core.partition.losses.set_aside_truncation import truncate_and_set_aside
-from tautolog.core.partition.partition import Partition, ReturnedLog
+from tautolog.core.partition.partition import Partition
 from tautolog.core.replication import truncation
 from tautolog.core.runtime.protections import Protection
 from tautolog.core.runtime.runtime import Runtime
@@ -41,19 +42,21 @@ class TruncationGuard:
         self._runtime = runtime
         self._metadata = metadata
         self._reports = reports
+        self.returned_logs: dict[Partition, ReturnedLog] = {}
+        """The open partitions that a reassignment has brought back to this broker with their old records."""
 
-    def diverges(self, partition: Partition, offset: int, leader_committed: int, again: Action) -> None:
+    def intercepts_truncation(self, partition: Partition, offset: int, leader_committed: int, again: Action) -> bool:
         """The leader lacks the records from `offset` on, and has the high watermark `leader_committed`. `again` fetches again."""
         log = partition.log
         end = _last_epoch(partition), log.end_offset
         doubtful = truncation.may_be_committed(max(offset, log.start_offset), end, log.high_watermark, partition.doubts)
-        returned = _returned(partition)
+        returned = self._returned(partition)
         if Protection.FOLLOWER_KEEPS_COMMITTED in self._runtime.without:
             doubtful, returned = False, None
         if returned is not None and not doubtful:
             self._cut_returned(partition, returned, offset, again)
         elif not doubtful:
-            partition.truncate(offset, again)
+            return False
         elif (why := self._why_leader_wins(partition, offset, leader_committed)) is not None:
             # A replica that was known to be behind, with records older than the winner's, most likely has the tail of a former leader.
             elections = partition.doubts.passed_over(*end)
@@ -61,6 +64,7 @@ class TruncationGuard:
             self._cut(partition, offset, why, again, was_behind=behind)
         else:
             self._dispute(partition, again)
+        return True
 
     def _cut_returned(self, partition: Partition, returned: ReturnedLog, offset: int, again: Action) -> None:
         why = f"the replica was moved away, but leader {partition.leader} lacks them"
@@ -103,7 +107,7 @@ class TruncationGuard:
             why = "lacks them, and a broker is too old for a comparison"
         return None if why is None else f"leader {partition.leader} {why}"
 
-    def keeps_first(self, partition: Partition, again: Action) -> bool:
+    def intercepts_restart(self, partition: Partition, again: Action) -> bool:
         """The log is about to begin again behind its end. Return whether it sets records aside first; `again` then fetches again.
 
         The leader has deleted all that they could be compared with. Those that it has had are deleted on purpose.
@@ -111,7 +115,7 @@ class TruncationGuard:
         log = partition.log
         end = _last_epoch(partition), log.end_offset
         lacking = [election for election in partition.doubts.elections if election.lacked(*end)]
-        returned = _returned(partition)
+        returned = self._returned(partition)
         if Protection.FOLLOWER_KEEPS_COMMITTED in self._runtime.without:
             lacking, returned = [], None
         if returned is not None and not lacking:
@@ -126,11 +130,10 @@ class TruncationGuard:
         self._cut(partition, first, why, again, was_behind=False)
         return True
 
-
-def _returned(partition: Partition) -> ReturnedLog | None:
-    """What the replica has joined with, as long as it has copied nothing newer and has not been in sync."""
-    returned, end = partition.returned_with, (_last_epoch(partition), partition.log.end_offset)
-    return returned if returned and end[0] >= 0 and end <= returned.end and not partition.was_in_sync else None
+    def _returned(self, partition: Partition) -> ReturnedLog | None:
+        """What the replica has joined with, as long as it has copied nothing newer and has not been in sync."""
+        returned, end = self.returned_logs.get(partition), (_last_epoch(partition), partition.log.end_offset)
+        return returned if returned and end[0] >= 0 and end <= returned.end and not partition.was_in_sync else None
 
 
 def _differs_from_remote(partition: Partition) -> int:
