@@ -87,3 +87,11 @@ def test_wrong_options_write_no_file(tmp_path, monkeypatch, arguments, message):
     monkeypatch.chdir(tmp_path)
     code, said = command("test", "--init", *arguments, "true")
     assert (code, message in said, list(tmp_path.iterdir())) == (64, True, []), said
+
+
+@pytest.mark.parametrize("content", ["seeds = 1", 'login = "shop:secret"', "not TOML"])
+def test_help_does_not_depend_on_the_file(tmp_path, monkeypatch, content):
+    monkeypatch.chdir(tmp_path)
+    _, without_file = command("test", "--help")
+    (tmp_path / "tautolog.toml").write_text(content)
+    assert command("test", "--help") == command("test", "-h") == (0, without_file)

@@ -37,7 +37,8 @@ class WithOptionFile(click.Command):
         path = Path(raw["config"]) if "config" in raw else DEFAULT_FILE if is_init or not has_program else None
         ctx.meta[_PATH], ctx.meta[_CONTENT] = path, {}
         is_required = "config" in raw and not is_init
-        if path is not None and "help" not in raw and (is_required or expand(path).exists()):
+        wants_help = self.get_help_option(ctx) in order  # click would print the values of the file as defaults
+        if path is not None and not wants_help and (is_required or expand(path).exists()):
             _read(ctx, path)
         return super().parse_args(ctx, args)
 
