@@ -1,4 +1,4 @@
-"""Renews `docs/images/`: `python -m tools.images [NAME ...]`. It needs a few minutes, and Chromium for `replay` and `transcripts`.
+"""Renews `docs/images/`: `python -m tools.images [NAME ...]`. It needs a few minutes, and Chromium for all but the charts.
 
 It prints the rows of each chart, because `docs/explanation/experiments.md` states some of their figures.
 """
@@ -6,10 +6,12 @@ It prints the rows of each chart, because `docs/explanation/experiments.md` stat
 import subprocess
 import sys
 import tempfile
+from contextlib import chdir, suppress
 from pathlib import Path
 
 from tautolog.experiments.catalog import EXPERIMENTS
 from tautolog.local.python import TAUTOLOG
+from tautolog.testing import Cluster, SimulatedKafka
 from tools.transcript_pictures import picture
 from tools.transcripts import FOLDER
 
@@ -29,17 +31,35 @@ def chart(name: str) -> None:
 
 
 def replay() -> None:
-    """Take a picture of the page that `tautolog replay --html` writes."""
+    """Draw the stored run of a known bug."""
+    _screenshot(REPLAYED, "replay.png", height=1900)
+
+
+def unclean_election() -> None:
+    """Draw the three steps to which the README's stateful test shrinks. The summary is hidden, to fit the first screen."""
+    with tempfile.TemporaryDirectory() as folder, chdir(folder):
+        with suppress(AssertionError), Cluster(SimulatedKafka(without=["KIP_106_CLEAN_ELECTION"])) as cluster:
+            cluster.create_topic("orders", replicas=2, config={"min.insync.replicas": 1})
+            cluster.start_producer("shop")
+            cluster.fault("kill", cluster.leader("orders").value, for_ms=2000)
+            cluster.wait(1500)
+            cluster.send("shop", "orders")
+            cluster.fault("kill", cluster.leader("orders").value, for_ms=2000)
+            cluster.wait(1500)
+        (steps,) = Path("tautolog-simulation").glob("*.json")  # only a failure saves its steps
+        _screenshot(str(steps), "unclean-election.png", height=770, style="header { display: none }")
+
+
+def _screenshot(plan: str, image: str, *, height: int, style: str = "") -> None:
+    """Take a screenshot of the page that `tautolog replay --html` writes."""
     with tempfile.TemporaryDirectory() as folder:
         page = Path(folder, "failure.html")
-        subprocess.run([*TAUTOLOG, "replay", REPLAYED, "--html", page], check=False)  # noqa: S603  # its exit code is 1
+        subprocess.run([*TAUTOLOG, "replay", plan, "--html", page], check=False)  # noqa: S603  # its exit code is 1
+        page.write_text(page.read_text("utf-8").replace("</style>", f"{style}</style>"), "utf-8")
         browser = ["chromium", "--headless", "--no-sandbox", "--hide-scrollbars", f"--user-data-dir={folder}/profile"]
-        shot = [
-            "--window-size=1200,1900",
-            "--force-device-scale-factor=1.1",
-            f"--screenshot={IMAGES / 'replay.png'}",
-        ]
-        subprocess.run([*browser, *shot, page.resolve(strict=True).as_uri()], check=True)  # noqa: S603  # fixed words
+        offline = ["--disable-background-networking", "--disable-component-update", "--disable-sync", "--no-first-run"]
+        shot = [f"--window-size=1200,{height}", "--force-device-scale-factor=1.1", f"--screenshot={IMAGES / image}"]
+        subprocess.run([*browser, *offline, *shot, page.resolve().as_uri()], check=True)  # noqa: S603  # fixed words
 
 
 def transcripts() -> None:
@@ -50,7 +70,7 @@ def transcripts() -> None:
 
 
 if __name__ == "__main__":
-    others = {"replay": replay, "transcripts": transcripts}
+    others = {"replay": replay, "unclean-election": unclean_election, "transcripts": transcripts}
     charts = [path.stem for path in sorted(IMAGES.glob("*.svg")) if path.stem in EXPERIMENTS]
     for wanted in sys.argv[1:] or [*charts, *others]:
         if wanted in others:
