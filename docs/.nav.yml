@@ -54,7 +54,7 @@ nav:
           - reference/full-and-stalled-disks.md
           - reference/clocks-and-identity.md
       - explanation/scaling.md
-  - Why to trust it:
+  - Why you can trust it:
       - explanation/evidence.md
       - explanation/replication.md
       - reference/compatibility.md

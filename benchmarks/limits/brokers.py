@@ -23,7 +23,7 @@ TITLES = {
     "create": "create the topic",
     "idle": f"{IDLE_MS // 1000} idle seconds",
     "crash": "a broker is killed, and its partitions get other leaders",
-    "return": "it starts again, and gets in sync",
+    "return": "it restarts and rejoins the ISR",
     "stop": "a broker stops cleanly",
 }
 

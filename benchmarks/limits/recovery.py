@@ -18,7 +18,7 @@ REQUEST_RECORDS = 1000
 
 
 def rows(folder: Path, scale: float) -> Iterator[list[str]]:
-    yield ["partitions", "batches", "written", "read by the start", "time to start"]
+    yield ["partitions", "batches", "written", "read at startup", "startup time"]
     for partitions, records in LOADS:
         yield _measure(folder / "broker", max(1, round(partitions * min(1, 10 * scale))), records, WRITTEN * scale)
         shutil.rmtree(folder / "broker")
