@@ -15,11 +15,11 @@ from tools.markdown import definitions, prose, table
 
 PUBLIC = {
     "tautolog.worker": "Handlers in a consumer group. Guide: [write a worker](../how-to/write-a-worker.md).",
-    "tautolog.testing": "Tests with real brokers or in the simulator. See also the [fixtures of pytest](fixtures.md#fixtures).",
+    "tautolog.testing": "Tests with real brokers or in the simulator. See also the [pytest fixtures](fixtures.md#fixtures).",
     "tautolog.embedded": "Brokers on [your own clock, network and disks](../how-to/simulate.md#bring-your-own-network-clock-and-disk).",
     "tautolog_checkers": "Checks a [history](histories.md), as [`tautolog check`](checkers.md) does.",
-    "tautolog.campaign": "Runs of the simulator, as [`tautolog simulate`](../how-to/simulate.md) makes them.",
-    "tautolog_spec": "The [formal models](models.md) and the catalogue of bugs, as data.",
+    "tautolog.campaign": "Runs the simulator, as [`tautolog simulate`](../how-to/simulate.md) does.",
+    "tautolog_spec": "The [formal models](models.md) and the bug catalogue, as data.",
     "tautolog_modelcheck": "Proves and explores a [model](models.md), as `tautolog prove` and `tautolog explore` do.",
 }
 """Package -> what it is for. It offers the names in its `__all__`, and those in `MORE`."""
@@ -79,10 +79,10 @@ INTERNAL = {
 HEAD = """\
 # Python modules
 
-Only the packages in this table are public, and in them the names on this page, those that other pages import, and those that a module
+Only the packages in this table are public. Their public API consists of the names on this page, the names that other pages import, and the names that a module
 exports with `__all__`. They [keep working](../how-to/upgrade-a-cluster.md#what-keeps-working) in later releases. All other modules, such as
 `tautolog.core`, `tautolog.sim` and `tautolog_checkers.report`, can change in any release. The page is generated from the docstrings by
-`python -m tools`. Of a class that has no constructor here, Tautolog creates the objects. Long signatures leave out the types, which
+`python -m tools`. If a class has no constructor here, Tautolog creates its instances for you. Long signatures omit the types, which
 your editor shows.
 """
 SECTION = re.compile(r"^(Args|Attributes|Returns|Yields|Raises):\n((?: {4}.*\n?)+)", re.MULTILINE)

@@ -47,13 +47,11 @@ def check_history(
 
     Args:
         events: a `History` from a reader, events, dictionaries with the fields of a JSON line, or the path of a file.
-        rules: for sends and polls, which anomalies are forbidden. By default the rules that the history names, else
-            Jepsen's.
-        model: the name of a model, `MODULE:CLASS`, or an object with a `step`. Recognised by content if it is not
-            given.
+        rules: for sends and polls, which anomalies are forbidden. Defaults to the rules named in the history, or else to Jepsen's.
+        model: the name of a model, `MODULE:CLASS`, or an object with a `step`. Auto-detected by default.
         ww_edges: for sends and polls, whether cycles include the order of writes within a partition.
-        initial: the first state, as JSON.
-        budget: limits of time and memory.
+        initial: the initial state, as JSON.
+        budget: time and memory limits.
         certificate: for a history that holds, whether to find an order that explains all results.
 
     Returns:
@@ -61,8 +59,8 @@ def check_history(
 
     Raises:
         HistoryError: the history is malformed.
-        CheckError: the model or the rules do not exist, the model is not recognised, an option does not fit the model,
-            or a model of the caller failed.
+        CheckError: the model or the rules do not exist, the model is not recognised, an option does not fit the model, or a
+            user-supplied model failed.
 
     """
     began = time.perf_counter()

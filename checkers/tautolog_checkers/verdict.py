@@ -44,7 +44,7 @@ class Anomaly:
         operations: the operations that show it, by the index of their invocations.
         text: one sentence.
         offsets, records: the offsets and the values in the partition `key` that the sentence is about, the main one first.
-        guarantee: the broken guarantee, if the history names one. It is more exact than the guarantee of the class.
+        guarantee: the broken guarantee, if the history names one. It is more specific than the guarantee of the class.
 
     """
 
@@ -128,16 +128,16 @@ class Verdict:
         cause: for `violated`, the anomaly that the reason describes.
         model: the model, or "kafka" for sends and polls.
         algorithm: the name of the algorithm.
-        rules: the name of the rules, with the anomalies found that they allow; empty for linearizability.
+        rules: the name of the rule set, with any anomalies that were found but allowed; empty for linearizability.
         anomalies: class -> count, allowed classes included.
-        forbidden: the classes among them that make the history violated.
+        forbidden: the anomaly classes found that the rules forbid.
         examples: class -> the first anomalies of this class.
         partitions: key -> outcome.
         witness: operations that suffice to show the violation.
-        supporting: operations that the witness needs, but not their results.
+        supporting: operations that the witness depends on, but whose results do not matter.
         certificate: for `holds`, if it was requested: the operations in an order that explains all results.
         last_states: for `violated`, the states in which the search for an order ended.
-        operations: how many operations the history has.
+        operations: the number of operations in the history.
         prepare_seconds, check_seconds, witness_seconds: the time to pair the events, to check them and to find the witness.
 
     """
@@ -163,7 +163,7 @@ class Verdict:
 
     @property
     def holds(self) -> bool:
-        """Whether the history keeps every guarantee that was checked."""
+        """Whether the history satisfies every guarantee that was checked."""
         return self.outcome is Outcome.HOLDS
 
     @property

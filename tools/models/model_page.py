@@ -19,14 +19,14 @@ FEW_STATES = 25_000
 """Each test run explores the instances with fewer states. `make nightly` explores all."""
 OVERVIEW = """# Proved, explored, simulated
 
-*Generated from the models in `spec/tautolog_spec/models/`. `make docs` adds a page for each model, with the text and the source of each
-guarantee, one that compares the designs of a worker, and one with the mutation tests.*
+*Generated from the models in `spec/tautolog_spec/models/`. `make docs` adds a page for each model, with the statement and source of each
+guarantee. It also adds a comparison of worker designs, and the mutation test results.*
 
 - **Proved**: the guarantee holds for any number of replicas, epochs and offsets. The proof is by induction. z3 checks every obligation.
   `tautolog prove --smtlib DIR` writes the obligations as SMT-LIB files for other solvers.
 - **Explored**: the guarantee holds in every reachable state of the finite instances on the model's page. Larger instances are not checked.
-- **Simulated**: the models do not cover it. The simulator and the tests check many runs, but they prove nothing. This is true for the
-  question whether the broker behaves like the model, and for everything that the models leave out: bytes on disk, timers, network frames,
+- **Simulated**: the models do not cover the property. The simulator and the tests check many runs, but prove nothing. This category includes
+  whether the broker behaves like the model, and everything that the models leave out: bytes on disk, timers, network frames and
   clients.
 
 Proofs and explorations are about the model, not about the running broker. `tautolog conform` compares a recorded

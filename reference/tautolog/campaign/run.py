@@ -514,7 +514,7 @@ def run_seed(
     traced: bool = False,
     checks: Checks | None = None,
 ) -> Result:
-    """Run one seed of a profile. Without `fsync`, the brokers sync always, unless the profile chooses otherwise."""
+    """Run one seed of a profile. Without `fsync`, the brokers use `always`, unless the profile chooses otherwise."""
     policy = fsync if profile.fsync is None else Fsync(profile.fsync)
     try:
         result = Run(Seeded(seed), profile, policy, seed=seed, without=without, traced=traced, checks=checks).execute()

@@ -14,20 +14,23 @@ from tautolog.client.errors import Failed, InvalidInput
 from tautolog.common.importing import without_collections
 
 SECTIONS = {
-    "Test an application or a Kafka": {
-        "demo": ("testing.demo", "Kill a broker while clients use it, then check that nothing is lost."),
+    "Test an application or a cluster": {
+        "demo": ("testing.demo", "Kill a broker under load, then check that nothing is lost."),
         "test": (
             "testing.application.command",
-            "Kill, stop, pause and cut off your program, and check that it loses no record.",
+            "Inject faults into your program, and check that it loses no message.",
         ),
-        "record": ("testing.record", "Use any Kafka cluster while it fails, then check that nothing is lost."),
+        "record": (
+            "testing.record",
+            "Run a workload on any Kafka cluster during faults, then check that nothing is lost.",
+        ),
         "check": ("testing.check", "Check the history of a run: yours, Jepsen's or Tautolog's."),
         "convert": ("testing.convert", "Convert a history to another format."),
         "experiment": ("testing.experiment", "Answer a question about message queues with measurements."),
     },
     "Run workers": {
         "work": ("workers.work", "Run a worker: handlers in a consumer group."),
-        "route": ("workers.route", "Copy records to other topics by the rules of a file, exactly once."),
+        "route": ("workers.route", "Route records to other topics according to a rules file, exactly once."),
         "dead-letters": ("workers.dead_letters", "List, show and redrive messages that no handler could process."),
     },
     "Use topics": {
@@ -36,30 +39,30 @@ SECTIONS = {
         "consume": ("topics.consume", "Print the records of a topic."),
         "group": ("topics.group", "List, describe, reset and delete groups of all types."),
         "transaction": ("topics.transaction", "List, describe and abort transactions."),
-        "backup": ("topics.backup", "Save the records and the configs of a topic in a file."),
+        "backup": ("topics.backup", "Back up a topic's records and configs to a file."),
         "restore": ("topics.backup", "Create a topic from a backup."),
     },
     "Run a cluster": {
         "serve": ("server.serve", "Run a broker for any Kafka client."),
         "cluster": (
             "operating.cluster",
-            "Show a cluster, check its health, move replicas, and change voters and configs.",
+            "Show a cluster, check its health, reassign partitions, and change voters and configs.",
         ),
-        "top": ("operating.top", "Show the busiest topics and clients, and the lag of groups."),
-        "console": ("operating.console", "Serve a web page with topics, records, groups and dead letters."),
+        "top": ("operating.top", "Show the busiest topics and clients, and consumer lag."),
+        "console": ("operating.console", "Serve a web console for topics, records, groups and dead letters."),
         "user": ("access.user", "Add, list and delete users."),
-        "acl": ("access.acl", "Add, list and delete the ACLs for authorization."),
+        "acl": ("access.acl", "Add, list and delete ACLs."),
         "quota": ("access.quota", "Set, list and delete the quotas of users, client ids and addresses."),
         "tenant": ("access.tenant", "Add, list and delete tenants: users with their own prefix and quotas."),
         "features": ("operating.features", "Show and change the feature levels of a cluster."),
-        "fsck": ("server.fsck", "Find damage in a data directory, and predict the losses of a start."),
-        "recover": ("server.recover", "Continue a cluster that has lost the disks of most of its voters."),
+        "fsck": ("server.fsck", "Check a data directory for corruption, and predict data loss at startup."),
+        "recover": ("server.recover", "Recover a cluster that has lost a majority of its voters' disks."),
     },
-    "See why to trust it": {
-        "simulate": ("evidence.simulate", "Run the broker in a simulator that adds faults, and check the result."),
-        "replay": ("evidence.replay", "Run a failure of the simulator again."),
-        "bugs": ("evidence.bugs", "Show known bugs of Kafka, Raft and workers, each with its shortest trace."),
-        "prove": ("evidence.prove", "Prove that the models keep their guarantees, without any bound."),
+    "Simulate and verify": {
+        "simulate": ("evidence.simulate", "Run the broker in the simulator, inject faults, and check the result."),
+        "replay": ("evidence.replay", "Replay a saved failure in the simulator."),
+        "bugs": ("evidence.bugs", "Show known bugs in Kafka, Raft and workers, each with its shortest trace."),
+        "prove": ("evidence.prove", "Prove that the models satisfy their guarantees at any size."),
         "explore": ("evidence.explore", "Visit every state of a small model and print the shortest trace of a bug."),
         "conform": ("evidence.conform", "Check a recorded trace against a model."),
     },
@@ -109,9 +112,9 @@ class LazyCommands(click.Group):
 @click.command(cls=LazyCommands, context_settings={"help_option_names": ["-h", "--help"]})
 @click.version_option(__version__, prog_name="tautolog")
 def tautolog() -> None:
-    """A message queue for Kafka clients, with checkers for what a queue guarantees.
+    """A Kafka-compatible broker, with tools that test applications and brokers for lost messages.
 
-    Exit codes: 0 done, or the checked guarantees hold; 1 violated, or the cluster refused; 2 unknown; 64 wrong usage;
+    Exit codes: 0 success, or the checked guarantees hold; 1 violated, or the cluster rejected the request; 2 unknown; 64 usage error;
     70 a bug in tautolog; 74 a disk is full or has failed.
     """
 

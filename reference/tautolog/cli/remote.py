@@ -27,7 +27,7 @@ command_config_option = click.option(
     type=option_types.Path(path_type=Path),
     envvar="TAUTOLOG_COMMAND_CONFIG",
     show_envvar=True,
-    help="Read client configs from a file with lines NAME=VALUE, such as those for TLS and SASL.",
+    help="Read client configs, such as TLS and SASL settings, from a file of NAME=VALUE lines.",
 )
 
 
@@ -70,14 +70,14 @@ def cluster_options(command: Callable[..., Any]) -> Callable[..., Any]:
         envvar="TAUTOLOG_BOOTSTRAP",
         show_default=True,
         show_envvar=True,
-        help="Addresses of brokers in the cluster.",
+        help="Bootstrap servers.",
     )
     more = click.option(
         "-X",
         "properties",
         metavar="NAME=VALUE",
         multiple=True,
-        help="Set a client config, by its name in Kafka, such as security.protocol=SASL_SSL. Repeatable.",
+        help="Set a client config by its Kafka name, such as security.protocol=SASL_SSL. Repeatable.",
     )
     return named(command_config_option(more(wrapped)))
 

@@ -14,10 +14,10 @@ _OWNER: Final = "embedded-node"
 
 
 class MemoryDisk(Disk, Protocol):
-    """A `Disk` that can lose its power."""
+    """A `Disk` that can simulate a power failure."""
 
     def power_cut(self) -> None:
-        """Kill the node that runs on this disk, and lose some of the writes that no sync has covered."""
+        """Kill the node that runs on this disk, and lose some of the unsynced writes."""
 
 
 class _MemoryDisk(SimDisk):
@@ -35,7 +35,7 @@ class _MemoryDisk(SimDisk):
 
 
 def memory_disk(seed: int = 0) -> MemoryDisk:
-    """An empty disk in memory. The seed decides what a power cut takes."""
+    """An empty in-memory disk. The seed determines which writes a power failure loses."""
     return _MemoryDisk(Seeded(seed).stream("disk"))
 
 

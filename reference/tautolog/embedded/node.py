@@ -41,12 +41,12 @@ TIMEOUT_MS: Final = 5000
 
 @attrs.define
 class Response(Generic[T]):
-    """The response to a request. It is filled while the clock runs, and never if the node is killed first.
+    """The response to a request. It is filled in as the clock advances, unless the node is killed first.
 
     Attributes:
         value: the result. It is None until the request has succeeded.
-        error: Kafka's name of the error, such as `NOT_LEADER_OR_FOLLOWER`, or an empty text. After `REQUEST_TIMED_OUT` or a change
-            of the leader, the record may still be in the log.
+        error: the Kafka error name, such as `NOT_LEADER_OR_FOLLOWER`, or an empty string. After `REQUEST_TIMED_OUT` or a leader change,
+            the record may still be in the log.
 
     """
 
@@ -55,26 +55,26 @@ class Response(Generic[T]):
 
 
 class Node:
-    """A broker that is a controller, too. After `kill`, a new `Node` on the same disk is its restart.
+    """A combined broker and controller. To restart it after `kill`, create a new `Node` on the same disk.
 
-    A bug in the broker is raised by an action of the clock.
+    A bug in the broker surfaces as an exception from a clock callback.
 
     Args:
-        node_id: its id, from 1 to 255.
+        node_id: the node id, from 1 to 255.
         voters: the ids of all nodes of the cluster.
-        clock: its time.
-        network: it gets the requests of this node, for which `callee_of` gives the id of the other node. It may delay, reorder and drop
-            them. A request that has no outcome in time fails by itself.
-        disk: its files.
-        settings: broker configs with Kafka's names. Tiered storage is refused, because there is no object store.
+        clock: the node's time source.
+        network: carries this node's requests, and may delay, reorder or drop them. `callee_of` returns a request's destination. A
+            request that gets no outcome times out.
+        disk: the node's storage.
+        settings: broker configs by their Kafka names. Tiered storage is rejected, because there is no object store.
         fsync: as for `tautolog serve --fsync`.
-        without: protections that are switched off (`tautolog simulate --without list`).
-        seed: it decides the random numbers, together with the id and the time.
+        without: protections to disable (`tautolog simulate --without list`).
+        seed: seeds the random numbers, together with the node id and the time.
 
     Attributes:
-        ready: whether it has joined its cluster, and serves clients.
-        failure: the error that has stopped it, such as a failed sync.
-        log: the lines of its log.
+        ready: whether the node has joined its cluster, and serves clients.
+        failure: the error that stopped the node, such as a failed sync.
+        log: the lines that the node has logged.
 
     """
 
@@ -120,9 +120,9 @@ class Node:
         )
 
     def start(self) -> None:
-        """Recover from the disk, and begin to join the cluster. The disk of another node is refused.
+        """Recover from disk, and start joining the cluster. A disk that belongs to another node is rejected.
 
-        An empty disk is a replacement, as for a server: it does not vote in the place of the lost one.
+        As on a real server, an empty disk counts as a replacement, and does not inherit the lost disk's vote.
         """
         if self._started:
             raise RuntimeError("a node starts only once; create a new one on its disk")
@@ -146,7 +146,7 @@ class Node:
         driver.start()
 
     def kill(self) -> None:
-        """End the node at once, without a sync."""
+        """Stop the node immediately, without syncing."""
         if self._running:
             self._running = self.ready = False
             self._driver.close()
@@ -155,7 +155,7 @@ class Node:
     # the network
 
     def serve(self, call: Call, reply: Callable[[Outcome], object]) -> None:
-        """Execute the call of another node. `reply` gets the outcome: at once, later, or never. A node that does not run refuses it."""
+        """Handle a call from another node. `reply` gets the outcome immediately, later, or never. A stopped node refuses the call."""
         if not self._running:
             reply(Failure(FailureKind.REFUSED))
             return
@@ -166,19 +166,19 @@ class Node:
         self._receive(peer, call.key, version, call.body, lambda message: reply(Answer(version, message)))
 
     def answered(self, call: Call, outcome: Outcome) -> None:
-        """Take the outcome of a call of this node. One that comes too late or a second time is dropped."""
+        """Receive the outcome of one of this node's calls. Late and duplicate outcomes are dropped."""
         if self._calls.end(call):
             self._driver.answered(call.number, outcome)
 
     # clients
 
     def create_topic(self, name: str, partitions: int = 1) -> Response[str]:
-        """Create a topic with the `default.replication.factor` of the settings. The value is its name."""
+        """Create a topic with the configured `default.replication.factor`. The response value is the topic name."""
         request = requests.create_topic(name, partitions, timeout_ms=TIMEOUT_MS)
         return self._ask(Response(), request, 7, lambda answer: answer.topics[0], lambda topic: topic.name)
 
     def produce(self, topic: str, value: bytes, partition: int = 0, *, acks: int = -1) -> Response[int]:
-        """Send one record to this node, with `acks` -1 (all) or 1. The value is its offset."""
+        """Send one record to this node, with `acks` -1 (all) or 1. The response value is the record's offset."""
         if acks not in {-1, 1}:
             raise ValueError(f"acks must be -1 or 1, not {acks}")
         batch = build([(None, value)], timestamp=self._clock.now().wall_ms)
@@ -192,9 +192,9 @@ class Node:
         )
 
     def fetch(self, topic: str, offset: int = 0, partition: int = 0) -> Response[dict[int, bytes | None]]:
-        """Read all committed records from `offset` on, as a consumer does. The value has them by their offsets.
+        """Read all committed records from `offset` on, as a consumer does. The response maps offsets to values.
 
-        A follower answers, too, with what it knows to be committed. That may be less than the leader knows.
+        A follower also responds, up to its own high watermark, which may lag behind the leader's.
         """
         response: Response[dict[int, bytes | None]] = Response()
         found: dict[int, bytes | None] = {}

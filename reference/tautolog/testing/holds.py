@@ -19,13 +19,12 @@ EXAMPLES: Final = 3
 
 
 def assert_holds(history: Iterable[Event | Mapping[str, Any]], rules: str | None = None) -> None:
-    """Check a history, and raise `AssertionError` if it breaks a guarantee of Kafka.
+    """Check a history, and raise `AssertionError` if it violates one of Kafka's guarantees.
 
-    It checks Kafka, and the settings of the producers: each acknowledged record must be in its partition once, at its offset, and
+    This checks Kafka and the producer settings: each acknowledged record must appear in its partition exactly once, at its offset, and
     consumers must get the records in order. It does not know what the application did with them: `Kafka.assert_processed` checks that.
 
-    The message names the guarantee, the records, and a page with a picture. A history without operations raises, too, because it
-    proves nothing.
+    The error message names the guarantee, the records, and an HTML timeline. An empty history also raises, because it proves nothing.
 
     Args:
         history: what `kafka.history()` returned, or events with the fields of a JSON line.

@@ -7,11 +7,11 @@ from datetime import timedelta
 
 
 class Reject(Exception):  # noqa: N818  # a handler writes: raise Reject(...)
-    """Raised by a handler: this message can never succeed. It goes to the dead-letter topic at once."""
+    """Raise this in a handler if the message can never succeed. The message goes straight to the dead-letter topic."""
 
 
 class Retry(Exception):  # noqa: N818  # a handler writes: raise Retry(after=30)
-    """Raised by a handler: process this message again `after` this number of seconds, instead of the usual delay."""
+    """Raise this in a handler to retry the message in `after` seconds, instead of after the usual backoff."""
 
     _after: float | None = None
 
@@ -21,7 +21,7 @@ class Retry(Exception):  # noqa: N818  # a handler writes: raise Retry(after=30)
 
     @property
     def after(self) -> float | None:
-        """The delay in seconds. A wrong value fails in the handler, because it may come from a message."""
+        """The delay in seconds. An invalid value raises in the handler, because it may come from a message."""
         return self._after
 
     @after.setter
@@ -34,11 +34,11 @@ class Retry(Exception):  # noqa: N818  # a handler writes: raise Retry(after=30)
 
 
 class SendError(Exception):
-    """`Worker.send` could not write a record. The text says why."""
+    """`Worker.send` could not write a record. The error message gives the reason."""
 
 
 class WorkerError(Exception):
-    """The worker cannot continue. The text says in one sentence what happened, where, and what to do."""
+    """The worker cannot continue. The error message says in one sentence what happened, where, and what to do."""
 
 
 class CutOff(WorkerError):  # noqa: N818  # the state of the worker
@@ -46,7 +46,7 @@ class CutOff(WorkerError):  # noqa: N818  # the state of the worker
 
 
 class UsageError(WorkerError):
-    """The settings of the worker are wrong. No message was processed."""
+    """The worker's settings are invalid. No message was processed."""
 
 
 def first_of(error: BaseException) -> BaseException:

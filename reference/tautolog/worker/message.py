@@ -109,7 +109,7 @@ class Outbox(Revocable):
         headers: Headers = (),
         partition: int | None = None,
     ) -> None:
-        """Send a record. Without `partition`, its key decides."""
+        """Send a record. Without `partition`, the key determines the partition."""
         if not self.open or not self.add(checked_record(topic, value, key, headers, partition)):
             raise StoreError(REVOKED)
 
@@ -157,22 +157,22 @@ class Origin(NamedTuple):
 
 
 class Message(Generic[Data_co]):
-    """One message of a topic. A handler that takes a `Message[Order]` gets the value as an `Order` in `data`.
+    """A message consumed from a topic. A handler that takes a `Message[Order]` gets the value as an `Order` in `data`.
 
     Attributes:
         topic: The topic.
-        partition: The partition's number.
+        partition: The partition number.
         offset: The offset in the partition.
-        key: The key, or None. Messages with one key are processed in order.
+        key: The key, or None. Messages with the same key are processed in order.
         value: The value, or None.
         headers: (name, value) pairs.
         timestamp: The record's timestamp in milliseconds since 1970.
-        id: The id for recognising a repeated message: topic id, partition and offset, or the result of `id=` of `Worker.on`.
+        id: The deduplication id: the topic id, partition and offset, or the result of the `id=` function passed to `Worker.on`.
         attempt: 1 for the first attempt of the handler, 2 for the first retry.
-        token: With the guarantee "lease": the fencing token, which is greater than those of all earlier owners. Else None.
-        transaction: With the guarantee "inbox": the store's open transaction. The handler writes its effect in it. With "transactional":
-            the handler sends records with `transaction.send(TOPIC, VALUE, key=KEY)`. Else None. It works only
-            during this attempt of the handler.
+        token: With the "lease" guarantee, the fencing token, which is greater than that of any earlier owner. Otherwise None.
+        transaction: With the "inbox" guarantee, the store's open transaction, in which the handler makes its writes. With
+            "transactional", the handler sends records with `transaction.send(TOPIC, VALUE, key=KEY)`. Otherwise None. It is valid only
+            during the current attempt.
 
     """
 
@@ -215,12 +215,12 @@ class Message(Generic[Data_co]):
 
     @cached_property
     def data(self) -> Data_co:
-        """The decoded value: of the type in `Message[T]`, or the result of `decode=`. Without both it is the result of `json`."""
+        """The decoded value: a `T` for `Message[T]`, or the result of `decode=`. With neither, the result of `json`."""
         return self.json()  # type: ignore[no-any-return]  # with a type, `decoding.py` has assigned the value
 
     @cached_property
     def state(self) -> Any:
-        """What the lifespan of the worker has yielded. The keys of a dictionary are attributes, as in FastAPI."""
+        """The value yielded by the worker's lifespan. Dictionary keys become attributes, as in FastAPI."""
         raise AttributeError(
             "the message has no state: Worker(lifespan=…) must yield one, and it does not reach other processes"
         )
@@ -239,7 +239,7 @@ class Message(Generic[Data_co]):
 
     @property
     def id(self) -> str:
-        """The id by which the worker recognises a repeated message."""
+        """The id that the worker uses to detect duplicates."""
         return self._id or self.place
 
     @id.setter  # noqa: A003  # the property, not the builtin

@@ -16,13 +16,13 @@ if TYPE_CHECKING:
 
 
 class SchemaRegistry:
-    """For `decode=`: reads the Avro, Protobuf and JSON Schema values of a Schema Registry. It needs the extra `schemas`.
+    """A `decode=` argument that reads Avro, Protobuf and JSON Schema values using a Schema Registry. Requires the `schemas` extra.
 
-    While the registry is down or refuses the credentials, messages with a new schema wait. They lose no retry.
+    While the registry is down or rejects the credentials, messages with a new schema wait without using up their retries.
 
     Args:
         urls: `http[s]://[USER:PASSWORD@]HOST[:PORT][/PATH]`. Commas separate several addresses of one registry.
-        login: USER:PASSWORD, for an address without one.
+        login: USER:PASSWORD, for URLs that contain no credentials.
 
     """
 
@@ -35,7 +35,7 @@ class SchemaRegistry:
         self._loading = 0
 
     async def read(self, value: bytes, headers: Headers = ()) -> Decoded:
-        """Decode a value. Raises `Reject` if it is wrong, and `Retry` if the registry does not respond."""
+        """Decode a value. Raises `Reject` if it is invalid, and `Retry` if the registry does not respond."""
         try:
             try:
                 decoded = self._decoder.value(value, headers, load=False)

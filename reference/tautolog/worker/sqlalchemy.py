@@ -36,7 +36,7 @@ _DIALECTS: WeakSet[Dialect] = WeakSet()
 def create_engine(**options: Any) -> Engine:
     """An engine for plain handlers. In each attempt, its connection is `message.transaction`, so the worker commits it.
 
-    `options` are those of SQLAlchemy's function, such as `json_serializer`, but none for a pool or a connection.
+    `options` are passed to SQLAlchemy, for example `json_serializer`. Pool and connection options are not supported.
     """
 
     def borrow() -> Connection:
@@ -66,7 +66,7 @@ def create_async_engine(**options: Any) -> AsyncEngine:
 
 
 def include_name(name: str | None, type_: str, _parents: object) -> bool:
-    """For Alembic's `context.configure(include_name=…)`: hides the tables of the store, so that no migration drops them."""
+    """For Alembic's `context.configure(include_name=…)`: hides the store's tables, so that no migration drops them."""
     return not (type_ == "table" and (name or "").startswith("tautolog_"))
 
 

@@ -37,7 +37,7 @@ class _Results:
 
 
 class AsyncTestClient(_Results):
-    """`TestClient` for async tests: use it in `async with`, and await its methods. The handlers run in the event loop of the test."""
+    """`TestClient` for async tests: use it in `async with`, and await its methods. The handlers run in the test's event loop."""
 
     def __init__(self, worker: Worker, *, store: str | None = None) -> None:
         self._run = WithoutKafka(worker, store)
@@ -73,15 +73,15 @@ class AsyncTestClient(_Results):
 
 
 class TestClient(_Results):
-    """Runs the handlers of a worker without a broker. Use it in `with`, which runs the lifespan.
+    """Runs a worker's handlers without a broker. Use it as a context manager, which runs the lifespan.
 
-    A message takes the same steps as in a real worker: expiry, decoding, ids, transaction, middleware, timeout, retries and dead letter.
-    Only the delays between retries are left out. Each topic has one partition.
-    A record that the worker sends to one of its own topics is processed, too.
+    A message goes through the same steps as in a real worker: expiry, decoding, deduplication, transaction, middleware, timeout,
+    retries and dead-lettering. Only the delays between retries are skipped. Each topic has one partition. A record that the worker
+    sends to one of its own topics is processed, too.
 
     Args:
         worker: The worker.
-        store: The store, by default "memory:". The guarantee "inbox" needs one that has the tables of the handlers.
+        store: The store, by default "memory:". The "inbox" guarantee needs a store that contains the handlers' tables.
 
     Attributes:
         sent: The records that the worker has sent, as messages: by `worker.send`, or by `transaction.send` in an attempt that succeeded.
@@ -126,18 +126,18 @@ class TestClient(_Results):
         delay: float | timedelta | None = None,
         age: float | timedelta = 0,
     ) -> None:
-        """Give the worker a message, and return when it is finished, a dead letter, or waits for its time.
+        """Deliver a message to the worker, and return once it is finished, dead-lettered, or scheduled for later.
 
-        The arguments are those of `Worker.send`. `age` moves the timestamp into the past, for tests of `expires_after`.
+        The arguments are the same as for `Worker.send`. `age` moves the timestamp into the past, for tests of `expires_after`.
         """
         self._open().run(self._client.send(topic, value, key=key, headers=headers, delay=delay, age=age))
 
     def send_batch(self, topic: str, values: Iterable[object], *, key: bytes | str | None = None) -> None:
-        """Give the worker several messages at once, so that a handler with `batch` gets them together."""
+        """Deliver several messages at once, so that a handler with `batch` gets them together."""
         self._open().run(self._client.send_batch(topic, values, key=key))
 
     def advance(self, time: float | timedelta) -> None:
-        """Move the worker's clock by these seconds, and process the delayed messages that become due, each at its time."""
+        """Advance the worker's clock by this many seconds, and process each delayed message as it becomes due."""
         self._open().run(self._client.advance(time))
 
     def _open(self) -> asyncio.Runner:

@@ -49,7 +49,7 @@ LEASE_SECONDS = 86_400.0
 
 
 class Letter(Message):
-    """A dead letter. `reason` says why it is one, and `attempt` is the number of its attempts."""
+    """A dead letter. `reason` says why the message failed, and `attempt` is the number of attempts made."""
 
     reason: str
 

@@ -47,19 +47,20 @@ class Worker:
 
     Args:
         group: The consumer group. All workers with this name share the partitions.
-        bootstrap: Addresses of the cluster, HOST:PORT, separated by commas.
-        store: The store for finished messages: "sqlite:///FILE", "postgresql://USER@HOST/DATABASE", "redis://HOST:PORT/N" or "memory:".
-        guarantee: "at-least-once", "lease", "inbox" or "transactional". `docs/how-to/choose-a-guarantee.md` has them.
-        lifespan: As in FastAPI: a function that gets the worker and returns a context manager. Each process enters it before its
-            first handler, and leaves it after its last one. What it yields is `Message.state`.
+        bootstrap: The bootstrap servers, as a comma-separated list of HOST:PORT.
+        store: The store that tracks finished messages: "sqlite:///FILE", "postgresql://USER@HOST/DATABASE", "redis://HOST:PORT/N" or
+            "memory:".
+        guarantee: "at-least-once", "lease", "inbox" or "transactional". See `docs/how-to/choose-a-guarantee.md`.
+        lifespan: As in FastAPI: a function that takes the worker and returns a context manager. Each process enters the context before
+            its first handler runs, and exits it after the last. The yielded value becomes `Message.state`.
         scale: The number of processes for `tautolog work`: a number, or "MIN..MAX". `run` always uses one process, and warns.
         metrics: HOST:PORT for Prometheus metrics and the probes `/health` and `/ready`, or None.
         concurrency: The number of messages (or batches) that are processed at the same time.
-        in_flight: The maximum number of unfinished messages of a partition. Above it, the partition is paused.
-        in_flight_bytes: The memory for fetched and unfinished messages of all partitions together.
-        stop_seconds: The time that running handlers have when their partition moves to another worker, or when the worker stops.
+        in_flight: The maximum number of unfinished messages per partition. Above this limit, the partition is paused.
+        in_flight_bytes: The memory limit for fetched but unfinished messages, across all partitions.
+        stop_seconds: The grace period for running handlers when their partition moves to another worker, or when the worker stops.
         history: A file to which the worker writes its events, for `tautolog check`.
-        kafka: More settings of aiokafka's clients: `ssl_context`, `security_protocol`, `sasl_mechanism` and so on.
+        kafka: Additional aiokafka client settings: `ssl_context`, `security_protocol`, `sasl_mechanism` and so on.
 
     """
 
@@ -131,29 +132,30 @@ class Worker:
         delayed: bool = False,
         expires_after: float | timedelta | None = None,
     ) -> Callable[[AnyHandler], AnyHandler]:
-        """Register the decorated function, async or plain, as the handler of `topic`.
+        """Register the decorated function, async or plain (synchronous), as the handler for `topic`.
 
-        After an exception the message is retried. The first delay is `first_delay` seconds. It doubles each time, up to
-        `longest_delay`. After `retries` retries the message goes to the topic `dead_letter` (default: the name of `topic` +
-        ".dead"). Each time is in seconds, or a `timedelta`.
+        If the handler raises, the message is retried. The backoff starts at `first_delay` seconds and doubles each time, up to
+        `longest_delay`. After `retries` retries the message goes to the topic `dead_letter` (default: the name of `topic` + ".dead").
+        Each duration is a number of seconds or a `timedelta`.
 
         Args:
             topic: The topic.
             retries: The maximum number of retries. 5 means at most six attempts.
             dead_letter: The dead-letter topic. It is created if it is missing.
-            batch: The maximum size of a batch. The handler then gets lists of messages of one partition.
-            id: Returns the id of a message, by which the worker recognises messages that a producer has sent twice. None or an empty
-                result means that the message has no id.
-            decode: Makes `Message.data` of a value: a plain or async function, or a `SchemaRegistry`. After an exception the message
-                is a dead letter at once. After `Retry` it waits, and loses no retry.
-            timeout: The time after which an attempt fails. A plain handler cannot be stopped, so its key waits for it.
-                `/health` fails if an attempt lasts 10 seconds longer, or 5 minutes without `timeout`. `math.inf` allows any time.
-            priority: Free handlers take the topic with the highest number first. Lower ones still get a tenth of the starts.
-            processes: Runs a plain handler in this number of processes, for CPU-bound work. `timeout` kills the process.
+            batch: The maximum batch size. The handler then receives lists of messages from a single partition.
+            id: A function that returns a message's id, which the worker uses to detect messages that a producer has sent twice. None or
+                an empty result means that the message has no id.
+            decode: Converts a value to `Message.data`: a plain or async function, or a `SchemaRegistry`. If it raises `Retry`, the
+                message waits without using up a retry. Any other exception dead-letters the message immediately.
+            timeout: The time after which an attempt fails. A plain handler cannot be stopped, so messages with the same key wait for
+                it. `/health` fails if an attempt overruns the timeout by 10 seconds, or runs for 5 minutes without a `timeout`.
+                `math.inf` disables the limit.
+            priority: Topics with a higher priority are served first. Lower priorities still get a tenth of the handler calls.
+            processes: Runs a plain handler in this many processes, for CPU-bound work. `timeout` kills the process.
             first_delay: The delay before the first retry.
             longest_delay: The maximum delay before a retry.
-            delayed: A message with the header `tautolog.deliver_at` waits until that time, and holds back no other message.
-            expires_after: An older message becomes a dead letter, and the handler does not get it.
+            delayed: A message with the header `tautolog.deliver_at` waits until that time, without blocking other messages.
+            expires_after: A message older than this is dead-lettered without reaching the handler.
 
         """
         if type(topic) is not str or not topic:
@@ -193,10 +195,10 @@ class Worker:
         return register
 
     def middleware(self, function: AnyMiddleware) -> AnyMiddleware:
-        """Run the decorated `async def NAME(messages, call_next)` around each attempt of each handler. The first one is the outermost.
+        """Run the decorated `async def NAME(messages, call_next)` around every handler attempt. The first middleware is outermost.
 
-        `messages` is a list, also without `batch`. `await call_next()` runs the handler, and raises its exception. A middleware is
-        a part of the attempt: if it returns, the messages are finished, and if it raises an exception, the attempt has failed.
+        `messages` is a list, even without `batch`. `await call_next()` runs the handler, and raises its exception. Middleware is part
+        of the attempt: if it returns, the messages are finished, and if it raises an exception, the attempt has failed.
         """
         check_middleware(function)
         self.middlewares.append(function)
@@ -231,18 +233,18 @@ class Worker:
         """Send a record: `await worker.send(…)` in an async function, and `worker.send(…)` in a plain one.
 
         In a handler, the record is written when the handler has returned, and only then is the message finished. An attempt that fails
-        sends nothing. Anywhere else, even without `run`, the call waits for Kafka's acknowledgement, or raises `SendError`.
+        sends nothing. Outside a handler, even without `run`, the call waits for Kafka's acknowledgement, or raises `SendError`.
 
         Args:
             topic: The topic.
             value: Bytes, text (as UTF-8), or anything else as JSON. None with a key is a tombstone.
-            key: Bytes or text. It chooses the same partition as in Kafka's Java client.
+            key: Bytes or text. A key maps to the same partition as in Kafka's Java client.
             headers: A mapping, or (name, value) pairs. The values are bytes or text.
             delay: Seconds or a `timedelta`. A handler with `delayed=True` gets the message after this time.
-            partition: The partition, instead of the one that the key chooses. Kafka refuses the record if the topic lacks it.
+            partition: Overrides the partition chosen by the key. Kafka rejects the record if the partition does not exist.
             timestamp: Milliseconds since 1970, or a `datetime` with a time zone. By default it is the time of this call.
-            transaction: Your own connection to the database of the store (psycopg, psycopg2, asyncpg, sqlite3, SQLAlchemy or Django),
-                or a session of SQLAlchemy. The record goes into the outbox, and the workers send it if and only if you commit.
+            transaction: Your own connection to the store's database (psycopg, psycopg2, asyncpg, sqlite3, SQLAlchemy or Django), or an
+                SQLAlchemy session. The record goes into the outbox, and the workers send it if and only if you commit.
 
         """
         record = record_of(topic, value, key, headers, delay, self.outgoing.clock_ms(), partition, timestamp)
@@ -253,8 +255,9 @@ class Worker:
     async def run(self, ready: Callable[[str], None] = log.info) -> None:
         """Join the group and process messages until `stop` is called, SIGTERM arrives, or the call is cancelled.
 
-        Then the worker starts no more handlers, and waits up to `stop_seconds` for the running ones. `ready` gets one line with a
-        description of the worker when it has joined the group. Within a `TestClient`, which runs the handlers, it only waits for `stop`.
+        The worker then stops starting handlers, and waits up to `stop_seconds` for the running ones. `ready` is called with a one-line
+        description of the worker once it has joined the group. Within a `TestClient`, which runs the handlers itself, this method only
+        waits for `stop`.
         """
         with self._stopping.run() as stopping:
             if self.outgoing.in_test is not None:
@@ -268,7 +271,7 @@ class Worker:
                 await running.run(options, stopping, ready, self._occupied, self._health)
 
     def stop(self) -> None:
-        """Stop the worker cleanly, and end `run`. Any thread may call this. Afterwards `run` can be called again."""
+        """Stop the worker gracefully, so that `run` returns. Any thread may call this. Afterwards `run` can be called again."""
         self._stopping.request()
 
 

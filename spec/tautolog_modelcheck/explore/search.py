@@ -31,7 +31,7 @@ class Exploration:
         compile_seconds: the time for grounding and compiling.
         violated: the name of the violated invariant or liveness guarantee, if there is one.
         trace: a shortest trace to the violation. For a liveness guarantee: the path to the cycle.
-        cycle: for a liveness guarantee: the steps that repeat for ever.
+        cycle: for a liveness guarantee: the steps that repeat forever.
         reached: the names of the reachability properties that were reached.
         unreached: the names of the others, if the search was complete.
 
@@ -62,8 +62,8 @@ def explore(
     """Search a finite instance for a state that violates an invariant.
 
     Args:
-        model: the model. Undecided fixes are on.
-        bounds: by name of a sort or of a bound of the model.
+        model: the model. Fixes are enabled unless explicitly disabled.
+        bounds: the sizes of the instance, keyed by the name of a sort or a bound.
         symmetric: whether states count once if they differ only by a permutation of an unordered sort.
         limit: the maximum number of states.
         only_safety: whether to check only the guarantees, and not the auxiliary invariants.

@@ -240,7 +240,7 @@ def prove(
     """Check every obligation of a model.
 
     Args:
-        model: the model. Undecided fixes are on.
+        model: the model. Fixes are enabled unless explicitly disabled.
         timeout_ms: a time limit for one obligation, instead of the limit on the solver's steps.
         progress: called after each obligation.
         stop_at_failure: whether to stop after the first failure.

@@ -41,5 +41,5 @@ BUGS: tuple[Bug, ...] = (
 
 
 def find_bug(name: str) -> Bug | None:
-    """The bug with this fix."""
+    """The bug that the named fix prevents."""
     return next((one for one in BUGS if one.fix == name), None)

@@ -41,7 +41,7 @@ MODULES = {
 def load(name: str) -> Model:
     """The model with that name.
 
-    All its fixes are still undecided.
+    None of its fixes is explicitly enabled or disabled yet.
     """
     if name not in MODULES:
         raise LanguageError(f"there is no model {name}; the models are {', '.join(MODULES)}")

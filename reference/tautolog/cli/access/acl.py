@@ -98,9 +98,9 @@ def _options(command: Callable[..., None]) -> Callable[..., Any]:
         help="A transactional id, or '*' for all. Repeatable.",
     )
     @click.option("--cluster", "whole_cluster", is_flag=True, help="The cluster itself.")
-    @click.option("--prefix", is_flag=True, help="The names are prefixes.")
+    @click.option("--prefix", is_flag=True, help="Treat the resource names as prefixes.")
     @click.option("--host", metavar="ADDRESS", help="The IP address or the network of the client.")
-    @click.option("--deny", is_flag=True, help="The ACLs deny the operations.")
+    @click.option("--deny", is_flag=True, help="Use the permission type Deny instead of Allow.")
     @click.option("--json", "as_json", is_flag=True, help="Print one JSON document.")
     @cluster_options
     @functools.wraps(command)
@@ -112,7 +112,7 @@ def _options(command: Callable[..., None]) -> Callable[..., Any]:
 
 @click.group()
 def acl() -> None:
-    """Add, list and delete the ACLs for authorization.
+    """Add, list and delete ACLs.
 
     A PRINCIPAL is a user: alice or User:alice. '*' means all users.
     """
@@ -158,7 +158,7 @@ def _check_new(selection: AclOptions) -> None:
 def list_(cluster: Cluster, selection: AclOptions, *, as_json: bool) -> None:
     """List the ACLs that match the options.
 
-    For a resource, the list also has the prefixes and wildcards that apply to it.
+    For a resource, the list includes the prefixed and wildcard ACLs that apply to it.
     """
     filters = [one if selection.prefix else one._replace(pattern_type=MATCH) for one in selection.filters(None, ANY)]
     _show(acls.matching(cluster, filters), as_json=as_json)
@@ -169,7 +169,7 @@ def list_(cluster: Cluster, selection: AclOptions, *, as_json: bool) -> None:
 def delete(cluster: Cluster, selection: AclOptions, *, as_json: bool) -> None:
     """Delete the ACLs that match the options, and print them.
 
-    Without a resource, an operation or a host, the ACLs for all of them match. ACLs that deny match only with --deny.
+    An omitted resource, operation or host matches any value. Deny ACLs match only with --deny.
     """
     deleted = acls.delete(cluster, selection.filters(None, Permission.ALLOW))
     if not deleted:

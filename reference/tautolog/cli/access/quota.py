@@ -47,7 +47,7 @@ def set_(quotas: tuple[str, ...], *, cluster: Cluster, **options: str | None) ->
 @click.argument("names", nargs=-1, metavar="[NAME…]")
 @_options
 def delete(names: tuple[str, ...], *, cluster: Cluster, **options: str | None) -> None:
-    """Delete quotas. Without a NAME, delete all of this user, client id or address."""
+    """Delete quotas. Without a NAME, delete all quotas for this user, client id or address."""
     entity = _entity(options)
     existing = [name for owner, name, _ in client_quotas.describe(cluster) if owner == entity]
     if not existing or not set(names) <= set(existing):

@@ -20,9 +20,15 @@ def tenant() -> None:
 
 @tenant.command(epilog=f"A new tenant has {', '.join(f'{name}={value}' for name, value in tenants.QUOTAS.items())}.")
 @click.argument("name")
-@click.option("--prefix", help="The beginning of its topics, groups and transactional ids.  [default: NAME and a dot]")
+@click.option(
+    "--prefix", help="Prefix of the tenant's topics, groups and transactional ids.  [default: NAME and a dot]"
+)
 @click.option("--quota", "quotas", metavar="NAME=VALUE", multiple=True, help="Set a quota. Repeatable.")
-@click.option("--no-password", is_flag=True, help="Set no password: the user has one, or a certificate or a token.")
+@click.option(
+    "--no-password",
+    is_flag=True,
+    help="Do not set a password, for a user who already has one or who uses a certificate or token.",
+)
 @click.option("--json", "as_json", is_flag=True, help="Print one JSON document.")
 @cluster_options
 def add(
@@ -30,8 +36,8 @@ def add(
 ) -> None:
     """Add the tenant NAME, or change its password and quotas.
 
-    The tenant may do everything with the topics, groups and transactional ids that begin with its prefix, and sees no others. The
-    command asks for the password. If standard input is no terminal, its first line is the password.
+    The tenant has full access to the topics, groups and transactional ids that start with its prefix, and cannot see any others. The
+    command prompts for the password. If standard input is not a terminal, the password is read from its first line.
     """
     wanted = quota_values(quotas, "--quota")
     added, existed = tenants.add(cluster, name, prefix, wanted, None if no_password else read_password())
@@ -61,7 +67,7 @@ def list_(*, cluster: Cluster, as_json: bool) -> None:
 @click.option("--json", "as_json", is_flag=True, help="Print one JSON document.")
 @cluster_options
 def delete(name: str, *, cluster: Cluster, dry_run: bool, as_json: bool) -> None:
-    """Delete the user, the ACLs and the quotas of the tenant NAME. Its topics and groups stay."""
+    """Delete the user, the ACLs and the quotas of the tenant NAME. Its topics and groups are kept."""
     deleted = tenants.delete(cluster, name, dry_run=dry_run)
     if as_json:
         printing.show_json(_document(deleted) | {"dry_run": dry_run})

@@ -35,7 +35,7 @@ def user() -> None:
 def add(name: str, *, cluster: Cluster, mechanism: str | None, iterations: int) -> None:
     """Add the user NAME, or replace its password.
 
-    The command asks for the password. If standard input is no terminal, its first line is the password.
+    The command prompts for the password. If standard input is not a terminal, the password is read from its first line.
     """
     if not name or not name.isprintable():
         raise Usage(f"{name!r} is no name for a user: use printable characters")
@@ -62,7 +62,7 @@ def list_users(*, cluster: Cluster, as_json: bool) -> None:
 @click.argument("name")
 @cluster_options
 def delete(name: str, *, cluster: Cluster) -> None:
-    """Delete the user NAME. Its open connections last until they must authenticate again."""
+    """Delete the user NAME. Existing connections stay open until they must re-authenticate."""
     with connect(cluster, CHANGE_MS) as link:
         users.delete(link, name)
     printing.line(f"deleted user {name}")

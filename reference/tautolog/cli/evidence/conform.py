@@ -16,11 +16,11 @@ from tautolog.cli.printing import count
 @click.command(context_settings={"help_option_names": ["-h", "--help"]})
 @click.argument("trace", metavar="TRACE", type=option_types.Path(path_type=Path))
 @click.option("--model", metavar="MODEL", help="Use this model instead of the one in the trace.")
-@click.option("--without", multiple=True, metavar="FIX", help="Remove a fix from the model. May be repeated.")
+@click.option("--without", multiple=True, metavar="FIX", help="Remove a fix from the model. Repeatable.")
 def conform(trace: Path, *, model: str | None, without: tuple[str, ...]) -> int:
     """Check whether TRACE is a behaviour of its model.
 
-    Exit codes: 0 it is, 1 it is not, 2 the trace ends early or there are too many possible states.
+    Exit codes: 0 the trace conforms, 1 it does not, 2 the trace ends early or there are too many possible states.
     """
     from tautolog_modelcheck.conform.trace_file import TraceError, read_trace
     from tautolog_modelcheck.conform.validate import Validator, absent_actions

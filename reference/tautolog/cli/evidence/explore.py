@@ -28,15 +28,19 @@ STEPS = 100
 @click.argument("model", metavar="MODEL")
 @click.argument("more", nargs=-1, metavar="[SORT=N…]")
 @click.option(
-    "--bound", "bounds", multiple=True, metavar="SORT=N", help="Number of elements of a sort. More may follow."
+    "--bound",
+    "bounds",
+    multiple=True,
+    metavar="SORT=N",
+    help="Number of elements of a sort (a type in the model). More SORT=N pairs may follow.",
 )
-@click.option("--without", multiple=True, metavar="FIX", help="Remove a fix from the model. May be repeated.")
+@click.option("--without", multiple=True, metavar="FIX", help="Remove a fix from the model. Repeatable.")
 @click.option("--symmetric", is_flag=True, help="Count states once if they differ only by a permutation of elements.")
 @click.option("--safety", is_flag=True, help="Do not check liveness guarantees.")
 @click.option(
     "--limit", type=click.IntRange(1), default=20_000_000, show_default=True, help="Maximum number of states."
 )
-@click.option("--walk", metavar="SEED", type=int, help="Print a random trace instead of a search.")
+@click.option("--walk", metavar="SEED", type=int, help="Print a random trace instead of searching.")
 @click.option("--steps", type=click.IntRange(1), metavar="N", help="Length of the random trace. Default: 100.")
 @click.option(
     "--html", "page", metavar="OUT", type=option_types.Path(path_type=Path), help="Write the result as an HTML page."

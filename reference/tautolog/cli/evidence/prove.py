@@ -24,13 +24,13 @@ if TYPE_CHECKING:
 
 @click.command(context_settings={"help_option_names": ["-h", "--help"]})
 @click.argument("names", nargs=-1, metavar="[MODEL…]")
-@click.option("--without", multiple=True, metavar="FIX", help="Remove a fix from the model. May be repeated.")
+@click.option("--without", multiple=True, metavar="FIX", help="Remove a fix from the model. Repeatable.")
 @click.option("--json", "as_json", is_flag=True, help="Print one JSON document.")
 @click.option(
     "--smtlib",
     metavar="DIR",
     type=option_types.Path(path_type=Path),
-    help="Also write each obligation as an SMT-LIB file to this folder.",
+    help="Also write each obligation as an SMT-LIB file to this directory.",
 )
 @click.option(
     "--bounded",
@@ -41,7 +41,7 @@ if TYPE_CHECKING:
 @click.option(
     "--timeout",
     type=option_types.Amount("seconds", 0.001, 1e6),
-    help="Time limit for one query in seconds. Default: a limit on the solver's steps, which gives the same result on a busy machine.",
+    help="Time limit per query, in seconds. Default: a limit on the solver's steps, which gives the same result on a busy machine.",
 )
 @click.option("--jobs", type=click.IntRange(1), metavar="N", help="Number of processes. Default: one per core.")
 def prove(

@@ -19,21 +19,19 @@ if TYPE_CHECKING:
 
 @click.command(context_settings={"help_option_names": ["-h", "--help"]})
 @click.argument("path", metavar="PLAN|FIX", type=option_types.Path(path_type=Path))
-@click.option(
-    "--with", "fixes", multiple=True, metavar="FIX", help="Switch on a protection that the plan switches off."
-)
+@click.option("--with", "fixes", multiple=True, metavar="FIX", help="Enable a protection that the plan disables.")
 @click.option(
     "--html", "page", metavar="FILE", type=option_types.Path(path_type=Path), help="Draw the run as an HTML page."
 )
 @click.option("--json", "as_json", is_flag=True, help="Print one JSON document.")
 def replay(path: Path, *, fixes: tuple[str, ...], page: Path | None, as_json: bool) -> int:
-    """Run a failure that `tautolog simulate` or a stateful test saved as a PLAN again.
+    """Replay a failure from the PLAN file that `tautolog simulate` or a stateful test saved.
 
     The same version of Tautolog gives the same run, with the same digest. Otherwise the command says what differs.
 
-    With the name of a protection (FIX), the command switches it off and shows the known bug.
+    Given the name of a protection (FIX), the command disables it and reproduces the known bug.
 
-    Exit codes: 0 the run holds, 1 the violation comes again, 2 the result is unknown.
+    Exit codes: 0 the run holds, 1 the violation is reproduced, 2 the result is unknown.
     """
     from tautolog.campaign.old_names import TESTS_OF_DRILLS
     from tautolog.campaign.plans import differences, known_bug, run_plan

@@ -28,13 +28,13 @@ _MOST = 2**63 - 1
 @click.option(
     "--seeds",
     metavar="A..B",
-    help="Seeds to run, from A to B; or one seed.  [default: 0..9; with --without: 0..9999; with --minutes: no end]",
+    help="Seeds to run, from A to B; or one seed.  [default: 0..9; with --without: 0..9999; with --minutes: unlimited]",
 )
 @click.option(
     "--minutes",
     metavar="N",
     type=option_types.Amount("minutes", 0, min_open=True),
-    help="Run seeds until this time is over. The output says how to repeat the same runs.",
+    help="Run seeds for this many minutes. The output shows how to reproduce the runs.",
 )
 @click.option(
     "--out",
@@ -47,27 +47,27 @@ _MOST = 2**63 - 1
 @click.option(
     "--profile",
     metavar="NAME",
-    help="Workload and faults. 'list' prints the usual ones.  [default: default; with --minutes or --without: swarm]",
+    help="Workload and faults. 'list' prints the common profiles.  [default: default; with --minutes or --without: swarm]",
 )
 @click.option(
     "--fsync",
     type=click.Choice(["always", "interval", "never"]),
-    help="When the broker syncs data to its disk. Without 'always', only some profiles cut the power.  "
-    "[default: always; in swarm, each seed chooses]",
+    help="When the broker syncs data to its disk. Without 'always', only some profiles inject power failures.  [default: "
+    "always; in swarm, each seed chooses]",
 )
 @click.option(
     "--without",
     multiple=True,
     metavar="FIX",
-    help="Switch off the broker's protection against a known bug, and stop when a run shows the bug. 'list' prints all.",
+    help="Disable the broker's protection against a known bug, and stop when a run triggers the bug. 'list' prints all protections.",
 )
 @click.option(
     "--trace",
     metavar="DIR",
     type=option_types.Path(path_type=Path),
-    help="Write what happened as events of the models, to DIR/SEED-MODEL.jsonl. 'tautolog conform' checks these files.",
+    help="Write each run as a trace of model events to DIR/SEED-MODEL.jsonl. 'tautolog conform' checks these files.",
 )
-@click.option("--coverage", is_flag=True, help="Name the parts of the broker that no run has reached.")
+@click.option("--coverage", is_flag=True, help="List the parts of the broker that no run reached.")
 @click.option("--doublecheck", is_flag=True, help="Run each seed in two processes, and compare the runs.")
 @click.option("--json", "as_json", is_flag=True, help="Print one JSON document.")
 def simulate(
@@ -85,15 +85,15 @@ def simulate(
     doublecheck: bool,
     as_json: bool,
 ) -> int:
-    """Run the broker in a simulator that adds faults, and check the result.
+    """Run the broker in the simulator, inject faults, and check the result.
 
-    The seed decides the clients, the settings and the faults. The same version of Tautolog makes the same run of it. At the end the faults
-    stop, the clients finish, everything is read once more, and the checkers decide.
+    The seed determines the clients, settings and faults, so the same seed and Tautolog version give the same run. At the end of a run,
+    the faults stop, the clients finish, all records are read again, and the checkers give a verdict.
 
     To look for bugs, use `--profile swarm --minutes 10`. Ctrl-C or SIGTERM ends a campaign early, and prints its totals.
 
-    Exit codes: 0 all seeds hold, 1 one is violated, 2 one is unknown or a worker was killed, 74 the disk is full, 130 all seeds
-    before Ctrl-C hold.
+    Exit codes: 0 all seeds hold, 1 one is violated, 2 one is unknown or a worker was killed, 74 the disk is full, 130 interrupted, and
+    all completed seeds hold.
     """
     from tautolog.campaign.coverage import measured
     from tautolog.campaign.profiles import PROFILES, RECOMMENDED

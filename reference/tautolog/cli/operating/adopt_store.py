@@ -15,11 +15,11 @@ from tautolog.client.link import connect
 @click.option("--json", "as_json", is_flag=True, help="Print one JSON document.")
 @cluster_options
 def adopt_store(*, cluster: Cluster, as_json: bool) -> None:
-    """Let this cluster change the store of its tiered topics again.
+    """Take ownership of the object store for tiered topics.
 
-    A cluster treats the store as read-only if it finds the claim of another cluster there, or runs on a copy of its data directories.
-    After this command it uploads again, and its retention and its deletions remove objects. Each other cluster with the same origin
-    loses the store. If that one is still needed, give this one a copy of the store first.
+    A cluster treats the store as read-only if another cluster has claimed it, or if the cluster runs on copied data directories. After
+    this command, uploads resume, and retention and deletions remove objects again. Any other cluster with the same origin loses the
+    store. If you still need that other cluster, first give this cluster its own copy of the store.
     """
     with connect(cluster) as link:
         adopted = store_claim.adopt(link)

@@ -18,10 +18,10 @@ from tautolog.client.link import CHANGE_MS, connect
 @click.option(
     "--broker", "node_id", metavar="ID", type=click.IntRange(0, 2**31 - 1), help="Only this broker.  [default: all]"
 )
-@click.option("--delete", "dropped", metavar="NAME", multiple=True, help="Remove a changed value. Repeatable.")
-@click.option("--all", "defaults", is_flag=True, help="Also show the configs that have their default.")
-@click.option("--force", is_flag=True, help="Set a name that the brokers do not list, such as that of a plugin.")
-@click.option("--dry-run", is_flag=True, help="Let the cluster check the change, but not make it.")
+@click.option("--delete", "dropped", metavar="NAME", multiple=True, help="Remove a dynamic override. Repeatable.")
+@click.option("--all", "defaults", is_flag=True, help="Also show configs that are at their default value.")
+@click.option("--force", is_flag=True, help="Set a config that the brokers do not list, such as a plugin's.")
+@click.option("--dry-run", is_flag=True, help="Validate the change on the cluster without applying it.")
 @click.option("--json", "as_json", is_flag=True, help="Print one JSON document.")
 @cluster_options
 def config(
@@ -37,11 +37,11 @@ def config(
 ) -> None:
     """Show and change the configs of running brokers.
 
-    A row has the broker, the config, its value, its source, and whether it can change without a restart. The first of these sources
-    wins: broker, cluster, file, default.
+    Each row shows the broker, the config, its value, its source, and whether it can change without a restart. The order of precedence
+    is: broker, cluster, file, default.
 
-    NAME=VALUE changes a config for the cluster, or with --broker for one broker. The cluster stores the change, so it outlasts restarts.
-    NAME+=VALUE adds entries to a list.
+    NAME=VALUE changes a config for the cluster, or with --broker for one broker. Changes persist across restarts. NAME+=VALUE adds
+    entries to a list.
     """
     names = [one for one in arguments if "=" not in one]
     given = pairs(tuple(one for one in arguments if "=" in one), "config")

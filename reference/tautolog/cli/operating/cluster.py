@@ -55,13 +55,15 @@ PARTITIONS: Final = ("topic", "partition", "leader", "replicas", "in sync", "lag
     subcommand_metavar="[COMMAND [ARGS]...]",
 )
 @without_subcommand
-@click.option("--partitions", is_flag=True, help="Print the partitions, not the brokers. A terminal shows both.")
+@click.option(
+    "--partitions", is_flag=True, help="Print the partitions, not the brokers. On a terminal, both are shown."
+)
 @click.option("--json", "as_json", is_flag=True, help="Print one JSON document.")
 @cluster_options
 def cluster(*, cluster: Cluster, partitions: bool, as_json: bool) -> None:
-    """Show the brokers, the controller, the leaders, the in-sync replicas and the lag of the followers.
+    """Show the brokers, controller, leaders, in-sync replicas and follower lag.
 
-    The commands check and change a running cluster.
+    The subcommands inspect and change a running cluster.
     """
     with connect(cluster, ANSWER_MS) as link:
         view = look(link)

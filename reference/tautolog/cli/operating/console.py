@@ -27,20 +27,22 @@ from tautolog.client.cluster import Cluster
 
 
 @click.command()
-@click.option("--listen", metavar="HOST:PORT", default="127.0.0.1:8080", show_default=True, help="Address of the page.")
+@click.option(
+    "--listen", metavar="HOST:PORT", default="127.0.0.1:8080", show_default=True, help="Address to listen on."
+)
 @click.option(
     "--console-write",
     "--write",
     "write",
     is_flag=True,
-    help="Let the page send records, create topics, change their configs, reset groups and redrive dead letters.",
+    help="Let the console send records, create topics, change their configs, reset groups and redrive dead letters.",
 )
 @click.option(
     "--store",
     metavar="URL",
     envvar="TAUTOLOG_STORE",
     show_envvar=True,
-    help="Show the workers of this store: sqlite:///FILE, postgresql://USER@HOST/DATABASE or redis://HOST:PORT/N.",
+    help="Show the workers that use this store: sqlite:///FILE, postgresql://USER@HOST/DATABASE or redis://HOST:PORT/N.",
 )
 @click.option("--of-serve", type=click.Choice(FORMATS), hidden=True, help="Log in this format, and end with the input.")
 @registry_option
@@ -56,10 +58,10 @@ def console(
     of_serve: str | None,
     schema_registry: str | None,
 ) -> None:
-    """Serve a web page with the health, brokers, topics, records, groups, configs, ACLs and workers of a cluster.
+    """Serve a web console for a cluster's health, brokers, topics, records, groups, configs, ACLs and workers.
 
-    Each visitor has the permissions of this command. So the page needs a token if the command has client configs or credentials for the
-    registry, or if other machines can reach it. The printed address contains a random token. TAUTOLOG_CONSOLE_TOKEN sets your own.
+    Every visitor acts with this command's permissions. The console therefore requires a token if it has client configs or registry
+    credentials, or if other machines can reach it. The printed URL contains a random token; set TAUTOLOG_CONSOLE_TOKEN to use your own.
     """
     from tautolog.client.reading.overview import OverviewReader
     from tautolog.common.web import WebServer

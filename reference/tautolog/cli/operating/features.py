@@ -14,7 +14,7 @@ from tautolog.client.link import connect
 
 @click.command()
 @click.argument("changes", nargs=-1, metavar="[NAME=LEVEL]…")
-@click.option("--downgrade", is_flag=True, help="Lower the levels. Level 0 switches a feature off.")
+@click.option("--downgrade", is_flag=True, help="Lower the levels. Level 0 disables a feature.")
 @click.option("--json", "as_json", is_flag=True, help="Print one JSON document.")
 @cluster_options
 def features(changes: tuple[str, ...], *, cluster: Cluster, downgrade: bool, as_json: bool) -> None:

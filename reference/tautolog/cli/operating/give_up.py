@@ -21,10 +21,12 @@ from tautolog.protocol.topic_partition import TopicPartition
     multiple=True,
     type=click.IntRange(0, 2**31 - 1),
     metavar="ID",
-    help="All partitions without a leader or with a reported loss that have a replica on this broker. Repeatable.",
+    help="Select this broker's partitions that have no leader or have a reported loss. Repeatable.",
 )
 @click.option(
-    "--reported", is_flag=True, help="All partitions that have a leader, and for which health reports lost records."
+    "--reported",
+    is_flag=True,
+    help="Select all partitions that have a leader and for which `cluster health` reports lost records.",
 )
 @click.option("--dry-run", is_flag=True, help="Print the partitions, and change nothing.")
 @click.option("--json", "as_json", is_flag=True, help="Print one JSON document.")
@@ -34,10 +36,11 @@ def give_up(
 ) -> None:
     """Stop waiting for lost records, and elect leaders.
 
-    Each of these partitions that has no leader continues with the most complete replica that runs. If none runs, it begins again without
-    records on another broker. Records that only other disks have are lost, and new records get their offsets.
+    Each selected partition without a leader elects its most complete live replica (an unclean election). If no replica is live, the
+    partition restarts empty on another broker. Records that exist only on other disks are lost, and their offsets are reused.
 
-    If a partition has already continued without lost records, this accepts the loss, so that health no longer reports it.
+    If a partition is already back online after losing records, the command acknowledges the loss, so that `cluster health` stops
+    reporting it.
     """
     if not named and not node_ids and not reported:
         raise Usage("name partitions as TOPIC:PARTITION, or a broker with --broker, or use --reported")

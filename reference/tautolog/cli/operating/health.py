@@ -20,15 +20,16 @@ from tautolog.client.health import HealthProblem, Severity
     metavar="SECONDS",
     type=option_types.Amount("seconds", 0),
     default=0,
-    help="Check again until the cluster is healthy, at most for this time.",
+    help="Wait up to this long for the cluster to become healthy.",
 )
 @click.option("--json", "as_json", is_flag=True, help="Print one JSON document.")
 @cluster_options
 def health(*, cluster: Cluster, seconds: float, as_json: bool) -> int:
-    """Print each problem of the cluster, and what to do.
+    """List the cluster's problems and how to fix them.
 
-    The exit code is 0 only if there is a controller, each broker runs, each voter counts, no broker reports an error of its own, and
-    each partition has a leader and all replicas in sync. It is 2 if the user may not check all this. Warnings do not change it.
+    The exit code is 0 only if there is a controller, every broker is running, every voter's vote counts, no broker reports an error,
+    and every partition has a leader and all replicas in sync. The exit code is 2 if the user lacks permission for some of the checks.
+    Warnings do not affect the exit code.
     """
     with printing.status() as status:
         found = client_health.wait(cluster, seconds, lambda earlier: status(f"waiting: {earlier[0].text}"))
@@ -43,15 +44,15 @@ def health(*, cluster: Cluster, seconds: float, as_json: bool) -> int:
     metavar="SECONDS",
     type=option_types.Amount("seconds", 0),
     default=0,
-    help="Check again while replicas or voters can still catch up, at most for this time.",
+    help="Wait up to this long for replicas or voters that can still catch up.",
 )
 @click.option("--json", "as_json", is_flag=True, help="Print one JSON document.")
 @cluster_options
 def ok_to_stop(ids: tuple[int, ...], *, cluster: Cluster, seconds: float, as_json: bool) -> int:
-    """Say whether these nodes can stop now, all together.
+    """Check whether it is safe to stop these nodes together.
 
-    The exit code is 0 only if no partition would go offline, the voters would keep their majority, and no writes would fail that
-    could go on after a replica has caught up. It is 2 if the user may not check all this.
+    The exit code is 0 only if no partition would go offline, the voters would keep their majority, and no writes would fail merely
+    because a replica has not caught up yet. The exit code is 2 if the user lacks permission for some of the checks.
     """
     with printing.status() as status:
         found = stopping.wait(cluster, ids, seconds, lambda earlier: status(f"waiting: {earlier[0].text}"))

@@ -25,8 +25,8 @@ node_id_argument = click.argument("node_id", type=click.IntRange(0, 2**31 - 1), 
 def voters(*, cluster: Cluster, as_json: bool) -> None:
     """Show and change the voters of the metadata quorum.
 
-    The columns are: node, role, state, whether its vote counts, the records that it lacks, its directory id, and its address. An
-    observer copies the metadata and has no vote.
+    The columns are: node, role, state, whether its vote counts, lag in records, directory id, and address. An observer replicates the
+    metadata but does not vote.
     """
     with connect(cluster) as link:
         found = client_voters.read(link)
@@ -53,14 +53,14 @@ def voters(*, cluster: Cluster, as_json: bool) -> None:
 @click.option(
     "--address",
     metavar="HOST:PORT",
-    help="Where the other voters reach its listener for controllers.  [default: from the quorum or the configs]",
+    help="Address at which the other voters reach the node's controller listener.  [default: from the quorum or the configs]",
 )
 @click.option("--json", "as_json", is_flag=True, help="Print one JSON document.")
 @cluster_options
 def add(node_id: int, *, cluster: Cluster, address: str | None, as_json: bool) -> None:
     """Make the running node ID a voter.
 
-    If its disk was replaced, the new disk gets the vote of the old one.
+    If the node's disk was replaced, the new disk takes the old disk's place in the voter set.
     """
     wanted = None if address is None else _address(address)
     with connect(cluster) as link, printing.status() as status:
@@ -74,9 +74,9 @@ def add(node_id: int, *, cluster: Cluster, address: str | None, as_json: bool) -
 @click.option("--json", "as_json", is_flag=True, help="Print one JSON document.")
 @cluster_options
 def remove_voter(node_id: int, *, cluster: Cluster, as_json: bool) -> None:
-    """Take the vote from the node ID.
+    """Remove the node ID from the voters.
 
-    The command refuses if the other voters would have no majority.
+    The command fails if the remaining voters would have no majority.
     """
     with connect(cluster) as link:
         client_voters.remove(link, node_id)
@@ -85,13 +85,13 @@ def remove_voter(node_id: int, *, cluster: Cluster, as_json: bool) -> None:
 
 @click.command()
 @node_id_argument
-@click.option("--dry-run", is_flag=True, help="Check whether it can be removed, and change nothing.")
+@click.option("--dry-run", is_flag=True, help="Check whether the broker can be removed, and change nothing.")
 @click.option("--json", "as_json", is_flag=True, help="Print one JSON document.")
 @cluster_options
 def remove(node_id: int, *, cluster: Cluster, dry_run: bool, as_json: bool) -> None:
     """Remove the broker ID from the cluster, and from the voters.
 
-    First drain it, and stop it.
+    Drain and stop the broker first.
     """
     with connect(cluster) as link:
         removal = brokers.remove(link, node_id, dry_run=dry_run)

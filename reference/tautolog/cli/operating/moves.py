@@ -33,12 +33,12 @@ class MoveOptions(NamedTuple):
 def move_options(command: Callable[..., None]) -> Callable[..., None]:
     """Add the options of a command that moves replicas. The command gets them as one `options` argument."""
 
-    @click.option("--dry-run", is_flag=True, help="Print the moves, and change nothing.")
+    @click.option("--dry-run", is_flag=True, help="Print the reassignments without starting them.")
     @click.option(
         "--throttle",
         metavar="BYTES",
         type=option_types.Amount("bytes", 1024, 2**62),
-        help="Limit what each broker sends and receives for the moves in a second, such as 20MB.",
+        help="Limit each broker's incoming and outgoing reassignment traffic, in bytes per second, such as 20MB.",
     )
     @click.option(
         "--at-once",
@@ -46,7 +46,7 @@ def move_options(command: Callable[..., None]) -> Callable[..., None]:
         type=click.IntRange(1, 500),
         default=client_moves.AT_ONCE,
         show_default=True,
-        help="Copy at most this many partitions at the same time.",
+        help="Maximum number of partitions to copy concurrently.",
     )
     @click.option("--json", "as_json", is_flag=True, help="Print one JSON document.")
     @functools.wraps(command)
@@ -61,9 +61,9 @@ def move_options(command: Callable[..., None]) -> Callable[..., None]:
 @move_options
 @cluster_options
 def balance(*, cluster: Cluster, options: MoveOptions) -> None:
-    """Even out replicas and leaders, with few moves.
+    """Balance replicas and leaders with few reassignments.
 
-    The replicas of each partition are spread over the racks. After Ctrl-C, run the command again to continue.
+    The replicas of each partition are spread over the racks. After Ctrl-C, run the command again to resume.
     """
     with connect(cluster, CHANGE_MS) as link:
         reach(link, client_moves.Balance(), options, "the cluster is balanced")
@@ -74,10 +74,10 @@ def balance(*, cluster: Cluster, options: MoveOptions) -> None:
 @move_options
 @cluster_options
 def drain(ids: tuple[int, ...], *, cluster: Cluster, options: MoveOptions) -> None:
-    """Move all replicas away from these brokers.
+    """Reassign all replicas from these brokers to others.
 
-    The brokers may be down. Running ones are cordoned, so that new topics avoid them. Each partition keeps its number of replicas. After
-    Ctrl-C, run the command again to continue.
+    The brokers may be down. Running brokers are cordoned, so that new topics avoid them. Each partition keeps its replication factor.
+    After Ctrl-C, run the command again to resume.
     """
     with connect(cluster, CHANGE_MS) as link:
         reach(link, client_moves.Drain(frozenset(ids)), options, None)
@@ -92,8 +92,8 @@ def drain(ids: tuple[int, ...], *, cluster: Cluster, options: MoveOptions) -> No
 def replicate(factor: int, *, cluster: Cluster, options: MoveOptions) -> None:
     """Give each partition at least N replicas.
 
-    Run it after a cluster has grown. It includes the internal topics for offsets, transactions and share groups, and removes no replica.
-    After Ctrl-C, run the command again to continue.
+    Run this command after adding brokers. It includes the internal topics for offsets, transactions and share groups, and never removes
+    a replica. After Ctrl-C, run the command again to resume.
     """
     with connect(cluster, CHANGE_MS) as link:
         reached = f"each partition has at least {printing.count(factor, 'replica')}"
@@ -101,14 +101,16 @@ def replicate(factor: int, *, cluster: Cluster, options: MoveOptions) -> None:
 
 
 @click.command()
-@click.option("--wait", is_flag=True, help="Wait until all moves have ended, and remove the throttle.")
-@click.option("--cancel", is_flag=True, help="Give the partitions their old replicas, and remove the throttle.")
+@click.option("--wait", is_flag=True, help="Wait for all reassignments to complete, and remove the throttle.")
+@click.option(
+    "--cancel", is_flag=True, help="Revert the partitions to their original replicas, and remove the throttle."
+)
 @click.option("--json", "as_json", is_flag=True, help="Print one JSON document.")
 @cluster_options
 def moves(*, cluster: Cluster, wait: bool, cancel: bool, as_json: bool) -> None:
-    """Show, finish or cancel the moves that have begun.
+    """Show, wait for or cancel ongoing reassignments.
 
-    A row has the topic, the partition, and its old and new replicas.
+    Each row shows the topic, the partition, and its old and new replicas.
     """
     if wait and cancel:
         raise Usage("give --wait or --cancel, not both")

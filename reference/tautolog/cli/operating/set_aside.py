@@ -26,9 +26,11 @@ COLUMNS: Final = ("broker", "topic", "partition", "first_offset", "last_offset",
     type=option_types.Path(file_okay=False, path_type=Path),
     help="Write a backup file for each row into DIRECTORY, and then delete these records from the broker.",
 )
-@click.option("--discard", is_flag=True, help="Delete the records for ever. With --save, also if some are damaged.")
-@click.option("--topic", metavar="NAME", help="Only those of this topic.")
-@click.option("--broker", metavar="ID", type=click.IntRange(0), help="Only those on this broker.")
+@click.option(
+    "--discard", is_flag=True, help="Delete the records permanently. With --save, delete them even if some are corrupt."
+)
+@click.option("--topic", metavar="NAME", help="Only records of this topic.")
+@click.option("--broker", metavar="ID", type=click.IntRange(0), help="Only records on this broker.")
 @click.option("--json", "as_json", is_flag=True, help="Print one JSON document.")
 @cluster_options
 def set_aside(
@@ -36,9 +38,9 @@ def set_aside(
 ) -> int:
     """List, save or discard records that are set aside.
 
-    A broker sets records aside if it must give them up, and they may be the last copy.
-    The columns are: broker, topic, partition, first and last offset, whether they may have been acknowledged, and why. `tautolog
-    restore` reads the saved files. The exit code is 1 if damaged records stay on a broker, and 2 if a broker could not be asked.
+    A broker sets records aside (quarantines them) when it must remove them from a log but may hold the last copy. The columns are:
+    broker, topic, partition, first and last offset, whether they may have been acknowledged, and the reason. `tautolog restore` reads
+    the saved files. The exit code is 1 if corrupt records remain on a broker, and 2 if a broker could not be queried.
     """
     from tautolog.client.set_aside import reach
 

@@ -45,8 +45,8 @@ metrics_option = click.option(
     metavar="HOST:PORT,…",
     default="",
     callback=lambda _context, _option, text: [parse_address("--metrics", one) for one in text.split(",") if one],
-    help="The addresses of `serve --metrics`, for the requests and bytes of all clients. "
-    "Without them, only the members of groups are known.",
+    help="The `serve --metrics` addresses, which provide request and byte counts for all clients. Without them, only "
+    "group members are shown.",
 )
 
 
@@ -56,15 +56,15 @@ metrics_option = click.option(
     type=option_types.Amount("seconds", 0.1, 3600),
     default=5.0,
     show_default=True,
-    help="Seconds between two readings.",
+    help="Seconds between samples.",
 )
 @click.option("--json", "as_json", is_flag=True, help="Print one JSON document.")
 @metrics_option
 @cluster_options
 def top(*, cluster: Cluster, interval: float, metrics: list[tuple[str, int]], as_json: bool) -> None:
-    """Show the brokers, the busiest topics and clients, and the lag of the groups.
+    """Show the brokers, the busiest topics and clients, and consumer lag.
 
-    A terminal is updated until Ctrl-C. A pipe gets the rows once, and each row begins with its kind.
+    On a terminal, the display refreshes until Ctrl-C. In a pipe, the rows are printed once, each prefixed with its type.
     """
     from tautolog.client.reading.overview import OverviewReader
 

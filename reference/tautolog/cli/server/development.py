@@ -49,13 +49,13 @@ def development_options(command: Callable[..., Any]) -> Callable[..., Any]:
     @click.option(
         "--registry",
         metavar="HOST:PORT",
-        help="Serve a schema registry for development and tests. Its schemas are in the data directory.",
+        help="Serve a schema registry for development and tests. Schemas are stored in the data directory.",
     )
     @click.option(
         "--child",
         is_flag=True,
-        help="For a test: end with the parent process, and print the addresses as one line of JSON. "
-        "The defaults become a free port, and a data directory that is removed at the end.",
+        help="For tests: exit when the parent process does, and print the addresses as one line of JSON. Defaults to a free "
+        "port and a data directory that is removed on exit.",
     )
     @click.option(
         "--ready-file",
@@ -63,7 +63,7 @@ def development_options(command: Callable[..., Any]) -> Callable[..., Any]:
         type=option_types.Path(dir_okay=False, path_type=Path),
         envvar=READY_FILE,
         show_envvar=True,
-        help="Write that line of JSON to this file when all is ready, and remove the file at the end.",
+        help="When ready, write the addresses to this file as one line of JSON. The file is removed on exit.",
     )
     @functools.wraps(command)
     def wrapped(**options: Any) -> Any:

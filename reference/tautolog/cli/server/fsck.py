@@ -18,11 +18,11 @@ if TYPE_CHECKING:
 @click.argument("directory", type=option_types.Path(exists=True, file_okay=False, path_type=Path))
 @click.option("--json", "as_json", is_flag=True, help="Print one JSON document, with the offsets of all partitions.")
 def fsck(directory: Path, *, as_json: bool) -> int:
-    """Find damage in the data DIRECTORY of a stopped broker, and predict the losses of a start.
+    """Check a stopped broker's data DIRECTORY for corruption, and predict data loss at startup.
 
-    The command changes nothing. It also takes the directory of `tautolog serve --brokers`.
+    The command is read-only. It also accepts the directory of `tautolog serve --brokers`.
 
-    Exit codes: 0 no damage, 1 damage.
+    Exit codes: 0 no corruption, 1 corruption found.
     """
     from tautolog.net.disk.directory import MARKER
 

@@ -36,17 +36,17 @@ def observing_options(command: Callable[..., Any]) -> Callable[..., Any]:
         "--audit-log",
         metavar="FILE",
         type=option_types.Path(),
-        help="Append failures of authentication and authorization to this file, not to the log.",
+        help="Append authentication and authorization failures to this file instead of the log.",
     )
     @click.option(
-        "--slow-request-ms", type=option_types.Milliseconds(1), help="Log each request that takes at least this time."
+        "--slow-request-ms", type=option_types.Milliseconds(1), help="Log each request that takes at least this long."
     )
     @click.option(
         "--metrics",
         metavar="HOST:PORT",
-        help="Serve /metrics for Prometheus, /health and /ready. With --brokers, each broker takes the next port.",
+        help="Serve /metrics for Prometheus, /health and /ready. With --brokers, the brokers use consecutive ports.",
     )
-    @click.option("--console", metavar="HOST:PORT", help="Serve the web page of `tautolog console`.")
+    @click.option("--console", metavar="HOST:PORT", help="Serve the web console (see `tautolog console`).")
     @click.option(
         "--console-write",
         is_flag=True,
@@ -55,19 +55,19 @@ def observing_options(command: Callable[..., Any]) -> Callable[..., Any]:
     @click.option(
         "--console-store",
         metavar="URL",
-        help="Let the console show the workers of this store.  [default: TAUTOLOG_STORE]",
+        help="Let the console show the workers that use this store.  [default: TAUTOLOG_STORE]",
     )
     @click.option(
         "--schema-registry",
         metavar="URL",
-        help="Let the console decode Avro, Protobuf and JSON Schema with this registry.  [default: that of --registry]",
+        help="Let the console decode Avro, Protobuf and JSON Schema with this registry.  [default: the address of --registry]",
     )
     @click.option(
         "--console-config",
         "--command-config",  # the name in the messages of all clients
         "console_config",
         type=option_types.Path(exists=True, dir_okay=False),
-        help="The client configs of the console, such as its credentials.",
+        help="Client configs for the console, such as its credentials.",
     )
     @functools.wraps(command)
     def wrapped(**options: Any) -> Any:

@@ -24,15 +24,17 @@ _ALWAYS: Final = (
 
 @click.command(context_settings={"help_option_names": ["-h", "--help"]})
 @click.argument("directory", type=option_types.Path(exists=True, file_okay=False, path_type=Path))
-@click.option("--lost", metavar="ID,...", help="The nodes whose disks are gone for ever.")
-@click.option("--accept-data-loss", "accepted", is_flag=True, help="Recover. Without it, nothing is changed.")
+@click.option("--lost", metavar="ID,...", help="The nodes whose disks are permanently lost.")
+@click.option(
+    "--accept-data-loss", "accepted", is_flag=True, help="Perform the recovery. Without this flag, nothing is changed."
+)
 @click.option("--json", "as_json", is_flag=True, help="Print one JSON document, with all affected partitions.")
 def recover(directory: Path, *, lost: str | None, accepted: bool, as_json: bool) -> int:
-    """Continue a cluster that has lost the disks of a majority of its voters, or whose voters all have damaged metadata.
+    """Recover a cluster that has lost a majority of its voters' disks, or whose metadata is corrupt on every voter.
 
-    DIRECTORY is the data directory of a stopped node that remains. It becomes the only voter, and the other voters get their votes back
+    DIRECTORY is the data directory of a stopped, surviving node. That node becomes the sole voter, and the other voters are added back
     when they start. The disks of the lost nodes can never be used again. First stop all nodes, and run the command without
-    --accept-data-loss: it prints what can be lost. If the metadata of this node is damaged, --lost is not needed.
+    --accept-data-loss to see what may be lost. If this node's metadata is corrupt, --lost is not needed.
 
     Exit codes: 0 done, 1 refused, 74 the disk failed.
     """

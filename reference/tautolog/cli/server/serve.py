@@ -54,7 +54,7 @@ class _Serve(click.Command):
 @click.command(cls=_Serve)
 @click.option("--data", type=option_types.Path(path_type=Path), help="Data directory.  [default: ./tautolog-data]")
 @click.option(
-    "--listen", metavar="HOST:PORT", help="Address to listen on. Port 0 takes a free port.  [default: 127.0.0.1:9092]"
+    "--listen", metavar="HOST:PORT", help="Address to listen on. Port 0 picks a free port.  [default: 127.0.0.1:9092]"
 )
 @click.option(
     "--advertise",
@@ -65,7 +65,7 @@ class _Serve(click.Command):
 @click.option(
     "--fsync",
     type=click.Choice(POLICIES),
-    help="When data is synced to the disk. With 'always', before a record is acknowledged.  [default: interval]",
+    help="When to sync data to disk. 'always' syncs before a record is acknowledged.  [default: interval]",
 )
 @click.option(
     "--fsync-interval-ms",
@@ -73,12 +73,12 @@ class _Serve(click.Command):
     help="Time between syncs with --fsync interval.  [default: 1000]",
 )
 @click.option(
-    "--set", "pairs", metavar="NAME=VALUE", multiple=True, help="Set a broker config, by its name in Kafka. Repeatable."
+    "--set", "pairs", metavar="NAME=VALUE", multiple=True, help="Set a broker config by its Kafka name. Repeatable."
 )
 @click.option(
     "--config",
     type=option_types.Path(path_type=Path),
-    help="Read broker configs from a file: TOML, or lines NAME=VALUE.",
+    help="Read broker configs from a file: TOML, or NAME=VALUE lines.",
 )
 @click.option(
     "--from-env",
@@ -88,9 +88,9 @@ class _Serve(click.Command):
 @click.option(
     "--brokers",
     type=click.IntRange(1, 99),
-    help="Run a cluster with this number of brokers, each in its own process. A larger number grows it.",
+    help="Run a cluster of this many brokers, each in its own process. Increase the number to expand an existing cluster.",
 )
-@click.option("--racks", metavar="RACK,...", help="With --brokers: the racks of the brokers, in turn.")
+@click.option("--racks", metavar="RACK,...", help="With --brokers: racks to assign to the brokers, round-robin.")
 @click.option(
     "--remote-storage",
     metavar="URL",
@@ -116,12 +116,12 @@ def serve(
 ) -> int:
     """Run a broker for any Kafka client.
 
-    When the broker is ready, it prints one line with its address on standard output. The log goes to standard error. Ctrl-C
-    or SIGTERM stops the broker. Exit codes: 0 stopped, 64 wrong usage, 70 a bug in tautolog, 74 the disk failed.
+    When the broker is ready, it prints one line with its address on standard output. The log goes to standard error. Ctrl-C or SIGTERM
+    stops the broker. Exit codes: 0 stopped, 64 usage error, 70 a bug in tautolog, 74 the disk failed.
 
-    With `-- COMMAND`, the broker runs as long as this command, by default on a free port, with temporary data and with --log-level
-    warning. The command finds it in KAFKA_BOOTSTRAP_SERVERS, and the registry in SCHEMA_REGISTRY_URL, or in the place of {bootstrap}
-    and {schema_registry}. Signals go to the command, and the exit code is that of the command.
+    With `-- COMMAND`, the broker runs until COMMAND exits, by default on a free port, with temporary data and --log-level warning. The
+    broker and registry addresses are passed in KAFKA_BOOTSTRAP_SERVERS and SCHEMA_REGISTRY_URL, and replace {bootstrap} and
+    {schema_registry}. Signals are forwarded to COMMAND, and its exit code is returned.
     """
     development.begin()
     with without_collections():

@@ -29,26 +29,32 @@ VERBOSE = click.option("--verbose", is_flag=True, help="Also print the details o
 @click.option(
     "--model",
     metavar="NAME",
-    help="The object: kafka, register, cas-register, kv, queue, log, … or MODULE:CLASS. Recognised if not given.",
+    help="The data type: kafka, register, cas-register, kv, queue, log, … or MODULE:CLASS. Auto-detected by default.",
 )
-@click.option("--format", "format_", metavar="NAME", help="The format of the files. Recognised if not given.")
+@click.option("--format", "format_", metavar="NAME", help="The format of the files. Auto-detected by default.")
 @click.option(
     "--rules", metavar="NAME", help="Which anomalies are forbidden, for example at-least-once. Default: Jepsen's rules."
 )
-@click.option("--ww-deps", is_flag=True, help="Include the order of writes in cycles.")
-@click.option("--initial", metavar="JSON", help="The first state of the object.")
+@click.option("--ww-deps", is_flag=True, help="Include write-write dependencies in cycle detection.")
+@click.option("--initial", metavar="JSON", help="The model's initial state.")
 @click.option(
     "--limit-seconds",
     type=option_types.Amount("seconds", min=0, min_open=True),
-    help="Time for one file. At the limit the verdict is unknown.",
+    help="Time limit per file. If it is reached, the verdict is unknown.",
 )
-@click.option("--limit-mb", type=option_types.Amount("MB", min=0, min_open=True), help="Memory for one file.")
+@click.option("--limit-mb", type=option_types.Amount("MB", min=0, min_open=True), help="Memory limit per file.")
 @click.option("--lenient", is_flag=True, help="Skip malformed events and count them.")
 @click.option("--json", "as_json", is_flag=True, help="Print one JSON document.")
 @click.option(
-    "--html", "page", metavar="OUT", type=option_types.Path(path_type=Path), help="Write a picture of one file to OUT."
+    "--html",
+    "page",
+    metavar="OUT",
+    type=option_types.Path(path_type=Path),
+    help="Write an HTML timeline of a single history to OUT.",
 )
-@click.option("--certificate", is_flag=True, help="If a history holds, print the order that explains all results.")
+@click.option(
+    "--certificate", is_flag=True, help="If a history holds, print an order of operations that explains all results."
+)
 @VERBOSE
 def check(
     paths: tuple[Path, ...],
@@ -66,9 +72,9 @@ def check(
     certificate: bool,
     verbose: bool,
 ) -> int:
-    """Check whether recorded histories keep the guarantees of Kafka or of another object.
+    """Check recorded histories against the guarantees of Kafka or another data type.
 
-    A history contains the requests of clients and the responses. Formats: JSON Lines, Jepsen's EDN, elle-cli, Porcupine.
+    A history contains client requests and their responses. Formats: JSON Lines, Jepsen's EDN, elle-cli, Porcupine.
 
     Exit codes: 0 all hold, 1 one is violated, 2 one is unknown.
     """

@@ -14,7 +14,7 @@ from tautolog.cli.errors import Usage
 @click.command(context_settings={"help_option_names": ["-h", "--help"]})
 @click.argument("source", metavar="IN", type=option_types.Path(path_type=Path))
 @click.argument("target", metavar="OUT", type=option_types.Path(path_type=Path))
-@click.option("--format", "format_", metavar="NAME", help="The format of IN. Recognised if not given.")
+@click.option("--format", "format_", metavar="NAME", help="The format of IN. Auto-detected by default.")
 @click.option("--lenient", is_flag=True, help="Skip malformed events and count them.")
 def convert(source: Path, target: Path, *, format_: str | None, lenient: bool) -> None:
     """Convert a history. The suffix of OUT sets its format: .jsonl, .edn or .packed."""

@@ -29,16 +29,16 @@ EPILOG = "Names for --break: " + "; ".join(f"{name} ({what})" for name, what in 
     type=option_types.Path(path_type=Path),
     default=Path("tautolog-demo"),
     show_default=True,
-    help="Output folder.",
+    help="Output directory.",
 )
 @click.option("--brokers", type=click.IntRange(1, 9), help="Number of brokers.  [default: 3, or 1 with --break]")
-@click.option("--break", "defect", metavar="NAME", help="Add a defect to the broker. The verdict becomes 'violated'.")
+@click.option("--break", "defect", metavar="NAME", help="Inject a bug into the broker. The verdict becomes 'violated'.")
 def demo(*, out: Path, brokers: int | None, defect: str | None) -> int:
-    """Kill a broker while clients use it, then check that nothing is lost.
+    """Kill a broker under load, then check that nothing is lost.
 
-    A producer sends 6000 orders to a topic with six partitions on three brokers. Three workers process them. Half-way, the
-    demo kills the broker that leads the first partition with kill -9, and starts it again later. At the end the checkers read
-    the history of all calls and decide.
+    A producer sends 6000 orders to a topic with six partitions on three brokers. Three workers process them. Halfway through, the demo
+    kills the leader of the first partition with kill -9, and later restarts it. Finally, the checkers analyse the history of all client
+    calls and give a verdict.
 
     Exit codes: 0 holds, 1 violated, 2 unknown.
     """

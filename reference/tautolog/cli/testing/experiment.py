@@ -53,8 +53,8 @@ def experiment(*, name: str, chosen: tuple[str, ...], seed: int, tcp: bool, html
     cut-off-consumer   A consumer is cut off: when does another one take over?
     systems            How fast are the message queues that are installed on this machine?
 
-    'systems' starts real servers. The others run in the simulator: the same seed and version give the same result. 'any' in the table:
-    the setting does not change the result.
+    'systems' starts real servers. The others run in the simulator: the same seed and version give the same result. In the table, 'any'
+    means that the setting does not affect the result.
     """  # noqa: D301  # click keeps the lines of a paragraph that begins with this character
     from tautolog.experiments.catalog import EXPERIMENTS
     from tautolog.experiments.experiment import Impossible

@@ -58,18 +58,21 @@ class Workload(NamedTuple):
     "--seconds", type=option_types.Amount("seconds", 1, 86_400), default=60, help="How long the producers send."
 )
 @click.option(
-    "--out", type=option_types.Path(dir_okay=False, path_type=Path), default="history.jsonl", help="The history."
+    "--out",
+    type=option_types.Path(dir_okay=False, path_type=Path),
+    default="history.jsonl",
+    help="Output file for the history.",
 )
 @click.option(
-    "--chaos", metavar="FAULT,…", help="Start three Tautolog brokers, and cause these faults: kill, pause, cut-off."
+    "--chaos", metavar="FAULT,…", help="Start three Tautolog brokers, and inject these faults: kill, pause, cut-off."
 )
-@click.option("--rate", type=click.IntRange(1), default=500, help="Records per second, of all producers together.")
+@click.option("--rate", type=click.IntRange(1), default=500, help="Records per second, across all producers.")
 @click.option("--producers", type=click.IntRange(1, 60), default=2, help="Number of producers.")
-@click.option("--consumers", type=click.IntRange(1, 60), default=2, help="Members of the consumer group.")
+@click.option("--consumers", type=click.IntRange(1, 60), default=2, help="Number of consumers in the group.")
 @click.option("--acks", type=click.Choice(["all", "1"]), default="all", help="With 1, a crash can lose records.")
-@click.option("--partitions", type=click.IntRange(1, 60), default=6, help="Partitions of the topic.")
+@click.option("--partitions", type=click.IntRange(1, 60), default=6, help="Number of partitions.")
 @click.option(
-    "--replication-factor", type=click.IntRange(1), help="Replicas of each partition.  [default: the broker's default]"
+    "--replication-factor", type=click.IntRange(1), help="Replicas per partition.  [default: the broker's default]"
 )
 @click.option("--config", "configs", metavar="NAME=VALUE", multiple=True, help="Set a topic config. Repeatable.")
 @click.option("--json", "as_json", is_flag=True, help="Print one JSON document.")
@@ -85,10 +88,10 @@ def record(
     verbose: bool,
     **options: Any,
 ) -> int:
-    """Use any Kafka cluster while it fails, then check that nothing is lost.
+    """Run a workload on any Kafka cluster during faults, then check that nothing is lost.
 
-    Producers and a consumer group work on a new topic. Cause faults in this time, and repair the cluster before the end. Then
-    the checkers read the history of all calls. Ctrl-C ends the run early.
+    Producers and a consumer group use a new topic. Inject faults while they run, and repair the cluster before they finish. The
+    checkers then analyse the history of all client calls. Ctrl-C ends the run early.
 
     Exit codes: 0 holds, 1 violated, 2 unknown.
     """

@@ -29,9 +29,9 @@ from tautolog.client.cluster import Cluster
 @click.argument("file", type=option_types.Path(dir_okay=False, allow_dash=True))
 @cluster_options
 def backup(topic: str, file: str, *, cluster: Cluster) -> None:
-    """Save the records and the configs of TOPIC in a new FILE. `-` is standard output.
+    """Back up the records and configs of TOPIC to a new FILE. `-` is standard output.
 
-    The backup has all records that are committed when it begins, with their keys, headers, timestamps and partitions.
+    The backup contains all records that were committed when it started, with their keys, headers, timestamps and partitions.
     """
     cluster.ignore("auto.offset.reset", "group.id", "isolation.level")
     if file != "-":
@@ -63,7 +63,7 @@ def _file_or_topic(context: click.Context, parameter: click.Parameter, value: st
 @click.option(
     "--source",
     metavar="CLUSTER[/ID]",
-    help="With --remote-storage: which one, if the store has several topics with this name.",
+    help="With --remote-storage: the topic to restore, if the store has several with this name.",
 )
 @click.option(
     "--offsets",
@@ -74,14 +74,14 @@ def _file_or_topic(context: click.Context, parameter: click.Parameter, value: st
 @click.option(
     "--foreign",
     is_flag=True,
-    help="With --remote-storage: take the segments of the cluster that had the store before `cluster adopt-store`.",
+    help="With --remote-storage: use the segments of the cluster that owned the store before `cluster adopt-store`.",
 )
 @click.option("--topic", metavar="NAME", help="Name of the new topic.  [default: as in the backup]")
 @click.option(
-    "--replication-factor", type=click.IntRange(1), help="Replicas of each partition.  [default: as in the backup]"
+    "--replication-factor", type=click.IntRange(1), help="Replicas per partition.  [default: as in the backup]"
 )
 @click.option("--config", "configs", metavar="NAME=VALUE", multiple=True, help="Set a topic config. Repeatable.")
-@click.option("--delete-config", "dropped", metavar="NAME", multiple=True, help="Leave out a saved config. Repeatable.")
+@click.option("--delete-config", "dropped", metavar="NAME", multiple=True, help="Omit a saved config. Repeatable.")
 @click.option("--check", is_flag=True, help="Only check that the file or the store is complete. This needs no cluster.")
 @cluster_options
 def restore(
@@ -100,10 +100,10 @@ def restore(
 ) -> None:
     """Create a topic from the backup in FILE. `-` is standard input.
 
-    Each record keeps its partition and its order. The offsets begin at 0.
+    Records keep their partition and their order. Offsets restart at 0.
 
-    With --remote-storage, the topic gets its old offsets, up to its last uploaded segment. Its objects are copied into the store of
-    the new cluster. After an interruption, run the command again to continue.
+    With --remote-storage, the topic keeps its original offsets, and is restored up to its last uploaded segment. Its objects are copied
+    to the new cluster's store. After an interruption, run the command again to resume.
     """
     name, changes = file if isinstance(file, str) else getattr(file, "name", "<stdin>"), pairs(configs, "--config")
     if check and (topic or replication_factor or configs or dropped):

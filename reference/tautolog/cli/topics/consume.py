@@ -40,16 +40,17 @@ RETRY_SECONDS: Final = 1.0
     metavar="WHERE",
     default="earliest",
     show_default=True,
-    help="First record: earliest, latest, an offset, -N for the last N, a time (ISO-8601 or ms), or an age such as 2h. A group continues at its committed offset.",
+    help="First record: earliest, latest, an offset, -N for the last N, a time (ISO-8601 or ms), or an age such as 2h. A "
+    "group resumes from its committed offset.",
 )
 @click.option("--follow", is_flag=True, help="At the end, wait for new records until Ctrl-C.")
-@click.option("--group", metavar="G", help="Join this consumer group and commit the printed records.")
+@click.option("--group", metavar="G", help="Join this consumer group and commit the offsets of the printed records.")
 @click.option(
     "-f",
     "--format",
     "text",
     metavar="FORMAT",
-    help=r"Format of a record, as in kcat: %s %k %t %p %o %T %h %S %K %% \n \t.",
+    help=r"Output format, as in kcat: %s %k %t %p %o %T %h %S %K %% \n \t.",
 )
 @click.option("--json", "as_json", is_flag=True, help="Print each record as a JSON object.")
 @click.option("-c", "--max", "limit", type=click.IntRange(1), metavar="N", help="Stop after N records.")
@@ -61,7 +62,7 @@ RETRY_SECONDS: Final = 1.0
     type=click.Choice(["read_uncommitted", "read_committed"]),
     default="read_uncommitted",
     show_default=True,
-    help="With read_committed, leave out aborted records, and end before an open transaction.",
+    help="With read_committed, skip aborted records, and stop before the first open transaction.",
 )
 @registry_option
 @cluster_options
@@ -79,10 +80,10 @@ def consume(
     isolation: str,
     schema_registry: str | None,
 ) -> None:
-    """Print the records of TOPIC up to its current end, or with --follow without end.
+    """Print the records of TOPIC up to its current end, or indefinitely with --follow.
 
-    With --schema-registry, keys and values that name a schema are printed as JSON. A value that does not fit its schema is printed
-    as it is, and the exit code is 64. If the registry is down, the command stops before the record with exit code 1, or waits
+    With --schema-registry, keys and values that reference a schema are printed as JSON. A value that does not match its schema is
+    printed undecoded, and the exit code is 64. If the registry is down, the command stops before the record with exit code 1, or waits
     with --follow.
     """
     if text is not None and as_json:

@@ -39,7 +39,7 @@ def list_(*, cluster: Cluster, as_json: bool) -> None:
 @click.option("--json", "as_json", is_flag=True, help="Print one JSON document.")
 @cluster_options
 def describe(names: tuple[str, ...], *, cluster: Cluster, with_members: bool, as_json: bool) -> None:
-    """Show the committed offset, end and lag of each partition."""
+    """Show the committed offset, end offset and lag of each partition."""
     with connect(cluster, CHANGE_MS) as link:
         documents = [groups.describe(link, name) for name in names]
     if as_json:
@@ -98,7 +98,7 @@ def reset(name: str, *, cluster: Cluster, topics: tuple[str, ...], target: str, 
 @click.argument("names", nargs=-1, required=True, metavar="GROUP…")
 @cluster_options
 def delete(names: tuple[str, ...], *, cluster: Cluster) -> None:
-    """Delete groups without members, and their committed offsets."""
+    """Delete empty groups and their committed offsets."""
     with connect(cluster, CHANGE_MS) as link:
         deleted, failures = groups.delete(link, names)
     for name in deleted:

@@ -36,7 +36,7 @@ ACKS: Final[dict[str, int]] = {"all": -1, "1": 1, "0": 0}
     help="Read each line as a JSON object: key, value, headers, partition, timestamp.",
 )
 @click.option(
-    "--raw", is_flag=True, help="Take the input as bytes, even if it looks like text with a BOM or with CRLF."
+    "--raw", is_flag=True, help="Treat the input as raw bytes, even if it looks like text with a BOM or with CRLF."
 )
 @click.option(
     "--partition", type=click.IntRange(0), help="Write all records to this partition.  [default: chosen by key]"
@@ -53,7 +53,7 @@ ACKS: Final[dict[str, int]] = {"all": -1, "1": 1, "0": 0}
     type=click.Choice(["none", "gzip", "snappy", "lz4", "zstd"]),
     default="none",
     show_default=True,
-    help="Codec of the batches.",
+    help="Compression codec.",
 )
 @cluster_options
 def produce(

@@ -29,7 +29,7 @@ def topic() -> None:
     "--partitions", type=click.IntRange(1), help="Number of partitions.  [default: num.partitions of the broker]"
 )
 @click.option(
-    "--replication-factor", type=click.IntRange(1), help="Replicas of each partition.  [default: the broker's default]"
+    "--replication-factor", type=click.IntRange(1), help="Replicas per partition.  [default: the broker's default]"
 )
 @click.option("--config", "configs", metavar="NAME=VALUE", multiple=True, help="Set a topic config. Repeatable.")
 @click.option("--json", "as_json", is_flag=True, help="Print one JSON document.")
@@ -82,7 +82,7 @@ def list_(*, cluster: Cluster, internal: bool, as_json: bool) -> None:
 def describe(names: tuple[str, ...], *, cluster: Cluster, with_configs: bool, as_json: bool) -> None:
     """Show the leader, replicas and offsets of each partition.
 
-    A topic with remote storage also has the bytes on the disk of the leader, and those in the object store.
+    For a topic with tiered storage, also show its size on the leader's disk and in the object store.
     """
     with connect(cluster, CHANGE_MS) as link:
         documents = [topics.describe_topic(link, name) for name in names]
@@ -109,9 +109,7 @@ def describe(names: tuple[str, ...], *, cluster: Cluster, with_configs: bool, as
 @click.option("--partitions", type=click.IntRange(1), help="New number of partitions. It can only increase.")
 @click.option("--config", "configs", metavar="NAME=VALUE", multiple=True, help="Set a topic config. Repeatable.")
 @click.option("--delete-config", "dropped", metavar="NAME", multiple=True, help="Remove a topic config. Repeatable.")
-@click.option(
-    "--replication-factor", "factor", type=click.IntRange(1), help="New number of replicas of each partition."
-)
+@click.option("--replication-factor", "factor", type=click.IntRange(1), help="New number of replicas per partition.")
 @move_options
 @cluster_options
 def alter(
@@ -126,8 +124,8 @@ def alter(
 ) -> None:
     """Change the configs, the partitions or the replicas of NAME.
 
-    --replication-factor copies or deletes replicas, and waits for the end. The four options after it belong to it. After Ctrl-C, run
-    the command again to continue.
+    --replication-factor copies or deletes replicas, and waits for the reassignment to complete. --dry-run, --throttle, --at-once and
+    --json require --replication-factor. After Ctrl-C, run the command again to resume.
     """
     changes = pairs(configs, "--config")
     others = bool(changes or dropped or partitions)
@@ -169,7 +167,7 @@ def delete(names: tuple[str, ...], *, cluster: Cluster) -> None:
     "--before",
     metavar="POSITION",
     required=True,
-    help="The first record that stays: an offset, latest, -N for the last N offsets, a time, or an age such as 2h.",
+    help="The first record to keep: an offset, latest, -N for the last N offsets, a time, or an age such as 2h.",
 )
 @click.option(
     "--partition",
@@ -178,12 +176,12 @@ def delete(names: tuple[str, ...], *, cluster: Cluster) -> None:
     multiple=True,
     help="Only this partition. Repeatable.  [default: all]",
 )
-@click.option("--dry-run", is_flag=True, help="Only say what would be deleted.")
+@click.option("--dry-run", is_flag=True, help="Only print what would be deleted.")
 @cluster_options
 def delete_records(name: str, *, cluster: Cluster, before: str, indexes: tuple[int, ...], dry_run: bool) -> None:
     """Delete the oldest records of the topic NAME. This cannot be undone.
 
-    An offset needs --partition, unless the topic has only one, because the partitions have different offsets.
+    Offsets differ between partitions, so an offset requires --partition unless the topic has a single partition.
     """
     position = positions.parse(before, "--before")
     if position.kind == "time" and position.value > 1000 * time.time() + 1:  # an age is rounded to milliseconds

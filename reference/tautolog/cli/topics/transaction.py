@@ -27,15 +27,17 @@ def transaction() -> None:
 
 @transaction.command("list")
 @click.option("--all", "everything", is_flag=True, help="Also list the transactional ids without an open transaction.")
-@click.option("--hanging", is_flag=True, help="List the open transactions of partitions that no coordinator knows.")
-@click.option("--topic", "topics", metavar="NAME", multiple=True, help="Only those in this topic. Repeatable.")
+@click.option(
+    "--hanging", is_flag=True, help="List transactions that are open in a partition but unknown to any coordinator."
+)
+@click.option("--topic", "topics", metavar="NAME", multiple=True, help="Only transactions in this topic. Repeatable.")
 @click.option(
     "--older-than",
     "seconds",
     metavar="SECONDS",
     type=option_types.Amount("seconds", 0),
     default=0,
-    help="Only those that began so long ago, or with --hanging wrote their last record.  [default: 0; with --hanging 15m]",
+    help="Only transactions at least this old. With --hanging, the age is measured from the last record.  [default: 0; with --hanging 15m]",
 )
 @click.option("--json", "as_json", is_flag=True, help="Print one JSON document.")
 @cluster_options
@@ -71,7 +73,7 @@ def list_(
 def describe(names: tuple[str, ...], *, cluster: Cluster, as_json: bool) -> None:
     """Show the current or last transaction of each ID.
 
-    The columns are those of list.
+    The columns are the same as for `transaction list`.
     """
     with connect(cluster) as link:
         _show([transactions.describe(link, name) for name in names], as_json=as_json)
@@ -80,8 +82,8 @@ def describe(names: tuple[str, ...], *, cluster: Cluster, as_json: bool) -> None
 @transaction.command()
 @click.argument("name", required=False, metavar="[ID]")
 @click.option("--topic", metavar="NAME", help="The topic of a hanging transaction.")
-@click.option("--partition", type=click.IntRange(0), help="Its partition.")
-@click.option("--offset", type=click.IntRange(0), help="Its first offset.")
+@click.option("--partition", type=click.IntRange(0), help="The partition of a hanging transaction.")
+@click.option("--offset", type=click.IntRange(0), help="The first offset of a hanging transaction.")
 @click.option("--json", "as_json", is_flag=True, help="Print one JSON document.")
 @cluster_options
 def abort(
@@ -89,8 +91,8 @@ def abort(
 ) -> None:
     """Abort an open transaction, and fence its producer.
 
-    ID is its transactional id. A producer that still runs can commit just before the abort. A hanging transaction has no id: give its
-    topic, partition and offset.
+    ID is the transactional id. A running producer may still commit just before the abort. A hanging transaction has no id, so specify
+    its topic, partition and offset.
     """
     if name is not None and (topic, partition, offset) == (None, None, None):
         with connect(cluster, CHANGE_MS) as link:

@@ -52,7 +52,7 @@ def selection(command: Callable[..., Any]) -> Callable[..., Any]:
             "filters",
             metavar="FIELD=PATTERN",
             multiple=True,
-            help="Only where the source topic, group, key, reason or a header matches, as in reason='*timeout*'. Repeatable.",
+            help="Only dead letters whose source topic, group, key, reason or header matches, as in reason='*timeout*'. Repeatable.",
         ),
         click.option("--partition", type=click.IntRange(0), help="Only this partition of TOPIC."),
         click.option("--offset", type=click.IntRange(0), help="Only the dead letter at this offset of TOPIC."),
@@ -88,7 +88,7 @@ def list_(topic: str, *, cluster: Cluster, selected: LetterSelection, as_json: b
 @selection
 @cluster_options
 def show(topic: str, *, cluster: Cluster, selected: LetterSelection, as_json: bool) -> None:
-    """Show dead letters of TOPIC with value and headers."""
+    """Show dead letters in TOPIC with their values and headers."""
     for letter in selected.read(cluster, topic):
         if as_json:
             printing.json_line(letter.document())
@@ -101,18 +101,20 @@ def show(topic: str, *, cluster: Cluster, selected: LetterSelection, as_json: bo
 @click.argument("topic")
 @selection
 @click.option("--all", "everything", is_flag=True, help="Redrive every dead letter in TOPIC.")
-@click.option("--rate", type=click.FloatRange(0, min_open=True), metavar="N", help="Send at most N messages a second.")
+@click.option(
+    "--rate", type=click.FloatRange(0, min_open=True), metavar="N", help="Send at most N messages per second."
+)
 @click.option(
     "--allow-topic",
     "allowed",
     metavar="SOURCE",
     multiple=True,
-    help="Believe the dead letters that name this source topic, also if nothing else confirms them. Repeatable.",
+    help="Trust dead letters that name this source topic, even if the source cannot be confirmed. Repeatable.",
 )
 @click.option(
     "--to-all-groups",
     is_flag=True,
-    help="Let the workers of all groups process the messages, not only their own group.",
+    help="Deliver the messages to workers in all groups, not only the group in which they failed.",
 )
 @click.option("--dry-run", is_flag=True, help="Print what would be sent, and send nothing.")
 @cluster_options
@@ -128,12 +130,12 @@ def redrive(
     to_all_groups: bool,
     dry_run: bool,
 ) -> None:
-    """Send dead letters of TOPIC back to their source topics.
+    """Send dead letters in TOPIC back to their source topics.
 
-    Each keeps its id: a worker processes it once, however often it is redriven. The workers of other groups skip it.
+    Each message keeps its id, so a worker processes it once, however often it is redriven. Workers in other groups skip it.
 
-    Any producer of TOPIC can name any source in a header. So a dead letter is sent only if TOPIC is SOURCE.dead, if the cluster
-    confirms it, or with --allow-topic.
+    The source topic comes from a header, which anyone who can write to TOPIC could forge. A dead letter is therefore sent only if TOPIC
+    is named SOURCE.dead, if the cluster confirms the source, or with --allow-topic.
     """
     if everything == (selected.offset is not None or bool(selected.filters)):
         raise Usage("say which dead letters to redrive: give --offset or --filter, or else --all")

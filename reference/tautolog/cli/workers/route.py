@@ -21,8 +21,9 @@ from tautolog.cli.workers.work_launch import launch, worker_options
 def route(context: click.Context, /, file: Path, *, check: bool, **options: Any) -> None:
     """Copy each record of a topic to the topics whose rule matches, exactly once.
 
-    FILE is TOML. It has group = "NAME", and a [[route]] for each rule, with from, to, and key, key_pattern, headers, header_patterns,
-    everything or otherwise. A record that no route takes becomes a dead letter. SIGTERM or Ctrl-C stops the command cleanly.
+    FILE is a TOML file with group = "NAME" and one [[route]] table per rule. A rule has `from`, `to`, and a condition: `key`,
+    `key_pattern`, `headers`, `header_patterns`, `everything` or `otherwise`. A record that matches no route becomes a dead letter.
+    SIGTERM or Ctrl-C stops the command cleanly.
     """
     try:
         from tautolog.worker import UsageError

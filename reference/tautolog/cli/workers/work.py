@@ -22,7 +22,7 @@ if TYPE_CHECKING:
 @click.option(
     "--guarantee",
     type=click.Choice(["at-least-once", "lease", "inbox", "transactional"]),
-    help="The guarantee after a crash.  [default: setting of the worker]",
+    help="The processing guarantee.  [default: the worker's setting]",
 )
 @worker_options
 @click.pass_context

@@ -31,7 +31,7 @@ _OPTIONS = (
         "--bootstrap",
         metavar="HOST:PORT,…",
         envvar="TAUTOLOG_BOOTSTRAP",
-        help=f"The Kafka cluster.  [default: setting of the worker, or {BOOTSTRAP}]",
+        help=f"The Kafka cluster.  [default: the worker's setting, or {BOOTSTRAP}]",
     ),
     command_config_option,
     click.option(
@@ -39,18 +39,18 @@ _OPTIONS = (
         metavar="URL",
         envvar="TAUTOLOG_STORE",
         show_envvar=True,
-        help="sqlite:///FILE, postgresql://USER@HOST/DATABASE, redis://HOST:PORT/N or memory:.  "
-        "[default: setting of the worker, or SQLite in this folder]",
+        help="sqlite:///FILE, postgresql://USER@HOST/DATABASE, redis://HOST:PORT/N or memory:.  [default: the worker's "
+        "setting, or SQLite in the working directory]",
     ),
     click.option(
-        "--scale", metavar="N|MIN..MAX", help="Number of processes, or a range that follows the load.  [default: 1]"
+        "--scale", metavar="N|MIN..MAX", help="Number of processes, or a range for autoscaling.  [default: 1]"
     ),
     click.option(
         "--metrics",
         metavar="HOST:PORT",
         help="Serve Prometheus metrics, /health for liveness and /ready for readiness.",
     ),
-    click.option("--status", is_flag=True, help="Show the state of the group's workers, and run none."),
+    click.option("--status", is_flag=True, help="Show the state of the group's workers instead of running one."),
     click.option("--supervisor", type=int, hidden=True, help="The socket of the process that started this one."),
     click.option(
         "--history",

@@ -22,10 +22,10 @@ class Timer(Protocol):
 
 
 class Clock(Protocol):
-    """The time of one node. Nodes may share a clock, or have clocks that disagree."""
+    """A node's clock. Nodes may share a clock, or have clocks that disagree."""
 
     def now(self) -> Instant:
-        """The present time."""
+        """The current time."""
 
     def call_later(self, delay_ms: int, action: Callable[[], None]) -> Timer | None:
         """Call `action` after the delay, and never before this method has returned. A clock that cannot cancel it returns None."""
@@ -35,11 +35,11 @@ class Network(Protocol):
     """Carries the requests of one node to the others."""
 
     def send(self, call: Call) -> None:
-        """Bring the call to its node, and the outcome back to `answered` of the sender, but not before this method has returned."""
+        """Deliver the call to its node, and pass the outcome to the sender's `answered`, but not before this method has returned."""
 
 
 class Disk(Storage, SyncedStorage, Protocol):
-    """The files of one node. `tautolog.core.runtime.ports.Storage` has its reads and writes, and says what a power cut may undo.
+    """The files of one node. `tautolog.core.runtime.ports.Storage` defines reads and writes, and what a power failure may undo.
 
-    `tautolog.net.server.durability.SyncedStorage` has its syncs.
+    `tautolog.net.server.durability.SyncedStorage` defines syncs.
     """

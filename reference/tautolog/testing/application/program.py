@@ -87,7 +87,7 @@ def _logging() -> Callable[[str], None]:
 
 
 class Program:
-    """A running program. The faults of its methods strike all its commands and instances, with the processes that they have started."""
+    """A running program. Its methods inject faults into all of its commands and instances, including their child processes."""
 
     def __init__(
         self,
@@ -148,31 +148,31 @@ class Program:
 
     @property
     def output(self) -> str:
-        """What all runs have printed until now, with a line for each start, fault and end."""
+        """The output of all runs so far, with a line for each start, fault and exit."""
         return self._log.read_text(encoding="utf-8", errors="replace")
 
     def kill(self) -> None:
-        """End the program with kill -9, and wait until it has been started again."""
+        """Kill the program with kill -9, and wait until it has been restarted."""
         self._control("strike", "kill")
 
     def stop(self) -> None:
-        """Send SIGTERM, and kill -9 after 30 s. Wait until the program has been started again."""
+        """Send SIGTERM, and kill -9 after 30 s. Wait until the program has been restarted."""
         self._control("strike", "stop")
 
     def pause(self) -> None:
-        """Freeze the program. Its group gives its partitions to others at once."""
+        """Freeze the program. Its group rebalances immediately."""
         self._control("strike", "pause")
 
     def cut_off(self) -> None:
-        """Lose all packets between the program and Kafka. Its group gives its partitions to others at once."""
+        """Drop all packets between the program and Kafka. Its group rebalances immediately."""
         self._control("strike", "cut_off")
 
     def resume(self) -> None:
-        """End `pause` and `cut_off`."""
+        """Undo `pause` and `cut_off`."""
         self._control("strike", "resume")
 
     def close(self) -> None:
-        """Kill the program for good. The end of the test does this, too."""
+        """Kill the program without restarting it. This also happens when the test ends."""
         if self._is_open:
             self._is_open = False
             with suppress(RuntimeError):  # the supervisor has ended, and with it the program
@@ -204,43 +204,44 @@ class Program:
         records: int | None = None,
         start_timeout: float | None = None,
     ) -> dict[tuple[str, str], int]:
-        """Send records, cause faults in the program, and assert that it has processed each record once and in order.
+        """Send records, inject faults into the program, and assert that it has processed each record once and in order.
 
-        With `compare`, assert instead that its results equal those of a run without faults. That empties Kafka, apart from the topics of
-        `kafka.topic`, and restarts all programs of the test. `docs/reference/testing.md` has the faults, the moments and the verdicts.
+        With `compare`, assert instead that its results match those of a fault-free run. This wipes the cluster, except for the topics
+        from `kafka.topic`, and restarts all of the test's programs. See `docs/reference/testing.md` for the faults, moments (injection
+        points) and verdicts.
 
-        Returns how often each fault has struck at each moment, with keys such as `("cut_off", "after_commit")`. A moment that the
-        program does not have is left out.
+        Returns how often each fault was injected at each moment, with keys such as `("cut_off", "after_commit")`. Moments that the
+        program never reaches are omitted.
 
         Args:
-            topic: the topic that the program reads. Several topics imply `compare`, and each gets each record.
-            results: as for `Kafka.assert_processed`, or several of these in a dict by their names. The check by ids ignores
+            topic: the topic that the program reads. Several topics imply `compare`, and every record is sent to each of them.
+            results: as for `Kafka.assert_processed`, or a dict of several such sources, keyed by name. The id-based check ignores
                 results from before the call. With `compare`, a function may return any rows, dicts or records, or one dict.
-            value: the value of record number 1, 2, …: a text with placeholders such as `{n}` and `{uuid}`, or a function of the number.
-                What the function returns is sent as JSON, unless it is a text or bytes.
-            key: the same for the key. By default, each partition gets two keys.
-            headers: the same for each header, by its name.
+            value: the value of record number 1, 2, …: a template with placeholders such as `{n}` and `{uuid}`, or a function of the
+                number. The function's result is sent as JSON, unless it is a string or bytes.
+            key: the record key, specified like `value`. By default, each partition gets two keys.
+            headers: the record headers by name, each specified like `value`.
             id: as for `Kafka.assert_processed`.
-            allow: the same, and `late-start`.
-            seeds: with how many seeds the test runs, or with which. A seed chooses the faults, their order and their moments.
-            faults: such as `kill` or `fail-commit`. By default all, but no error of Kafka if `moments` is given.
-            moments: such as `after_fetch` or `before_commit`. By default all.
-            timeout: how many seconds the program may need from one result to the next, and from one commit to the next. The test
-                waits so long for a missing result.
-            deadline: how many seconds each run may need. There is one run for each seed, or several with `compare`.
+            allow: as for `Kafka.assert_processed`, plus `late-start`.
+            seeds: the number of seeds, or the specific seeds to run. A seed chooses the faults, their order and their moments.
+            faults: the faults to inject, such as `kill` or `fail-commit`. By default all, except that Kafka error responses are
+                excluded if `moments` is given.
+            moments: the injection points, such as `after_fetch` or `before_commit`. By default all.
+            timeout: the maximum number of seconds between results, and between commits. The test waits this long for a missing result.
+            deadline: the time limit per run, in seconds. There is one run per seed, or several with `compare`.
             results_topics: topics whose records are results.
-            dead_letters: where the program has the records that it gives up: topics, or files and functions with their values.
-                `"none"` says that it gives up none.
-            reset: a function, or a line for the shell, that deletes the results and all other state of the program. It runs
-                while the program is stopped.
+            dead_letters: where the program puts its dead letters: topics, or files and functions that provide their values. `"none"`
+                means that it never gives up on a record.
+            reset: a function or shell command that deletes the results and all other program state. It runs while the program is
+                stopped.
             compare: whether to compare with a run without faults, which needs no ids. The next four arguments imply it.
             ignore: the fields that are not compared, each as `FIELD` or `PLACE:FIELD`.
-            last_value: the places in which only the last value of each key counts, each as `TOPIC` or `PLACE:FIELD`.
+            last_value: the result sources in which only the last value per key counts, each as `TOPIC` or `PLACE:FIELD`.
             load: files with the records to send: backups, or JSON Lines as for `tautolog produce --json`.
-            load_command: sends one request to a service that reads no topic. It is a line for the shell with `{n}`, or a function
-                of that number. The service has accepted the request if it prints or returns something, and does not fail.
-            records: how many records or requests each run of the comparison gets.
-            start_timeout: how many seconds each start of the program may need. By default 60, or `timeout` if that is longer.
+            load_command: sends one request to a service that reads no topic. It is a shell command containing `{n}`, or a function of
+                that number. The request counts as accepted if the command or function succeeds, and prints or returns something.
+            records: the number of records or requests per run with `compare`.
+            start_timeout: the program's startup timeout, in seconds. By default 60, or `timeout` if that is longer.
 
         """
         __tracebackhide__ = True

@@ -27,13 +27,16 @@ from tautolog_checkers.report.page import render_page
 
 @st.composite
 def plans(draw: st.DrawFn, profile: str = "cluster", *, seconds: int = 2, without: Sequence[str] = ()) -> Plan:
-    """Plans of short runs with two to four clients, and with faults of a profile of `tautolog simulate`.
+    """A Hypothesis strategy for plans of short runs, with two to four clients and the faults of a `tautolog simulate` profile.
+
+    Decorate a test with `@settings(deadline=None)` and `@given(plan=plans("small-cluster"))`, and call `assert_plan_holds(plan)`.
+    `max_examples` sets the length of the search. Hypothesis shrinks a failing plan, and the error shows its `tautolog replay` command.
 
     Args:
         draw: Hypothesis passes this argument.
         profile: the name of the profile.
-        seconds: the simulated time in which faults begin.
-        without: protections of the brokers that are switched off.
+        seconds: the simulated period during which faults are injected.
+        without: broker protections to disable.
 
     """
     plan = empty_plan(profile, draw(st.integers(0, 10**9)), seconds, without)
@@ -77,8 +80,8 @@ def _clients(profile: Profile) -> list[str]:
 def assert_plan_holds(plan: Plan) -> None:
     """Run a plan. If it does not hold, save it, its history and a picture in `tautolog-simulation/`, and raise `AssertionError`.
 
-    Hypothesis runs the smallest plan that fails last. So this plan stays in the file. The files have the name of the profile, so the next
-    test that fails replaces them. Under pytest, the message therefore names copies in a folder of this test.
+    Hypothesis runs the minimal failing plan last, so that is the plan left in the file. The files are named after the profile, so the
+    next failing test overwrites them. Under pytest, the error message therefore points to copies in a per-test directory.
     """
     __tracebackhide__ = True
     result = run_plan(plan)

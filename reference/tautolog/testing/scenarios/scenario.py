@@ -21,16 +21,17 @@ the faults of a scenario wait for no event."""
 
 
 class Scenario:
-    """The steps that happen to simulated brokers while clients send and read.
+    """A schedule of faults to inject into simulated brokers while clients produce and consume.
 
-    The cluster runs when all steps are known, from a plan that has them. So `tautolog replay` of the same version of Tautolog repeats a failure
-    exactly. For rules that look at the brokers between two steps, use `tautolog.embedded`.
+    The rules of a Hypothesis state machine can choose the faults. The steps are collected into a plan, which runs only once it is
+    complete, so `tautolog replay` reproduces a failure exactly with the same Tautolog version. For rules that also send, poll and
+    commit, use `Cluster`. For rules that inspect the brokers between steps, use `tautolog.embedded`.
 
     Args:
-        profile: the profile of `tautolog simulate` that gives the brokers and the clients.
-        brokers: the number of brokers, instead of that of the profile.
+        profile: the `tautolog simulate` profile that defines the brokers and the clients.
+        brokers: the number of brokers, overriding the profile.
         seed: the seed of the run.
-        without: protections of the brokers that are switched off.
+        without: broker protections to disable.
 
     """
 
@@ -43,9 +44,10 @@ class Scenario:
         self._now_ms = START_MS
 
     def fault(self, kind: str, *machines: str, for_ms: int, amount: int | None = None) -> None:
-        """Begin a fault now, such as `fault("kill", "broker-1", for_ms=100)`. A machine can also be a role, such as `@leader`.
+        """Inject a fault now, such as `fault("kill", "broker-1", for_ms=100)`. A machine can also be a role, such as `@leader`.
 
-        A role that is vacant at that time is not struck. A fault that could never do anything is refused, because its test would pass.
+        If no machine has the role at that time, nothing is injected. A fault that could never have an effect is rejected, because the
+        test would pass vacuously.
         """
         key = NAMES.require(kind, "kind")
         if (amount is None) != (FAULTS[key].amounts == (0, 0)):

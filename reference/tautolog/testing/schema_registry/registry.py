@@ -34,14 +34,14 @@ class SchemaRegistry:
         references: Mapping[str, str] | None = None,
         id: int | None = None,  # noqa: A002  # same
     ) -> int:
-        """Add a schema to a subject, without a check of compatibility, and return its id.
+        """Add a schema to a subject, without a compatibility check, and return its id.
 
         Args:
             subject: such as `orders-value`.
-            schema: its text, or for Avro and JSON Schema also the parsed JSON.
+            schema: the schema text, or for Avro and JSON Schema also the parsed JSON.
             format: `AVRO`, `PROTOBUF` or `JSON`.
-            references: the subject of each type, import or `$ref` that it needs. The latest version counts.
-            id: the id that existing records have. By default, it follows from the schema.
+            references: the subject of each type, import or `$ref` that the schema needs. The latest version is used.
+            id: the schema id that existing records use. By default, it is derived from the schema.
 
         """
         document = {
@@ -53,7 +53,7 @@ class SchemaRegistry:
             return self._store.add(subject, self._store.parse(document), id).id
 
     def load(self, path: str | os.PathLike[str]) -> None:
-        """Add the schemas of another registry, with their ids and versions. The file has its response to `GET /schemas`."""
+        """Add the schemas of another registry, with their ids and versions. The file contains its response to `GET /schemas`."""
         documents, fields = read_json(path), {"subject": str, "version": int, "id": int}
         if not isinstance(documents, list) or not all(
             isinstance(one, dict) and isinstance(one.get(name), kind)

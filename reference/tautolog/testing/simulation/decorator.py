@@ -35,8 +35,8 @@ NO_FAULTS: Final = (
 def simulated(seeds: int | range = 100, **settings: Any) -> Callable[[Function], Callable[..., None]]:
     """Run a test in the simulator, as a plain function or as an `async def`. Its argument `world` starts Kafka, Redis and programs.
 
-    Each of the `seeds`, a number or a range, draws other faults, delays and orders of events. `tautolog.testing.run.Settings` has
-    all settings. Fixtures, options and `parametrize` work as usual.
+    Each of the `seeds`, a number or a range, draws different faults, delays and event orderings. See `tautolog.testing.run.Settings`
+    for all settings. Fixtures, options and `parametrize` work as usual.
     """
     chosen = Settings(seeds, **settings)
 

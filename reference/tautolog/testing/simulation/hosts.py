@@ -47,10 +47,10 @@ class Host:
     def run(self, main: Callable[..., Any] | str, *arguments: Any, env: Mapping[str, object] | None = None) -> Self:
         """Start a program. Each start of the host imports the application and its libraries afresh, and calls `main(*arguments)`.
 
-        `main` is a plain function, an `async def`, or a name: `"shop.billing:main"` is a function, and `"shop.billing"` and `"manage.py"`
-        run as they would on the command line. `env` has more environment variables.
+        `main` is a plain function, an `async def`, or a name: `"shop.billing:main"` is a function, and `"shop.billing"` and
+        `"manage.py"` run as they would on the command line. `env` sets additional environment variables.
 
-        The program ends when it returns. After an exception or `sys.exit(1)`, it starts again one second later.
+        The program ends when it returns. After an exception or `sys.exit(1)`, it restarts one second later.
         """
         if not callable(main) and not isinstance(main, str):
             raise TypeError(f"host {self.name}: run() needs a function, as in run(lambda: my_service(...))")
@@ -88,13 +88,13 @@ class Host:
 
     @property
     def is_running(self) -> bool:
-        """Whether the program runs. A paused program does not."""
+        """Whether the program is running and not paused."""
         return self.process.state is State.RUNNING
 
     # faults
 
     def kill(self) -> None:
-        """End the program, as `kill -9` does. It stays down until `restart`."""
+        """Kill the program, as `kill -9` does. It stays down until `restart`."""
         self.process.kill()
 
     def stop(self) -> None:
@@ -106,7 +106,7 @@ class Host:
             process.signal(signal.SIGTERM)
 
     def restart(self) -> None:
-        """Start the program, also if it has finished. If it is still running, it is killed first."""
+        """Start the program, even if it has finished. If it is still running, it is killed first."""
         process = self.process
         process.kill()
         if isinstance(process, Program):
@@ -114,21 +114,21 @@ class Host:
         process.start_soon()
 
     def power_off(self) -> None:
-        """Cut the power: unsynced data is lost, and peers get no message. `restart` switches the machine on again."""
+        """Cut the power: unsynced data is lost, and peers are not notified. `restart` switches the machine on again."""
         self.process.machine.power_off()
 
     def pause(self) -> None:
-        """Stop the program without ending it, as SIGSTOP does."""
+        """Suspend the program, as SIGSTOP does."""
         self.process.pause()
 
     def resume(self) -> None:
-        """End `pause`, `cut_off` and `slow_down`."""
+        """Undo `pause`, `cut_off` and `slow_down`."""
         self.process.resume()
         self._world.rejoin(self.name)
         self._delay(0)
 
     def cut_off(self, *others: Host) -> None:
-        """Let nothing pass between this host and others: all hosts, if none is named. The test itself is never cut off."""
+        """Drop all traffic between this host and `others`, which defaults to all hosts. The test itself is never cut off."""
         if others:
             for other in others:
                 self._world.network.cut(self.name, other.name)
@@ -136,7 +136,7 @@ class Host:
             self._world.isolate(self.name)
 
     def slow_down(self, seconds: float = 0.2) -> None:
-        """Delay everything between this host and others by `seconds`."""
+        """Delay all traffic between this host and others by `seconds`."""
         self._delay(int(seconds * SECOND))
 
     def _delay(self, delay_ns: int) -> None:
@@ -147,9 +147,9 @@ class Host:
         self._delay_ns = delay_ns
 
     def drift(self, ppm: int) -> None:
-        """Let the clocks of this host run fast by `ppm` parts per million, or slow if negative."""
+        """Make this host's clocks run fast by `ppm` parts per million, or slow if negative."""
         self._world.machine(self.name).drift(ppm)
 
     def set_clock(self, by_seconds: float) -> None:
-        """Set the time of day of this host ahead, or back if negative."""
+        """Move this host's wall clock forward, or back if negative."""
         self._world.machine(self.name).clock.step(int(by_seconds * 1000))

@@ -68,14 +68,14 @@ class Settings:
     """The arguments of `@simulated`.
 
     Attributes:
-        seeds: how many seeds run, from 0 on, or a range of seeds; 100 by default.
+        seeds: the number of seeds to run, starting at 0, or a range of seeds; 100 by default.
         faults: the kinds of faults that a seed may draw.
-        fault_seconds: the length of the time with faults, which begins when the first host runs a program; 30 by default.
-        most_faults: the most faults in that time; 8 by default.
+        fault_seconds: the length of the fault injection period, which starts when the first host runs a program; 30 by default.
+        most_faults: the maximum number of faults in that period; 8 by default.
         limit_seconds: the simulated time after which a test fails; 1800 by default.
-        shared: modules and libraries of which the test and all hosts have one copy, which no kill resets.
-        processors: the number of processors of each host. Without it, each seed draws one.
-        separate: modules and packages that the test imports although each host has its own copy. The test is not warned of these.
+        shared: modules and libraries that the test and all hosts share. Killing a host does not reset them.
+        processors: the number of processors per host. By default, each seed draws a number.
+        separate: modules and packages that the test imports although each host has its own copy. Listing them suppresses the warning.
 
     """
 

@@ -75,7 +75,7 @@ class Kafka:
         await self._observer.assert_processed(topic, results, id, allow, timeout)
 
     def history(self) -> History:
-        """Begin to record what the Kafka clients send and get, on all hosts. `assert_holds` checks the result."""
+        """Start recording what the Kafka clients send and receive, on all hosts. `assert_holds` checks the result."""
         recording.install()
         history = History(None, self.bootstrap.split(","), self._read_all, lambda: self._world.now_ns)
         recording.histories.add(history)
@@ -133,16 +133,16 @@ class SimulatedWorld:
 
     @property
     def now(self) -> float:
-        """Simulated seconds since the beginning."""
+        """Simulated seconds since the start of the run."""
         return self._world.now_ns / SECOND
 
     @property
     def folder(self) -> Path:
-        """The working directory of the test and all hosts. It belongs to this seed, and begins with the files of the project."""
+        """The working directory of the test and all hosts. Each seed gets its own, which starts with the project's files."""
         return Path.cwd() if self._launcher is None else self._launcher.folder.path
 
     def host(self, name: str) -> Host:
-        """The host of this name. The first call creates it. Other hosts find it by its name: `http://NAME:8080/`."""
+        """The host with this name. The first call creates it. Other hosts find it by its name: `http://NAME:8080/`."""
         if name == TEST:
             raise ValueError("the host 'test' runs the test itself: choose another name")
         if name not in self._hosts:
@@ -161,7 +161,7 @@ class SimulatedWorld:
     ) -> Kafka:
         """Start a cluster, and create topics: `{"orders": 3}` has three partitions. `settings` are Kafka's broker configs.
 
-        `aliases` are addresses that the application has in its code, such as `"localhost:9092"`. They lead to the brokers in turn.
+        `aliases` are addresses hard-coded in the application, such as `"localhost:9092"`. They are mapped to the brokers round-robin.
         """
         if self._kafka is not None:
             raise RuntimeError("a world has one Kafka cluster: call world.kafka() once")
@@ -236,7 +236,7 @@ class SimulatedWorld:
 
     @blocks_plain_callers
     async def until(self, condition: Callable[[], object], seconds: float = 300) -> bool:
-        """Wait until `condition()` holds, at most for `seconds`. Return whether it holds."""
+        """Wait until `condition()` is true, for at most `seconds`. Return whether it became true."""
         deadline = self.now + seconds
         while not condition():
             if self.now >= deadline:
@@ -246,7 +246,7 @@ class SimulatedWorld:
 
     @blocks_plain_callers
     async def healed(self) -> None:
-        """Wait until the last fault has ended. Then wait until every program runs and Kafka is ready, at most for five minutes."""
+        """Wait until the last fault has ended. Then wait up to five minutes until every program is running and Kafka is ready."""
         await self.until(lambda: self.now * 1000 > self._injector.ends_ms, math.inf)
         await self.until(
             lambda: all(map(_runs, self._world.processes.values())) and (self._kafka is None or self._kafka.is_ready)

@@ -35,17 +35,17 @@ MIXED = (
 def atomic(
     message: Message[Any], using: str = DEFAULT_DB_ALIAS, *, after: Literal["autocommit", "transaction"] | None = None
 ) -> Iterator[None]:
-    """Like Django's `atomic`, but the database `using` is `message.transaction` in this block, so the worker commits it.
+    """Like Django's `atomic`, but queries to the `using` database run in `message.transaction`, which the worker commits.
 
-    The handler must be a plain function. The block has the types and the settings of Django's connection. Its functions of
-    `transaction.on_commit` run after the worker's commit.
+    The handler must be a plain function. The block uses the types and settings of Django's connection. Its `transaction.on_commit`
+    callbacks run after the worker's commit.
 
     Args:
-        message: The message of the handler.
-        using: The alias of the database.
-        after: What the code after the block belongs to. With "autocommit", it uses Django's own connection, which does not see the
-            block's rows yet. With "transaction", it is committed or undone with the block. The default is Django's setting
-            `TAUTOLOG_AFTER_ATOMIC`. Without both, "transaction" applies, and a write after the block logs a warning.
+        message: The message being handled.
+        using: The database alias.
+        after: How code after the block accesses the database. With "autocommit", it uses Django's own connection, which does not see
+            the block's rows yet. With "transaction", it is committed or rolled back with the block. The default is Django's setting
+            `TAUTOLOG_AFTER_ATOMIC`. If neither is set, "transaction" applies, and a write after the block logs a warning.
 
     """
     choice, connection = _choice(after), message.transaction

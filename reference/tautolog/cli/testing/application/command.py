@@ -108,14 +108,14 @@ def _reported(test: Callable[..., int]) -> Callable[..., int]:
     "--config",
     type=FILE,
     expose_value=False,
-    help="A TOML file with any of these options, and the `command`. An option on the command line replaces that of the file.  "
-    "[default: tautolog.toml, unless the command line has the program]",
+    help="A TOML file with the `command` and any of these options. Command-line options override the file.  [default: "
+    "tautolog.toml, unless the program is given on the command line]",
 )
 @click.option(
     "--init",
     is_flag=True,
-    help="Run the program without faults, and write what it does into that file, with questions for the rest. Repeat it after you "
-    "have answered some.",
+    help="Observe the program without faults, and draft the TOML file, with questions about anything that could not be "
+    "detected. Run it again after answering them.",
 )
 @click.option(
     "--process",
@@ -123,7 +123,7 @@ def _reported(test: Callable[..., int]) -> Callable[..., int]:
     metavar="NAME=LINE",
     multiple=True,
     callback=_named,
-    help="A further command of the program, as a line for the shell. Each is struck and started again by itself. Repeatable.",
+    help="Shell command for an additional process of the program. Each process gets its own faults and restarts. Repeatable.",
 )
 @click.option(
     "--topic",
@@ -131,15 +131,15 @@ def _reported(test: Callable[..., int]) -> Callable[..., int]:
     metavar="NAME",
     multiple=True,
     callback=_names,
-    help="The topic that the program reads. Several imply --compare.",
+    help="The program's input topic. Multiple topics imply --compare.",
 )
-@click.option("--results", "files", type=FILE, multiple=True, help="A file with a result in each line. Repeatable.")
+@click.option("--results", "files", type=FILE, multiple=True, help="A file with one result per line. Repeatable.")
 @click.option(
     "--results-command",
     "lines",
     metavar="LINE",
     multiple=True,
-    help="A line for the shell that prints results. Repeatable.",
+    help="Shell command that prints the results. Repeatable.",
 )
 @click.option(
     "--results-topic",
@@ -154,83 +154,88 @@ def _reported(test: Callable[..., int]) -> Callable[..., int]:
     metavar="TOPIC",
     multiple=True,
     callback=_names,
-    help="A topic for the records that the program gives up, or `none` if it gives up none. Repeatable.",
+    help="The program's dead-letter topic, or `none` if it never gives up on a record. Repeatable.",
 )
 @click.option(
     "--dead-letters-command",
     "letter_lines",
     metavar="LINE",
     multiple=True,
-    help="Or a line for the shell that prints their values. Repeatable.",
+    help="Shell command that prints the values of the dead letters. Repeatable.",
 )
-@click.option(
-    "--reset", metavar="LINE", help="A line for the shell that deletes the results and all other state of the program."
-)
+@click.option("--reset", metavar="LINE", help="Shell command that deletes the results and all other program state.")
 @click.option(
     "--value",
     default="{n}",
-    help="The value of each record. {n} is its number, {uuid} a UUID of that number, and {n:int32}, {n:int64} or {n:float64} its "
-    "bytes. {n%5} and {uuid%5} have only five different values.",
+    help="Template for record values. {n} is the record number, {uuid} is a UUID derived from it, and {n:int32}, "
+    "{n:int64} and {n:float64} are its binary encodings. {n%5} and {uuid%5} cycle through five values.",
 )
-@click.option("--key", help="The same for the key.  [default: two keys for each partition]")
+@click.option("--key", help="Template for record keys, as for --value.  [default: two keys per partition]")
 @click.option(
     "--header",
     "headers",
     metavar="NAME=VALUE",
     multiple=True,
     callback=_named,
-    help="The same for a header. Repeatable.",
+    help="Template for a record header, as for --value. Repeatable.",
 )
 @click.option(
-    "--id", "field", metavar="FIELD", help="The field of a JSON value with its id.  [default: the whole value]"
+    "--id", "field", metavar="FIELD", help="The JSON field that contains the record's id.  [default: the whole value]"
 )
 @click.option(
     "--compare",
     is_flag=True,
-    help="Need no ids: the results must equal those of a run without faults. The next four options imply it.",
+    help="Compare the results with those of a fault-free run, instead of looking for ids. The next four options imply it.",
 )
 @click.option(
     "--ignore",
     metavar="[PLACE:]FIELD",
     multiple=True,
     callback=_names,
-    help="Do not compare this field of JSON, or the column with this number. Repeatable.",
+    help="Exclude this JSON field or column number from the comparison. Repeatable.",
 )
 @click.option(
     "--last-value",
     metavar="PLACE[:FIELD]",
     multiple=True,
     callback=_names,
-    help="Compare only the last value of each key of this topic. Another place needs the field with its key. Repeatable.",
+    help="Compare only the last value per key in PLACE (a results topic, file or command). For a file or command, FIELD "
+    "names the key. Repeatable.",
 )
 @click.option(
     "--load",
     type=FILE,
     multiple=True,
-    help="Send these records: a backup, or JSON Lines as for `produce --json`. Repeatable.",
+    help="Send the records in this file: a backup, or JSON Lines as for `produce --json`. Repeatable.",
 )
 @click.option(
     "--load-command",
     metavar="LINE",
-    help="Or send request {n} with this line for the shell. The request is accepted if the line prints something and exits with 0.",
+    help="Shell command that sends request {n}, instead of producing records. The request counts as accepted if the "
+    "command prints something and exits with 0.",
 )
-@click.option("--records", type=click.IntRange(1), help="How many records or requests each run of the comparison gets.")
+@click.option("--records", type=click.IntRange(1), help="Number of records or requests per run with --compare.")
 @click.option(
     "--allow",
     metavar="WHAT,…",
     multiple=True,
     callback=_names,
-    help="Do not check for: loss, duplicates, reordering, or late-start, which is the loss of auto.offset.reset=latest before a first commit.",
+    help="Anomalies to tolerate: loss, duplicates, reordering, or late-start (records that auto.offset.reset=latest "
+    "skips before the first commit).",
 )
 @click.option(
     "--seeds",
     type=click.IntRange(1),
-    help=f"With how many seeds the test runs. Each seed chooses other faults.  [default: {SEEDS}]",
+    help=f"Number of seeds to run. Each seed chooses different faults.  [default: {SEEDS}]",
 )
-@click.option("--seed", type=int, help="Run the test only with this seed.")
-@click.option("--faults", metavar="FAULT,…", multiple=True, callback=_names, help=f"Only some of: {NAMES}.")
+@click.option("--seed", type=int, help="Run only this seed.")
+@click.option("--faults", metavar="FAULT,…", multiple=True, callback=_names, help=f"Faults to inject, from: {NAMES}.")
 @click.option(
-    "--moments", metavar="MOMENT,…", multiple=True, callback=_names, help=f"Only some of: {', '.join(ALL_MOMENTS)}."
+    "--moments",
+    metavar="MOMENT,…",
+    multiple=True,
+    callback=_names,
+    help=f"Injection points to use, from: {', '.join(ALL_MOMENTS)}.",
 )
 @click.option(
     "--dependency",
@@ -238,26 +243,26 @@ def _reported(test: Callable[..., int]) -> Callable[..., int]:
     metavar="NAME=HOST:PORT",
     multiple=True,
     callback=_named,
-    help="Another server of the program, at which faults strike too. The address of its proxy is in NAME_ADDRESS, NAME_HOST and "
-    "NAME_PORT, and replaces {NAME} and HOST:PORT in the arguments and the environment. Repeatable.",
+    help="A server that the program depends on. Faults are injected through a proxy, whose address is passed in "
+    "NAME_ADDRESS, NAME_HOST and NAME_PORT, and replaces {NAME} and HOST:PORT in the arguments and the environment. "
+    "Repeatable.",
 )
 @click.option(
     "--env",
     metavar="NAME=VALUE",
     multiple=True,
     callback=_named,
-    help="An environment variable of the program. Repeatable.",
+    help="Set an environment variable for the program. Repeatable.",
 )
-@click.option("--instances", type=click.IntRange(1), default=1, help="Copies of the program that run side by side.")
-@click.option("--partitions", type=click.IntRange(1), default=3, help="Partitions of each topic.")
-@click.option(
-    "--create", metavar="TOPIC,…", multiple=True, callback=_names, help="Other topics that the program needs."
-)
+@click.option("--instances", type=click.IntRange(1), default=1, help="Number of program instances to run concurrently.")
+@click.option("--partitions", type=click.IntRange(1), default=3, help="Partitions per topic.")
+@click.option("--create", metavar="TOPIC,…", multiple=True, callback=_names, help="Additional topics to create.")
 @click.option("--port", type=click.IntRange(1, 65_535), help="The broker's port.  [default: a free one]")
 @click.option(
     "--login",
     metavar="USER:PASSWORD",
-    help="Let the broker expect this login, with PLAIN or SCRAM and without TLS. The password $NAME is that of this variable.",
+    help="Make the broker require these credentials (PLAIN or SCRAM, without TLS). A password of the form $NAME is read "
+    "from that environment variable.",
 )
 @click.option(
     "--set", "configs", metavar="NAME=VALUE", multiple=True, callback=_named, help="Set a broker config. Repeatable."
@@ -266,35 +271,36 @@ def _reported(test: Callable[..., int]) -> Callable[..., int]:
     "--timeout",
     type=option_types.Amount("seconds", 1, 86_400),
     default=30,
-    help="How long the program may need for one result, and for one commit.",
+    help="Seconds to wait for each result and each commit.",
 )
 @click.option(
     "--start-timeout",
     type=option_types.Amount("seconds", 1, 86_400),
-    help="How long it may need for a start.  [default: 60, or --timeout if that is longer]",
+    help="Seconds to wait for the program to start.  [default: 60, or --timeout if that is longer]",
 )
 @click.option(
     "--deadline",
     type=option_types.Amount("seconds", 1, 30 * 86_400),
     default=900,
-    help="How long each run may need. There is one run for each seed, or several with --compare.",
+    help="Time limit per run, in seconds. There is one run per seed, or several with --compare.",
 )
 @click.option("--json", "as_json", is_flag=True, help="Print one JSON document.")
-@click.option("--junit-xml", type=FILE, help="Write a report for CI.")
+@click.option("--junit-xml", type=FILE, help="Write a JUnit XML report for CI.")
 @_reported
 @with_schema_registry
 def test(**options: Any) -> int:
-    """Kill, stop, pause and cut off your program, and check that it loses no record.
+    """Inject faults into your program, and check that it loses no message.
 
-    Begin with `tautolog test --init -- COMMAND`, which writes tautolog.toml. Then `tautolog test` alone runs the test.
+    Start with `tautolog test --init -- COMMAND`, which writes tautolog.toml. After that, `tautolog test` needs no arguments.
 
-    COMMAND is a service in any language. It finds the address of a new broker in the variable KAFKA_BOOTSTRAP_SERVERS, or in the place
-    of {bootstrap} in its arguments and in --env. The faults strike around its fetches, commits, produces, transactions and rebalances.
+    COMMAND is a service in any language. The test starts a broker and passes its address in KAFKA_BOOTSTRAP_SERVERS. The address also
+    replaces {bootstrap} in the arguments and in --env. Faults are injected around the program's fetches, commits, produces,
+    transactions and rebalances.
 
-    Its results must have the id of each record once, and in order for each key. Results from earlier runs are ignored. With --compare,
-    they must equal the results of a run without faults, which suits filters, joins, counts and web services.
+    The program's results must contain each record's id exactly once, in order per key. Results from earlier runs are ignored. With
+    --compare, the results must instead match those of a fault-free run, which suits filters, joins, counts and web services.
 
-    Exit codes: 0 holds, 1 violated, 2 unknown: the program did not start or did not finish, or its results vary by themselves.
+    Exit codes: 0 holds, 1 violated, 2 unknown: the program did not start or did not finish, or its results vary even without faults.
     """
     from tautolog.testing.application.arguments import ALLOWED
     from tautolog.testing.application.check import chosen

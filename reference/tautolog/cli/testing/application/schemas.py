@@ -27,17 +27,18 @@ def with_schema_registry(test: Callable[..., int]) -> Callable[..., int]:
     @click.option(
         "--schema-registry",
         is_flag=True,
-        help=f"Start a schema registry. Its address is in SCHEMA_REGISTRY_URL, and in the place of {PLACEHOLDER}.",
+        help=f"Start a schema registry. Its address is passed in SCHEMA_REGISTRY_URL, and replaces {PLACEHOLDER}.",
     )
     @click.option(
         "--schemas",
         type=option_types.Path(dir_okay=False, path_type=Path),
-        help="Start it with these schemas and ids: a file with the response of your registry to GET /schemas.",
+        help="Start a schema registry with the schemas and ids in FILE, which contains your registry's response to GET /schemas.",
     )
     @click.option(
         "--schema-compatibility",
         type=click.Choice(LEVELS),
-        help="Start it with this level. Only Avro is checked, so each level but NONE refuses new versions in other formats.",
+        help="Start a schema registry with this compatibility level. Only Avro is checked, so every level except NONE "
+        "rejects new versions in other formats.",
     )
     @wraps(test)
     def command(
