@@ -268,7 +268,7 @@ class Transcript(SteppedCluster):
         if partition is None:
             return None
         log = partition.log
-        data = log.read(0, 1 << 20, log.end_offset, at_least_one=True)
+        data = log.reader.read(0, 1 << 20, log.end_offset, at_least_one=True)
         return Replica(partition.leads, partition.leader_epoch, _records(data), log.high_watermark)
 
 

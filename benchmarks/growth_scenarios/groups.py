@@ -75,7 +75,7 @@ def offsets(cluster: Cluster, size: int) -> Iterator[str]:
     log = cluster.leading(COORDINATOR).broker.replicas.get(*COORDINATOR).log
     cluster.skip(days=8)  # the next batch begins a segment
     commit(names[:1])
-    cluster.wait(lambda: sum(batch.record_count for batch, _ in log.batches(0)) < 1.5 * size, CHECK_MS)
+    cluster.wait(lambda: sum(batch.record_count for batch, _ in log.reader.batches(0)) < 1.5 * size, CHECK_MS)
     yield "expire"
     cluster.skip(days=31)
     cluster.wait(lambda: not _listed(cluster), CHECK_MS)

@@ -147,7 +147,7 @@ def read(cluster: Cluster, isolation_level: int = 0, max_bytes: int = 1 << 20) -
 
 
 def _records(log) -> int:
-    return sum(batch.record_count for batch, _ in log.batches(log.start_offset))
+    return sum(batch.record_count for batch, _ in log.reader.batches(log.start_offset))
 
 
 def _offsets(cluster: Cluster, times: list[int]) -> list[int]:

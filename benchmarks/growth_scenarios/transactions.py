@@ -80,7 +80,8 @@ def aborted_transactions(cluster: Cluster, size: int) -> Iterator[str]:
     cluster.skip(days=8)  # the next batch begins a segment
     cluster.write(TOPIC, [build([(b"key", b"value")], timestamp=cluster.instant().wall_ms)])
     cluster.wait(
-        lambda: all(sum(b.record_count for b, _ in log.batches(0)) <= size + 1 for log in logs_of(cluster)), CHECK_MS
+        lambda: all(sum(b.record_count for b, _ in log.reader.batches(0)) <= size + 1 for log in logs_of(cluster)),
+        CHECK_MS,
     )
     yield "expire"
     cluster.skip(days=31)

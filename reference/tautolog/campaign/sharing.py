@@ -106,7 +106,7 @@ def _dead_letters(broker: Any) -> set[tuple[int, int]]:
     if partition is None or not partition.leads:
         return set()
     with broker.storage.without_faults():
-        letters = [dict(record.headers) for record in partition.log.records(0)]
+        letters = [dict(record.headers) for record in partition.log.reader.records(0)]
     return {(int(one["__dlq.errors.partition"]), int(one["__dlq.errors.offset"])) for one in letters}
 
 

@@ -104,7 +104,7 @@ class ForgottenConfigs:
 
     def opened(self, log: Log, topic_configs: Mapping[str, str]) -> bool:
         """Look at a log that was just opened. Return whether the configs have changed."""
-        if not log.is_unlisted or not log.config.deletes or "retention.ms" in topic_configs:
+        if not _is_unlisted(log) or not log.config.deletes or "retention.ms" in topic_configs:
             return False
         layers = (layer for source, layer in self._config.all_layers() if source is not Source.DEFAULT)
         if any(name in layer for layer in layers for name in _RETENTION):
@@ -141,3 +141,9 @@ class ForgottenConfigs:
                 if definitions.broker()[names[0]].mode != "static":
                     advice += f"; or run: tautolog cluster config {names[0]}=VALUE"
                 yield OwnProblem(KIND, text, advice)
+
+
+def _is_unlisted(log: Log) -> bool:
+    """Whether the log has records, and its checkpoint is from before data version 5, which began to list the segments."""
+    checkpoint = log.checkpoints.written
+    return log.start_offset < checkpoint.recovery_point and bool(log.size_bytes) and not checkpoint.segments

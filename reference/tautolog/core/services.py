@@ -26,7 +26,7 @@ from tautolog.core.forgotten_configs import ForgottenConfigs
 from tautolog.core.groups.coordinator import GroupCoordinator
 from tautolog.core.identity import NodeIdentity
 from tautolog.core.lifecycle import Lifecycle
-from tautolog.core.log.log import Log
+from tautolog.core.log.log import local_log_of
 from tautolog.core.metadata import features
 from tautolog.core.metadata.image import Image
 from tautolog.core.metadata.listed import Listed
@@ -250,9 +250,9 @@ class Services(Runtime):
     def recover(self, what: str, error: Exception) -> None:
         """Contain an exception that has ended a step, and load the parts again that it has interrupted."""
         found = interrupted(error)
-        used = {one for one in found.objects if isinstance(one, (Partition, Log))}
+        used = {part if isinstance(part, Partition) else local_log_of(part) for part in found.objects} - {None}
         partitions = (
-            [one for one in self.replicas.partitions.values() if one in used or one.log in used] if used else []
+            [one for one in self.replicas.partitions.values() if one in used or one.log.local in used] if used else []
         )
         reloads: dict[Part, list[Action]] = {
             Part.REPLICATION: [self.replicas.replication.reload],

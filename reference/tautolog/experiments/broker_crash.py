@@ -104,7 +104,10 @@ def measure(seed: int, settings: Settings) -> Row:
         load.note_gap()
         cluster.wait(load.idle, "the producer has finished")
         log = cluster.leader(TOPIC, 0).node.replicas.get(TOPIC, 0).log
-        held = {int(record.value or b"") for record in records(log.read(0, 1 << 30, log.end_offset, at_least_one=True))}
+        held = {
+            int(record.value or b"")
+            for record in records(log.reader.read(0, 1 << 30, log.end_offset, at_least_one=True))
+        }
         return {
             **settings,
             "lost": sum(number not in held for number in load.written),

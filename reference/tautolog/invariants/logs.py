@@ -143,7 +143,7 @@ class LogCopy(Entries):
         self.disk = disk
         self._earlier_losses = len(disk.losses.ever(Cause.ANY, log.folder))
         self.start, self.end = log.start_offset, log.end_offset
-        self.durable_end = log.recovery_point
+        self.durable_end = log.checkpoints.recovery_point
         """All batches below it were found on the durable part of the disk."""
         self.replace(entry for segment in log.segments for entry in self.read(segment) if entry.end > self.start)
 

@@ -65,12 +65,12 @@ class Replica(LogCopy):
         self.committed = committed
         self.name = f"{partition.topic}-{partition.index}"
         self.high_watermark = self.start
-        self.recovery_point = partition.log.recovery_point
+        self.recovery_point = partition.log.checkpoints.recovery_point
         self.leader_epoch = -1
         self.leads = False
         self.epoch_start = 0
         """The end of the log when this leader has begun."""
-        self.configs = [partition.log.config]
+        self.configs = [partition.log.local.config]
         """All configs that the log has had."""
         self.recovered = True
         """Whether the high watermark is still the one from the checkpoint."""
@@ -109,13 +109,13 @@ class Replica(LogCopy):
     def update(self) -> Replica:
         """Tell the rules what has changed since the last call."""
         log, partition, hooks = self.log, self.partition, self.node.observer.hooks
-        if log.config is not self.configs[-1]:
-            self.configs.append(log.config)
+        if log.local.config is not self.configs[-1]:
+            self.configs.append(log.local.config)
         if self.closed:
             return self
-        if log.start_offset != self.start or log.end_offset != self.end:
+        if log.local.start_offset != self.start or log.local.end_offset != self.end:
             # A follower that has discarded all its segments has a new high watermark, too, but has not committed their batches.
-            if log.end_offset == self.end and partition.leader_epoch == self.leader_epoch and log.segments:
+            if log.local.end_offset == self.end and partition.leader_epoch == self.leader_epoch and log.segments:
                 self._commit()  # while the copy still has the batches
             for rule in hooks["removing"]:
                 rule(self)
@@ -127,15 +127,15 @@ class Replica(LogCopy):
             for rule in hooks["leading"] if self.leads else ():
                 rule(self)
         self._commit()
-        if log.recovery_point != self.recovery_point:
+        if log.checkpoints.recovery_point != self.recovery_point:
             for rule in hooks["checkpointed"]:
                 rule(self)
-            self.recovery_point = log.recovery_point
+            self.recovery_point = log.checkpoints.recovery_point
         self.recovered = False
         return self
 
     def _commit(self) -> None:
-        before, self.high_watermark = self.high_watermark, self.log.high_watermark
+        before, self.high_watermark = self.high_watermark, self.log.local.high_watermark
         if before != self.high_watermark:
             for rule in self.node.observer.hooks["advanced"]:
                 rule(self, before)
@@ -228,7 +228,7 @@ class Node:
         """Judge a commit by the config that has allowed it. A broker that catches up applies several configs in one step."""
         configure(partition, topic)
         replica = self.replicas.get((partition.topic, partition.index))
-        if replica is not None and replica.high_watermark != replica.log.high_watermark:
+        if replica is not None and replica.high_watermark != replica.log.local.high_watermark:
             replica.update()
 
     def _observed(self, name: str, step: Callable[..., None]) -> Callable[..., None]:
@@ -247,10 +247,10 @@ class Node:
             for replica in replicas.values():
                 log = replica.log
                 if (
-                    log.high_watermark != replica.high_watermark
-                    or log.start_offset != replica.start
-                    or log.end_offset != replica.end
-                    or log.recovery_point != replica.recovery_point
+                    log.local.high_watermark != replica.high_watermark
+                    or log.local.start_offset != replica.start
+                    or log.local.end_offset != replica.end
+                    or log.checkpoints.recovery_point != replica.recovery_point
                 ):
                     replica.update()
             if self.request is not None:

@@ -126,7 +126,7 @@ class Progress(Rule):
             clock.cleaned += 1
             return cleaning(*arguments)
 
-        probes.LOG_CLEANING.around(replica.log, cleaning)
+        probes.LOG_CLEANING.around(replica.log.compaction, cleaning)
         if replica.log.folder in clock.deleted:
             clock.deleted.remove(replica.log.folder)
 
@@ -199,13 +199,17 @@ class Progress(Rule):
             limit_ms = config("log.retention.check.interval.ms")
             yield f"the expired segment at offset {log.segments[0].base_offset} is not deleted", limit_ms
         replicas = replica.node.replicas.values()
-        has_turn = len(replicas) <= log.limits.checkpoints_at_once  # else busier logs may always come first
-        if has_turn and log.unscanned and log.recovery_point < replica.end == replica.high_watermark:
+        has_turn = len(replicas) <= log.local.limits.checkpoints_at_once  # else busier logs may always come first
+        if (
+            has_turn
+            and log.checkpoints.unscanned
+            and log.checkpoints.recovery_point < replica.end == replica.high_watermark
+        ):
             limit_ms = config("log.flush.offset.checkpoint.interval.ms")
             yield f"the records below offset {replica.end} get no checkpoint", limit_ms
         cleans = log.config.compacts and replica.node.broker.config.get_bool("log.cleaner.enable")
         cleans = cleans and (replica.node.broker.clock.may_expire or not log.config.min_compaction_lag_ms)
-        if cleans and is_confirmed and not (clock.syncs and any(one.log.cleaner_waits for one in replicas)):
+        if cleans and is_confirmed and not (clock.syncs and any(one.log.compaction.awaits_sync for one in replicas)):
             yield f"the cleaner does not run again after {clock.cleaned} visits", config("log.cleaner.backoff.ms")
         if log.config.flush_ms != NEVER and len(replica.configs) == 1 and not replica.is_durable(replica.end):
             yield f"offset {replica.durable_end} is not synced", max(log.config.flush_ms, 0)
@@ -296,7 +300,7 @@ def _has_expired_segment(replica: Replica) -> bool:
         return (
             False  # it waits for the upload, or for the truncation of records that may differ from the published ones
         )
-    if tiered and end > log.checkpointed_to and replica.high_watermark < replica.end:
+    if tiered and end > log.checkpoints.written.segment and replica.high_watermark < replica.end:
         return False  # it waits for a checkpoint, which is written when its records are committed
     newest_ms = max(entry.batch.max_timestamp for entry in entries)
     too_old = newest_ms >= 0 and 0 <= config.retention_ms < replica.node.broker.now.wall_ms - newest_ms

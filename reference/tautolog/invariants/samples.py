@@ -141,7 +141,7 @@ class Invariants:
     def _committed_records_are_equal(self, node_id: int, partition: Partition, start: int) -> None:
         """Compare the committed batches of a replica from `start` on with those of the others."""
         committed = self._committed.setdefault((partition.topic_id, partition.index), CommittedBatches())
-        for batch, _ in partition.log.batches(start, skip_damaged=True):
+        for batch, _ in partition.log.reader.batches(start, skip_damaged=True):
             if batch.next_offset > partition.high_watermark:
                 return
             found = batch.leader_epoch, batch.crc
@@ -192,7 +192,7 @@ class Invariants:
             if offsets.end_offset == partition.log.end_offset:
                 continue
             with checked.disk.without_faults():
-                appended = list(partition.log.batches(offsets.end_offset, skip_damaged=True))
+                appended = list(partition.log.reader.batches(offsets.end_offset, skip_damaged=True))
             for batch, chunk in appended:
                 for raw, value in offsets.replay.add(batch, chunk, offsets.end_offset):
                     key = None if raw is None else read_key(raw)

@@ -22,6 +22,7 @@ from tautolog.invariants.coordinators.transactions import Transactions
 from tautolog.invariants.coordinators.verifications import Verifications
 from tautolog.invariants.log.appends import Appends, Checksums, FlushedRecords
 from tautolog.invariants.log.cleanup import Compaction, FormerConfigs, Recovery, Retention
+from tautolog.invariants.log.parts import LogInvariants
 from tautolog.invariants.log.producers import Sequences
 from tautolog.invariants.log.reads import Fetches, Lookups, ShareFetches
 from tautolog.invariants.log.refusals import Refusals
@@ -49,6 +50,7 @@ RULES: Final = (
     Proposals,
     FollowerFetches,
     FetchLimits,
+    LogInvariants,
     Appends,
     FlushedRecords,
     Checksums,

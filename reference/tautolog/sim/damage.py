@@ -12,9 +12,8 @@ from typing import Final, NamedTuple
 
 from tautolog.core.log.checkpoints import manifest
 from tautolog.core.log.checkpoints.checkpoint import FILE, Checkpoint
-from tautolog.core.log.compaction.cleaner import SWAP
 from tautolog.core.log.corruption.aside import checkpoint_of
-from tautolog.core.log.segments.segment import LOG, file_name, offsets_of
+from tautolog.core.log.segments.segment import LOG, SWAP, file_name, offsets_of
 from tautolog.core.quorum import losses
 from tautolog.core.runtime.node import METADATA_FOLDER
 from tautolog.protocol.records.batch import CHECKED_FROM, HEADER_SIZE, Batch, batches

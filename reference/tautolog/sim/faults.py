@@ -532,7 +532,9 @@ def _rot_old_data(world: World, fault: Fault) -> None:
     broker = process.node if isinstance(process, ServerProcess) else None
     logs = {} if broker is None else {one.log.folder: one.log for one in broker.replicas.partitions.values()}
     disk = _machine(world, fault).disk
-    damage.spoil_old_batch(disk, fault.amount, lambda folder: logs[folder].unchecked_from if folder in logs else 2**63)
+    damage.spoil_old_batch(
+        disk, fault.amount, lambda folder: logs[folder].recent.unchecked_from if folder in logs else 2**63
+    )
 
 
 def _misdirect(world: World, fault: Fault) -> None:

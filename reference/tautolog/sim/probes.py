@@ -48,10 +48,12 @@ from tautolog.core.groups.share.heartbeats import ShareHeartbeats
 from tautolog.core.groups.share.states import ShareStates
 from tautolog.core.groups.streams.heartbeats import StreamsHeartbeats
 from tautolog.core.lifecycle import Lifecycle
+from tautolog.core.log.compaction.compactor import Compactor
 from tautolog.core.log.log import Log
 from tautolog.core.log.producers.aborted import AbortedIndex
 from tautolog.core.log.producers.states import ProducerStates
 from tautolog.core.log.segments.index import TimeIndex
+from tautolog.core.log.segments.local import LocalLog
 from tautolog.core.log.segments.segment import Segment
 from tautolog.core.metadata.acls import Acls
 from tautolog.core.metadata.publisher import Metadata
@@ -155,7 +157,6 @@ METADATA_LOG_OPEN = Probe(MetadataLog, MetadataLog.open)
 METADATA_LOG_TRUNCATE = Probe(MetadataLog, MetadataLog.truncate)
 METADATA_LOG_INSTALL = Probe(MetadataLog, MetadataLog.install)
 METADATA_LOG_WRITE_SNAPSHOT = Probe(MetadataLog, MetadataLog._write_snapshot)
-inner_log_of = Field(MetadataLog, lambda it: it._log)
 VOTERS_ADD = Probe(VoterHistory, VoterHistory.add)
 voter_sets_of = Field(VoterHistory, lambda it: it._sets)
 last_epoch_of = Field(QuorumReader, lambda it: it._last_epoch)
@@ -193,12 +194,9 @@ repair_cases_of = Field(Repairs, lambda it: it._cases)
 due_cases_of = Field(Repairs, lambda it: it._due)
 LOG_APPEND = Probe(Log, Log.append)
 LOG_TRUNCATE = Probe(Log, Log.truncate)
-LOG_CLEANING = Probe(Log, Log.cleaning)
-LOG_ROLL = Probe(Log, Log._roll)
-LOG_REPLACE = Probe(Log, Log._replace)
-checkpoint_of = Field(Log, lambda it: it._written)
-snapshots_of = Field(Log, lambda it: it._snapshots)
-bases_of = Field(Log, lambda it: it._bases)
+LOG_CLEANING = Probe(Compactor, Compactor.cleaning)
+LOG_ROLL = Probe(LocalLog, LocalLog._activate)
+LOG_REPLACE = Probe(LocalLog, LocalLog.replace_segments)
 loaded_of = Field(Segment, lambda it: it._loaded)
 cached_first_timestamp_of = Field(Segment, lambda it: it._first_timestamp)
 open_transactions_of = Field(ProducerStates, lambda it: it._open)
@@ -319,17 +317,8 @@ sessions_by_member_of = Field(ShareSessions, lambda it: it._sessions)
 
 # what a load need not restore; `tautolog.invariants.loading` has the reasons
 
-log_helper_fields = Names(Log, lambda it: (it._storage, it._work, it._reader, it._rounds, it._dropped, it._cut_mark))
-log_work_fields = Names(
-    Log, lambda it: (it._emptying, it._reindexing, it._planned, it._uncommitted, it._swapping, it._copying)
-)
-log_period_fields = Names(Log, lambda it: (it._period, it._period_start, it._recent_start))
-log_watch_fields = Names(Log, lambda it: it._watch)
-noted_end_fields = Names(Log, lambda it: it._noted_end)
-future_segment_fields = Names(Log, lambda it: it._future_segment)
-active_segment_fields = Names(Log, lambda it: it._active)
-cleaned_to_fields = Names(Log, lambda it: it._cleaned_to)
-segments_of = Field(Log, lambda it: it._segments)
+recovery_work_fields = Names(Log, lambda it: it._work)
+reindexing_fields = Names(LocalLog, lambda it: it._reindexing)
 segment_storage_fields = Names(Segment, lambda it: it._storage)
 segment_use_fields = Names(Segment, lambda it: (it._loaded, it._indexed, it._times_checked, it._has_files, it._used))
 files_in_doubt_fields = Names(Segment, lambda it: it._files_in_doubt)

@@ -71,7 +71,7 @@ def prepared(kind, configs):
         broker.ask(api_keys.CREATE_ACLS, 3, CreateAclsRequest([acl]))
     elif kind == "small segments":
         for partition in broker.node.replicas.partitions.values():
-            partition.log.config = partition.log.config._replace(segment_bytes=1500)
+            partition.log.local.config = partition.log.config._replace(segment_bytes=1500)
     elif (
         kind == "full disk"
     ):  # for each file, because the partitions of a bundle do not write in the order of the requests

@@ -185,7 +185,7 @@ def compare(cluster, producers, *, limited):
     stored = {
         (index, record.offset): bytes(record.value or b"")
         for index in (0, 1)
-        for batch, data in partitions[TOPIC, index].log.batches(0)
+        for batch, data in partitions[TOPIC, index].log.reader.batches(0)
         for record in batch_records(data, batch)
     }
     answered = {place: value for place, value in stored.items() if not value.endswith(b"before")}

@@ -130,7 +130,7 @@ def compare(result, broker):
     for one in result["partitions"]:
         if one["folder"] not in damaged:
             log = logs[one["folder"]]
-            found = [(record.offset, record.value) for record in log.records(0)]
+            found = [(record.offset, record.value) for record in log.reader.records(0)]
             assert found == [(n, b"value %03d" % n) for n in range(log.start_offset, log.end_offset)]
             assert len(found) == one["records"]
 

@@ -79,8 +79,8 @@ def test_copy_counts_only_when_it_is_synced():
 
 def test_older_value_of_a_key_may_go_only_for_a_durable_newer_one():
     world = World([1, 2], log_cleanup_policy="compact", log_initial_task_delay_ms=0, log_cleaner_backoff_ms=100)
-    world.act(1, lambda broker: world.partition(1).log.roll(broker.now))
-    assert world.run(5000, lambda: world.partition(1).log.batch_at(0).base_offset == 1)
+    world.act(1, lambda broker: world.partition(1).log.local.roll(broker.now))
+    assert world.run(5000, lambda: world.partition(1).log.reader.batch_at(0).base_offset == 1)
     with pytest.raises(CheckFailed, match=LOST.format(0)):
         World([1, 2], log_cleanup_policy="compact").cut_file(0)
 

@@ -13,8 +13,10 @@ from tautolog.campaign.swarm import ending
 from tautolog.campaign.swarm.features import Focus, draw_mix
 from tautolog.core.controller.last_followers import LastFollowers
 from tautolog.core.log.checkpoints.manifest import Manifest
+from tautolog.core.log.checkpoints.manifest_entry import ManifestEntry
 from tautolog.core.log.log import Log
 from tautolog.core.log.recovery import loader
+from tautolog.core.log.retention.start_offset import Retention
 from tautolog.core.partition.losses.synced_ends import SyncedEnds
 from tautolog.core.runtime.problems import OwnProblem, Problems
 from tautolog.invariants.logs import LogCopy
@@ -61,7 +63,7 @@ def test_damage_in_a_power_cut_may_end_with_a_warning_only_beyond_the_synced_end
     if is_noted:  # the broker ignores its note
         monkeypatch.setattr(loader, "_read_facts", without_the_synced_end(loader._read_facts))
     else:
-        monkeypatch.setattr(Log, "end_to_note", lambda log: setattr(log, "grows", False) or (0, 0))
+        monkeypatch.setattr(ManifestEntry, "end_to_note", lambda log: setattr(log, "grows", False) or (0, 0))
     faults = [Fault(2500, "power-off", ("broker-1",), 10), Fault(2500, "bit-rot", ("broker-1",), repairable=True)]
     result = run(faults, log_flush_offset_checkpoint_interval_ms=60_000)
     assert b"has set aside the records" in result.history
@@ -94,7 +96,7 @@ def test_records_that_a_healthy_cluster_does_not_serve_are_a_failure(monkeypatch
 
     def hide_at_the_second_start(log, now, **options):
         if log.folder in found and "@" in log.folder:
-            log._storage.rename(log.folder, f"{log.folder}-stray")
+            log.local.storage.rename(log.folder, f"{log.folder}-stray")
         found.append(log.folder)
         return opening(log, now, **options)
 
@@ -121,15 +123,16 @@ def test_brake_that_stops_a_cluster_after_a_crash_is_a_failure(monkeypatch, focu
 @pytest.mark.parametrize("focus", [Focus.HEALING, Focus.ANY])
 def test_checks_of_logs_stay_on_after_damage(monkeypatch, focus):
     """After the damage, retention deletes records that are not old."""
-    retaining = Log.retaining
+    retaining = Retention.retaining
 
-    def too_early(log, now, _expiry_ms, **options):
-        if log._storage.losses.ever(Cause.WRONG_READ):
+    def too_early(retention, now, _expiry_ms, **options):
+        log = retention._local
+        if log.storage.losses.ever(Cause.WRONG_READ):
             log.config, config = log.config._replace(retention_ms=0), log.config
-            yield from retaining(log, now, by_time=options["by_time"])
+            yield from retaining(retention, now, by_time=options["by_time"])
             log.config = config
 
-    monkeypatch.setattr(Log, "retaining", too_early)
+    monkeypatch.setattr(Retention, "retaining", too_early)
     faults = [Fault(1500, "bit-rot-on-read", ("@brokers",), 1000, 1, repairable=True)]
     result = run(faults, brokers=3, focus=focus, log_retention_check_interval_ms=600, min_insync_replicas=2)
     assert broken_guarantee(result.verdict) == Guarantee.RETENTION

@@ -18,7 +18,6 @@ from tautolog.core.log.log import Log
 from tautolog.invariants import loading
 from tautolog.invariants.loading.comparison import Comparison, Rules
 from tautolog.invariants.loading.sampling import Candidate, Sampler
-from tautolog.sim import probes
 from tautolog.sim.choices import Seeded
 from tautolog.sim.plan import from_json
 
@@ -68,7 +67,7 @@ def test_stop_on_a_full_disk_need_not_write_a_checkpoint(monkeypatch):
 
     def noting_close(log):
         close(log)
-        unsaved.append(log.high_watermark - probes.checkpoint_of(log).high_watermark)
+        unsaved.append(log.high_watermark - log.checkpoints.written.high_watermark)
 
     monkeypatch.setattr(Log, "close", noting_close)
     assert not failure(run_plan(from_json(plan | {"workload": workload | {"features": []}})))

@@ -11,13 +11,20 @@ from support.clusters.traces import failures
 from support.sizes import seeds, size
 from tautolog.campaign.profiles import PROFILES
 from tautolog.core.log.log import Log
+from tautolog.core.log.segments.local import LocalLog
+from tautolog.core.log.truncation.full import FullTruncation
 from tautolog.core.quorum.log import MetadataLog
 
 
 @pytest.mark.slow
 def test_runs_hold_and_do_each_kind_of_maintenance(monkeypatch):
     spies = {}
-    for owner, name in [(Log, "abandon"), (Log, "restart_at"), (Log, "_replace"), (MetadataLog, "install")]:
+    for owner, name in [
+        (Log, "abandon"),
+        (FullTruncation, "restart_at"),
+        (LocalLog, "replace_segments"),
+        (MetadataLog, "install"),
+    ]:
         spies[name] = mock.create_autospec(getattr(owner, name), side_effect=getattr(owner, name))
         monkeypatch.setattr(owner, name, spies[name])
     for seed in range(30):

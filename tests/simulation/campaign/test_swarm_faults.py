@@ -122,7 +122,7 @@ def test_repairable_damage_is_cut_off_and_copied_again(cluster, kind):
     world.run_for(4000)
     assert any("orders-0" in text and "truncated" in text for text in reports)
     logs = [broker.node.replicas.get("orders", 0).log for broker in cluster.brokers]
-    assert len({bytes(log.read(0, 1000, 3, at_least_one=True)) for log in logs}) == 1
+    assert len({bytes(log.reader.read(0, 1000, 3, at_least_one=True)) for log in logs}) == 1
 
 
 def test_long_work_takes_simulated_time():

@@ -209,7 +209,7 @@ def write_keys(lab, *pairs):
 
 def have_tombstone(lab):
     logs = [one.node.replicas.get("orders", 0).log for one in lab.brokers]
-    return [any(record.value is None for record in log.records(0)) for log in logs]
+    return [any(record.value is None for record in log.reader.records(0)) for log in logs]
 
 
 @pytest.mark.slow
@@ -243,4 +243,4 @@ def test_wrong_clock_does_not_end_the_compaction_lag():
         write_keys(lab, *[(b"key", b"value")] * 3)
         step(MONTH_MS, lab.leader)
         lab.run(3000)
-        assert len(list(lab.leader.node.replicas.get("orders", 0).log.records(0))) == 3
+        assert len(list(lab.leader.node.replicas.get("orders", 0).log.reader.records(0))) == 3

@@ -246,9 +246,9 @@ def test_cleaner_continues_in_the_middle_of_a_segment():
         lab.roll()
         lab.evict()
         lab.ask(requests.alter_configs("orders", {"cleanup.policy": "compact"}), 1)
-        assert lab.until(lambda: lab.log().cleaned_to == len(keys), 20_000)
+        assert lab.until(lambda: lab.log().local.cleaned_to == len(keys), 20_000)
         assert not lab.waits
-        assert [record.offset for record in lab.log().records(0)] == [2, 3, 4, 5, 6]
+        assert [record.offset for record in lab.log().reader.records(0)] == [2, 3, 4, 5, 6]
 
 
 def test_scrubber_takes_a_stuck_file_for_no_damage_and_finds_that_in_the_next_log():
@@ -309,10 +309,10 @@ def test_retention_that_is_raised_during_a_read_counts(retention_ms, kept_from):
     with ColdCluster() as lab:
         lab.produce(*pairs(b"a"), timestamp=1)
         log = lab.log()
-        log.config = log.config._replace(retention_ms=1)
+        log.local.config = log.config._replace(retention_ms=1)
         steps = policy.retained_from(log, RemoteLog(), wall_ms=1000)
         next(steps)
-        log.config = log.config._replace(retention_ms=retention_ms)
+        log.local.config = log.config._replace(retention_ms=retention_ms)
         assert finish(steps) == kept_from
 
 

@@ -46,7 +46,7 @@ def test_each_replica_gets_all_records(damaged, byte, mask):
     world.run(20_000)
     for process in world.processes.values():
         log = process.broker.replicas.get("ledger", 0).log
-        assert [record.value for record in log.records(0)] == [b"a", b"b", b"c", b"d"]
+        assert [record.value for record in log.reader.records(0)] == [b"a", b"b", b"c", b"d"]
         assert process is victim or not process.broker.problems.now()
 
 

@@ -117,7 +117,7 @@ def test_impossible_values_in_internal_topics(name, seed):
             if topic.startswith("__"):
                 stored = [
                     (record.key, record.value)
-                    for batch, chunk in partition.log.batches(0)
+                    for batch, chunk in partition.log.reader.batches(0)
                     for record in batch_records(chunk, batch)
                     if record.value and not batch.is_control
                 ]

@@ -21,7 +21,7 @@ def produce(world, value, **header):
 
 
 def values(world):
-    return [bytes(record.value) for record in world.partition("orders").log.records(0)]
+    return [bytes(record.value) for record in world.partition("orders").log.reader.records(0)]
 
 
 def test_lost_batch_is_not_taken_for_a_duplicate_because_of_a_snapshot():
@@ -30,7 +30,7 @@ def test_lost_batch_is_not_taken_for_a_duplicate_because_of_a_snapshot():
     world.sync()
     produce(world, b"lost", base_sequence=1, **producer)
     process, log = world.processes[1], world.partition("orders").log
-    log.checkpoint()
+    log.checkpoints.begin()
     process.kill()
     process.disk.mark_dirty(f"{log.folder}/{2:020}.snapshot")
     world.cut_power("orders")

@@ -92,7 +92,7 @@ class Ledger(ClusterWorld):
         return broker.quorum.log.snapshot.path
 
     def begin_segment(self, node_id):
-        self.act(node_id, lambda broker: broker.quorum.log.files.roll(broker.now))
+        self.act(node_id, lambda broker: broker.quorum.log.files.local.roll(broker.now))
 
     def has_on_disk(self, node_id, text, suffix=""):
         disk = self.processes[node_id].disk

@@ -56,7 +56,7 @@ class Orders(ClusterWorld):
     def kept(self, index=0):
         """The number of records on the disk of the first leader."""
         log = self.replica(index).log
-        return len(list(log.records(log.start_offset)))
+        return len(list(log.reader.records(log.start_offset)))
 
     def problems(self):
         return {problem.kind for problem in self.processes[self.first].broker.problems.now()}

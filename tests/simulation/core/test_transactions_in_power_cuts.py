@@ -74,7 +74,7 @@ class Bank(IntervalCluster):
     def _outcome(self, partition):
         if partition.last_stable_offset < partition.log_end_offset:
             return "hanging"
-        has_records = any(not batch.is_control for batch, _ in partition.log.batches(0))
+        has_records = any(not batch.is_control for batch, _ in partition.log.reader.batches(0))
         return "committed" if has_records and not partition.log.producers.aborted else "absent"
 
 

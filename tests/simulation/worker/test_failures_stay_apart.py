@@ -225,7 +225,7 @@ async def test_topic_is_created_with_the_configs_that_a_policy_allows(world):
     configs = {name: value for name, value, *_ in answer.resources[0][4]}
     assert (configs["retention.ms"], configs["message.timestamp.type"]) == ("-1", "LogAppendTime")
     log = cluster._cluster.serving("out", 0).node.replicas.get("out", 0).log
-    assert [batch.attributes & 7 for batch, _ in log.batches(0) if not batch.is_control] == [1], "gzip"
+    assert [batch.attributes & 7 for batch, _ in log.reader.batches(0) if not batch.is_control] == [1], "gzip"
 
 
 @calm

@@ -154,7 +154,7 @@ class ClusterWorld(SeededCluster):
         """Read the records that a leader has committed since the last call, as a consumer does."""
         known = self.committed.setdefault(place, [])
         if partition.high_watermark > len(known):
-            data = partition.log.read(len(known), 1 << 30, partition.high_watermark, at_least_one=True)
+            data = partition.log.reader.read(len(known), 1 << 30, partition.high_watermark, at_least_one=True)
             known += [record.value for record in records(data) if record.offset >= len(known)]
 
     def _all_committed(self):
@@ -196,7 +196,7 @@ class ClusterWorld(SeededCluster):
             for process in self.processes.values():
                 partition = process.broker.replicas.get(topic, index)
                 assert partition.high_watermark == partition.log.end_offset
-                data = partition.log.read(0, 1 << 30, partition.log.end_offset, at_least_one=True)
+                data = partition.log.reader.read(0, 1 << 30, partition.log.end_offset, at_least_one=True)
                 logs.append([(record.offset, record.value) for record in records(data)])
             assert logs[0] == logs[1] == logs[2]
             held = dict(logs[0])

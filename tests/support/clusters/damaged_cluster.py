@@ -38,7 +38,7 @@ class DamagedCluster(ClusterWorld):
 
     def roll(self, *node_ids):
         for node_id in node_ids:
-            self.act(node_id, lambda broker, node_id=node_id: self.log(node_id).roll(broker.now))
+            self.act(node_id, lambda broker, node_id=node_id: self.log(node_id).local.roll(broker.now))
 
     def fetch(self, offset, node_id=None):
         """Return the error code and the offsets that a consumer gets."""

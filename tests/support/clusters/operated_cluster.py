@@ -62,7 +62,9 @@ class OperatedCluster(ClusterWorld):
     def values(self, node_id):
         """All values in the log of a replica."""
         log = self.replica(node_id).log
-        return [one.value for one in records(log.read(log.start_offset, 1 << 30, log.end_offset, at_least_one=True))]
+        return [
+            one.value for one in records(log.reader.read(log.start_offset, 1 << 30, log.end_offset, at_least_one=True))
+        ]
 
     def stop(self, *node_ids):
         """Kill brokers in turn, each after the one before it is fenced."""

@@ -5,6 +5,7 @@ from typing import NamedTuple
 
 import pytest
 
+from tautolog.common.steps import finish
 from tautolog.core.log.producers.states import ProducerBatch, ProducerStates
 from tautolog.protocol.errors import ErrorCode
 from tautolog.protocol.records.batch import MAX_SEQUENCE
@@ -24,7 +25,7 @@ class Read(NamedTuple):
 
 def check_read(log, stored, read):
     """A read gets the next whole batches within its limits, and at least one if that fits."""
-    data = log.read(read.offset, read.max_bytes, read.end_offset, at_least_one=read.at_least_one)
+    data = log.reader.read(read.offset, read.max_bytes, read.end_offset, at_least_one=read.at_least_one)
     expected, sent, size = stored.between(read.offset, read.end_offset), 0, 0
     while sent < len(expected) and size < len(data):
         size += len(expected[sent].data)
@@ -37,9 +38,9 @@ def check_read(log, stored, read):
         f"{read} gets nothing, although there are records"
     )
     following = stored.between(expected[sent - 1].end, log.end_offset) if sent else []
-    assert not sent or expected[sent - 1].end <= log.read_end <= (following[0].base if following else log.end_offset), (
-        f"{read} ends at offset {expected[sent - 1].end}, but the log says {log.read_end}"
-    )
+    assert not sent or expected[sent - 1].end <= log.reader.read_end <= (
+        following[0].base if following else log.end_offset
+    ), f"{read} ends at offset {expected[sent - 1].end}, but the log says {log.reader.read_end}"
     return data
 
 
@@ -53,7 +54,7 @@ def check_search(log, stored, timestamp):
     ]
     least = max(records, default=(0,))[0] if timestamp is None else timestamp
     expected = next((record for record in records if record[0] >= least), None)
-    found = log.max_timestamp() if timestamp is None else log.lookup_timestamp(timestamp)
+    found = finish(log.reader.searching(None)) if timestamp is None else finish(log.reader.searching(timestamp))
     assert found == expected, f"a search for the timestamp {timestamp} finds {found}, and not {expected}"
 
 
@@ -70,7 +71,7 @@ def check_epochs(log, stored):
     for asked in range(entries[0].epoch, entries[-1].epoch + 1) if entries else ():
         last = [entry for entry in entries if entry.epoch <= asked][-1]
         highest = next((entry.base for entry in entries if entry.epoch > asked), log.end_offset)
-        epoch, end = log.end_offset_for_epoch(asked)
+        epoch, end = log.local.end_offset_for_epoch(asked)
         if not (last.end <= end <= highest and last.epoch <= epoch <= asked) or (
             epoch > last.epoch and epoch not in dict(log.epochs.entries)
         ):

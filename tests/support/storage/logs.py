@@ -4,7 +4,9 @@ from __future__ import annotations
 
 import contextlib
 import random
+from itertools import accumulate
 
+from tautolog.common.steps import bytes_cost, finish
 from tautolog.core.log.checkpoints.checkpoint import FILE, Checkpoint
 from tautolog.core.log.config import LogConfig
 from tautolog.core.log.log import Log
@@ -40,6 +42,12 @@ def appended_at(data, timestamp):
     return sealed(data)
 
 
+def compact_some(log, now, budget_bytes=1 << 20):
+    """Compact for as long as a copy of `budget_bytes` takes. Return whether there is more work."""
+    costs = accumulate(log.compaction.cleaning(now))
+    return any(spent > bytes_cost(budget_bytes) for spent in costs) or log.compaction.awaits_sync
+
+
 class TryLog:
     """A log with short methods for tests. All its records are committed. `reports` are its log lines.
 
@@ -65,6 +73,7 @@ class TryLog:
         self.storage = CutShort(self.disk)
         self.log = Log(self.storage, FOLDER, self.config, self.report, self.waiting.append)
         self.log.open(self.now)
+        self.log.check_invariants()
         return self.log
 
     def report(self, level, text):
@@ -90,14 +99,15 @@ class TryLog:
             self.storage.sync_all()
             for action in actions:
                 action()
+            self.log.check_invariants()
 
     def checkpoint(self):
-        self.log.high_watermark = self.log.end_offset
-        self.log.checkpoint()
+        self.log.local.high_watermark = self.log.end_offset
+        self.log.checkpoints.begin()
         self.settle()
 
     def close(self):
-        self.log.high_watermark = self.log.end_offset
+        self.log.local.high_watermark = self.log.end_offset
         self.log.prepare_close()
         self.storage.sync_all()
         self.log.close()
@@ -108,18 +118,18 @@ class TryLog:
         self.settle()
 
     def delete_before(self, offset):
-        self.log.delete_before(offset)
+        self.log.retention.delete_before(offset)
         self.settle()
 
     def retain(self, now):
-        self.log.high_watermark = self.log.end_offset
-        count = self.log.retain(now)
+        self.log.local.high_watermark = self.log.end_offset
+        count = finish(self.log.retention.retaining(now))
         self.settle()
         return count
 
     def compact(self, now, **options):
-        self.log.high_watermark = self.log.end_offset
-        more = self.log.compact(now, **options)
+        self.log.local.high_watermark = self.log.end_offset
+        more = compact_some(self.log, now, **options)
         self.settle()
         return more
 
@@ -129,7 +139,7 @@ class TryLog:
         return checkpoint.cleaned_to if checkpoint else 0
 
     def configure(self, **settings):
-        self.config = self.log.config = self.config._replace(**settings)
+        self.config = self.log.local.config = self.config._replace(**settings)
 
     def append(self, *entries, epoch=0, timestamp=1000, change=None, **fields):
         """Append one batch. An entry is a value, a (key, value), or a `Record` with its own timestamp."""
@@ -212,7 +222,7 @@ def everything(log):
     """All records of a log, each with the leader epoch and the producer id of its batch."""
     return [
         (batch.leader_epoch, batch.producer_id, record)
-        for batch, buffer in log.batches(log.start_offset)
+        for batch, buffer in log.reader.batches(log.start_offset)
         for record in batch_records(buffer, batch)
         if record.offset >= log.start_offset
     ]

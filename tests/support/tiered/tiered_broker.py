@@ -16,8 +16,8 @@ from tautolog.core.configs.tiering import ENABLE
 from tautolog.core.controller import remote_logs
 from tautolog.core.controller.claims import Claims
 from tautolog.core.log.config import LogConfig
-from tautolog.core.log.corruption.integrity import Watch
 from tautolog.core.log.log import Log
+from tautolog.core.log.watch import Watch
 from tautolog.core.metadata import records
 from tautolog.core.partition.partition import Partition
 from tautolog.core.partition.storage.permits import Permits
@@ -132,7 +132,7 @@ class TieredBroker(StoreRuntime):
 
     def configure(self, **configs):
         """Change fields of `LogConfig`."""
-        self.log.config = self.log_config = self.log_config._replace(**configs)
+        self.log.local.config = self.log_config = self.log_config._replace(**configs)
         texts = {name.replace("_", "."): str(value).lower() for name, value in configs.items()}
         changes = [records.ConfigRecord(Resource.TOPIC, TOPIC, *one) for one in texts.items()]
         self.commit(*changes, *remote_logs.switched_off(self.image.topics[TOPIC], changes, self.next_offset))
@@ -160,13 +160,13 @@ class TieredBroker(StoreRuntime):
         """Append whole segments. They are not committed yet, and may leave transactions open."""
         for _ in range(segments):
             self.append(*(self.stream.pick(producers) for _ in range(self.stream.between(1, most_batches))))
-            self.log.roll(self.now)
+            self.log.local.roll(self.now)
 
     def stabilize(self):
         """End all transactions, and commit all records."""
         while self.history.open:
             self.append(*self.history.open)
-        self.partition.log.set_high_watermark(self.log.end_offset)
+        self.partition.log.local.set_high_watermark(self.log.end_offset)
 
     def delete_records(self, offset):
         """Ask for a later start."""

@@ -100,7 +100,9 @@ class _Log:
         self._end = 0
 
     def follow(self, log: Any) -> None:
-        for batch, data in log.batches(max(self._end, log.start_offset)) if self._end < log.high_watermark else ():
+        for batch, data in (
+            log.reader.batches(max(self._end, log.start_offset)) if self._end < log.high_watermark else ()
+        ):
             if batch.next_offset > log.high_watermark:
                 break
             found, self._end = list(batch_records(data, batch)), batch.next_offset

@@ -87,9 +87,9 @@ def test_commit_of_a_member_without_the_partition_is_found(world):
 
 def test_different_committed_record_is_found(world):
     _, partition = follower(world)
-    partition.log._cut(1, None)  # `truncate` would first wait for a sync
+    partition.log.tail_truncation._truncate_now(1, None)  # `truncate` would first wait for a sync
     partition.append_fetched(build([(None, b"2")], base_offset=1, leader_epoch=0), world.instant())
-    partition.log.set_high_watermark(2)
+    partition.log.local.set_high_watermark(2)
     with pytest.raises(CheckFailed, match=r"orders-0, offset 1: .* another committed batch"):
         world.check()
 
@@ -111,7 +111,7 @@ def test_different_committed_metadata_is_found(world):
 
 def test_missing_committed_record_is_found(world):
     broker, partition = follower(world)
-    partition.log._cut(1, None)  # `truncate` would first wait for a sync
+    partition.log.tail_truncation._truncate_now(1, None)  # `truncate` would first wait for a sync
     with pytest.raises(CheckFailed, match=f"replica {broker.node_id} ends at 1"):
         world.check()
 

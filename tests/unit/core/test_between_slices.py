@@ -7,7 +7,7 @@ from tautolog.core.coordinator import journal
 from tautolog.core.coordinator.journal import coordinator_of
 from tautolog.core.groups.group import CommittedOffset
 from tautolog.core.groups.records import OffsetKey
-from tautolog.core.log.log import Log
+from tautolog.core.log.reads import LogReader
 from tautolog.core.metadata.names import OFFSETS_TOPIC
 from tautolog.core.metadata.records import RemoveTopicRecord
 from tautolog.core.runtime import slices
@@ -186,9 +186,9 @@ def test_a_follower_keeps_the_rest_of_an_answer_when_the_server_uses_its_buffer_
         buffers.append(bytearray(read(self, *arguments, **options)))
         return memoryview(buffers[-1])
 
-    buffers, read = [], Log.read
+    buffers, read = [], LogReader.read
     with monkeypatch.context() as patch:
-        patch.setattr(Log, "read", reading)
+        patch.setattr(LogReader, "read", reading)
         _, partition, _ = appending(world, monkeypatch)
     buffers[-1][:] = bytes(len(buffers[-1]))
     assert world.run(100, lambda: partition.log_end_offset == 41)

@@ -57,7 +57,7 @@ def broker(cluster):
 def test_high_watermark_neither_falls_nor_leaves_the_log(broker, offset, text):
     partition = broker.replicas.get("orders", 0)
     with pytest.raises(IllegalChange, match=text) as raised:
-        partition.log.set_high_watermark(offset)
+        partition.log.local.set_high_watermark(offset)
     assert partition.high_watermark == 1
     assert guarantee_of(raised.value).startswith("the high watermark stays")
 

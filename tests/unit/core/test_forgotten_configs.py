@@ -5,7 +5,6 @@ import pytest
 from support.broker.stepper import WALL_MS
 from support.broker.whole_broker import WholeBroker
 from tautolog.core.configs.effective import log_config
-from tautolog.core.log.log import Log
 from tautolog.protocol.messages.incremental_alter_configs import (
     AlterableConfig,
     AlterConfigsResource,
@@ -120,7 +119,7 @@ def test_first_start_after_an_upgrade_keeps_what_the_last_release_has_kept(days,
     record = Record(0, WALL_MS - int(days * 86_400_000), b"key", b"old")
     world.ask(requests.produce("ledger", build([record]), 0), 9)
     with monkeypatch.context() as patch:
-        patch.setattr(Log, "is_unlisted", True)
+        patch.setattr("tautolog.core.forgotten_configs._is_unlisted", lambda _: True)
         start_again(world)
     for _ in range(2):
         assert (start_after_retention(world), len(warnings(world))) == (0, 1) if stays else not warnings(world)

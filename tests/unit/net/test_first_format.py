@@ -26,7 +26,7 @@ def storage(tmp_path):
 
 
 def values(broker, topic, index):
-    return [record.value for record in broker.broker.replicas.get(topic, index).log.records(0)]
+    return [record.value for record in broker.broker.replicas.get(topic, index).log.reader.records(0)]
 
 
 def test_all_records_are_read(storage):
@@ -56,7 +56,7 @@ def test_folders_are_renamed_with_topic_ids(storage):
 def test_duplicate_of_the_last_batch_is_recognised(storage):
     """The killed broker wrote its last batch after its last checkpoint. The new broker recognises a duplicate of it."""
     log = WholeBroker(storage).broker.replicas.get("orders", 0).log
-    *_, last = (batch for batch, _ in log.batches(0))
+    *_, last = (batch for batch, _ in log.reader.batches(0))
     again = parse(
         build(
             [(b"k", b"v")] * last.record_count,

@@ -44,7 +44,7 @@ class Shop:
         self.broker.feed_together(self.arrivals(make))
 
     def values(self):
-        return [bytes(record.value) for record in self.log.records(10)]
+        return [bytes(record.value) for record in self.log.reader.records(10)]
 
 
 def idempotent(number, sequence=0):

@@ -233,7 +233,7 @@ def _reads(world: World, process: ServerProcess, one: Kept) -> bool:
     def read(_: object) -> None:
         end = partition.high_watermark if partition.leads else partition.log_end_offset
         with suppress(StorageError):
-            found.append(bytes(partition.log.read(one.offset, 0, end, at_least_one=True)))
+            found.append(bytes(partition.log.reader.read(one.offset, 0, end, at_least_one=True)))
 
     driver, steps = process.server.driver, []
 

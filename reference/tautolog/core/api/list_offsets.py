@@ -181,7 +181,7 @@ def _look_up(
 
     time = None if timestamp == MAX_TIMESTAMP else timestamp
     try:
-        local = yield from log.searching(time, partition.log_start_offset)
+        local = yield from log.reader.searching(time, partition.log_start_offset)
     except StorageError:
         return answer(ErrorCode.KAFKA_STORAGE_ERROR)
     except RecordsError:  # a client can store records that nobody can read, see `partition.validation`

@@ -237,7 +237,7 @@ class Journal:
             raise StorageError("the partition was closed")
         found, size = [], 0
         try:
-            for batch, chunk in log.batches(offset):  # a new reader each time: the cleaner replaces files
+            for batch, chunk in log.reader.batches(offset):  # a new reader each time: the cleaner replaces files
                 found.append((batch, chunk))
                 size += batch.size
                 if size >= self._runtime.limits.journal_read_bytes:

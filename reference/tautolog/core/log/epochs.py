@@ -11,6 +11,7 @@ from bisect import bisect_right
 from collections.abc import Mapping
 from typing import Final
 
+from tautolog.core.errors import require
 from tautolog.protocol.messages._base import Buffer
 
 FILE: Final = "leader-epoch-checkpoint"
@@ -128,3 +129,8 @@ class EpochCache:
             self._starts.append(start)
         self.changed = False
         return True
+
+    def check_invariants(self) -> None:
+        """Lookups bisect both lists."""
+        require(self._epochs == sorted(set(self._epochs)), "the leader epochs ascend", self._epochs)
+        require(self._starts == sorted(set(self._starts)), "the start offsets of the epochs ascend", self._starts)

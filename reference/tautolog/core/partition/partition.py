@@ -290,7 +290,7 @@ class Partition:
         """Append as many of `batches` as the segment and the disk take at once, and remove the others from the list."""
         while True:
             try:
-                if len(batches) == 1 or self.log.fits(len(data), batches, now):
+                if len(batches) == 1 or self.log.local.fits(len(data), batches, now):
                     self.log.append(data, batches, now)
                     return True
             except StorageError as error:
@@ -396,11 +396,11 @@ class Partition:
         elif self.leader != self.node_id:
             return
         elif self.flushes is None:  # an only replica has nobody to wait for
-            log.set_high_watermark(offset)
+            log.local.set_high_watermark(offset)
             return
         if offset <= log.high_watermark or self.holds_commits:
             return
-        log.set_high_watermark(offset)
+        log.local.set_high_watermark(offset)
         if self.on_commit is not None:
             self.on_commit(self)
         self.purgatory.committed(offset)
@@ -451,7 +451,7 @@ class Partition:
     def start_at(self, offset: int) -> ErrorCode:
         """On the leader: delete the local records below an offset, and tell the followers."""
         try:
-            self.log.delete_before(offset)
+            self.log.retention.delete_before(offset)
         except StorageError as error:
             self._storage_failed(error)
             return ErrorCode.KAFKA_STORAGE_ERROR
@@ -475,7 +475,7 @@ class Partition:
 
         Raises `StorageError`, or `RecordsError` if they do not continue this log.
         """
-        headers = list(islice(batches(records), self.log.limits.fetched_batches_at_once))
+        headers = list(islice(batches(records), self.log.local.limits.fetched_batches_at_once))
         for batch in headers:
             if not check(records, batch.position, batch):
                 raise RecordsError(f"the batch at offset {batch.base_offset} is damaged")
@@ -499,9 +499,9 @@ class Partition:
             raise IllegalChange(f"the leader of {self} follows another broker", "a leader sets its own high watermark")
         offset = min(high_watermark, self.log.end_offset)
         if log_start_offset > self.log.start_offset:
-            self.log.delete_before(min(log_start_offset, self.log.end_offset))
+            self.log.retention.delete_before(min(log_start_offset, self.log.end_offset))
         if offset > self.log.high_watermark:
-            self.log.set_high_watermark(offset)
+            self.log.local.set_high_watermark(offset)
             self.purgatory.complete_fetches(self.last_stable_offset)
 
     def truncate(self, end_offset: int, then: Action) -> None:
@@ -512,12 +512,12 @@ class Partition:
         require(not self.leads, "a leader never truncates its log", self)
         self.log.truncate(end_offset, partial(self._truncated, then))
         self.truncating = True
-        self.log.lower_high_watermark(end_offset)
+        self.log.local.lower_high_watermark(end_offset)
 
     def restart_at(self, offset: int, then: Action) -> None:
         """On a follower: remove everything. `then` is called when an append at `offset` is possible."""
         require(not self.leads, "a leader never truncates its log", self)
-        self.log.restart_at(offset, partial(self._truncated, then))
+        self.log.full_truncation.restart_at(offset, partial(self._truncated, then))
         self.truncating = True
 
     def discard(self, then: Action) -> None:
@@ -528,7 +528,7 @@ class Partition:
         """
         log = self.log
         if self.high_watermark == log.end_offset:
-            log.delete_before(log.end_offset)
+            log.retention.delete_before(log.end_offset)
             then()
         else:
             self.restart_at(log.end_offset, then)
@@ -572,7 +572,7 @@ class Partition:
 
     def _need_flushes(self, runtime: Runtime) -> Flushes:
         if self.flushes is None:  # an earlier process may not have synced the records after the recovery point
-            self.flushes = Flushes(runtime, self.log.folder, self.log.recovery_point, self._flushed)
+            self.flushes = Flushes(runtime, self.log.folder, self.log.checkpoints.recovery_point, self._flushed)
         return self.flushes
 
     def _flushed(self) -> None:
@@ -591,8 +591,8 @@ class Partition:
         """Apply the current configs of the topic."""
         self._sync_order = sync_order
         if config != self.log.config:
-            self.log.config = config
-            self.log.uncleanable = False
+            self.log.local.config = config
+            self.log.compaction.uncleanable = False
             self._apply_flush_configs(runtime)
             self._try_commit()  # `min.insync.replicas` may be lower now
 

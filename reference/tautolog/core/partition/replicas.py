@@ -202,7 +202,7 @@ class Replicas:
         if self.changes_configs(log, topic.configs):
             self.logs.invalidate_configs()
             runtime.after(0, partial(self._configure_topics, list(self._metadata.image.topics)))
-        log.config = self.logs.log_config(topic)
+        log.local.config = self.logs.log_config(topic)
         partition = Partition(topic.name, topic.topic_id, index, log, node_id=self._node_id, report=runtime.report)
         require(key not in self.partitions, "a partition has only one open log", partition)
         self.partitions[key] = partition
@@ -228,7 +228,9 @@ class Replicas:
         topic = self._metadata.image.by_id.get(partition.topic_id)
         if self.partitions.get(key) is not partition or topic is None:
             return
-        old.note_ends(partition.leader_epoch if partition.leads and len(partition.replicas) > 1 else NO_EPOCH)
+        old.manifest_entry.note_ends(
+            partition.leader_epoch if partition.leads and len(partition.replicas) > 1 else NO_EPOCH
+        )
         with suppress(StorageError):  # recovery removes what remains of a round of the cleaner
             old.abandon()
         log = finish(self._loading(topic, partition.index))

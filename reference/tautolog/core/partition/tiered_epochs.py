@@ -19,11 +19,11 @@ def epoch_at(partition: Partition, offset: int) -> int:
 
 
 def end_offset_for_epoch(partition: Partition, epoch: int) -> tuple[int, int]:
-    """`Log.end_offset_for_epoch`, which also knows the epochs of the remote records."""
+    """`LocalLog.end_offset_for_epoch`, which also knows the epochs of the remote records."""
     log, last = partition.log, partition.remote.last_epoch
     if 0 <= epoch < last:
         return partition.remote.end_offset_for(epoch)
-    found, end_offset = log.end_offset_for_epoch(epoch)
+    found, end_offset = log.local.end_offset_for_epoch(epoch)
     only_remote = end_offset == log.start_offset or (end_offset < 0 and epoch == last)
     if 0 <= last <= epoch and only_remote and log.epochs.epoch_at(log.start_offset) != found:
         return last, log.start_offset
@@ -42,7 +42,7 @@ def continues_remote(partition: Partition) -> bool:
     if log.epochs.epoch_at(end_offset - 1) == epoch:
         return True
     try:  # if the topic was once compacted, this replica may never have had that batch
-        batch = log.batch_at(end_offset - 1)
+        batch = log.reader.batch_at(end_offset - 1)
     except StorageError:
         return False
     return batch is not None and batch.base_offset >= end_offset and batch.leader_epoch >= epoch

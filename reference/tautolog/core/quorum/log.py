@@ -12,8 +12,8 @@ from typing import Final
 from tautolog.common.steps import KIBIBYTE, RECORD
 from tautolog.core.log.checkpoints.recovery_work import RecoveryWork
 from tautolog.core.log.config import LogConfig
-from tautolog.core.log.corruption.integrity import Watch
 from tautolog.core.log.log import Log
+from tautolog.core.log.watch import Watch
 from tautolog.core.quorum import snapshots
 from tautolog.core.quorum.losses import UNKNOWN, Losses, Position, UnreadableMetadataError
 from tautolog.core.quorum.records import ControlType, FirstBatch, control_type, read_voters
@@ -90,7 +90,7 @@ class MetadataLog:
             storage.sync_all()
         offset = self.snapshot.offset
         try:
-            for batch, chunk in self._log.batches(offset):
+            for batch, chunk in self._log.reader.batches(offset):
                 if batch.base_offset > offset:
                     break
                 offset = batch.next_offset
@@ -117,11 +117,11 @@ class MetadataLog:
 
     def _continue_snapshot(self) -> None:
         snapshot = self.snapshot
-        last = self._log.batch_at(snapshot.offset - 1) if self._log.start_offset < snapshot.offset else None
+        last = self._log.reader.batch_at(snapshot.offset - 1) if self._log.start_offset < snapshot.offset else None
         if self._log.end_offset < snapshot.offset or (last is not None and last.leader_epoch != snapshot.epoch):
             # A crash has interrupted `install`: the log is still the old one.
             self._log.truncate(snapshot.offset)
-            self._log.restart_at(snapshot.offset)
+            self._log.full_truncation.restart_at(snapshot.offset)
         if self._log.start_offset > snapshot.offset:
             raise UnreadableMetadataError(
                 f"{METADATA_FOLDER}: the log begins at {self._log.start_offset}, its snapshot ends at {snapshot.offset}"
@@ -170,7 +170,7 @@ class MetadataLog:
         """
         if epoch == self.snapshot.epoch and epoch > self._log.epochs.latest:
             return epoch, self.end_offset
-        return self._log.end_offset_for_epoch(epoch)
+        return self._log.local.end_offset_for_epoch(epoch)
 
     def checksum_of_epoch(self, epoch: int) -> str:
         """The checksum of the first batch of an epoch, or an empty text."""
@@ -227,14 +227,14 @@ class MetadataLog:
 
     def read(self, offset: int, max_bytes: int) -> Buffer:
         """Return whole batches from `offset` on: at least one, if there is one."""
-        return self._log.read_checked(offset, max_bytes, self._log.end_offset, at_least_one=True)
+        return self._log.reader.read_checked(offset, max_bytes, self._log.end_offset, at_least_one=True)
 
     def values(self, start: int, end: int) -> Iterator[tuple[int, int, list[bytes]]]:
         """Yield the committed values from `start` to `end`.
 
         Each item has the end offset of a batch, its epoch and its values.
         """
-        for batch, chunk in self._log.batches(start):
+        for batch, chunk in self._log.reader.batches(start):
             if batch.base_offset >= end:
                 return
             yield batch.next_offset, batch.leader_epoch, _values(batch, chunk)
@@ -307,7 +307,7 @@ class MetadataLog:
         self._runtime.storage.replace(snapshot.path, data)
 
         def durable() -> None:
-            self._log.restart_at(snapshot.offset)
+            self._log.full_truncation.restart_at(snapshot.offset)
             self.voters.truncate(0)
             self._epochs = {start.epoch: start for start in content.epochs}
             if content.voters is not None:
@@ -327,7 +327,7 @@ class MetadataLog:
             return
         self.snapshot = snapshot
         try:
-            self._log.delete_before(snapshot.offset)
+            self._log.retention.delete_before(snapshot.offset)
             for older in snapshots.stored(self._runtime.storage):
                 if older.offset < snapshot.offset:
                     self._runtime.storage.remove(older.path)

@@ -78,8 +78,8 @@ def next_segment(log: Log, remote: RemoteLog) -> Segment | None:
         return None
     segment = log.integrity.segment_of(offset)
     if offset > segment.base_offset or not segment.size:  # compaction may have removed the rest of it
-        first = log.read_checked(offset, 0, log.end_offset, at_least_one=True)
-        segment = log.integrity.segment_of(log.read_end - 1 if first else log.end_offset)
+        first = log.reader.read_checked(offset, 0, log.end_offset, at_least_one=True)
+        segment = log.integrity.segment_of(log.reader.read_end - 1 if first else log.end_offset)
     return None if segment is log.segments[-1] else segment
 
 
@@ -138,7 +138,7 @@ def _retained_from(log: Log, remote: RemoteLog, wall_ms: int) -> Steps[int]:
     config = log.config
     if not config.deletes:
         return remote.start_offset
-    count = yield from awaiting_disk(log.integrity.storage, partial(_count_remote, log, remote, config, wall_ms))
+    count = yield from awaiting_disk(log.local.storage, partial(_count_remote, log, remote, config, wall_ms))
     if count < len(remote.segments):
         offset = remote.segments[count].base_offset
         yield ENTRY * (count + len(log.segments))

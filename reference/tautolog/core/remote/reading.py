@@ -79,7 +79,7 @@ class Batches:
         return ends, borders
 
     def part(self, offset: int, max_bytes: int, end_offset: int, *, at_least_one: bool) -> tuple[Buffer, int]:
-        """Return what `Log.read` would, and the offset after it."""
+        """Return what `LogReader.read` would, and the offset after it."""
         if offset < self._first_end and len(self.data) <= max_bytes and self._end_offset <= end_offset:
             return self.data, self._end_offset
         ends, borders = self._table
@@ -116,7 +116,7 @@ class RemoteReads:
         ahead: int = CHUNKS_AHEAD,
         connection: int = OWN_WORK,
     ) -> Read | None:
-        """Return what `Log.read` would. None means that the store has no batch from `offset` on.
+        """Return what `LogReader.read` would. None means that the store has no batch from `offset` on.
 
         At the end of a chunk, up to `ahead` further ones are read.
         """

@@ -176,9 +176,9 @@ class Restarts:
             if log.end_offset > log.start_offset:
                 raise StorageError("its log was not truncated")
         if states.producers:
-            log.prepare_restart(offset, states)
+            log.full_truncation.prepare_restart(offset, states)
             yield from self._syncing(task)
-        yield from called_back(task, partial(log.restart_at, offset, producers=states))
+        yield from called_back(task, partial(log.full_truncation.restart_at, offset, producers=states))
         self.done += 1
         text = f"{log.folder} continues at offset {offset}, after its remote segments; its log ended at {old_end}"
         self._runtime.report("info", text)

@@ -36,7 +36,7 @@ Result: TypeAlias = TimestampOffset | ErrorCode | None
 
 
 def candidates(partition: Partition, timestamp: int | None, local: TimestampOffset | None) -> list[RemoteSegment]:
-    """Return the segments that may have a better answer than `local`, which `Log.searching(timestamp)` has just returned."""
+    """Return the segments that may have a better answer than `local`, which `LogReader.searching(timestamp)` has just returned."""
     remote, below = partition.remote, partition.log.start_offset
     if not remote.segments or remote.start_offset >= below:
         return []

@@ -20,7 +20,7 @@ def common_start(topic: Topic, partition: Partition, follower_start: int) -> int
     log, first_epoch = partition.log, partition.remote.removed_below_epoch
     if follower_start <= log.start_offset or not first_epoch or topic.tiered:
         return log.start_offset
-    _, switched_at = log.end_offset_for_epoch(first_epoch - 1)  # no later record was ever in the store
+    _, switched_at = log.local.end_offset_for_epoch(first_epoch - 1)  # no later record was ever in the store
     return max(log.start_offset, min(follower_start, switched_at, partition.high_watermark))
 
 

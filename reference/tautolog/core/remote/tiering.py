@@ -385,24 +385,24 @@ class Tiering:
             wanted = log.integrity.segment_of(below).base_offset
             start_offset = max(start_offset, self._checked_below(key, partition, wanted))
         if start_offset > log.start_offset:
-            log.delete_before(start_offset)
+            log.retention.delete_before(start_offset)
             yield 4 * FILE
         # A short local retention must not make a remote segment of each few records.
         interval = self._runtime.now.monotonic_ms // self._interval_ms()
         is_old = ages.rolled_in != interval and policy.is_old(log, self._runtime.now.wall_ms)
         if not partition.truncating and (is_old or policy.should_roll(log, disk_is_full=self.needs_room)):
             ages.rolled_in = interval
-            log.roll(self._runtime.now)
+            log.local.roll(self._runtime.now)
             yield FILE
         # Segments leave long before the usual checkpoint. Without one, their deletion would read them all in one step.
-        yield from log.completing_checkpoint()
+        yield from log.checkpoints.completing()
         if _needs_checkpoint(log) and not partition.truncating and not self._disk_is_full:
-            yield from log.checkpointing()
+            yield from log.checkpoints.beginning()
         if Protection.REMOTE_COPY_BEFORE_DELETE in self._runtime.without:
-            yield from log.deleting_expired(self._runtime.now, lambda: log.end_offset)
+            yield from log.retention.deleting_expired(self._runtime.now, lambda: log.end_offset)
 
         def remote_end() -> int:
-            return min(_deletable_below(partition), log.checkpointed_to)
+            return min(_deletable_below(partition), log.checkpoints.written.segment)
 
         # Most looks find no segment that may go, and a broker makes thousands in a round.
         if log.size_bytes and log.integrity.end_of(log.segments[0]) <= max(remote_end(), log.start_offset):
@@ -411,9 +411,9 @@ class Tiering:
             wanted = min(max(wanted, policy.ended_long_ago(log, expiry_ms, remote_end())), remote_end())
             offset = self._checked_below(key, partition, wanted)
             if offset == log.end_offset and log.segments[-1].size:
-                log.roll(self._runtime.now)
-            log.delete_before(offset)
-            log.drop_segments_below_start()
+                log.local.roll(self._runtime.now)
+            log.retention.delete_before(offset)
+            log.retention.drop_segments_below_start()
             yield RECORD if wanted < 0 else 4 * FILE
 
     def _checked_below(self, key: TopicPartition, partition: Partition, wanted: int) -> int:
@@ -444,7 +444,7 @@ class Tiering:
 
 
 def _needs_checkpoint(log: Log) -> bool:
-    return len(log.segments) > 1 and log.checkpointed_to < log.segments[-1].base_offset
+    return len(log.segments) > 1 and log.checkpoints.written.segment < log.segments[-1].base_offset
 
 
 def _deletable_below(partition: Partition) -> int:

@@ -119,8 +119,8 @@ class Upload:
         chunk_bytes, part_bytes = _sizes(log)
         offset = max(name.base_offset, log.start_offset)
         yield from self._task.taking_slot()
-        while records := (yield from log.reading(offset, chunk_bytes, end_offset)):
-            offset = log.read_end
+        while records := (yield from log.reader.reading(offset, chunk_bytes, end_offset)):
+            offset = log.reader.read_end
             yield from self._adding(records, offset)
             del records  # a refused upload may wait for long
             if self._part.tell() >= part_bytes:
@@ -188,7 +188,7 @@ class Upload:
         offset = max(self._name.base_offset, log.start_offset)
         for chunk in self._chunks:
             if chunk.part == part:
-                records = yield from log.reading(offset, chunk.size, chunk.end_offset)
+                records = yield from log.reader.reading(offset, chunk.size, chunk.end_offset)
                 if (len(records), crc32c(records)) != (chunk.size, chunk.crc):
                     raise StorageError(f"the records from offset {offset} on have changed during their upload")
                 data.write(records)

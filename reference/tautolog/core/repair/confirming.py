@@ -88,7 +88,7 @@ class Confirmations:
 
 
 def _is_suspect(log: Log) -> bool:
-    return bool(log.integrity.unrepaired or log.integrity.suspicions or log.repairing)
+    return bool(log.integrity.unrepaired or log.integrity.suspicions or log.repair.in_progress)
 
 
 def _checking(log: Log) -> Steps[bool]:
@@ -99,10 +99,10 @@ def _checking(log: Log) -> Steps[bool]:
             return False
         version, steps = log.version, surveying(log.integrity, offset, _PIECE)
         try:
-            while log.version == version and not log.repairing:
+            while log.version == version and not log.repair.in_progress:
                 yield next(steps)
         except StopIteration as end:
             offset = end.value.next_offset
         if log.integrity.unrepaired:
-            log.integrity.watch.suspected(log.folder)
+            log.local.watch.suspected(log.folder)
     return not _is_suspect(log)

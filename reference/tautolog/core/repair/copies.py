@@ -81,14 +81,16 @@ def _read(partition: Partition | None, wanted: FetchPartition) -> PartitionData:
         return failed(wanted.partition, ErrorCode.UNKNOWN_TOPIC_ID)
     log = partition.log
     size = min(wanted.partition_max_bytes, MOST_BYTES)
-    records = log.read_checked(max(wanted.fetch_offset, log.start_offset), size, log.end_offset, at_least_one=True)
+    records = log.reader.read_checked(
+        max(wanted.fetch_offset, log.start_offset), size, log.end_offset, at_least_one=True
+    )
     aborted = filter(log.producers.was_aborted, batches(records)) if log.producers.aborted else ()
     return PartitionData(
         wanted.partition,
         high_watermark=partition.high_watermark,
         last_stable_offset=partition.last_stable_offset,
         log_start_offset=log.start_offset,
-        diverging_epoch=EpochEndOffset(*log.end_offset_for_epoch(wanted.last_fetched_epoch)),
+        diverging_epoch=EpochEndOffset(*log.local.end_offset_for_epoch(wanted.last_fetched_epoch)),
         aborted_transactions=[AbortedTransaction(batch.producer_id, batch.base_offset) for batch in aborted],
         records=records,
     )

@@ -113,8 +113,8 @@ class MetadataRepair:
         files = self._files
         try:
             if any(not damage.segment.complete for damage in files.integrity.damages):
-                files.roll(self._runtime.now)
-            files.drop_segments_below_start()
+                files.local.roll(self._runtime.now)
+            files.retention.drop_segments_below_start()
         except StorageError as error:
             self._runtime.report("warning", f"the metadata is not repaired yet: {error}")
         if files.integrity.damages or self._bad_snapshot is not None:

@@ -21,7 +21,7 @@ _LARGEST_SEGMENT = 2**31 - 1
 
 def overwriting(log: Log, damage: Damage, source: RepairSource) -> Repairing[bool]:
     """Write as much of the range as `source` has. Return False if it has other batches there. Raises `NoCopy` and `StorageError`."""
-    place, end, storage = damage.start, damage.end, log.integrity.storage
+    place, end, storage = damage.start, damage.end, log.local.storage
     while place.offset < end.offset:
         at_end = end.position >= damage.segment.size and damage.segment.complete  # the file may have lost its end
         copies = yield from source.fetching(place.offset, _LARGEST_SEGMENT if at_end else end.position - place.position)
@@ -40,7 +40,7 @@ def overwriting(log: Log, damage: Damage, source: RepairSource) -> Repairing[boo
         data, last = b"".join(copy.data for copy in same), same[-1].batch
         stored = yield from awaiting_disk(storage, partial(_stored, log, damage, place.position, len(data)))
         if stored != data:  # a power cut could spoil even a write of the same bytes
-            log.overwrite(damage.segment, place.position, data)
+            log.repair.overwrite(damage.segment, place.position, data)
         place = BatchPlace(place.position + len(data), last.next_offset)
         yield FILE + 2 * bytes_cost(len(data))
         if place.position == end.position and not at_end:
@@ -64,7 +64,7 @@ def _complete(log: Log, damage: Damage, place: BatchPlace, copies: list[Copy], *
         position, offset = position + batch.size, batch.next_offset
     if (position, offset) == damage.end[:2]:
         # After a cleaner, the same size proves nothing: a delete horizon makes a batch longer, which can hide a removed record.
-        cleaned = place.offset < log.cleaned_to or any(copy.batch.delete_horizon_ms is not None for copy in found)
+        cleaned = place.offset < log.local.cleaned_to or any(copy.batch.delete_horizon_ms is not None for copy in found)
         return [] if cleaned else found
     fits = position <= (_LARGEST_SEGMENT if grows else damage.end.position)
     return found if fits and not log.integrity.may_have_gaps(place.offset) else []
@@ -92,6 +92,6 @@ def _recognised(log: Log, damage: Damage, place: BatchPlace, copies: list[Copy])
 
 def _stored(log: Log, damage: Damage, position: int, size: int) -> bytes:
     try:
-        return bytes(log.integrity.storage.read(damage.segment.log_path, position, size))
+        return bytes(log.local.storage.read(damage.segment.log_path, position, size))
     except StorageError:
         return b""

@@ -2,7 +2,7 @@
 
 Each replica compacts by itself. One may have removed a tombstone or a marker, while the other still has the older records, so a mix of
 their batches could bring a deleted key back. Therefore all segments that a cleaner may have changed are replaced at once
-(`Log.swapping`), and the old files stay until the copy is durable. Of a log without compaction, only the damaged segment is.
+(`Swaps.swapping_together`), and the old files stay until the copy is durable. Of a log without compaction, only the damaged segment is.
 
 The other replica's cleaner may run during the copy, which would give such a mix, too. So its log is read twice. A cleaner only removes,
 so if both results are equal, that log has had exactly these batches in between.
@@ -74,7 +74,7 @@ class Recopy:
         """Return the last segment that is damaged or may lack records. A follower copies the gaps of its leader into any segment."""
         log, last = self._log, self._log.integrity.unrepaired[-1].segment
         for segment in log.segments[log.segments.index(last) + 1 :]:
-            if log.may_replace(segment):
+            if log.repair.may_replace(segment):
                 last = segment
                 continue
             batches, offset = log.integrity.walking(segment, BatchPlace(0, segment.base_offset)), segment.base_offset
@@ -128,7 +128,7 @@ class Recopy:
 
         if (yield from self._reading(old, take)) != before:
             raise NoCopy("has just compacted these offsets")
-        log.expect_copies(old[0].base_offset, epochs)
+        log.repair.expect_copies(old[0].base_offset, epochs)
 
 
 def _is_whole(batch: Batch, offset: int) -> bool:

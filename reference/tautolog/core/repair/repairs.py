@@ -16,10 +16,11 @@ from functools import partial
 from typing import Final
 
 from tautolog.core.configs.broker import BrokerConfig
-from tautolog.core.log.compaction.cleaner import WAIT, Stopped
-from tautolog.core.log.corruption.integrity import Damage, Watch
+from tautolog.core.log.compaction.rounds import WAIT, Stopped
+from tautolog.core.log.corruption.integrity import Damage
 from tautolog.core.log.corruption.survey import surveying
 from tautolog.core.log.segments.segment import Segment
+from tautolog.core.log.watch import Watch
 from tautolog.core.metadata.publisher import Metadata
 from tautolog.core.partition.partition import Partition
 from tautolog.core.partition.tiered_epochs import continues_remote
@@ -176,7 +177,7 @@ class Repairs:
         self._runtime.after(0, self._begin_due)
         with suppress(Stopped):
             steps.throw(Stopped())
-        case.log.repairing = False
+        case.log.compaction.resume()
         if self._is_open(case):
             self._report(case)
             if integrity.unrepaired or integrity.suspicions:
@@ -204,9 +205,9 @@ class Repairs:
         self._report(case)
         if not integrity.unrepaired:
             return
-        log.begin_repair()
-        if log.recovery_point < integrity.unrepaired[-1].end.offset:
-            yield from log.checkpointing()  # after a crash, the start would cut the log at the damage
+        log.compaction.suspend()
+        if log.checkpoints.recovery_point < integrity.unrepaired[-1].end.offset:
+            yield from log.checkpoints.beginning()  # after a crash, the start would cut the log at the damage
         obstacles = []
         for node_id in self._others(case.partition):
             try:
@@ -235,7 +236,7 @@ class Repairs:
                 return
             stored = self.stored_below((partition.topic, partition.index), partition, ends[-1])
             if stored >= ends[0]:
-                log.delete_before(max(end for end in ends if end <= stored))
+                log.retention.delete_before(max(end for end in ends if end <= stored))
                 case.version = log.version
                 return
             yield partial(self._runtime.after, _STORE_CHECK[1])
@@ -267,12 +268,12 @@ class Repairs:
         source = RepairSource(self._runtime, case.partition, address)
         obstacle, different = "", False
         for damage in integrity.unrepaired:
-            written = log.overwritten
+            written = log.repair.overwritten_bytes
             try:
                 different |= not (yield from overwriting(log, damage, source))
             except NoCopy as error:  # it may still have the other ranges
                 obstacle = str(error)
-            yield from self._confirming(case, damage, log.overwritten - written)
+            yield from self._confirming(case, damage, log.repair.overwritten_bytes - written)
             if obstacle and not source.reachable:
                 raise NoCopy(obstacle)
 

@@ -10,12 +10,12 @@ from itertools import islice
 from typing import Final
 
 from tautolog.common.steps import FILE, Steps
-from tautolog.core.log.compaction.cleaner import CLEANED, WAIT, Stopped
+from tautolog.core.log.compaction.rounds import WAIT, Stopped
 from tautolog.core.log.corruption.integrity import BatchPlace
 from tautolog.core.log.corruption.survey import check_cost
 from tautolog.core.log.log import Log
 from tautolog.core.log.producers.aborted import Aborted
-from tautolog.core.log.segments.segment import Segment
+from tautolog.core.log.segments.segment import CLEANED, Segment
 from tautolog.core.repair.copies import Repairing
 from tautolog.core.runtime.ports import StorageError
 from tautolog.core.runtime.runtime import Runtime
@@ -36,7 +36,7 @@ class NewSegment:
     """
 
     def __init__(self, log: Log, old: Segment) -> None:
-        self.segment = log.segment_like(old)
+        self.segment = log.local.new_segment(old.base_offset, old.modified_ms)
         self._log = log
         self._old = old
         self._next_offset, self._end_offset = old.base_offset, log.integrity.end_of(old)
@@ -81,14 +81,14 @@ class NewSegment:
         return cost + check_cost(batch.size)
 
     def _flush(self) -> None:
-        self._log.integrity.storage.append(self._old.path(CLEANED), bytes(self._out))
+        self._log.local.storage.append(self._old.path(CLEANED), bytes(self._out))
         self._out.clear()
 
     def _marker(self, ended: Aborted) -> Buffer:
         """Return the marker in the old segment, or a new one if that is damaged."""
         log, offset = self._log, ended.last_offset
         if not any(damage.start.offset <= offset < damage.end.offset for damage in log.integrity.damages):
-            for batch, chunk in islice(log.batches(offset), 1):
+            for batch, chunk in islice(log.reader.batches(offset), 1):
                 if batch.is_control and batch.base_offset == offset:
                     return bytes(chunk[batch.position : batch.position + batch.size])
         known = log.producers.producers.get(ended.producer_id)
@@ -130,12 +130,12 @@ class Replacement:
     def closing(self, segment: Segment) -> Repairing[None]:
         """Move the recovery point behind a segment, so that it and all earlier ones can be replaced."""
         log = self._log
-        if not log.may_replace(segment):
+        if not log.repair.may_replace(segment):
             if not segment.complete:
-                log.roll(self._runtime.now)
-            yield from log.checkpointing()
+                log.local.roll(self._runtime.now)
+            yield from log.checkpoints.beginning()
             yield WAIT
-            if not log.may_replace(segment):
+            if not log.repair.may_replace(segment):
                 raise StorageError("the log has no checkpoint behind the damage yet")
 
     def replacing(
@@ -151,7 +151,7 @@ class Replacement:
             yield from writing(new)
             for one in new.values():
                 yield one.finish()
-            for step in log.swapping(old, [one.segment for one in new.values()]):
+            for step in log.swaps.swapping_together(old, [one.segment for one in new.values()]):
                 self._swapped()
                 yield step
             self._swapped()

@@ -113,7 +113,7 @@ class Scrubber:
     def _checking(self, log: Log, max_bytes: int) -> Steps[int]:
         """Check the next part of a log, and return what it counts for the rate."""
         offset, version = max(self._offset, log.start_offset), log.version
-        if not log.segments or offset >= min(self._end_offset, log.end_offset) or log.repairing:
+        if not log.segments or offset >= min(self._end_offset, log.end_offset) or log.repair.in_progress:
             self._log = None  # a log that was closed has no segments
             return 0
         segment = log.integrity.segment_of(offset)
@@ -121,7 +121,7 @@ class Scrubber:
         steps = surveying(log.integrity, offset, max_bytes)
         with suppress(StorageError):
             try:
-                while log.version == version and not log.repairing:
+                while log.version == version and not log.repair.in_progress:
                     yield next(steps)
                 self._offset = offset
             except StopIteration as end:

@@ -45,7 +45,7 @@ These functions act on the results of the rules, and have the sessions, throttle
 | A broker learns of a new leader or a new ISR. | `Partition.update` | `core/partition/partition.py` |
 | It stops fetching if it leads, or has its log compared in each new epoch (KAFKA-7164). | `Replication.placed` | `core/partition/replication.py` |
 | It ignores a response from an epoch that it has left. | `Fetcher._applying` | `core/partition/follower/fetcher.py` |
-| It drops a truncation that still waits for a sync, if it has become the leader. | `Log.truncate` | `core/log/log.py` |
+| It drops a truncation that still waits for a sync, if it has become the leader. | `TailTruncation._truncate_deferred` | `core/log/truncation/tail.py` |
 | A leader proposes an ISR. | `IsrChanges.caught_up`, `IsrChanges.start` | `core/partition/leader/isr_changes.py` |
 | The controller gets that proposal. | `Partitions._alter` | `core/controller/partitions.py` |
 | A broker fails, stops or registers. | `Brokers._moved_away`, `Brokers._register_process` | `core/controller/brokers.py` |

@@ -131,7 +131,7 @@ class DeadLetters:
                 missing.entry.then.append(again)
                 return
             except NotCached as missing:
-                source.log.disk_reads.begin(missing).then.append(again)
+                source.log.reader.disk_reads.begin(missing).then.append(again)
                 return
             except (StorageError, RecordsError) as error:
                 ended(last, ErrorCode.KAFKA_STORAGE_ERROR, str(error))
@@ -233,7 +233,9 @@ def _batch_at(source: Partition, offset: int, remote: RemoteReads) -> tuple[Batc
     old = remote.read(source, offset, 0, log.end_offset, at_least_one=True) if offset < log.start_offset else None
     if old is not None and old.records:
         return parse(old.records), old.records
-    return log.disk_reads.attempt((log.folder, offset), lambda: next(log.batches(max(offset, log.start_offset)), None))
+    return log.reader.disk_reads.attempt(
+        (log.folder, offset), lambda: next(log.reader.batches(max(offset, log.start_offset)), None)
+    )
 
 
 def _decoded(chunk: Buffer, batch: Batch) -> Iterator[Record]:

@@ -75,7 +75,7 @@ class SharePartition:
         self.partition = partition
         self.leader_epoch = partition.leader_epoch
         self.state_epoch = 0
-        self.durable_to = partition.log.recovery_point
+        self.durable_to = partition.log.checkpoints.recovery_point
         self.error = ErrorCode.NONE
         self.in_flight: InFlight | None = None
         self.waiting: dict[WaitingConsumer, None] = {}
@@ -220,7 +220,7 @@ class ShareLeader:
         def work() -> Work:
             log = partition.log
             try:
-                local = yield from log.searching(timestamp, partition.log_start_offset)
+                local = yield from log.reader.searching(timestamp, partition.log_start_offset)
             except (StorageError, RecordsError) as problem:
                 then(str(problem))
                 return

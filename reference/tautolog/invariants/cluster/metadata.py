@@ -138,7 +138,7 @@ class VoterSets(Rule):
             restored(content)
 
         probes.METADATA_LOG_OPEN.around(log, opened)
-        probes.LOG_APPEND.around(probes.inner_log_of(log), append)
+        probes.LOG_APPEND.around(log.files, append)
         probes.METADATA_LOG_TRUNCATE.around(log, truncate)
         probes.QUORUM_RESTORED.around(quorum, restored)
         probes.METADATA_LOG_WRITE_SNAPSHOT.around(log, partial(self._write_snapshot, node))
@@ -146,7 +146,7 @@ class VoterSets(Rule):
     def _write_snapshot(
         self, node: Node, write: Callable[..., Any], values: Any, voters: Voters, snapshot: SnapshotId
     ) -> Any:
-        log, offset = probes.inner_log_of(node.broker.quorum.log), node.broker.metadata.end_offset
+        log, offset = node.broker.quorum.log.files, node.broker.metadata.end_offset
         wanted = [one for since, one in self._sets[node] if since < offset or since < 0][-1]
         epoch = log.epochs.epoch_at(offset - 1) if offset > log.start_offset else snapshot.epoch
         if (snapshot, list(voters)) != ((offset, epoch), wanted):

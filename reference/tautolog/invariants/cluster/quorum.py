@@ -188,7 +188,7 @@ class MetadataLog(Rule):
     def watch(self, node: Node) -> None:
         """Observe the log, its commits and the changes of the voters."""
         quorum = node.broker.quorum
-        log = probes.inner_log_of(quorum.log)
+        log = quorum.log.files
 
         def opened(open_log: Callable[[], Any]) -> Any:
             content = open_log()

@@ -231,7 +231,7 @@ class CoordinatorsLoad(Check):
                     yield Candidate(
                         (broker.node_id, kind.name),
                         version,
-                        [(log.cleaned_to, log.epochs.latest) for log in logs],
+                        [(log.local.cleaned_to, log.epochs.latest) for log in logs],
                         check,
                     )
 

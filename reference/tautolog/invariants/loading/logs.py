@@ -12,6 +12,7 @@ from collections.abc import Callable, Iterator
 from functools import partial
 from typing import Final
 
+from tautolog.common.steps import finish
 from tautolog.core.broker import Broker
 from tautolog.core.log.checkpoints import checkpoint
 from tautolog.core.log.log import Log
@@ -65,7 +66,7 @@ class LogsLoad(Check):
 
         def checked(closes: Callable[[Log, Action], bool], log: Log, action: Action) -> bool:
             said.clear()
-            if action == log.prepare_close and not log.integrity.watch.has_room_to_spare():
+            if action == log.prepare_close and not log.local.watch.has_room_to_spare():
                 without_room.add(log.folder)
             closed = closes(log, action)
             is_excused = said or disk.is_damaged(log.folder) or log.folder in without_room
@@ -104,13 +105,13 @@ class LogsLoad(Check):
             log = partition.log
             shape = log, log.producers, log.version, log.start_offset
             check = partial(self._check, broker, disk, partition, running)
-            yield Candidate((broker.node_id, log.folder), (log.end_offset, probes.checkpoint_of(log)), shape, check)
+            yield Candidate((broker.node_id, log.folder), (log.end_offset, log.checkpoints.written), shape, check)
 
     def _check(self, broker: Broker, disk: SimDisk, partition: Partition, running: Running) -> int:
         log = partition.log
         self._checks += 1
         self._check_replicas(broker, partition, running)
-        if self._checks % 4 or not log.recovery_point or is_cleaned(log):
+        if self._checks % 4 or not log.checkpoints.recovery_point or is_cleaned(log):
             return cost_of(self._check_recovery(broker, disk, partition))
         copy = disk.copy(log.folder)
         keep_only_batches(copy, log)
@@ -123,7 +124,7 @@ class LogsLoad(Check):
         live = partition.log
         loaded = recovered(broker, live, disk.copy(live.folder), name_of(live))
         # A deletion goes on without a snapshot if the disk refuses it.
-        complete = probes.checkpoint_of(live).snapshot >= 0 and (broker.node_id, live.folder) not in self._incomplete
+        complete = live.checkpoints.written.snapshot >= 0 and (broker.node_id, live.folder) not in self._incomplete
         found = self._recoveries.difference(partition, live, loaded, same_files=complete)
         _report(broker, live, found or _EXACT.difference(*_checkpoints(live, loaded)), "after a recovery")
         return loaded
@@ -147,7 +148,7 @@ class LogsLoad(Check):
 
 def _checkpoints(live: Log, loaded: Log) -> tuple[object, object]:
     """What the live log has written into its checkpoint, and what the recovery has made of it."""
-    written, start, end = probes.checkpoint_of(live), loaded.start_offset, live.end_offset
+    written, start, end = live.checkpoints.written, loaded.start_offset, live.end_offset
     return (
         {
             # A recovery completes each announced change, and then lists the segments that it has found.
@@ -156,9 +157,9 @@ def _checkpoints(live: Log, loaded: Log) -> tuple[object, object]:
             "stored cleaned_to": min(written.cleaned_to, end),
         },
         {
-            "checkpoint": probes.checkpoint_of(loaded)._replace(segments=(), sizes=(), rewritten=()),
+            "checkpoint": loaded.checkpoints.written._replace(segments=(), sizes=(), rewritten=()),
             "stored high watermark": loaded.high_watermark,
-            "stored cleaned_to": loaded.cleaned_to,
+            "stored cleaned_to": loaded.local.cleaned_to,
         },
     )
 
@@ -169,7 +170,9 @@ def _check_last_checkpoint(broker: Broker, disk: SimDisk, log: Log) -> None:
     with disk.without_faults():
         size = disk.size(path)
         stored = (checkpoint.Checkpoint.decode(disk.read(path, 0, size)) if size else None) or checkpoint.Checkpoint()
-    live = stored._replace(start_offset=log.start_offset, high_watermark=log.high_watermark, cleaned_to=log.cleaned_to)
+    live = stored._replace(
+        start_offset=log.start_offset, high_watermark=log.high_watermark, cleaned_to=log.local.cleaned_to
+    )
     _report(broker, log, _EXACT.difference(live, stored), "in its checkpoint after a clean stop")
 
 
@@ -179,8 +182,8 @@ def _check_lookups(broker: Broker, disk: SimDisk, live: Log, loaded: Log) -> Non
     with disk.without_faults():
         answers = [
             {
-                "max_timestamp": log.max_timestamp(),
-                "lookup_timestamp": {time: log.lookup_timestamp(time) for time in times},
+                "max_timestamp": finish(log.reader.searching(None)),
+                "lookup_timestamp": {time: finish(log.reader.searching(time)) for time in times},
             }
             for log in (live, loaded)
         ]

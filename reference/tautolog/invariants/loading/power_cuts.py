@@ -125,9 +125,7 @@ class PowerCutsAreSurvived(Check):
         with disk.without_faults():
             synced = _synced_batches(disk, live, live)
         if lost := sorted(synced - _synced_batches(copy, loaded, live)):
-            text = (
-                f"{what} lacks the batch at offset {lost[0]}, which is below the recovery point {live.recovery_point}"
-            )
+            text = f"{what} lacks the batch at offset {lost[0]}, which is below the recovery point {live.checkpoints.recovery_point}"
             raise CheckFailed(broker.node_id, text, Guarantee.DURABLE)
         cost = cost_of(loaded) + 6 * len(synced)
         if is_cleaned(live) or is_cleaned(loaded) or not loaded.segments:
@@ -141,6 +139,10 @@ class PowerCutsAreSurvived(Check):
 
 def _synced_batches(disk: SimDisk, log: Log, live: Log) -> set[int]:
     """The last offsets of the batches of `log` that are between the start and the recovery point of the live log."""
-    segments = (segment for segment in log.segments if segment.base_offset < live.recovery_point)
+    segments = (segment for segment in log.segments if segment.base_offset < live.checkpoints.recovery_point)
     found = (one for segment in segments for one in scan(disk, segment.log_path, 0, segment.size, verify=False))
-    return {batch.last_offset for _, batch, _ in found if live.start_offset <= batch.last_offset < live.recovery_point}
+    return {
+        batch.last_offset
+        for _, batch, _ in found
+        if live.start_offset <= batch.last_offset < live.checkpoints.recovery_point
+    }

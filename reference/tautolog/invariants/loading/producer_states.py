@@ -25,7 +25,7 @@ def normal_states(
     logs = live, loaded
     first = max((log.segments[0].base_offset if log.segments else log.start_offset) for log in logs)
     # As in Kafka, a snapshot does not say which of its markers were committed. Their outcome is final anyway.
-    committed = max(offset for log in logs for offset in (log.high_watermark, *probes.snapshots_of(log).offsets))
+    committed = max(offset for log in logs for offset in (log.high_watermark, *log.local.snapshots.offsets))
     one, other = (_normal(log.producers, expired, start, committed) for log in logs)
     if first and not same_files:
         _forget_deleted(one, other, start)

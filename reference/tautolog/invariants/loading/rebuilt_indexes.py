@@ -45,7 +45,7 @@ class RebuiltIndexes:
     def _is_old(self, log_path: str) -> bool:
         """Whether the segment is complete, and below the recovery point."""
         return any(
-            segment.log_path == log_path and following.base_offset <= log.recovery_point
+            segment.log_path == log_path and following.base_offset <= log.checkpoints.recovery_point
             for log in self._logs()
             if log_path.startswith(log.folder)
             for segment, following in pairwise(log.segments)

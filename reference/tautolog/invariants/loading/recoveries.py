@@ -14,6 +14,7 @@ from tautolog.core.log.checkpoints.recovery_work import BATCH_COST, RecoveryWork
 from tautolog.core.log.config import LogConfig
 from tautolog.core.log.log import Log
 from tautolog.core.log.segments.index import OffsetIndex, TimeIndex
+from tautolog.core.log.segments.local import LocalLog
 from tautolog.core.log.segments.segment import LOG, Report, Segment
 from tautolog.core.metadata.image import Topic
 from tautolog.core.partition.partition import Partition
@@ -39,17 +40,13 @@ def _unread(live: Segment, _: Segment) -> Collection[str]:
 def _half_cleaned(live: Log, _: Log) -> Collection[str]:
     """A recovery completes or undoes the round of the cleaner."""
     swaps = any(not segment.log_path.endswith(LOG) for segment in live.segments)
-    return (probes.segments_of.name, probes.bases_of.name, "size_bytes") if swaps or live.cleaner_has_begun else ()
+    return ("segments",) if swaps or live.compaction.is_running else ()
 
 
-def _begins_with_a_gap(live: Log, loaded: Log) -> Collection[str]:
+def _begins_with_a_gap(live: Log, loaded: Log) -> bool:
     """Without a checkpoint, a log starts at its first batch. The cleaner of its leader may have removed all before it."""
     first = [start for _, start in live.epochs.entries[:1]]
-    return (
-        ("start_offset",)
-        if probes.checkpoint_of(live) == checkpoint.Checkpoint() and first == [loaded.start_offset]
-        else ()
-    )
+    return live.checkpoints.written == checkpoint.Checkpoint() and first == [loaded.start_offset]
 
 
 def _useless(log: Log) -> list[Segment]:
@@ -72,20 +69,21 @@ def _epochs(log: Log, start_offset: int) -> object:
 _RULES: Final = Rules(
     volatile={
         Log: (
-            *(*probes.log_helper_fields, "disk_reads", "ahead"),
-            *(*probes.log_work_fields, "uncleanable"),  # work under way
-            *("purged_to", "leader_purged_to"),  # a start forgets them, which only keeps tombstones for longer
-            # Where the next recovery begins; see `logs`.
-            *("unscanned", probes.checkpoint_of.name, probes.snapshots_of.name),
-            # Damage is found again; see `repairs`.
-            *("integrity", *probes.log_watch_fields, "repairing", "overwritten"),
-            *probes.log_period_fields,  # a new process checks all that it reads
+            *("reader", "swaps", "tail_truncation", "full_truncation"),  # caches, and work under way
+            "retention",  # a recovery removes the deleted files, and a new process warns again
+            "compaction",  # a start forgets `purged_to`, which only keeps tombstones for longer
+            *("checkpoints", *probes.recovery_work_fields),  # where the next recovery begins; see `logs`
+            *("integrity", "repair"),  # corruption is found again; see `repairs`
+            "recent",  # a new process checks all that it reads
+            "manifest_entry",  # the manifest is outside of the folder
+        ),
+        LocalLog: (
+            *("storage", "watch", "reader", "snapshots", *probes.reindexing_fields),
+            *("segments", "base_offsets", "active", "size_bytes"),  # `check_invariants` ties them to `Log.segments`
+            "start_offset",  # see `difference`
             "high_watermark",  # is stored from time to time, and the leader or the followers raise it again
             *("epochs", "producers"),  # see `difference_of_replicas`
-            *("grows", *probes.noted_end_fields),  # the manifest is outside of the folder
-            *probes.future_segment_fields,  # a new process warns again
-            *probes.active_segment_fields,  # the last of the segments
-            *probes.cleaned_to_fields,  # if the disk refuses the checkpoint, the cleaner repeats its round
+            "cleaned_to",  # if the disk refuses the checkpoint, the cleaner repeats its round
         ),
         Segment: (
             *(*probes.segment_storage_fields, "interval", "created_ms", "modified_ms"),  # from the broker that opens it
@@ -99,13 +97,9 @@ _RULES: Final = Rules(
         OffsetIndex: ("written",),
         TimeIndex: ("written",),
     },
-    excused={Segment: _unread, Log: lambda *logs: (*_half_cleaned(*logs), *_begins_with_a_gap(*logs))},
+    excused={Segment: _unread, Log: _half_cleaned},
     normal={
-        Log: {
-            probes.segments_of.name: lambda log: log.segments[len(_useless(log)) :],
-            probes.bases_of.name: lambda log: probes.bases_of(log)[len(_useless(log)) :],
-            "size_bytes": lambda log: log.size_bytes - sum(segment.size for segment in _useless(log)),
-        },
+        Log: {"segments": lambda log: log.segments[len(_useless(log)) :]},
         TimeIndex: {probes.raw_times_of.name: lambda index: index.entries},
     },
 )
@@ -149,6 +143,8 @@ class Recoveries:
 
     def difference(self, partition: Partition, one: Log, other: Log, *, same_files: bool = False) -> Difference | None:
         """Compare two logs of this partition that were made from the same batches, or even from the `same_files`."""
+        if one.start_offset != other.start_offset and not _begins_with_a_gap(one, other):
+            return Difference("start_offset", one.start_offset, other.start_offset)
         comparison = self._comparison if len(self._intervals[partition.topic_id]) == 1 else self._without_indexes
         return comparison.difference(one, other) or self.difference_of_replicas(
             one, other, partition.log.start_offset, same_files=same_files
@@ -164,7 +160,7 @@ class Recoveries:
         start_offset = max(start_offset, one.start_offset)
         states = normal_states(one, other, start_offset, self._expired.get(one.folder, ()), same_files=same_files)
         found = self._comparison.difference(_epochs(one, start_offset), _epochs(other, start_offset))
-        if found and (first := other.batch_at(start_offset)) is not None and first.base_offset > start_offset:
+        if found and (first := other.reader.batch_at(start_offset)) is not None and first.base_offset > start_offset:
             # No batch tells the epoch of a gap at the start. Only a log that has once ended there, or had its records, knows one.
             found = self._comparison.difference(_epochs(one, first.base_offset), _epochs(other, first.base_offset))
         return found._replace(path=f"epochs{found.path}") if found else self._comparison.difference(*states)
@@ -172,9 +168,10 @@ class Recoveries:
 
 def recovered(broker: Broker, live: Log, copy: SimDisk, what: str, report: Report = lambda _level, _text: None) -> Log:
     """Recover a log from a copy of its folder, and read all its indexes. `what` names it if that fails."""
-    log = Log(copy, live.folder, live.config, report, lambda _: None, RecoveryWork(live.limits))
+    log = Log(copy, live.folder, live.config, report, lambda _: None, RecoveryWork(live.local.limits))
     with loading(broker.node_id, what):
         log.open(broker.now)
+        log.check_invariants()
         for segment in log.segments:
             segment.load()
             _ = segment.first_timestamp
@@ -183,7 +180,7 @@ def recovered(broker: Broker, live: Log, copy: SimDisk, what: str, report: Repor
 
 def cost_of(log: Log) -> int:
     """The cost of `recovered` and of a comparison."""
-    return 500 + 200 * len(log.segments) + 20 * log.unscanned // BATCH_COST
+    return 500 + 200 * len(log.segments) + 20 * log.checkpoints.unscanned // BATCH_COST
 
 
 def name_of(log: Log) -> str:
@@ -193,7 +190,7 @@ def name_of(log: Log) -> str:
 
 def is_cleaned(log: Log) -> bool:
     """Whether batches may be missing. Then only the checkpoint tells the gaps between the segments from lost data."""
-    return log.config.compacts or log.cleaned_to > log.start_offset
+    return log.config.compacts or log.local.cleaned_to > log.start_offset
 
 
 def keep_only_batches(copy: SimDisk, live: Log) -> None:

@@ -18,9 +18,8 @@ from functools import partial
 from typing import Any, TypeAlias
 
 from tautolog.core.configs import effective
-from tautolog.core.log.compaction import cleaner as compaction
 from tautolog.core.log.config import LogConfig
-from tautolog.core.log.segments.segment import Segment
+from tautolog.core.log.segments.segment import CLEANED, SWAP, Segment
 from tautolog.core.runtime.ports import Instant
 from tautolog.core.runtime.slices import Work
 from tautolog.invariants.logs import Entry
@@ -108,7 +107,7 @@ class Retention(Rule):
             ended.append((segment.base_offset, broker.now.wall_ms))
             roll(segment)
 
-        probes.LOG_ROLL.around(log, roll)
+        probes.LOG_ROLL.around(log.local, roll)
 
     def _ended_long_ago(self, replica: Replica, configs: list[LogConfig]) -> int:
         broker = replica.node.broker
@@ -238,13 +237,13 @@ class Compaction(Rule):
 
     def opened(self, replica: Replica) -> None:
         """Observe the cleaner of this log."""
-        probes.LOG_CLEANING.around(replica.log, partial(self._cleaning, replica))
-        probes.LOG_REPLACE.around(replica.log, partial(self._replace, replica))
+        probes.LOG_CLEANING.around(replica.log.compaction, partial(self._cleaning, replica))
+        probes.LOG_REPLACE.around(replica.log.local, partial(self._replace, replica))
 
     def _cleaning(self, replica: Replica, cleaning: Callable[..., Work], now: Instant, *others: object) -> Work:
         self._began_ms[replica] = min(now.wall_ms, self._began_ms.get(replica, now.wall_ms))
         yield from cleaning(now, *others)
-        if not replica.log.cleaner_waits:
+        if not replica.log.compaction.awaits_sync:
             del self._began_ms[replica]
 
     def _replace(self, replica: Replica, replace: Callable[..., None], old: list[Segment], new: list[Segment]) -> None:
@@ -255,12 +254,12 @@ class Compaction(Rule):
         written: list[Entry] = []
         for segment in new:
             entries = replica.read(segment)
-            paths = segment.path(compaction.CLEANED), segment.log_path
+            paths = segment.path(CLEANED), segment.log_path
             content = b"".join(entry.data for entry in entries)
             if not any(replica.disk.durable_read(path, 0, segment.size) == content for path in paths):
                 replica.fail(f"{segment.log_path} replaces segments before it is durable", Guarantee.DURABLE)
             written += entries
-        repairs = replica.log.repairing
+        repairs = replica.log.repair.in_progress
         if not repairs and not replica.log.config.compacts:
             replica.fail("the cleaner changes a log whose cleanup.policy has no compact", Guarantee.COMPACTION)
         first, last = replica.index(max(new[0].base_offset, replica.start)), replica.index(end)
@@ -388,7 +387,7 @@ class _Rewrite:
 
     def _check_completeness(self) -> None:
         """A rewritten file has no aborted record, and each key once."""
-        if len(self._newest) >= self._replica.log.limits.cleaner_keys:
+        if len(self._newest) >= self._replica.log.local.limits.cleaner_keys:
             return  # a round may end in the middle of the file
         offsets: dict[bytes | None, int] = {}
         for entry in self._after.values():
@@ -426,7 +425,7 @@ class Recovery(Rule):
 
     def checkpointed(self, replica: Replica) -> None:
         """A recovery does not read the data below the recovery point, so it must be durable."""
-        point = replica.log.recovery_point
+        point = replica.log.checkpoints.recovery_point
         if point > replica.recovery_point and not replica.is_durable(point):
             text = f"the recovery point is {point}, but only the records below {replica.durable_end} are durable"
             replica.fail(text, Guarantee.DURABLE)
@@ -435,7 +434,7 @@ class Recovery(Rule):
         """The log has all durable batches of the last process, up to the first one that a fault has destroyed."""
         key = replica.disk, replica.node.disk_number, replica.log.folder
         last, self._last[key] = self._last.get(key), replica
-        probes.LOG_REPLACE.before(replica.log, partial(self._replacing, replica))
+        probes.LOG_REPLACE.before(replica.log.local, partial(self._replacing, replica))
         if last is None or last.closed:
             return
         intact_end = last.intact_end()
@@ -448,14 +447,14 @@ class Recovery(Rule):
                 replica.fail(f"{text} {replica.start} to {replica.end} without it", Guarantee.DURABLE)
 
     def _replacing(self, replica: Replica, _old: list[Segment], new: list[Segment]) -> None:
-        if replica.log.repairing:
+        if replica.log.repair.in_progress:
             self._repaired[replica] = new[0], replica.log.integrity.end_of(new[-1]), replica.entries.copy()
 
     def _durable(self, last: Replica, recovered: Replica) -> list[Entry]:
         """A repair also adds batches: copies, and an empty last one. If a power cut has undone its swap, the old batches count instead."""
         entries = last.between(last.start, last.durable_end)
         new, end, before = self._repaired.pop(last, (None, 0, []))
-        if new is None or not new.log_path.endswith(compaction.SWAP) or all(map(recovered.has, entries)):
+        if new is None or not new.log_path.endswith(SWAP) or all(map(recovered.has, entries)):
             return entries
         old = [one for one in before if max(new.base_offset, last.start) < one.end <= min(end, last.durable_end)]
         return old + [one for one in entries if not new.base_offset < one.end <= end]

@@ -183,7 +183,7 @@ def _waits_for_disk(replica: Replica, offset: int) -> bool:
     log = replica.partition.log
     return any(
         folder == log.folder and offset <= at and not any(one.batch.record_count for one in replica.between(offset, at))
-        for read in probes.pending_reads_of(log.disk_reads).values()
+        for read in probes.pending_reads_of(log.reader.disk_reads).values()
         for folder, at in read.readers
     )
 
@@ -261,7 +261,7 @@ def _check_records(replica: Replica, offset: int, data: PartitionData, *, commit
     records, position = bytes(data.records or b""), 0
     if (
         replica.is_damaged
-        and offset >= replica.log.unchecked_from
+        and offset >= replica.log.recent.unchecked_from
         and not all(map(partial(_is_intact, records), batches(records)))
     ):
         return  # a read of recent data is not checked, and the consumer notices the wrong checksum

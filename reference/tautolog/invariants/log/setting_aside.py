@@ -7,10 +7,9 @@ from __future__ import annotations
 
 from collections.abc import Callable
 
-from tautolog.core.log.compaction.cleaner import SWAP
 from tautolog.core.log.corruption import aside
-from tautolog.core.log.segments.segment import LOG
-from tautolog.core.log.truncation import marker as cutting
+from tautolog.core.log.segments.segment import LOG, SWAP
+from tautolog.core.log.truncation import marker
 from tautolog.invariants.observer import Node, Observer, Replica, Rule
 from tautolog.sim import probes
 from tautolog.sim.disk import SimDisk
@@ -54,7 +53,7 @@ class SettingAside(Rule):
 def _intact(disk: SimDisk, folder: str) -> list[tuple[int, bytes]]:
     """None count if the last process has begun a truncation or a swap, because the start completes that."""
     names = disk.list(folder)
-    if cutting.FILE in names or any(name.endswith(SWAP) for name in names):
+    if marker.FILE in names or any(name.endswith(SWAP) for name in names):
         return []
     return [
         (batch.base_offset, bytes(chunk[batch.position : batch.position + batch.size]))

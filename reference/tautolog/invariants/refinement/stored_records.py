@@ -356,7 +356,14 @@ def _opened(partition: Partition) -> Opened:
     offsets = log.start_offset, log.end_offset, log.high_watermark
     epochs, is_only_replica = tuple(log.epochs.entries), len(partition.replicas) == 1
     return Opened(
-        log, partition.leads, partition.leader_epoch, *offsets, epochs, log.noted, partition.doubts, is_only_replica
+        log,
+        partition.leads,
+        partition.leader_epoch,
+        *offsets,
+        epochs,
+        log.manifest_entry.note,
+        partition.doubts,
+        is_only_replica,
     )
 
 

@@ -118,6 +118,6 @@ class Traces:
         with disk.without_faults():
             return [
                 (batch.producer_epoch, batch.base_sequence)
-                for batch, _ in partition.log.batches(partition.log.start_offset)
+                for batch, _ in partition.log.reader.batches(partition.log.start_offset)
                 if batch.producer_id == producer_id
             ]

@@ -25,8 +25,7 @@ from typing import Final
 
 import attrs
 
-from tautolog.core.log.compaction.cleaner import SWAP
-from tautolog.core.log.segments.segment import LOG
+from tautolog.core.log.segments.segment import LOG, SWAP
 from tautolog.core.partition.storage.folders import DELETED
 from tautolog.core.runtime.problems import SET_ASIDE
 from tautolog.invariants.logs import Committed, Entry

@@ -23,11 +23,11 @@ from tautolog.core.configs.broker import BrokerConfig
 from tautolog.core.log.checkpoints.manifest import Manifest
 from tautolog.core.log.config import LogConfig
 from tautolog.core.log.corruption import aside
-from tautolog.core.log.corruption.integrity import Watch
 from tautolog.core.log.epochs import NO_EPOCH
 from tautolog.core.log.log import Log
 from tautolog.core.log.recovery.folder import INVALID
 from tautolog.core.log.segments.segment import LOG, file_name, offsets_of
+from tautolog.core.log.watch import Watch
 from tautolog.core.metadata.image import Image, PartitionImage
 from tautolog.core.metadata.publisher import Metadata
 from tautolog.core.partition.losses.log_reports import has_loss

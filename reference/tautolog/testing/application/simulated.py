@@ -168,7 +168,7 @@ class Observer:
 
 def _committed(topic: str, partition: int, log: Any) -> Iterator[Record]:
     transactions: dict[int, list[Record]] = {}
-    for batch, chunk in log.batches(0):
+    for batch, chunk in log.reader.batches(0):
         stored = list(batch_records(chunk, batch))
         if batch.is_control:
             marker, written = read_end_marker(stored[0]), transactions.pop(batch.producer_id, [])

@@ -91,7 +91,7 @@ class Kafka:
                     f"{partition[0]}-{partition[1]} has no leader: call `await world.healed()` before the check"
                 )
             with process.disk.without_faults():
-                for batch, chunk in process.node.replicas.get(*partition).log.batches(0):
+                for batch, chunk in process.node.replicas.get(*partition).log.reader.batches(0):
                     for record in () if batch.is_control else batch_records(chunk, batch):
                         value = None if record.value is None else bytes(record.value)
                         found.append(Received(*partition, record.offset, record.headers, value))

@@ -216,7 +216,7 @@ class Leader(KnownCluster):
 
     def read_new(self, partition, offset):
         assert self.sessions[partition].told == partition.log_end_offset, "the end that a follower is told"
-        for header, _ in partition.log.batches(offset):
+        for header, _ in partition.log.reader.batches(offset):
             batch = self.by_time[header.max_timestamp]
             assert batch.time_ms > self.last_ms.get((partition, batch.connection), 0), (
                 "a batch is appended twice, or after a later one of its connection"

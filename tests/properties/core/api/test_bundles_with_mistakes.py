@@ -63,7 +63,7 @@ class Twins(KnownCluster):
         assert self.closed == closed, "whether the connection ends"
         for start, *pair in zip(starts, *logs, strict=True):
             right, found = (
-                [bytes(data[one.position : one.position + one.size]) for one, data in log.batches(start)]
+                [bytes(data[one.position : one.position + one.size]) for one, data in log.reader.batches(start)]
                 for log in pair
             )
             assert found == right, "the batches of a log"

@@ -61,7 +61,7 @@ class CompactionAgainstADict(RuleBasedStateMachine):
         self.cleaning = True
         while self.cleaning:
             self.cleaning = self.tried.compact(at(self.clock))
-        self.synced = max(self.synced, self.log.recovery_point)
+        self.synced = max(self.synced, self.log.checkpoints.recovery_point)
         if self.tried.cleaned_to() < (border := self.log.segments[-1].base_offset if self.log.segments else 0):
             return
         last = {key: offset for offset, (key, _) in sorted(self.written.items())}
@@ -118,7 +118,7 @@ class CompactionAgainstADict(RuleBasedStateMachine):
     def readable(self):
         return [
             (batch.leader_epoch, batch.producer_id, record)
-            for batch, buffer in self.log.batches(0)
+            for batch, buffer in self.log.reader.batches(0)
             for record in batch_records(buffer, batch)
         ]
 

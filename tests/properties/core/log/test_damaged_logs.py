@@ -16,10 +16,11 @@ from tautolog.core.log.checkpoints import checkpoint
 from tautolog.core.log.checkpoints.manifest import Manifest
 from tautolog.core.log.config import LogConfig
 from tautolog.core.log.corruption import aside
-from tautolog.core.log.corruption.integrity import DamagedData, Watch
+from tautolog.core.log.corruption.integrity import DamagedData
 from tautolog.core.log.corruption.survey import surveying
 from tautolog.core.log.log import Log
 from tautolog.core.log.segments.segment import INDEX
+from tautolog.core.log.watch import Watch
 from tautolog.core.runtime.ports import Instant, StorageError
 from tautolog.protocol.records.batch import HEADER_SIZE
 from tautolog.protocol.records.timestamps import mend
@@ -38,7 +39,7 @@ class StoppedLog:
         self.history, self.places = History(0, 0), {}
         self.open()
         self.append(4)
-        self.log.high_watermark = self.log.end_offset
+        self.log.local.high_watermark = self.log.end_offset
         self.log.prepare_close()
         self.log.close()
 
@@ -75,7 +76,7 @@ class StoppedLog:
     def check(self, damaged):
         self.open()
         log = self.log
-        offsets = log.start_offset, log.end_offset, log.noted.lost_end
+        offsets = log.start_offset, log.end_offset, log.manifest_entry.note.lost_end
         assert offsets == (0, self.history.end, 0), "the start, the end and the lost end"
         assert self.unreadable(damaged[0].base) == [], "the list of unreadable batches"
         self.read_in_order(damaged[0].base)
@@ -101,8 +102,10 @@ class StoppedLog:
         log, offset, data = self.log, 0, b""
         with suppress(DamagedData):
             for _ in self.places:
-                data += log.read(offset, self.draws.noise.pick([1, 300, 9000]), log.end_offset, at_least_one=True)
-                offset = log.read_end
+                data += log.reader.read(
+                    offset, self.draws.noise.pick([1, 300, 9000]), log.end_offset, at_least_one=True
+                )
+                offset = log.reader.read_end
         found = offset, damaged in log.integrity.suspicions, data
         expected = damaged, True, b"".join(one.data for one in self.history.between(0, damaged))
         assert found == expected, "the result of reads up to damage"
@@ -111,7 +114,7 @@ class StoppedLog:
         left = self.history.between(0, below)
         for entry in left.copy():
             with suppress(DamagedData):
-                data = bytes(self.log.read(entry.base, 1, self.log.end_offset, at_least_one=True))
+                data = bytes(self.log.reader.read(entry.base, 1, self.log.end_offset, at_least_one=True))
                 assert data == entry.data, f"the batch at offset {entry.base}"
                 left.remove(entry)
         return left
@@ -216,14 +219,14 @@ def test_loss_of_synced_segments_is_remembered_until_the_records_are_back(draws)
     end = segments[0].base_offset
     for _ in range(2):
         stored.open()
-        found = stored.log.start_offset, stored.log.end_offset, stored.log.noted.lost_end
+        found = stored.log.start_offset, stored.log.end_offset, stored.log.manifest_entry.note.lost_end
         assert found == (0, end, stored.history.end), "the start, the end and the lost end"
         stored.log.prepare_close()  # the new checkpoint no longer shows the loss
         stored.log.close()
     for entry in stored.history.between(end, stored.history.end):
         stored.log.append(entry.data, [entry.batch], NOW)
     stored.open()
-    assert stored.log.noted.lost_end == 0, "the lost end, after the records are back"
+    assert stored.log.manifest_entry.note.lost_end == 0, "the lost end, after the records are back"
 
 
 @drawn(size(15, 1000))

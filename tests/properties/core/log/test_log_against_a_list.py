@@ -110,7 +110,7 @@ class LogAgainstAList(RuleBasedStateMachine):
     def closed(self):
         self.tried.close()
         self.tried.reopen()
-        assert self.log.unscanned == 0
+        assert self.log.checkpoints.unscanned == 0
         self.synced = self.end
 
     @rule(seed=SEEDS)
@@ -137,10 +137,10 @@ class LogAgainstAList(RuleBasedStateMachine):
             first, last = entries[0].offset, entries[-1].offset
             if last >= offset and last < end:
                 expected.append((first, last))
-        found = offsets(self.log.read(offset, max_bytes, end, at_least_one=True))
+        found = offsets(self.log.reader.read(offset, max_bytes, end, at_least_one=True))
         assert found == expected[: len(found)]
         assert found or not expected
-        assert not offsets(self.log.read(offset, 0, end, at_least_one=False))
+        assert not offsets(self.log.reader.read(offset, 0, end, at_least_one=False))
 
     @invariant()
     def the_same_records(self):
@@ -186,7 +186,7 @@ class LogAgainstAList(RuleBasedStateMachine):
             again = type(segment)(
                 self.tried.disk, print, segment.folder, segment.base_offset, interval=segment.interval, now_ms=0
             )
-            for batch, buffer in self.log.batches(segment.base_offset):
+            for batch, buffer in self.log.reader.batches(segment.base_offset):
                 if segment.base_offset <= batch.base_offset and again.size < segment.size:
                     again.note(batch, again.size)
                     assert buffer is not None

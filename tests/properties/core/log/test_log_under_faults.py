@@ -30,7 +30,6 @@ from tautolog.invariants.logs import Entries, Entry
 from tautolog.net.disk.directory import sync_folder
 from tautolog.protocol.records.batch import batches
 from tautolog.protocol.records.timestamps import mend
-from tautolog.sim import probes
 from tautolog.sim.disk import ROOT
 
 FOLDER = "events"
@@ -105,8 +104,8 @@ class OwnedLog:
         if (log.start_offset, log.end_offset) != (history.start, history.end):
             text = f"the log has the offsets {log.start_offset} to {log.end_offset}, and not {history.start} to {history.end}"
             pytest.fail(text)
-        assert log.recovery_point <= max(self.losses.committed, log.start_offset) or self.cutting, (
-            f"the recovery point {log.recovery_point} is not committed"
+        assert log.checkpoints.recovery_point <= max(self.losses.committed, log.start_offset) or self.cutting, (
+            f"the recovery point {log.checkpoints.recovery_point} is not committed"
         )
         assert log.start_offset <= log.high_watermark <= log.end_offset, (
             f"the high watermark {log.high_watermark} is outside the log"
@@ -117,7 +116,7 @@ class OwnedLog:
 
     def shape_now(self):
         log = self.log
-        return log, log.start_offset, log.cleaned_to, [(segment, segment.size) for segment in log.segments]
+        return log, log.start_offset, log.local.cleaned_to, [(segment, segment.size) for segment in log.segments]
 
     def read_files(self):
         entries = []
@@ -138,7 +137,7 @@ class OwnedLog:
             f"the log does not have {log.size_bytes} bytes"
         )
         self.losses.check(log, stored, history)
-        check_clean_part(log.start_offset, log.cleaned_to, stored, history)
+        check_clean_part(log.start_offset, log.local.cleaned_to, stored, history)
         answers.check_epochs(log, stored)
         answers.check_transactions(log, stored, history, self.loaded_to)
         answers.check_producers(log, stored, history, self.expired)
@@ -149,7 +148,7 @@ class OwnedLog:
         if self.cutting:
             self.sync()
             return
-        if self.log.is_emptying and self.disk.refusals:  # the disk has stopped the removal of its files
+        if self.log.full_truncation.in_progress and self.disk.refusals:  # the disk has stopped the removal of its files
             end, self.cutting = self.log.end_offset, True
             self.log.truncate(end, partial(self.truncated, self.log, end, self.disk.refusals))
             return
@@ -189,7 +188,7 @@ class OwnedLog:
         limit = self.history.synced_end if self.config.compacts else log.end_offset
         ends = [entry.end for entry in self.stored.between(log.high_watermark, limit)]
         if ends and not self.cutting:
-            log.high_watermark = ends[-1] if everything or self.draws.below(2) else self.draws.pick(ends)
+            log.local.high_watermark = ends[-1] if everything or self.draws.below(2) else self.draws.pick(ends)
             self.draws.detail(f"the high watermark is {log.high_watermark}")
             self.losses.committed = max(self.losses.committed, log.high_watermark)
             answers.check_transactions(log, self.stored, self.history, self.loaded_to)
@@ -198,7 +197,7 @@ class OwnedLog:
         """Many reads repeat the last one or continue it, so that they meet the caches."""
         log, pick = self.log, self.draws.noise.pick
         for _ in range(3):
-            offset = pick([log.read_end, self.draws.noise.between(log.start_offset, log.end_offset)])
+            offset = pick([log.reader.read_end, self.draws.noise.between(log.start_offset, log.end_offset)])
             end = pick([log.high_watermark, log.end_offset])
             read = answers.Read(offset, pick([1, 200, 10_000]), end, pick([True, True, False]))
             if self.last_read is not None and pick([True, False]):
@@ -207,8 +206,8 @@ class OwnedLog:
                 with self.disk.attempt("read", skips=SKIPS):
                     self.last_read = read, answers.check_read(log, self.stored, read)
                     if not read.at_least_one:  # the log may change before this read is repeated
-                        log.ahead = None
-                        log.read_ahead(read.offset, read.max_bytes, read.end_offset)
+                        log.reader.ahead = None
+                        log.reader.read_ahead(read.offset, read.max_bytes, read.end_offset)
 
     def read_each_offset(self):
         for offset in reversed(range(self.log.start_offset, self.log.end_offset)):
@@ -226,7 +225,7 @@ class OwnedLog:
         """A coordinator loads the log in slices, while the cleaner replaces its segments."""
 
         def walking(offset):
-            for batch, chunk in self.log.batches(offset):
+            for batch, chunk in self.log.reader.batches(offset):
                 assert [entry.data for entry in self.stored.between(offset, 2**63)[:1]] == [bytes_of(batch, chunk)], (
                     f"a walk at offset {offset} does not get the next batch"
                 )
@@ -239,7 +238,7 @@ class OwnedLog:
         """A truncation and a deletion use the producers below an offset, which may be inside a batch or behind a gap."""
         log = self.log
         for offset in range(log.start_offset, log.end_offset)[-4:]:
-            states = finish(replay_producers(self.disk, log.folder, log.segments, offset, probes.checkpoint_of(log)))
+            states = finish(replay_producers(self.disk, log.folder, log.segments, offset, log.checkpoints.written))
             for batch in (batch for known in states.producers.values() for batch in known.batches):
                 assert batch.last_offset < offset, f"the producers below offset {offset} remember {batch}"
 
@@ -256,7 +255,7 @@ class OwnedLog:
         offset = end = draws.pick(ends)
         if (cut := self.stored.at(end)) is not None:
             offset = draws.between(end, cut.end - 1)
-        end = min(end, log.cut_point(offset))
+        end = min(end, log.full_truncation.target_offset(offset))
         assert end >= lowest, f"a truncation to offset {offset} gives up the committed offset {end}"
         draws.detail(f"to offset {offset}" + " after an unclean election" * unclean)
         self.cutting = True
@@ -270,7 +269,7 @@ class OwnedLog:
             self.pause_appends()
         else:
             self.loaded_to = max(self.loaded_to, log.high_watermark)
-            log.high_watermark = min(log.high_watermark, end)
+            log.local.high_watermark = min(log.high_watermark, end)
 
     def pause_appends(self):
         self.cutting = True
@@ -302,7 +301,9 @@ class OwnedLog:
         draws.detail(f"offset {offset}")
         waits, had_files = offset <= log.end_offset, bool(log.segments)
         with self.disk.attempt("replace"), suppress(StillThere):
-            log.restart_at(offset, partial(self.truncated, self.log, offset, self.disk.refusals) if waits else None)
+            log.full_truncation.restart_at(
+                offset, partial(self.truncated, self.log, offset, self.disk.refusals) if waits else None
+            )
             self.cutting = waits
             self.histories.append(History(offset, offset))
             self.truncating_from = max(self.truncating_from, self.losses.committed)
@@ -323,7 +324,7 @@ class OwnedLog:
             offset = self.draws.pick([highest, *[self.draws.between(min(log.start_offset, highest), highest)] * 4])
             self.draws.detail(f"before offset {offset}")
             with self.disk.attempt("replace", "replace", "read", "remove", skips=SKIPS):
-                log.delete_before(offset)
+                log.retention.delete_before(offset)
                 self.history.start = max(self.history.start, offset)
                 self.losses.committed = max(self.losses.committed, offset)
             answers.check_snapshot(log)
@@ -343,7 +344,7 @@ class OwnedLog:
 
     def retaining(self):
         config, now_ms = self.config, self.now.wall_ms
-        for _ in self.log.retaining(self.now):
+        for _ in self.log.retention.retaining(self.now):
             history = self.history
             for producer_id, last in history.last_of.items():
                 if now_ms - newest_ms(last) >= config.producer_id_expiration_ms and producer_id not in history.open:
@@ -363,15 +364,15 @@ class OwnedLog:
 
     def clean(self):
         """Run a part of a round, or all of it."""
-        if not self.log.cleaner_waits and self.draws.below(2):
+        if not self.log.compaction.awaits_sync and self.draws.below(2):
             self.catch_up()
             self.compare()
         for _ in range(self.draws.pick([1, 2, 4, 6, 30, 30])):
-            if self.log.cleaner_waits:
+            if self.log.compaction.awaits_sync:
                 self.sync()
             self.advance("cleaner", self.cleaning, self.draws.noise.pick([3, ALL, ALL]))
             self.compare()
-            if "cleaner" not in self.jobs and not self.log.cleaner_waits:
+            if "cleaner" not in self.jobs and not self.log.compaction.awaits_sync:
                 return
 
     def cleaning(self):
@@ -381,7 +382,7 @@ class OwnedLog:
             self.losses.began_ms, self.losses.in_sync = now.wall_ms, self.draws.below(4) < 3
             return self.losses.in_sync
 
-        return self.log.cleaning(now, in_sync)
+        return self.log.compaction.cleaning(now, in_sync)
 
     # slices and syncs
 
@@ -402,7 +403,7 @@ class OwnedLog:
             self.advance(name, partial(iter, ()), self.draws.pick([1, 3, ALL]))
 
     def checkpoint(self):
-        self.advance("checkpoint", self.log.checkpointing, self.draws.pick([1, ALL, ALL]))
+        self.advance("checkpoint", self.log.checkpoints.beginning, self.draws.pick([1, ALL, ALL]))
 
     def catch_up(self):
         """Commit all records, and move the recovery point behind them."""
@@ -413,13 +414,13 @@ class OwnedLog:
                 self.compare()
         self.commit(everything=True)
         self.jobs.pop("checkpoint", None)
-        self.advance("checkpoint", log.checkpointing, ALL)
+        self.advance("checkpoint", log.checkpoints.beginning, ALL)
         self.sync(whole=True)
         assert (
-            not (log.recovery_point < log.high_watermark == log.end_offset)
+            not (log.checkpoints.recovery_point < log.high_watermark == log.end_offset)
             or not log.segments
             or refusals != self.disk.refusals
-        ), f"a checkpoint leaves the recovery point at {log.recovery_point}"
+        ), f"a checkpoint leaves the recovery point at {log.checkpoints.recovery_point}"
 
     def sync(self, *, whole=False):
         """Begin a sync, end it, or both."""
@@ -456,7 +457,7 @@ class OwnedLog:
             self.compare()
         else:
             pytest.fail("the work of the log does not end")
-        assert not log.cleaner_waits, "the cleaner or a truncation waits, but not for a sync"
+        assert not log.compaction.awaits_sync, "the cleaner or a truncation waits, but not for a sync"
         assert not self.cutting, "the cleaner or a truncation waits, but not for a sync"
         paths = [f"{FOLDER}/{name}" for name in self.disk.list(FOLDER) if name.endswith(LOG)]
         if not (self.disk.refusals or self.config.compacts):  # else some files may stay until the next start
@@ -550,7 +551,7 @@ class OwnedLog:
                 (wrong_offsets if rest is None else errors).append(error)
             else:
                 self.histories = [rest]
-                known = max(log.high_watermark, log.recovery_point)
+                known = max(log.high_watermark, log.checkpoints.recovery_point)
                 self.losses.committed = max(min(self.losses.committed, log.end_offset), known)
                 return
         raise (errors or wrong_offsets)[0]  # a history with the offsets of the log tells what is really wrong
@@ -612,7 +613,7 @@ def test_log_loses_only_what_it_may(policy, draws):
     steps = {
         log.append: 16, log.commit: 3, log.sync: 3, log.checkpoint: 2, log.catch_up: 3, log.continue_work: 2,
         log.settle: 1, log.read: 5, log.search: 2, log.walk: 1, log.lead_without_records: 1, log.truncate: truncations,
-        log.restart_at: draws.pick([0, 0, 1]), log.delete: draws.pick([0, 1, 3]), log.retain: 2 * config.deletes,
+        log.full_truncation.restart_at: draws.pick([0, 0, 1]), log.delete: draws.pick([0, 1, 3]), log.retain: 2 * config.deletes,
         log.clean: 7 * config.compacts, log.power_cut: 1, log.kill: 1, log.reopen: 1, log.stop_cleanly: 1,
     }  # fmt: skip
     for step in draws.steps(50, steps):

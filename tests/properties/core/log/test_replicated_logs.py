@@ -87,27 +87,31 @@ class Replicated(RuleBasedStateMachine):
         if leader is None or follower is leader or not follower.free:
             return
         own, theirs = follower.log, leader.log
-        first = theirs.batch_at(theirs.start_offset)
+        first = theirs.reader.batch_at(theirs.start_offset)
         begin = theirs.start_offset if first is None else min(first.base_offset, theirs.start_offset)
         if own.end_offset < begin or (own.end_offset == theirs.start_offset > begin and own.size_bytes == 0):
             follower.free = False
-            own.restart_at(begin, follower.truncated)  # deleted records may be in the same batch as the first kept one
+            own.full_truncation.restart_at(
+                begin, follower.truncated
+            )  # deleted records may be in the same batch as the first kept one
             return
         last_epoch = own.epochs.latest
         if last_epoch >= 0 and own.end_offset > theirs.start_offset:
-            epoch, end = theirs.end_offset_for_epoch(last_epoch)
+            epoch, end = theirs.local.end_offset_for_epoch(last_epoch)
             if epoch != last_epoch or end < own.end_offset:
                 follower.free = False
-                own.truncate(min(own.end_offset_for_epoch(epoch)[1], end), follower.truncated)
+                own.truncate(min(own.local.end_offset_for_epoch(epoch)[1], end), follower.truncated)
                 return
         elif own.end_offset > theirs.end_offset:
             follower.free = False
             own.truncate(theirs.end_offset, follower.truncated)
             return
-        data = theirs.read(max(own.end_offset, theirs.start_offset), max_bytes, theirs.end_offset, at_least_one=True)
+        data = theirs.reader.read(
+            max(own.end_offset, theirs.start_offset), max_bytes, theirs.end_offset, at_least_one=True
+        )
         if data:
             own.append(data, list(batches(data)), follower.now)
-        own.high_watermark = max(own.high_watermark, min(self.committed, own.end_offset))
+        own.local.high_watermark = max(own.high_watermark, min(self.committed, own.end_offset))
 
     @rule(index=REPLICAS)
     def sync(self, index):
@@ -115,7 +119,7 @@ class Replicated(RuleBasedStateMachine):
 
     @rule(index=REPLICAS)
     def checkpoint(self, index):
-        self.replicas[index].log.checkpoint()
+        self.replicas[index].log.checkpoints.begin()
 
     @precondition(lambda self: self.leader is not None)
     @rule()
@@ -126,7 +130,7 @@ class Replicated(RuleBasedStateMachine):
             holders = [replica for replica in self.replicas if replica.free and offset < replica.durable]
             same = [replica for replica in holders if replica.records().get(offset) == known.get(offset)]
             if offset in known and known[offset][0] == self.epoch and len(same) > 1:
-                self.committed = log.high_watermark = offset + 1
+                self.committed = log.local.high_watermark = offset + 1
 
     @rule(index=REPLICAS, unclean=st.booleans(), counts=COUNTS)
     def elect(self, index, unclean, counts):
@@ -143,7 +147,7 @@ class Replicated(RuleBasedStateMachine):
         self.leader = candidate
         self.committed = min(self.committed, candidate.log.end_offset) if unclean else self.committed
         for replica in self.replicas:
-            replica.log.high_watermark = (
+            replica.log.local.high_watermark = (
                 min(replica.log.high_watermark, self.committed) if unclean else replica.log.high_watermark
             )
         self.append(counts, [])
@@ -165,7 +169,7 @@ class Replicated(RuleBasedStateMachine):
     @precondition(lambda self: self.leader is not None)
     @rule(offset=st.integers(0, 20))
     def delete_records(self, offset):
-        self.leader.log.delete_before(min(offset, self.committed))
+        self.leader.log.retention.delete_before(min(offset, self.committed))
 
     @invariant()
     def logs_match(self):
@@ -182,13 +186,13 @@ class Replicated(RuleBasedStateMachine):
         for replica in self.replicas:
             log = replica.log
             epochs, offset = {}, log.start_offset
-            for batch, buffer in log.batches(log.start_offset):
+            for batch, buffer in log.reader.batches(log.start_offset):
                 epochs.setdefault(batch.leader_epoch, max(batch.base_offset, log.start_offset))
                 assert [record.offset for record in batch_records(buffer, batch)][-1] == batch.last_offset
                 offset = batch.next_offset
             assert offset == log.end_offset
             assert [entry for entry in log.epochs.entries if entry[1] < log.end_offset] == list(epochs.items())
-            assert log.recovery_point <= max(log.end_offset, log.start_offset)
+            assert log.checkpoints.recovery_point <= max(log.end_offset, log.start_offset)
 
     @invariant()
     def committed_records_are_on_a_majority(self):

@@ -4,6 +4,7 @@ from hypothesis import given
 from hypothesis import strategies as st
 
 from support.storage.logs import TryLog, compressed, everything
+from tautolog.common.steps import finish
 from tautolog.protocol.records.record import Record
 
 TIMES = st.integers(-1, 30)
@@ -38,6 +39,6 @@ def test_records_are_found(batches, shape, start, restarted, asked, change):
     for timestamp in asked:
         expected = next((found for found in seen if found[0] >= timestamp), None)
         if timestamp >= 0:
-            assert tried.log.lookup_timestamp(timestamp) == expected
+            assert finish(tried.log.reader.searching(timestamp)) == expected
     newest = max((found for found in seen if found[0] >= 0), key=lambda found: (found[0], -found[1]), default=None)
-    assert tried.log.max_timestamp() == newest
+    assert finish(tried.log.reader.searching(None)) == newest

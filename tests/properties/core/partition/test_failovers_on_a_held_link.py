@@ -118,7 +118,8 @@ def test_replicas_agree_after_their_logs_have_diverged(draws):
         cluster.diverge()
     cluster.wait(cluster.unsettled)
     one, other = (
-        replica.log.read(0, 1 << 20, replica.log_end_offset, at_least_one=True) for replica in cluster.replicas(TOPIC)
+        replica.log.reader.read(0, 1 << 20, replica.log_end_offset, at_least_one=True)
+        for replica in cluster.replicas(TOPIC)
     )
     assert bytes(one) == bytes(other)
 

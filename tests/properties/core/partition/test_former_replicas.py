@@ -11,8 +11,8 @@ from support.draws import drawn
 from support.sizes import size
 from tautolog.core.configs import effective
 from tautolog.core.log.corruption import aside
-from tautolog.core.log.corruption.integrity import Watch
 from tautolog.core.log.epochs import EpochCache
+from tautolog.core.log.watch import Watch
 from tautolog.core.metadata import records
 from tautolog.core.metadata.doubts import NO_DOUBTS, DoubtfulElection, Doubts
 from tautolog.core.partition.losses.former_replicas import AT_ONCE, FormerReplicas
@@ -92,7 +92,7 @@ def test_folder_goes_only_if_no_record_of_it_can_be_missed(draws):
     state = draws.choose("the replica", ["was in sync", "was in sync", "was out of sync", "is found by a start"])
     log = broker.open(own, replicas, DOUBTS if in_doubt else NO_DOUBTS).log
     shared, restarts = max(end for end in range(6) if own[:end] == theirs[:end]), state == "is found by a start"
-    log.high_watermark = 0 if restarts else draws.choose("high watermark", [shared, min(shared + 1, 5)])
+    log.local.high_watermark = 0 if restarts else draws.choose("high watermark", [shared, min(shared + 1, 5)])
     log.abandon()
     if restarts:
         broker.runtime.storage.fail("read", f"{log.folder}/*")
@@ -116,7 +116,7 @@ def test_folder_of_a_compacted_log_goes(draws):
     """The leader has copied a compacted log, so it does not know the last epoch."""
     broker = Broker(draws)
     log = broker.open([1, 3], [2, 3], NO_DOUBTS).log
-    log.config = effective.log_config(broker.runtime.config, {"cleanup.policy": "compact"})
+    log.local.config = effective.log_config(broker.runtime.config, {"cleanup.policy": "compact"})
     broker.lead([1, 1])
     broker.leftovers.add(log.folder, log)
     broker.runtime.run(1000)

@@ -91,7 +91,7 @@ class Leader(Placed):
         """DeleteRecords tells the followers, and retention does not."""
         if partition.high_watermark > partition.log_start_offset:
             offset = self.draws.between(partition.log_start_offset + 1, partition.high_watermark)
-            (partition.start_at if self.draws.below(2) else partition.log.delete_before)(offset)
+            (partition.start_at if self.draws.below(2) else partition.log.retention.delete_before)(offset)
 
     def set_rate(self, rate):
         self.excuse()

@@ -73,7 +73,7 @@ def test_each_controller_learns_each_log_without_a_leader(draws):
     runtime = broker.runtime
     partitions = [broker.open(at, *one) for at, one in enumerate([([1, 2], 2), ([1, 2], 0), ([1], 2), ([1], 2)])]
     partitions[1].was_in_sync = False
-    partitions[1].log.integrity.watch.manifest.note_loss(partitions[1].log.folder, 1)
+    partitions[1].log.local.watch.manifest.note_loss(partitions[1].log.folder, 1)
     reports = LogReports(runtime, runtime.controller, runtime.metadata, 1)
     for change in ["leader", *(draws.pick(["leader", "controller", "broker"]) for _ in range(4))]:
         draws.step(f"the {change} gets a new epoch")

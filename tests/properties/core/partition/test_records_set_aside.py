@@ -97,7 +97,7 @@ class Broker(FakeRuntime):
         partition.update(PartitionImage(replicas, isr, 2, 8, 0, doubts=case.doubts), self.now, frozenset())
         partition.append_fetched(batches(case.log), self.now)
         log.high_watermark, partition.truncating = case.committed, case.twist == "cutting"
-        log.delete_before(case.start)
+        log.retention.delete_before(case.start)
         self.folder = folder = aside.new_folder(self.storage, log.folder, 1)  # the name of its topic is shortened
         if case.twist != "no description":
             aside.describe(self.storage, folder, 1, 3, aside.Reason("they were cut", differs=case.twist == "differs"))
@@ -123,15 +123,15 @@ def test_entry_goes_only_when_its_log_has_had_the_same_batches(case, unreadable)
     if case.twist == "replaced during the sync":
         partition.log.truncate(2)
         partition.append_fetched(batches("- - 2b 2b"), broker.now)
-        partition.log.high_watermark = 4
+        partition.log.local.high_watermark = 4
     assert broker.state() == case.result
 
-    partition.truncating, partition.log.high_watermark = False, 4
+    partition.truncating, partition.log.local.high_watermark = False, 4
     result = "gone" if case.twist in {"later", "cutting"} else case.result
     assert broker.state() == result
 
     if result == "warning":  # retention removes what has shown the difference
-        partition.log.delete_before(3)
+        partition.log.retention.delete_before(3)
     broker.records.entries.clear()
     broker.records.start([broker.folder])
     assert broker.state() == result, "after a restart"

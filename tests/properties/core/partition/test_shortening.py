@@ -50,10 +50,10 @@ class Follower(FakeRuntime):
         self.guard = TruncationGuard(self, self.metadata, LogReports(self, self.controller, self.metadata, 1))
         self.partition = self.open_partition("events", bytes(16), 0)
         self.log, rolls_at = self.partition.log, draws.choose("a second segment begins at", [None, *range(1, END)])
-        self.log.integrity.watch.set_aside = self.named.append
+        self.log.local.watch.set_aside = self.named.append
         for offset in range(END):
             if offset == rolls_at:
-                self.log.roll(self.now)
+                self.log.local.roll(self.now)
             epoch = EPOCH if offset else EPOCH - 1
             self.partition.append_fetched(
                 build([(None, b"value")], timestamp=1, base_offset=offset, leader_epoch=epoch), self.now
@@ -93,7 +93,7 @@ def test_follower_destroys_no_record_that_may_be_committed(draws):
     partition, log, disk = follower.partition, follower.log, follower.storage
     offset = draws.choose("the leader lacks the records from offset", range(1, END))
     partition.leader, partition.leader_epoch = 2, LEADER_EPOCH
-    log.high_watermark = draws.choose("high watermark of the follower", [offset, offset, offset - 1, offset + 1])
+    log.local.high_watermark = draws.choose("high watermark of the follower", [offset, offset, offset - 1, offset + 1])
     leader_committed = draws.choose("high watermark of the leader", [offset, offset, offset - 1, offset + 1])
     kind = draws.choose("election", ["clean", "doubtful", "doubtful", "after other leaders", "unclean"])
     partition.doubts = doubts = draw_doubts(draws, kind, offset)
@@ -170,7 +170,7 @@ def test_follower_disputes_a_leader_whose_epoch_it_has_seen_end(draws):
 def test_cut_that_the_disk_interrupts_loses_no_record(draws):
     follower = Follower(draws)
     log, disk = follower.log, follower.storage
-    log.high_watermark = END
+    log.local.high_watermark = END
     offset = draws.choose("first offset that is cut", [*range(1, END), *[log.segments[-1].base_offset] * 4])
     if draws.choose("the log has a checkpoint", [False, False, True]):
         log.prepare_close()

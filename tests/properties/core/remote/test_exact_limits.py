@@ -63,7 +63,7 @@ class Broker(TieredBroker):
         self._expect_start(self.remote.start_offset, retention_bytes=0, cleanup_policy=())
         self._expect_start(base, retention_bytes=self._size(end) + 1, cleanup_policy=("delete",))
         self._expect_start(end, retention_bytes=self._size(end))
-        self.log.roll(self.now)
+        self.log.local.roll(self.now)
 
     def limit_the_age(self):
         """The periodic round notices the age."""

@@ -42,7 +42,7 @@ class Broker(TieredBroker):
         self.lost_requests = draws.choose("lost requests to the controller", [0, 0, 1, 2])
         self.fill(draws.choose("new segments", [1, 1, 2]), draws.pick([3, 9]))
         if draws.choose("they are committed in two steps", [False, True]):
-            self.partition.log.set_high_watermark(
+            self.partition.log.local.set_high_watermark(
                 max(self.log.high_watermark, draws.pick(self.history.entries[-3:]).end)
             )
             self.run(60)

@@ -55,7 +55,7 @@ class Broker(TieredBroker):
         last = self.remote.segments[-1]
         ends = [one.end for one in self.history.between(last.base_offset, last.end_offset)]
         self._local_start = draws.choose("the local log begins at offset", ends)
-        self.log.delete_before(self._local_start)
+        self.log.retention.delete_before(self._local_start)
         self._searches = Searches(self, self.reads)
 
     def check_all(self):
@@ -101,7 +101,7 @@ class Broker(TieredBroker):
     def write_transactions(self):
         sequences, now_ms = Counter(), self.now.wall_ms
         for segment in TRANSACTIONS:
-            self.log.roll(self.now)
+            self.log.local.roll(self.now)
             for producer, _, outcome in (word.partition(":") for word in segment.split()):
                 if outcome:
                     marker = EndMarker(ControlType[outcome.upper()], 0)
@@ -124,7 +124,7 @@ class Broker(TieredBroker):
         """Return a list for each time, which gets its results."""
         results = [[] for _ in times]
         for timestamp, found in zip(times, results, strict=True):
-            local = finish(self.log.searching(timestamp, self.partition.log_start_offset))
+            local = finish(self.log.reader.searching(timestamp, self.partition.log_start_offset))
             if segments := candidates(self.partition, timestamp, local):
                 self._searches.add(Search(self.partition, segments, timestamp, local, found.append), timeout_ms)
             else:
@@ -176,7 +176,7 @@ def test_each_read_names_its_aborted_transactions_across_chunks_and_segments():
     """Drawn batches rarely have a whole aborted transaction in a read of several chunks."""
     broker = Broker(SeededStream(0, "broker"))
     broker.write_transactions()
-    broker.log.roll(broker.now)
+    broker.log.local.roll(broker.now)
     broker.configure(local_retention_bytes=0)
     broker.rest()
     for offset in reversed(range(broker.remote.end_offset)):  # a read joins only chunks that are in memory

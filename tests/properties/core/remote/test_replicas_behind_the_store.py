@@ -51,7 +51,7 @@ class Broker(TieredBroker):
         first = self.stream.pick([tail[0], *(one for one in tail * 2 if one.batch.is_control)])
         for entry in tail:
             if entry is first:
-                self.log.roll(self.now)
+                self.log.local.roll(self.now)
             self.partition.append_fetched(entry.data, self.now)
 
     def install(self, entries):
@@ -64,7 +64,7 @@ class Broker(TieredBroker):
         self.metadata.repeat(self.topic_id, 0)
         for entry in entries:
             if entry.base == self.remote.end_offset and not self.history.has(entry):
-                self.log.roll(self.now)  # this file has the name of the first one after a restart
+                self.log.local.roll(self.now)  # this file has the name of the first one after a restart
             self.partition.append_fetched(entry.data, self.now)
         self.disk.sync_all()
 
@@ -113,8 +113,8 @@ class Broker(TieredBroker):
 
     def _keep_records(self, high_watermark):
         """Records of another history have no copy in the store, and those above the high watermark may be such ones."""
-        self.partition.log.set_high_watermark(high_watermark)
-        self.log.roll(self.now)
+        self.partition.log.local.set_high_watermark(high_watermark)
+        self.log.local.roll(self.now)
         self.configure(local_retention_bytes=0)
         self.run(1500)
         assert self.log.start_offset == 0, "the start of a log that may have another history"
@@ -168,7 +168,7 @@ class Broker(TieredBroker):
 
     def _check_log(self, end, *, leads):
         history = self.history
-        markers = [Entry(*found, "", 0) for found in self.log.batches(end)]
+        markers = [Entry(*found, "", 0) for found in self.log.reader.batches(end)]
         unended = [
             one
             for one in history.transactions

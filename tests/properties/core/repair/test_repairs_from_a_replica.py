@@ -14,12 +14,13 @@ from support.broker.whole_broker import WholeBroker
 from support.draws import drawn
 from support.sizes import size
 from support.storage.log_history import History
+from support.storage.logs import compact_some
 from support.storage.memory_disk import MemoryDisk
 from tautolog.common.steps import finish
 from tautolog.core.log.checkpoints import checkpoint
-from tautolog.core.log.compaction.cleaner import CLEANED
 from tautolog.core.log.config import LogConfig
-from tautolog.core.log.corruption.integrity import Watch
+from tautolog.core.log.segments.segment import CLEANED
+from tautolog.core.log.watch import Watch
 from tautolog.core.partition.partition import Partition
 from tautolog.core.repair import copies, repairs, scrubber
 from tautolog.core.runtime.node import Answer, Failure, FailureKind
@@ -91,14 +92,14 @@ class TwoReplicas(RepairingNode):
     def change_log(self, before):
         """A file loses its end. Then the start moves into damage, and a truncation takes damage away while its copy is on the way."""
         segment = self.own.segments[0]
-        if self.own.may_replace(segment):
+        if self.own.repair.may_replace(segment):
             self.disk.truncate(segment.log_path, self.draws.below(segment.size))
             self.reopen()
             self.own.integrity.suspect(self.own.segments[1].base_offset - 1)
             self.repair(before)
         own, last = self.own, before[-1]
         self.disk.rot(own.segments[0].log_path, HEADER_SIZE)
-        own.delete_before(before[0].end - 1)
+        own.retention.delete_before(before[0].end - 1)
         own.integrity.suspect(own.start_offset)
         self.repair(before)
         self.disk.rot(own.segments[-1].log_path, own.segments[-1].size - 1)
@@ -132,7 +133,11 @@ class TwoReplicas(RepairingNode):
         self.run(REPAIRED_MS)
         self.disk.fails_in, own = 0, self.own
         assert [one.text for one in self.problems.now()] == [], "the problems after a repair"
-        found = own.repairing, self.next_wake(), [name for name in self.disk.list("own") if name.endswith(CLEANED)]
+        found = (
+            own.repair.in_progress,
+            self.next_wake(),
+            [name for name in self.disk.list("own") if name.endswith(CLEANED)],
+        )
         assert found == (False, None, []), "what a repair leaves (its lock, a timer, files)"
         assert self.compacts or [one.data for one in _entries(own)] == [one.data for one in before], (
             "a repair changes the batches of a log without compaction"
@@ -152,14 +157,14 @@ class TwoReplicas(RepairingNode):
         self.append_value(b"y", 270_000 if self.is_large else 400)
         self.append_value(b"z", 400)
         if self.trouble == "deleted":
-            self.wrong.delete_before(history.entries[-1].base)
+            self.wrong.retention.delete_before(history.entries[-1].base)
         rounds = draws.choose(
             "rounds of the two cleaners", [(0, 4), (4, 0), (0, 4), (4, 0), (1, 4), (4, 1), (0, 1), (1, 1)]
         )
         for log, count in zip((self.own, self.other), rounds, strict=True):
-            log.high_watermark = log.end_offset
+            log.local.high_watermark = log.end_offset
             if self.compacts or self.trouble != "silent":  # otherwise the repair must protect the log from a start
-                log.checkpoint()
+                log.checkpoints.begin()
             self.run(5)
             for _ in range(count * self.compacts):
                 self.clean(log)
@@ -185,12 +190,12 @@ class TwoReplicas(RepairingNode):
             data = bytearray(entry.data)
             assign(data, parse(data), entry.base, entry.epoch + 100 * (self.trouble != "deleted"))
             self.wrong.append(data, [parse(data)], self.now)
-            self.wrong.high_watermark = entry.end
+            self.wrong.local.high_watermark = entry.end
 
     def clean(self, log):
         """The cleaner needs new records for a round, but old tombstones and markers go only in a later one."""
-        log.clean_again_from(0)
-        while log.compact(self.now):
+        log.compaction.clean_again_from(0)
+        while compact_some(log, self.now):
             self.run(3)
         self.run(3)
 
@@ -239,7 +244,7 @@ class TwoReplicas(RepairingNode):
         clean = [
             one
             for entry in entries
-            if entry.end <= self.own.cleaned_to and not entry.batch.is_control
+            if entry.end <= self.own.local.cleaned_to and not entry.batch.is_control
             for one in entry.records
         ]
         assert len(clean) == len({one.key for one in clean}), "the number of cleaned records"
@@ -273,7 +278,7 @@ class TwoReplicas(RepairingNode):
 
 
 def _entries(log):
-    return [Entry(batch, chunk, "", 0) for batch, chunk in log.batches(0)]
+    return [Entry(batch, chunk, "", 0) for batch, chunk in log.reader.batches(0)]
 
 
 def values(entries, is_aborted):
@@ -308,7 +313,7 @@ class UnequalReplicas(TwoReplicas):
     def write_and_clean(self, cleaned, segment_bytes):
         logs, wall_ms = (self.own, self.other), self.now.wall_ms
         for log in logs:
-            log.config = log.config._replace(cleanup_policy=("compact",), segment_bytes=segment_bytes)
+            log.local.config = log.config._replace(cleanup_policy=("compact",), segment_bytes=segment_bytes)
         for sequence, (producer_id, content) in enumerate(MERGED):
             producer = {"producer_id": producer_id, "producer_epoch": min(producer_id, 0)}
             if isinstance(content, ControlType):
@@ -325,9 +330,9 @@ class UnequalReplicas(TwoReplicas):
         self._add(build([(b"beside", None), (b"stays", b"1")], timestamp=wall_ms))  # its batch outlives the tombstone
         self.append_value(b"last", 1)
         for log in logs:
-            log.roll(self.now)
-            log.high_watermark = log.end_offset
-            log.checkpoint()
+            log.local.roll(self.now)
+            log.local.high_watermark = log.end_offset
+            log.checkpoints.begin()
         self.run(5)
         for _ in range(4):
             self.clean(self.own if cleaned == "own" else self.other)
@@ -406,8 +411,8 @@ def test_each_pass_of_the_background_check_repairs_all_logs(draws):
         for place, entry in enumerate(history.entries):
             log.append(entry.data, [entry.batch], node.now)
             if place == 2:
-                log.roll(node.now)
-        log.high_watermark = log.end_offset
+                log.local.roll(node.now)
+        log.local.high_watermark = log.end_offset
         return log
 
     node.source, node.opening, node.metadata.loaded = filled("other", Watch()), True, True

@@ -32,7 +32,9 @@ def spoil(cluster, node_id):
     log = process.node.replicas.get(TOPIC, 0).log
     for _ in range(cluster.draws.pick([1, 1, 2, 4])):
         choice = cluster.stream.below(1 << 40)
-        damage.spoil_old_batch(process.disk, choice, lambda folder: log.unchecked_from if folder == log.folder else 0)
+        damage.spoil_old_batch(
+            process.disk, choice, lambda folder: log.recent.unchecked_from if folder == log.folder else 0
+        )
     cluster.draws.step(f"damage on broker {node_id}, at the offsets {[one.offset for one in process.disk.unrepaired]}")
 
 

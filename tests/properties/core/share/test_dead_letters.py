@@ -113,7 +113,7 @@ class Group(KnownCluster):
 
     def letters(self):
         partition = self.leading(DEAD)
-        stored = () if partition is None else partition.log.batches(0)
+        stored = () if partition is None else partition.log.reader.batches(0)
         return [one for batch, data in stored for one in batch_records(data, batch)]
 
     def compare(self, owed):

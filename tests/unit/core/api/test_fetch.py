@@ -139,7 +139,7 @@ def test_backlog_does_not_wait_for_min_bytes(broker, limit):
 def test_end_of_a_segment_ends_the_wait_for_min_bytes(broker):
     greedy = {"min_bytes": 10 * SIZE, "max_wait_ms": 500}
     assert broker.fetch([("orders", 1, 0)], **greedy) is None
-    broker.replicas.get("orders", 1).log.roll(broker.now)
+    broker.replicas.get("orders", 1).log.local.roll(broker.now)
     broker.produce("orders", batch(), index=1)
     assert [offsets(only(answer)) for _, answer in broker.answers()] == [[0]]
     assert offsets(only(broker.fetch([("orders", 1, 0)], **greedy))) == [0]
@@ -278,7 +278,7 @@ def test_read_error_gives_a_code_that_the_client_version_knows(broker, monkeypat
     def fails(*_, **__):
         raise StorageError("no such luck")
 
-    monkeypatch.setattr(broker.replicas.get("orders", 0).log, "read", fails)
+    monkeypatch.setattr(broker.replicas.get("orders", 0).log.reader, "read", fails)
     answer = broker.fetch([("orders", 0, 0), ("orders", 1, 0)])
     assert [error for error, _, _ in found(answer).values()] == [ErrorCode.KAFKA_STORAGE_ERROR, 0]
     assert "orders-0" in broker.reports()[0]

@@ -86,7 +86,7 @@ def test_earliest_offset_follows_deleted_records(broker):
 
 
 def test_list_offsets_stops_at_the_high_watermark(broker):
-    broker.replicas.get("orders", 0).log.high_watermark = 4
+    broker.replicas.get("orders", 0).log.local.high_watermark = 4
     assert look_up(broker, -1) == (0, -1, 4, 2)
     assert look_up(broker, T + 21) == (0, -1, -1, -1)
 
@@ -100,7 +100,7 @@ def test_list_offsets_error_codes(broker, monkeypatch):
     def fails(*_):
         raise StorageError("no such luck")
 
-    monkeypatch.setattr(broker.replicas.get("orders", 0).log, "searching", fails)
+    monkeypatch.setattr(broker.replicas.get("orders", 0).log.reader, "searching", fails)
     assert look_up(broker, T)[0] == ErrorCode.KAFKA_STORAGE_ERROR
 
 

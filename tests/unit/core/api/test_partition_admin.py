@@ -52,7 +52,7 @@ class TestDeleteRecords:
         def fails(_):
             raise StorageError("no such luck")
 
-        monkeypatch.setattr(broker.replicas.get("orders", 0).log, "delete_before", fails)
+        monkeypatch.setattr(broker.replicas.get("orders", 0).log.retention, "delete_before", fails)
         assert delete(broker, 1) == (ErrorCode.KAFKA_STORAGE_ERROR, -1)
 
 

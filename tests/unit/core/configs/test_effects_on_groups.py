@@ -264,7 +264,7 @@ def dead_letters(settings, own, topic="dlq.jobs", enabled="true"):
     world.controller.create_topic(topic, 1, {"errors.deadletterqueue.group.enable": enabled} if enabled else {})
     member.fetch()
     member.answer((0, 0, AcknowledgeType.REJECT))
-    return [record.value for record in world.broker.replicas.get(topic, 0).log.records(0)]
+    return [record.value for record in world.broker.replicas.get(topic, 0).log.reader.records(0)]
 
 
 @shows(("errors.deadletterqueue.topic.name", "dlq.jobs", [], [None]), of="group")

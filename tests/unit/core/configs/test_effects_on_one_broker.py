@@ -51,7 +51,7 @@ def log_of(world):
 def stored_size(codec, settings, own):
     world = with_topic(settings, own | {"compression.type": codec})
     assert produce(world, TEXT) == 0
-    return len(log_of(world).read(0, 1 << 20, 1, at_least_one=True))
+    return len(log_of(world).reader.read(0, 1 << 20, 1, at_least_one=True))
 
 
 def of_level(codec, level):
@@ -89,7 +89,7 @@ def test_records_after_a_small_change_of_a_compacted_topic(settings, own):
         for key in keys:
             assert produce(world, key=b"%d" % key) == 0
         wait(world, 16, 16)
-    return len(list(log_of(world).records(0)))
+    return len(list(log_of(world).reader.records(0)))
 
 
 def files(world, suffix):
@@ -211,4 +211,4 @@ def test_tombstone_outlives_a_minute(settings, own):
     wait(world, 16, 16)
     assert not any(produce(world, key=b"kept") for _ in range(3))  # the next round needs new records
     wait(world, 16, 16)
-    return any(record.value is None for record in log_of(world).records(0))
+    return any(record.value is None for record in log_of(world).reader.records(0))

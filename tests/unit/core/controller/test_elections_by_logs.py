@@ -11,6 +11,7 @@ from tautolog.core.controller.partitions import UNCLEAN
 from tautolog.core.log.corruption import aside
 from tautolog.core.log.log import Log
 from tautolog.core.log.segments.segment import LOG, file_name
+from tautolog.core.log.truncation.tail import TailTruncation
 from tautolog.core.metadata import data_version, disks
 from tautolog.core.metadata.doubts import NO_DOUBTS
 from tautolog.core.partition.follower.fetcher import Fetcher
@@ -64,7 +65,8 @@ class World(ClusterWorld):
     def values(self, node_id):
         log = self.processes[node_id].broker.replicas.get("t", 0).log
         return [
-            int(one.value) for one in records(log.read(log.start_offset, 1 << 20, log.end_offset, at_least_one=True))
+            int(one.value)
+            for one in records(log.reader.read(log.start_offset, 1 << 20, log.end_offset, at_least_one=True))
         ]
 
     def set_aside(self, node_id):
@@ -319,7 +321,10 @@ def test_notes_of_the_commits_stay_small_and_complete(monkeypatch):
     assert disk.size(manifest_of(disk)) < 800
     world.kill(1)
     world.restart(1)
-    assert [one.log.noted[:2] for one in world.processes[1].broker.replicas.of_topic("t")] == [(0, 20), (0, 0)]
+    assert [one.log.manifest_entry.note[:2] for one in world.processes[1].broker.replicas.of_topic("t")] == [
+        (0, 20),
+        (0, 0),
+    ]
 
 
 def with_stale_replica(**options):
@@ -943,14 +948,14 @@ def test_interrupted_truncation_of_committed_records_is_no_loss(monkeypatch):
 
     def interrupt():
         with monkeypatch.context() as patch:
-            patch.setattr(Log, "_shortened", lambda *_: 1 / 0)
+            patch.setattr(TailTruncation, "roll_back_state", lambda *_: 1 / 0)
             with pytest.raises(ZeroDivisionError):
                 partition.log.truncate(2)
         assert (partition.high_watermark, partition.log_end_offset) == (4, 2)
         process.broker.replicas.reload(partition)
 
     process.run(interrupt)
-    assert (partition.log_end_offset, partition.log.noted.former_end) == (2, 0)
+    assert (partition.log_end_offset, partition.log.manifest_entry.note.former_end) == (2, 0)
 
 
 @pytest.mark.parametrize("change", [flip_last_value, shorten])
@@ -1281,5 +1286,5 @@ def test_each_of_many_busy_logs_is_noted_within_a_second(monkeypatch):
     for index in range(21):
         world.produce(1, "t", index, b"1")
     world.run(1000)
-    found = [one.log.noted for one in world.processes[1].broker.replicas.of_topic("t")]
+    found = [one.log.manifest_entry.note for one in world.processes[1].broker.replicas.of_topic("t")]
     assert {(note.synced_end, note.led_end) for note in found} == {(1, 1)}

@@ -7,8 +7,8 @@ import pytest
 from support.sizes import seeds
 from support.storage.logs import FOLDER, PowerGone, Seeded, TryLog, at, everything
 from tautolog.core.log.corruption import aside
-from tautolog.core.log.corruption.integrity import Watch
 from tautolog.core.log.log import Log
+from tautolog.core.log.watch import Watch
 from tautolog.core.runtime.ports import StorageError
 
 SETTINGS = {"cleanup_policy": ("compact",), "segment_bytes": 100}

@@ -8,11 +8,13 @@ from support.sizes import seeds
 from support.storage.logs import FOLDER, Seeded, TryLog, at, everything
 from tautolog.common.steps import finish
 from tautolog.core.log.checkpoints.checkpoint import FILE, Checkpoint
-from tautolog.core.log.compaction.cleaner import CLEANED, WAIT
 from tautolog.core.log.compaction.rewriting import emptied
+from tautolog.core.log.compaction.rounds import WAIT
 from tautolog.core.log.corruption import aside
-from tautolog.core.log.corruption.integrity import DamagedData, Watch
+from tautolog.core.log.corruption.integrity import DamagedData
 from tautolog.core.log.log import Log
+from tautolog.core.log.segments.segment import CLEANED
+from tautolog.core.log.watch import Watch
 from tautolog.core.quorum import state
 from tautolog.net.disk.storage import replacements
 from tautolog.protocol.records.batch import parse
@@ -202,14 +204,14 @@ def test_copy_with_the_new_list_but_without_the_merged_file_is_damaged():
 def test_compacted_segment_that_ends_early_is_damaged():
     tried, _ = merged_twice()
     tried.close()
-    first, _ = next(tried.log.batches(0))
+    first, _ = next(tried.log.reader.batches(0))
     tried.disk.truncate(tried.path(0), first.size)
     for _ in range(2):
         log, _ = started(tried)
         assert log.integrity.suspicions
         with pytest.raises(DamagedData, match="missing"):
             everything(log)
-        log.delete_before(log.start_offset + 1)  # its next checkpoint still has the right size
+        log.retention.delete_before(log.start_offset + 1)  # its next checkpoint still has the right size
 
 
 def put_back_first_segment(tried, older):
@@ -226,7 +228,7 @@ def test_segment_from_before_a_merge_is_damaged_although_it_is_not_smaller(size)
     def overwrite(value):
         for _ in range(3):
             tried.append((b"key", value))
-            tried.log.roll(tried.now)
+            tried.log.local.roll(tried.now)
         tried.checkpoint()
         clean(tried)
 
@@ -239,7 +241,7 @@ def test_segment_from_before_a_merge_is_damaged_although_it_is_not_smaller(size)
         log, _ = started(tried)
         with pytest.raises(DamagedData, match="missing"):
             everything(log)
-        log.delete_before(log.start_offset + 1)  # it writes a checkpoint
+        log.retention.delete_before(log.start_offset + 1)  # it writes a checkpoint
 
 
 def test_segment_from_before_its_compaction_brings_no_deleted_key_back():
@@ -292,11 +294,11 @@ def test_vote_of_an_older_copy_does_not_return(epoch, voted_id, counts):
 def test_power_cut_in_a_repair_leaves_all_old_segments_or_all_new_ones(seed):
     def repair(tried):
         log, old = tried.log, tried.log.segments[:-1]
-        new = [log.segment_like(segment) for segment in old]
-        for batch, _ in [*log.batches(0)][:6]:
+        new = [log.local.new_segment(segment.base_offset, segment.modified_ms) for segment in old]
+        for batch, _ in [*log.reader.batches(0)][:6]:
             segment, data = new[batch.base_offset // 2], emptied(batch)
             segment.note(parse(data), tried.disk.append(segment.path(CLEANED), data))
-        for step in log.swapping(old, new):
+        for step in log.swaps.swapping_together(old, new):
             if step == WAIT:
                 tried.storage.sync_all()
                 tried.settle()

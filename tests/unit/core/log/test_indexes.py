@@ -6,6 +6,7 @@ import pytest
 
 from support.cycles import no_exception_in_a_cycle
 from support.storage.logs import TryLog, everything, offsets
+from tautolog.common.steps import finish
 from tautolog.core.log.segments.index import OffsetIndex, TimeIndex
 from tautolog.core.runtime.ports import StorageError
 
@@ -74,10 +75,10 @@ class TestDamage:
         tried.reopen()
         assert everything(tried.log) == seen
         for offset in range(40):
-            assert offsets(tried.log.read(offset, 1, 100, at_least_one=True)) == [(offset, offset)]
+            assert offsets(tried.log.reader.read(offset, 1, 100, at_least_one=True)) == [(offset, offset)]
         for timestamp in range(999, 1042):
             expected = next((n for n in range(40) if 1000 + n * 7 % 40 >= timestamp), None)
-            found = tried.log.lookup_timestamp(timestamp)
+            found = finish(tried.log.reader.searching(timestamp))
             assert (found and found.offset) == expected
         assert all("built again" in text for _, text in tried.reports)
         tried.close()
@@ -111,7 +112,7 @@ class TestDamage:
         tried.disk.rot(path, 8 + 3, 0x01)  # the last offset of the second entry
         tried.disk.rot(path, 8 + 7, 0x01)  # and its position
         tried.reopen()
-        assert [offsets(tried.log.read(offset, 1, 100, at_least_one=True)) for offset in range(19, 9, -1)] == [
+        assert [offsets(tried.log.reader.read(offset, 1, 100, at_least_one=True)) for offset in range(19, 9, -1)] == [
             [(offset, offset)] for offset in range(19, 9, -1)
         ]
         assert entries(tried) == known
@@ -122,7 +123,7 @@ class TestDamage:
         tried.disk.rot(tried.path(10, ".index"), 8 + 7, 0x01)
         tried.reopen()
         batch_size = tried.log.segments[0].size // 10
-        data = tried.log.read(10, 4 * batch_size + 61, 100, at_least_one=True)
+        data = tried.log.reader.read(10, 4 * batch_size + 61, 100, at_least_one=True)
         assert offsets(data) == [(offset, offset) for offset in range(10, 14)]
 
 
@@ -150,7 +151,7 @@ class TestOffsetIndex:
     def test_cut(self, position, left):
         index = self.index()
         index.written = 3
-        assert (index.cut(position), len(index), index.written) == (left, left, left)
+        assert (index.truncate(position), len(index), index.written) == (left, left, left)
 
     def test_file_gets_only_new_entries(self):
         index = self.index()
@@ -172,7 +173,7 @@ class TestTimeIndex:
         assert times.entries == [(100, 4), (120, 11)]
         assert [times.before(timestamp) for timestamp in (99, 100, 101, 120, 121)] == [-1, -1, 4, 4, 11]
         times.written = 2
-        times.cut_offset(11)
+        times.truncate(11)
         assert (times.entries, times.written, times.last) == ([(100, 4)], 1, (100, 4))
-        times.cut(0)
+        times.truncate(0)
         assert (times.last, times.before(5), len(times)) == ((-1, 0), -1, 0)

@@ -22,7 +22,7 @@ def with_producer(count, **settings):
 class TestTruncation:
     def test_snapshot_that_the_disk_keeps_does_not_describe_later_batches(self):
         tried, batches = with_producer(3)
-        tried.log.checkpoint()
+        tried.log.checkpoints.begin()
         tried.settle()
         tried.disk.fail("remove", "*.snapshot")
         with pytest.raises(StorageError):
@@ -68,7 +68,7 @@ class TestTruncation:
         tried = TryLog(segment_bytes=100)
         tried.fill(3)
         tried.checkpoint()
-        tried.log.delete_before(3)
+        tried.log.retention.delete_before(3)
         tried.fill(1)
         tried.log.truncate(3)
         assert (tried.reopen().end_offset, tried.reports) == (3, [])
@@ -77,7 +77,7 @@ class TestTruncation:
         tried, _ = with_producer(1)
         tried.checkpoint()
         tried.disk.fail("remove", "*.snapshot")
-        tried.log.restart_at(1, lambda: None)
+        tried.log.full_truncation.restart_at(1, lambda: None)
         tried.settle()
         tried.append(b"v", producer_id=8, producer_epoch=0, base_sequence=0)
         tried.truncate(1)
@@ -102,7 +102,7 @@ class TestRecovery:
         tried = TryLog()
         tried.append(b"v", epoch=5)
         tried.checkpoint()
-        tried.log.restart_at(4)
+        tried.log.full_truncation.restart_at(4)
         tried.append(b"v", epoch=3)
         assert tried.reopen().epochs.entries == [(3, 4)]
 
@@ -120,7 +120,7 @@ class TestWrongChecksum:
         tried = TryLog()
         tried.append(b"value")
         tried.disk.rot_reads(where=lambda data: len(data) - 3)
-        assert [record.value for record in tried.log.records(0)] == [b"value"]
+        assert [record.value for record in tried.log.reader.records(0)] == [b"value"]
 
     @pytest.mark.parametrize("times", [1, 2])
     def test_recovery_cuts_nothing_for_a_bit_that_flips_only_in_reads(self, times):
@@ -205,8 +205,8 @@ class TestWrongChecksum:
         tried.fill(2)
         tried.disk.rot(tried.path(0), HEADER_SIZE + 20)
         with pytest.raises(StorageError, match="damaged at position 0: wrong checksum"):
-            list(tried.log.batches(0))
-        assert [batch.base_offset for batch, _ in tried.log.batches(0, skip_damaged=True)] == [1]
+            list(tried.log.reader.batches(0))
+        assert [batch.base_offset for batch, _ in tried.log.reader.batches(0, skip_damaged=True)] == [1]
 
     def test_damaged_batch_neither_stops_a_truncation_nor_invents_a_producer(self):
         tried, _ = with_producer(3)
@@ -224,7 +224,7 @@ class TestWrongChecksum:
         assert tried.log.integrity.suspicions
         tried.disk.rot(tried.path(0), size + 7, 4)  # the repair
         tried.truncate(5)
-        assert [record.offset for record in tried.log.records(0)] == [0, 1, 2, 3, 4]
+        assert [record.offset for record in tried.log.reader.records(0)] == [0, 1, 2, 3, 4]
 
     def test_truncation_keeps_the_sequence_numbers_behind_a_raised_offset(self):
         tried, batches = with_producer(7, index_interval_bytes=1)
@@ -259,7 +259,7 @@ class TestWrongChecksum:
         tried.disk.read = flipping
         while tried.compact(at(2000)):
             pass
-        assert [record.key for record in tried.log.records(0)] == [b"key-a", b"key-c", b"last"]
+        assert [record.key for record in tried.log.reader.records(0)] == [b"key-a", b"key-c", b"last"]
 
 
 def test_largest_timestamp_is_not_that_of_an_emptied_batch():
@@ -271,4 +271,4 @@ def test_largest_timestamp_is_not_that_of_an_emptied_batch():
     tried.checkpoint()
     while tried.compact(at(4000)):
         pass
-    assert tried.log.max_timestamp() == (2000, 0, 0)
+    assert finish(tried.log.reader.searching(None)) == (2000, 0, 0)

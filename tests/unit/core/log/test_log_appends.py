@@ -3,6 +3,7 @@
 import pytest
 
 from support.storage.logs import TryLog, at, everything
+from tautolog.common.steps import finish
 from tautolog.core.errors import InvariantBroken
 from tautolog.core.runtime.ports import StorageError, StorageFull
 from tautolog.protocol.records.batch import assign, parse
@@ -153,8 +154,8 @@ class TestFailedAppend:
     def state(self, tried):
         log = tried.log
         return (
-            log.end_offset, log.size_bytes, log.unscanned, bases(log), log.epochs.entries, log.producers.encode(),
-            everything(log), log.max_timestamp(), tried.disk.digest(),
+            log.end_offset, log.size_bytes, log.checkpoints.unscanned, bases(log), log.epochs.entries, log.producers.encode(),
+            everything(log), finish(log.reader.searching(None)), tried.disk.digest(),
         )  # fmt: skip
 
     def test_first_timestamp_cannot_be_read(self):
@@ -173,8 +174,8 @@ def test_abandoned_log_uses_no_files():
     tried = TryLog(segment_bytes=200)
     tried.fill(5, producer_id=1, producer_epoch=0, base_sequence=0)
     tried.close()
-    tried.log.checkpoint()
-    tried.log.delete_before(4)
+    tried.log.checkpoints.begin()
+    tried.log.retention.delete_before(4)
     tried.log.abandon()
     before = tried.disk.digest()
     tried.settle()
@@ -184,7 +185,7 @@ def test_abandoned_log_uses_no_files():
 def test_abandoned_log_does_not_finish_a_truncation():
     tried = TryLog()
     tried.fill(5)
-    tried.log.high_watermark = 5
+    tried.log.local.high_watermark = 5
     tried.close()
     tried.log.truncate(2)  # below the recovery point, so it waits for a sync
     tried.log.abandon()
@@ -198,7 +199,7 @@ def test_append_stores_leader_epochs():
     for epoch in (0, 0, 2, 2, 5):
         tried.append(b"v", epoch=epoch)
     assert tried.log.epochs.entries == [(0, 0), (2, 2), (5, 4)]
-    assert [tried.log.end_offset_for_epoch(epoch) for epoch in range(7)] == [
+    assert [tried.log.local.end_offset_for_epoch(epoch) for epoch in range(7)] == [
         (0, 2), (0, 2), (2, 4), (2, 4), (2, 4), (5, 5), (-1, -1),
     ]  # fmt: skip
 

@@ -4,7 +4,8 @@ import random
 
 import pytest
 
-from support.storage.logs import FOLDER, TryLog, at, compressed, everything, sealed
+from support.storage.logs import FOLDER, TryLog, at, compact_some, compressed, everything, sealed
+from tautolog.common.steps import finish
 from tautolog.core.log.compaction import cleaner as compaction
 from tautolog.core.runtime.limits import NodeLimits
 from tautolog.core.runtime.ports import StorageError
@@ -74,7 +75,7 @@ def test_batch_loses_only_old_records():
     roll(tried)
     clean(tried)
     assert kept(tried)[:3] == [(1, b"b"), (2, b"a"), (4, b"c")]
-    batch, buffer = next(tried.log.batches(0))
+    batch, buffer = next(tried.log.reader.batches(0))
     assert (batch.base_offset, batch.last_offset, batch.record_count) == (0, 3, 2)
     assert check(buffer, batch.position, batch)
 
@@ -89,7 +90,7 @@ def test_records_keep_headers_and_timestamps():
         record._replace(offset=1),
         Record(2, 1000, b"a", b"w"),
     ]
-    assert tried.log.max_timestamp()[:2] == (1234, 1)
+    assert finish(tried.log.reader.searching(None))[:2] == (1234, 1)
 
 
 def test_records_without_key_are_removed():
@@ -107,7 +108,7 @@ def test_compressed_batches_stay_compressed():
     roll(tried)
     clean(tried)
     assert kept(tried)[:2] == [(2, b"b"), (3, b"a")]
-    assert [batch.compression for batch, _ in tried.log.batches(0)][:2] == [Codec.zstd, Codec.uncompressed]
+    assert [batch.compression for batch, _ in tried.log.reader.batches(0)][:2] == [Codec.zstd, Codec.uncompressed]
 
 
 class TestNeverChanged:
@@ -118,7 +119,7 @@ class TestNeverChanged:
         tried.append(keyed(b"a"))
         roll(tried)
         clean(tried)
-        assert [batch.base_offset for batch, _ in tried.log.batches(0)][:2] == [1, 2]
+        assert [batch.base_offset for batch, _ in tried.log.reader.batches(0)][:2] == [1, 2]
 
     def test_the_active_segment(self):
         tried = compacting(segment_bytes=10_000)
@@ -134,7 +135,7 @@ class TestNeverChanged:
         tried.checkpoint()
         for _ in range(2):
             tried.append(keyed(b"a"))
-        while tried.log.compact(at(2000)):
+        while compact_some(tried.log, at(2000)):
             tried.settle()
         assert kept(tried) == [(1, b"a"), (2, b"a"), (3, b"a"), (4, b"a")]
 
@@ -161,7 +162,7 @@ class TestNeverChanged:
         known = tried.log.producers.producers[7].batches[-1]
         clean(tried)
         assert kept(tried)[0] == (3, b"a")
-        empty = tried.log.batch_at(2)
+        empty = tried.log.reader.batch_at(2)
         assert (empty.record_count, empty.producer_id, empty.producer_epoch, empty.last_sequence) == (0, 7, 1, 2)
         tried.close()
         for name in tried.names(".snapshot"):
@@ -178,7 +179,9 @@ class TestNeverChanged:
         tried.append(keyed(b"b"))
         clean(tried)
         first = tried.log.segments[0]
-        last = [batch for batch, _ in tried.log.batches(0) if batch.base_offset < tried.log.segments[1].base_offset][-1]
+        last = [
+            batch for batch, _ in tried.log.reader.batches(0) if batch.base_offset < tried.log.segments[1].base_offset
+        ][-1]
         assert (first.base_offset, last.next_offset, last.record_count) == (0, tried.log.segments[1].base_offset, 0)
 
 
@@ -194,8 +197,8 @@ class TestTombstones:
         tried = self.grown()
         clean(tried, wall_ms=10_000)
         assert kept(tried)[:2] == [(1, b"b"), (2, b"a")]
-        assert tried.log.batch_at(2).delete_horizon_ms == 10_000 + HOUR
-        assert next(tried.log.records(2)).timestamp == 1000
+        assert tried.log.reader.batch_at(2).delete_horizon_ms == 10_000 + HOUR
+        assert next(tried.log.reader.records(2)).timestamp == 1000
 
     @pytest.mark.parametrize(("later", "left"), [(HOUR - 1, True), (HOUR, False)])
     def test_are_removed_after_the_delete_horizon(self, later, left):
@@ -236,14 +239,14 @@ class TestTransactions:
         """Return the offsets of the records a and of the markers after a round."""
         roll(tried)
         clean(tried, wall_ms)
-        markers = [batch.base_offset for batch, _ in tried.log.batches(0) if batch.is_control]
+        markers = [batch.base_offset for batch, _ in tried.log.reader.batches(0) if batch.is_control]
         return [offset for offset, key in kept(tried) if key == b"a"], markers
 
     def test_marker_stays_for_some_time_after_the_records(self):
         tried = self.log(*[ControlType.COMMIT] * 3)
         assert self.clean(tried, 2000) == ([4], [1, 3, 5])
         assert self.clean(tried, 3000) == ([4], [1, 3, 5])
-        assert tried.log.batch_at(1).delete_horizon_ms == 3000 + HOUR
+        assert tried.log.reader.batch_at(1).delete_horizon_ms == 3000 + HOUR
         assert self.clean(tried, 3000 + HOUR - 1) == ([4], [1, 3, 5])
         assert self.clean(tried, 3000 + HOUR) == ([4], [5])
 
@@ -271,7 +274,7 @@ class TestTransactions:
             tried.append(keyed(b"filler", b"v" * 5000))
             tried.append(keyed(b"active", b"v" * 5000))
             clean(tried, wall_ms)
-            seen.append([batch.base_offset for batch, _ in tried.log.batches(0) if batch.base_offset < 14])
+            seen.append([batch.base_offset for batch, _ in tried.log.reader.batches(0) if batch.base_offset < 14])
         assert seen == [[1, 3, 4, 5, 7, 8, 9, 10, 11, 12, 13]] * 2 + [[4, 5, 8, 9, 10, 11, 12, 13]]
 
     def test_key_of_an_aborted_record_keeps_its_last_committed_value(self):
@@ -304,7 +307,7 @@ class TestTransactions:
         tried.log.producers.expire(10 * HOUR, HOUR)
         for wall_ms in (2000, 3000, 4000):
             assert self.clean(tried, wall_ms) == ([2], [1])
-        assert tried.log._producers_at(3).last_stable_offset(3) == 3
+        assert tried.log.checkpoints.producers_at(3).last_stable_offset(3) == 3
 
     def test_marker_of_a_removed_producer_is_removed(self):
         tried = self.log(ControlType.ABORT)
@@ -369,7 +372,7 @@ class TestRounds:
         roll(tried)
         clean(tried)
         first, cleaned_to = tried.log.segments[0], tried.cleaned_to()
-        assert tried.log.batch_at(1).record_count == 0
+        assert tried.log.reader.batch_at(1).record_count == 0
         roll(tried)
         clean(tried)
         assert tried.cleaned_to() > cleaned_to
@@ -392,7 +395,7 @@ class TestRounds:
         before = kept(tried)
         clean(tried)
         assert kept(tried) == before
-        assert tried.log.batch_at(20).delete_horizon_ms is None
+        assert tried.log.reader.batch_at(20).delete_horizon_ms is None
         assert not tried.names(".cleaned") + tried.names(".swap")
 
     def test_that_ends_within_a_segment_keeps_its_aborted_records_hidden(self, monkeypatch):
@@ -405,7 +408,9 @@ class TestRounds:
         for wall_ms in (2000, 3000, 4000, 5000):
             clean(tried, wall_ms)
             log = tried.reopen()
-            visible = [one for one, _ in log.batches(0) if not one.is_control and not log.producers.was_aborted(one)]
+            visible = [
+                one for one, _ in log.reader.batches(0) if not one.is_control and not log.producers.was_aborted(one)
+            ]
             assert [batch.base_offset for batch in visible if batch.record_count] == [0, 2, 6, 8, 9]
 
     def test_many_keys_need_several_rounds(self, monkeypatch):
@@ -438,7 +443,7 @@ class TestRounds:
         while tried.compact(at(2000), budget_bytes=1):
             slices += 1
             tried.append(keyed(b"meanwhile %d" % slices))
-            assert tried.log.read(tried.log.end_offset - 1, 1, 10**6, at_least_one=True)
+            assert tried.log.reader.read(tried.log.end_offset - 1, 1, 10**6, at_least_one=True)
             if slices == 30:
                 break
         assert slices > 3
@@ -471,7 +476,7 @@ class TestRounds:
             tried.append(keyed(b"%d" % (number % 3)))
         while not tried.names(".cleaned"):
             assert tried.compact(at(1000), budget_bytes=1)
-        tried.log._rounds._round.close()  # as the garbage collector does
+        tried.log.compaction._round.steps.close()  # as the garbage collector does
         assert tried.names(".cleaned")
 
 
@@ -525,7 +530,7 @@ class TestCrash:
             roll(tried)
             clean(tried, wall_ms)
         assert committed(tried.log) == values | {b"filler": b"v" * 400, b"active": b"v"}
-        markers = [batch for batch, _ in tried.log.batches(0) if batch.is_control]
+        markers = [batch for batch, _ in tried.log.reader.batches(0) if batch.is_control]
         assert len(markers) < 20
 
     def test_full_disk(self):
@@ -560,7 +565,7 @@ def committed(log):
     """The last value of each key for a consumer with the isolation level read_committed."""
     ended = sorted(log.producers.aborted_between(0, log.end_offset), key=lambda one: one.first_offset)
     aborted, values = set(), {}
-    for batch, buffer in log.batches(0):
+    for batch, buffer in log.reader.batches(0):
         while ended and ended[0].first_offset <= batch.last_offset:
             aborted.add(ended.pop(0).producer_id)
         if batch.is_control:

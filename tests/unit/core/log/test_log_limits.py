@@ -3,6 +3,7 @@
 import pytest
 
 from support.storage.logs import TryLog, at, compressed, everything, sealed
+from tautolog.common.steps import finish
 from tautolog.protocol.records.record import Record
 
 LONGEST = 2**63 - 1
@@ -50,7 +51,7 @@ def test_time_index_from_wrong_headers_is_built_again(wrong, pack):
         pair = Record(0, stamp, None, b"a"), Record(0, stamp + 50, None, b"b")
         tried.append(*pair, change=lambda data: pack(with_max(wrong)(data)))
     tried.close()
-    assert tried.reopen().lookup_timestamp(1510) == (1550, 11, 0)
+    assert finish(tried.reopen().reader.searching(1510)) == (1550, 11, 0)
     tried.retain(at(3000))
     assert tried.log.start_offset == 20
 
@@ -71,7 +72,7 @@ def test_search_by_time_skips_known_segments_and_notices_changes():
 
     def check():
         for wanted in (1200, 50, 950, 600, 1200, 900, 1500):
-            found = tried.log.lookup_timestamp(wanted)
+            found = finish(tried.log.reader.searching(wanted))
             assert (found and found.offset) == next((n for n, stamp in enumerate(stamps) if stamp >= wanted), None)
 
     for stamp in stamps:

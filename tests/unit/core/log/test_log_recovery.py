@@ -55,7 +55,10 @@ class TestKilled:
         tried = grown(checkpoint=checkpoint)
         size = tried.log.size_bytes // 10
         tried.reopen()
-        assert (tried.log.unscanned, tried.log.recovery_point) == (scanned * (size + BATCH_COST), checkpoint or 0)
+        assert (tried.log.checkpoints.unscanned, tried.log.checkpoints.recovery_point) == (
+            scanned * (size + BATCH_COST),
+            checkpoint or 0,
+        )
 
     def test_next_sync_covers_data_of_the_old_process(self):
         tried = grown(checkpoint=4, segment_bytes=350)
@@ -84,7 +87,7 @@ class TestClosed:
         tried.disk.fail("read", "*.log", times=-1)
         tried.reopen()
         tried.disk.heal()
-        assert (tried.log.unscanned, tried.log.high_watermark, tried.reports) == (0, 10, [])
+        assert (tried.log.checkpoints.unscanned, tried.log.high_watermark, tried.reports) == (0, 10, [])
         assert state(tried.log) == known
 
 
@@ -332,7 +335,7 @@ class TestCheckpoints:
         tried.disk.fail("sync", "*.log")
         with pytest.raises(SyncFailed):
             tried.checkpoint()
-        assert tried.log.recovery_point == 3
+        assert tried.log.checkpoints.recovery_point == 3
         tried.disk.power_cut()
         assert tried.reopen().end_offset == 3
 
@@ -416,7 +419,7 @@ def test_checkpoint_repairs_the_index_files_after_a_failed_truncation(operation,
     tried = TryLog(segment_bytes=1200, index_interval_bytes=0)
     for number in range(12):
         tried.append(b"v" * 100, timestamp=1000 + number)
-    tried.log.checkpoint()
+    tried.log.checkpoints.begin()
     tried.settle()
     tried.disk.fail(operation, after=after)
     with pytest.raises(StorageError):
@@ -437,6 +440,6 @@ def test_records_get_their_epochs_back_if_a_power_cut_undoes_their_deletion():
     tried.checkpoint()
     path = tried.path(0).rpartition("/")[0] + "/log-checkpoint"
     before = tried.content(path)
-    tried.log.delete_before(4)
+    tried.log.retention.delete_before(4)
     tried.disk.replace(path, before)  # only the new file of the epochs has reached the disk
     assert tried.reopen().epochs.entries == [(1, 0), (2, 2), (3, 3)]

@@ -3,6 +3,7 @@
 import pytest
 
 from support.storage.logs import FOLDER, Seeded, TryLog, at, everything, offsets
+from tautolog.common.steps import finish
 from tautolog.core.runtime.ports import StorageError
 from tautolog.protocol.records.record import Record
 
@@ -49,7 +50,7 @@ class TestByTime:
         tried.disk.append(path, wrong.get(damage, right[:12]))
         tried.reopen()
         assert tried.retain(at(1103)) == 0
-        assert tried.log.lookup_timestamp(1003).offset == 3
+        assert finish(tried.log.reader.searching(1003)).offset == 3
         assert tried.retain(at(1104)) == 1
 
     def test_record_from_the_future_is_reported_once(self):
@@ -76,7 +77,7 @@ class TestByTime:
     def test_next_offset_is_kept_if_all_records_are_deleted(self):
         tried = grown(retention_ms=100)
         assert tried.retain(at(10**6)) == 5
-        assert (tried.log.size_bytes, everything(tried.log), tried.log.max_timestamp()) == (0, [], None)
+        assert (tried.log.size_bytes, everything(tried.log), finish(tried.log.reader.searching(None))) == (0, [], None)
         assert tried.retain(at(10**6)) == 0
         assert tried.disk.size(tried.path(10)) == 0
         for lost in (None, f"{FOLDER}/log-checkpoint", tried.path(10)):
@@ -109,8 +110,8 @@ def test_cleanup_policy_must_contain_delete():
 @pytest.mark.parametrize(("high_watermark", "left"), [(0, 0), (3, 2), (4, 4), (9, 8), (10, 10)])
 def test_records_above_the_high_watermark_are_kept(high_watermark, left):
     tried = grown(retention_ms=1)
-    tried.log.high_watermark = high_watermark
-    tried.log.retain(at(10**6))
+    tried.log.local.high_watermark = high_watermark
+    finish(tried.log.retention.retaining(at(10**6)))
     assert tried.log.start_offset == left
 
 
@@ -128,12 +129,17 @@ class TestCrash:
     @pytest.mark.parametrize("operation", ["append", "replace", "remove"])
     @pytest.mark.parametrize("after", range(6))
     @pytest.mark.parametrize(
-        "act", [lambda log: log.retain(at(1106)), lambda log: log.retain(at(10**6)), lambda log: log.delete_before(5)]
+        "act",
+        [
+            lambda log: finish(log.retention.retaining(at(1106))),
+            lambda log: finish(log.retention.retaining(at(10**6))),
+            lambda log: log.retention.delete_before(5),
+        ],
     )
     def test_during_a_deletion(self, operation, after, act):
         for seed in range(3):
             tried = grown(retention_ms=100)
-            tried.log.high_watermark = 10
+            tried.log.local.high_watermark = 10
             tried.disk.sync_all()
             seen = everything(tried.log)
             tried.disk.fail(operation, after=after)
@@ -184,9 +190,9 @@ class TestDeleteRecords:
         tried = TryLog()
         tried.append(b"a", b"b", b"c", timestamp=5)
         tried.delete_before(1)
-        assert offsets(tried.log.read(1, 100, 10, at_least_one=True)) == [(0, 2)]
-        assert [record.value for record in tried.log.records(tried.log.start_offset)] == [b"b", b"c"]
-        assert tried.log.lookup_timestamp(0).offset == tried.log.max_timestamp().offset == 1
+        assert offsets(tried.log.reader.read(1, 100, 10, at_least_one=True)) == [(0, 2)]
+        assert [record.value for record in tried.log.reader.records(tried.log.start_offset)] == [b"b", b"c"]
+        assert finish(tried.log.reader.searching(0)).offset == finish(tried.log.reader.searching(None)).offset == 1
 
     def test_all_records_of_an_unsynced_log(self):
         """The start offset is durable, but the batches below it are not. The next offset is still the start offset."""
@@ -238,14 +244,14 @@ class TestTruncate:
             assert tried.log.epochs.entries == [(epoch, 3 * epoch) for epoch in range(4) if 3 * epoch < offset]
             known = tried.log.producers.producers.get(7)
             assert (known.last_sequence if known else -1) == offset - 1
-            newest = tried.log.max_timestamp()
+            newest = finish(tried.log.reader.searching(None))
             assert (newest and newest.offset) == (offset - 1 if offset else None)
             assert tried.log.high_watermark <= offset
             if offset < 10:
                 tried.disk.power_cut()
             tried.reopen()
         assert tried.append(b"next", epoch=5).base_offset == offset
-        assert tried.log.lookup_timestamp(1000).offset == 0
+        assert finish(tried.log.reader.searching(1000)).offset == 0
         assert tried.reports == []
 
     def test_removes_whole_batches(self):
@@ -268,11 +274,11 @@ class TestTruncate:
         tried = TryLog()
         tried.fill(6, size=50)
         one = tried.log.size_bytes // 6
-        assert offsets(tried.log.read(0, 2 * one, 10, at_least_one=True)) == [(0, 0), (1, 1)]
+        assert offsets(tried.log.reader.read(0, 2 * one, 10, at_least_one=True)) == [(0, 0), (1, 1)]
         tried.truncate(1)
         for value in (b"x" * 500, b"y"):
             tried.append(value)
-        assert offsets(tried.log.read(2, 1000, 10, at_least_one=True)) == [(2, 2)]
+        assert offsets(tried.log.reader.read(2, 1000, 10, at_least_one=True)) == [(2, 2)]
 
     @pytest.mark.parametrize("operation", ["append", "replace", "remove", "truncate", "read"])
     @pytest.mark.parametrize("after", range(10))
@@ -305,7 +311,7 @@ class TestRestart:
         tried = grown()
         tried.checkpoint()
         called = []
-        tried.log.restart_at(50, lambda: called.append(tried.names(".log")))
+        tried.log.full_truncation.restart_at(50, lambda: called.append(tried.names(".log")))
         assert (tried.log.start_offset, tried.log.end_offset, tried.log.size_bytes) == (50, 50, 0)
         assert (tried.log.epochs.entries, tried.log.producers.producers, called) == ([], {}, [])
         tried.settle()
@@ -322,7 +328,7 @@ class TestRestart:
         tried = grown()
         tried.checkpoint()
         old = everything(tried.log)
-        tried.log.restart_at(50)
+        tried.log.full_truncation.restart_at(50)
         if seed % 2:
             tried.append(b"new")  # behind the old end: it need not wait
         if seed % 4 > 1:
@@ -353,10 +359,10 @@ def test_truncation_removes_index_entries():
 
 def test_deletion_does_not_cancel_a_checkpoint_that_waits_for_its_sync():
     tried = grown()
-    tried.log.high_watermark = 10
-    tried.log.checkpoint()
+    tried.log.local.high_watermark = 10
+    tried.log.checkpoints.begin()
     tried.delete_before(4)
-    assert (tried.log.recovery_point, tried.log.unscanned) == (10, 0)
+    assert (tried.log.checkpoints.recovery_point, tried.log.checkpoints.unscanned) == (10, 0)
     tried.disk.power_cut()
     assert [record.offset for *_, record in everything(tried.reopen())] == [4, 5, 6, 7, 8, 9]
     assert (tried.reports, list(tried.log.producers.producers)) == ([], [7])

@@ -3,6 +3,7 @@
 import pytest
 
 from support.storage.logs import TryLog, appended_at, compressed
+from tautolog.common.steps import finish
 from tautolog.core.log.segments.lookup import TimestampOffset
 from tautolog.protocol.records.record import Record
 
@@ -34,14 +35,14 @@ def tried(request):
     ],
 )  # fmt: skip
 def test_first_record_at_or_after_a_time(tried, timestamp, found):
-    assert tried.log.lookup_timestamp(timestamp) == (found and TimestampOffset(*found))
+    assert finish(tried.log.reader.searching(timestamp)) == (found and TimestampOffset(*found))
     tried.close()
-    assert tried.reopen().lookup_timestamp(timestamp) == (found and TimestampOffset(*found))
+    assert finish(tried.reopen().reader.searching(timestamp)) == (found and TimestampOffset(*found))
 
 
 def test_largest_timestamp_gives_its_first_record(tried):
-    assert tried.log.max_timestamp() == (60, 10, 4)
-    assert tried.reopen().max_timestamp() == (60, 10, 4)
+    assert finish(tried.log.reader.searching(None)) == (60, 10, 4)
+    assert finish(tried.reopen().reader.searching(None)) == (60, 10, 4)
 
 
 @pytest.mark.parametrize(
@@ -50,30 +51,33 @@ def test_largest_timestamp_gives_its_first_record(tried):
 def test_deleted_records_are_not_found(tried, start, found, newest):
     tried.delete_before(start)
     timestamp = 60 if start > 8 else 30
-    result = tried.log.lookup_timestamp(timestamp)
+    result = finish(tried.log.reader.searching(timestamp))
     assert (result and result.offset) == found
-    result = tried.log.max_timestamp()
+    result = finish(tried.log.reader.searching(None))
     assert (result and result.offset) == newest
 
 
 def test_largest_remaining_timestamp_after_a_deletion():
     tried = filled([10, 90, 20, 30], [25])
     tried.delete_before(2)
-    assert tried.log.max_timestamp() == (30, 3, 0)
+    assert finish(tried.log.reader.searching(None)) == (30, 3, 0)
 
 
 def test_nothing_is_found_without_timestamps():
-    assert TryLog().log.lookup_timestamp(0) is None
-    assert TryLog().log.max_timestamp() is None
+    assert finish(TryLog().log.reader.searching(0)) is None
+    assert finish(TryLog().log.reader.searching(None)) is None
     tried = filled([-1, -1])
-    assert (tried.log.lookup_timestamp(0), tried.log.max_timestamp()) == (None, None)
+    assert (finish(tried.log.reader.searching(0)), finish(tried.log.reader.searching(None))) == (None, None)
 
 
 @pytest.mark.parametrize("change", [bytes, compressed])
 def test_append_time(change):
     tried = TryLog()
     tried.append(*stamped(10, 20), change=lambda data: bytearray(change(appended_at(data, 99))))
-    assert (tried.log.lookup_timestamp(15), tried.log.max_timestamp()) == ((99, 0, 0), (99, 0, 0))
+    assert (finish(tried.log.reader.searching(15)), finish(tried.log.reader.searching(None))) == (
+        (99, 0, 0),
+        (99, 0, 0),
+    )
 
 
 def test_batch_with_a_wrong_max_timestamp_is_skipped():
@@ -85,4 +89,4 @@ def test_batch_with_a_wrong_max_timestamp_is_skipped():
     tried = TryLog(segment_bytes=150)
     tried.append(*stamped(10), change=claim)
     tried.append(*stamped(50))
-    assert tried.log.lookup_timestamp(50).offset == 1
+    assert finish(tried.log.reader.searching(50)).offset == 1

@@ -6,13 +6,13 @@ import zlib
 import pytest
 
 from support.sizes import seeds, size
-from support.storage.logs import START, Seeded
+from support.storage.logs import START, Seeded, compact_some
 from tautolog.common.steps import finish
 from tautolog.core.log.checkpoints.manifest import Manifest, Note, read
 from tautolog.core.log.config import LogConfig
 from tautolog.core.log.corruption import aside
-from tautolog.core.log.corruption.integrity import Watch
 from tautolog.core.log.log import Log
+from tautolog.core.log.watch import Watch
 from tautolog.core.runtime.ports import StorageError
 from tautolog.protocol.records.batch import assign, parse
 from tautolog.protocol.records.record import build
@@ -51,7 +51,7 @@ class Node:
         if opens:
             finish(self.log.opening(START, restorable=True))
         self.manifest.write()
-        return self.log.noted
+        return self.log.manifest_entry.note
 
     def append(self, count=1, value=b"value"):
         for _ in range(count):
@@ -67,8 +67,8 @@ class Node:
 
     def note(self):
         """Commit all, and note it after the next sync."""
-        self.log.high_watermark = self.log.end_offset
-        end, shortenings = self.log.end_to_note()
+        self.log.local.high_watermark = self.log.end_offset
+        end, shortenings = self.log.manifest_entry.end_to_note()
 
         def synced():
             self.manifest.note(FOLDER, synced_end=end, shortenings=shortenings)
@@ -241,7 +241,7 @@ def test_crashes_and_truncations_are_never_a_loss(seed, policy):
         except StorageError:  # its old segments are still there
             cutting.clear()
         else:
-            node.log.high_watermark = min(node.log.high_watermark, offset)
+            node.log.local.high_watermark = min(node.log.high_watermark, offset)
 
     for _ in range(size(1500, 10_000)):
         log, step = node.log, chance.below(20)
@@ -257,16 +257,16 @@ def test_crashes_and_truncations_are_never_a_loss(seed, policy):
             continue
         elif step < 12:
             node.append(1 + chance.below(3), bytes(1 + chance.below(200)))
-        elif step < 15 and log.grows:
+        elif step < 15 and log.manifest_entry.grows:
             node.note()
         elif step == 15:
-            log.checkpoint()
+            log.checkpoints.begin()
         elif step == 16:
-            log.compact(START)
+            compact_some(log, START)
         elif step == 17:
             cut(log.truncate, offset)
         elif step == 18 and not chance.below(4):
-            cut(log.restart_at, max(log.start_offset - 3, 0) if chance.below(2) else log.end_offset + 3)
+            cut(log.full_truncation.restart_at, max(log.start_offset - 3, 0) if chance.below(2) else log.end_offset + 3)
 
 
 def test_loss_outlives_each_damaged_line():
@@ -300,7 +300,7 @@ def test_no_log_opens_and_no_note_is_lost_while_the_manifest_cannot_be_read(monk
         node.manifest.write()
         node.sync()
     finish(node.log.opening(START, restorable=True))
-    assert node.log.noted.lost_end == 4
+    assert node.log.manifest_entry.note.lost_end == 4
 
 
 def test_invalid_tail_stays_in_a_file_until_the_log_begins_behind_it():
@@ -308,7 +308,7 @@ def test_invalid_tail_stays_in_a_file_until_the_log_begins_behind_it():
     node.start(kept_data=False)
     node.append(2)
     for start, kept in ((3, TAILS["cut short"]), (4, b"")):
-        node.log.delete_before(start)
+        node.log.retention.delete_before(start)
         node.start()
         assert (node.disk.read(path, 0, 1000) if node.disk.size(path) else b"") == kept
 

@@ -15,7 +15,7 @@ def with_deleted_marker(deleted=3):
     tried.checkpoint()
     tried.append_data(build_end_marker(EndMarker(ControlType.COMMIT, 0), timestamp=1000, **PRODUCER))
     tried.append(b"v", **PRODUCER, base_sequence=1)
-    tried.log.high_watermark = 3
+    tried.log.local.high_watermark = 3
     tried.delete_before(deleted)
     tried.fill(1, size=300)
     assert [segment.base_offset for segment in tried.log.segments] == [0, 3]
@@ -70,7 +70,7 @@ def test_damaged_segment_is_deleted_although_its_producers_are_unknown():
 def test_power_cut_during_a_deletion_reports_no_loss_and_leaves_no_open_transaction(deleted):
     for seed in range(60):
         tried = with_deleted_marker(deleted=0)
-        tried.log.delete_before(deleted)
+        tried.log.retention.delete_before(deleted)
         tried.disk.power_cut(Seeded(seed))
         log = tried.reopen()
         assert [text for level, text in tried.reports if level == "error"] == []
@@ -81,8 +81,8 @@ def test_truncation_keeps_a_transaction_unstable_whose_marker_is_not_committed()
     tried = TryLog()
     tried.append(b"v", **PRODUCER, base_sequence=0, transactional=True)
     tried.append_data(build_end_marker(EndMarker(ControlType.COMMIT, 0), timestamp=1000, **PRODUCER))
-    tried.log.high_watermark = 1
-    tried.log.checkpoint()  # writes a snapshot behind the marker
+    tried.log.local.high_watermark = 1
+    tried.log.checkpoints.begin()  # writes a snapshot behind the marker
     tried.settle()
     tried.append(b"diverges")
     tried.truncate(2)

@@ -31,16 +31,16 @@ def test_logs_with_the_most_data_to_scan_get_checkpoints(monkeypatch):
         batch = parse(data)
         assign(data, batch, log.end_offset, 0)
         log.append(data, [batch], START)
-        log.high_watermark = log.end_offset
+        log.local.high_watermark = log.end_offset
         if number % 10 == 9:
             disk.sync_all()
             actions = waiting.copy()
             waiting.clear()
             for action in actions:
                 action()
-        most = max(most, sum(log.unscanned for log in logs))
+        most = max(most, sum(log.checkpoints.unscanned for log in logs))
     assert limit < most < 5 * limit
-    assert all(log.recovery_point > 50 for log in logs)
+    assert all(log.checkpoints.recovery_point > 50 for log in logs)
 
 
 class Counted:
@@ -48,7 +48,7 @@ class Counted:
 
     unscanned = checkpoints = 0
 
-    def checkpoint(self):
+    def begin(self):
         self.unscanned = 0
         self.checkpoints += 1
 
@@ -80,26 +80,26 @@ def test_logs_with_little_data_get_no_checkpoints_that_cost_more_than_their_scan
 def with_a_checkpoint_that_awaits_its_commit():
     tried = TryLog()
     tried.fill(10)
-    tried.log.high_watermark = 6
-    tried.log.checkpoint()
+    tried.log.local.high_watermark = 6
+    tried.log.checkpoints.begin()
     tried.settle()
-    assert (tried.log.checkpoint_awaits_commit, tried.log.recovery_point) == (True, 0)
+    assert (tried.log.checkpoints.awaits_commit, tried.log.checkpoints.recovery_point) == (True, 0)
     return tried
 
 
 def test_a_checkpoint_is_written_when_its_commit_comes_after_its_sync():
     tried = with_a_checkpoint_that_awaits_its_commit()
     tried.fill(3)
-    tried.log.high_watermark = 9
-    tried.log.checkpoint()
+    tried.log.local.high_watermark = 9
+    tried.log.checkpoints.begin()
     tried.settle()
-    assert tried.log.recovery_point == 0
-    tried.log.high_watermark = 11
-    tried.log.checkpoint()
+    assert tried.log.checkpoints.recovery_point == 0
+    tried.log.local.high_watermark = 11
+    tried.log.checkpoints.begin()
     tried.settle()
-    unscanned = tried.log.unscanned
+    unscanned = tried.log.checkpoints.unscanned
     log = tried.reopen()
-    assert (log.recovery_point, log.end_offset, log.unscanned) == (10, 13, unscanned)
+    assert (log.checkpoints.recovery_point, log.end_offset, log.checkpoints.unscanned) == (10, 13, unscanned)
 
 
 def test_a_truncation_ends_a_checkpoint_that_awaits_its_commit():
@@ -107,9 +107,9 @@ def test_a_truncation_ends_a_checkpoint_that_awaits_its_commit():
     tried.truncate(7)
     tried.fill(5, size=30)
     expected = everything(tried.log)
-    tried.log.high_watermark = 12
-    tried.log.checkpoint()
-    assert tried.log.recovery_point == 0
+    tried.log.local.high_watermark = 12
+    tried.log.checkpoints.begin()
+    assert tried.log.checkpoints.recovery_point == 0
     assert (everything(tried.reopen()), tried.reports) == (expected, [])
 
 
@@ -122,12 +122,14 @@ def test_replicas_under_a_steady_load_get_checkpoints(monkeypatch):
     for number in range(400):
         world.produce(world.leader("orders", 0), "orders", 0, b"%d" % number)
         world.run(1)
-    assert [log.recovery_point > 200 for log in logs] == [True] * 3, [log.recovery_point for log in logs]
+    assert [log.checkpoints.recovery_point > 200 for log in logs] == [True] * 3, [
+        log.checkpoints.recovery_point for log in logs
+    ]
 
 
 def test_a_checkpoint_that_awaits_its_commit_is_charged_only_for_files_that_it_writes():
     log = with_a_checkpoint_that_awaits_its_commit().log
-    assert sum(log.completing_checkpoint()) + sum(log.checkpointing()) < FILE
-    log.high_watermark = 10
-    assert sum(log.completing_checkpoint()) >= FILE
-    assert log.recovery_point == 10
+    assert sum(log.checkpoints.completing()) + sum(log.checkpoints.beginning()) < FILE
+    log.local.high_watermark = 10
+    assert sum(log.checkpoints.completing()) >= FILE
+    assert log.checkpoints.recovery_point == 10

@@ -58,7 +58,7 @@ def test_recovery_in_the_same_process_removes_segments_only_for_a_durable_start(
     tried = TryLog(segment_bytes=100)
     tried.fill(4)
     tried.close()
-    tried.reopen().delete_before(2)
+    tried.reopen().retention.delete_before(2)
     tried.log.abandon()
     Log(tried.disk, FOLDER, tried.config, tried.report, tried.waiting.append).open(tried.now)
     for seed in OUTCOMES:
@@ -72,8 +72,8 @@ def test_records_after_an_unclean_truncation_are_not_committed_by_a_crash(crash_
     tried.fill(1)
     tried.checkpoint()
     tried.fill(3)
-    tried.log.high_watermark = 3
-    tried.log.checkpoint()  # it saves only the high watermark, because the end is not committed
+    tried.log.local.high_watermark = 3
+    tried.log.checkpoints.begin()  # it saves only the high watermark, because the end is not committed
     tried.settle()
     tried.disk.sync_all()
     if crash_in_between:  # the power cut keeps the truncation, and loses the checkpoint
@@ -89,10 +89,10 @@ def test_empty_log_goes_back_only_when_its_old_segments_are_gone():
     tried = TryLog(segment_bytes=100)
     tried.fill(6)
     tried.checkpoint()
-    tried.log.restart_at(9)
+    tried.log.full_truncation.restart_at(9)
     for _ in range(2):
         with suppress(StillThere):
-            tried.log.restart_at(4, lambda: None)
+            tried.log.full_truncation.restart_at(4, lambda: None)
         for seed in OUTCOMES:
             log = after_power_cut(tried, seed).log
             assert (log.start_offset, log.end_offset) in {(0, 6), (9, 9), (4, 4)}
@@ -106,7 +106,7 @@ def test_deleted_record_does_not_return_if_its_empty_log_goes_back():
     tried.checkpoint()
     tried.delete_before(3)
     with suppress(StillThere):
-        tried.log.restart_at(2, lambda: None)
+        tried.log.full_truncation.restart_at(2, lambda: None)
     log = tried.reopen()
     assert log.start_offset == log.end_offset
 

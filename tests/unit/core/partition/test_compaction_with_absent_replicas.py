@@ -30,7 +30,11 @@ def test_tombstone_stays_until_all_replicas_have_it():
             world.run(400)
 
     def values(process):
-        return [record.value for record in process.broker.replicas.get("names", 0).log.records(0) if record.key == b"a"]
+        return [
+            record.value
+            for record in process.broker.replicas.get("names", 0).log.reader.records(0)
+            if record.key == b"a"
+        ]
 
     write((b"a", b"old"))
     absent.kill()

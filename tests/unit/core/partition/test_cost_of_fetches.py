@@ -35,9 +35,9 @@ def test_each_small_batch_of_old_data():
     for _ in range(201):
         broker.produce("orders", batch())
     log = broker.replicas.get("orders", 0).log
-    log.read_checked(0, 1, 201, at_least_one=True)
-    assert calls(lambda: log.read_checked(1, 1 << 20, 201, at_least_one=True)) / 200 < 3
-    assert log.read_end == 201
+    log.reader.read_checked(0, 1, 201, at_least_one=True)
+    assert calls(lambda: log.reader.read_checked(1, 1 << 20, 201, at_least_one=True)) / 200 < 3
+    assert log.reader.read_end == 201
 
 
 def cost_of_a_record(partitions, consumers, *, session):

@@ -17,8 +17,13 @@ def compacted():
     world.try_create(cleaned)
     for offset, key in enumerate(KEYS):
         world.append([(bytes([key]), value_of(offset))])
-    assert world.run(5000, lambda: world.partition.log.cleaned_to >= len(KEYS) - 1)
-    assert [batch.base_offset for batch, _ in world.partition.log.batches(0) if not batch.record_count] == [2, 5, 8, 11]
+    assert world.run(5000, lambda: world.partition.log.local.cleaned_to >= len(KEYS) - 1)
+    assert [batch.base_offset for batch, _ in world.partition.log.reader.batches(0) if not batch.record_count] == [
+        2,
+        5,
+        8,
+        11,
+    ]
     return world
 
 

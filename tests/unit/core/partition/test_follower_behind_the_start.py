@@ -54,7 +54,7 @@ def test_follower_gets_no_gap_when_a_deletion_passes_the_position_in_its_session
     world.create("orders")
     leader_id = world.leader("orders", 0)
     leader, paused = world.processes[leader_id].broker.replicas.get("orders", 0), world.processes[leader_id % 3 + 1]
-    leader.log.config = leader.log.config._replace(segment_bytes=100)
+    leader.log.local.config = leader.log.config._replace(segment_bytes=100)
     world.produce(leader_id, "orders", 0, b"first")
     world.run(1000)
     paused.paused = True

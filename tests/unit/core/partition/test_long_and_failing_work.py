@@ -30,7 +30,7 @@ def test_max_timestamp_is_corrected(wrong, count, pack):
     data = batch(stamps=[NOW + number for number in range(count)])
     data[35:43] = wrong.to_bytes(8, "big", signed=True)
     assert broker.produce("orders", pack(sealed(data))).error_code == 0
-    assert broker.replicas.get("orders", 0).log.batch_at(0).max_timestamp == NOW + count - 1
+    assert broker.replicas.get("orders", 0).log.reader.batch_at(0).max_timestamp == NOW + count - 1
 
 
 @pytest.mark.slow
@@ -55,7 +55,7 @@ def dirty(partitions, count):
 
 
 def records_left(broker):
-    return [len(list(partition.log.records(0))) for partition in broker.replicas.of_topic("names")]
+    return [len(list(partition.log.reader.records(0))) for partition in broker.replicas.of_topic("names")]
 
 
 @pytest.mark.slow
@@ -74,7 +74,7 @@ def test_compaction_has_one_budget_for_all_partitions(monkeypatch):
 
 def test_bug_in_the_cleaner_sets_one_partition_aside(monkeypatch, contained):
     broker = dirty(2, 10)
-    monkeypatch.setattr(broker.replicas.get("names", 0).log, "cleaning", Mock(side_effect=ZeroDivisionError))
+    monkeypatch.setattr(broker.replicas.get("names", 0).log.compaction, "cleaning", Mock(side_effect=ZeroDivisionError))
     broker.wait(5000)
     assert type(contained.pop()) is ZeroDivisionError
     assert broker.replicas.failures == {("names", 0): {"compaction"}}

@@ -30,7 +30,7 @@ def fetch(broker, offset, index=0):
 
 
 def keeping(broker):
-    return [index for index in range(3) if broker.replicas.get("orders", index).log.ahead is not None]
+    return [index for index in range(3) if broker.replicas.get("orders", index).log.reader.ahead is not None]
 
 
 def test_next_fetch_needs_no_read(broker):
@@ -78,15 +78,17 @@ def test_deleted_records_are_not_read(broker):
 def test_read_with_other_limits_gets_its_own_result(kept_to, max_bytes, end_offset, expected):
     tried = TryLog()
     tried.fill(6)
-    tried.log.read_ahead(2, 10_000, kept_to)
-    assert [first for first, _ in offsets(tried.log.read(2, max_bytes, end_offset, at_least_one=True))] == expected
+    tried.log.reader.read_ahead(2, 10_000, kept_to)
+    assert [
+        first for first, _ in offsets(tried.log.reader.read(2, max_bytes, end_offset, at_least_one=True))
+    ] == expected
 
 
 def test_truncated_records_are_not_served():
     tried = TryLog()
     tried.append(b"kept")
     tried.append(b"removed")
-    tried.log.read_ahead(1, 10_000, 2)
+    tried.log.reader.read_ahead(1, 10_000, 2)
     tried.truncate(1)
     tried.append(b"written later")
-    assert b"written later" in bytes(tried.log.read(1, 10_000, 2, at_least_one=True))
+    assert b"written later" in bytes(tried.log.reader.read(1, 10_000, 2, at_least_one=True))

@@ -58,8 +58,8 @@ def test_restart_uses_the_new_leader_epoch():
     topic.partitions[0].leader_epoch = 1
     partition = restarted(broker, topic).replicas.get("orders", 0)
     assert partition.leader_epoch == 1
-    assert partition.log.end_offset_for_epoch(0) == (0, 3)
-    assert partition.log.end_offset_for_epoch(1) == (1, 3)
+    assert partition.log.local.end_offset_for_epoch(0) == (0, 3)
+    assert partition.log.local.end_offset_for_epoch(1) == (1, 3)
 
 
 def test_changed_config_applies_to_the_next_append():
@@ -308,7 +308,11 @@ class TestMaintenance:
         for index in (0, 1):
             broker.produce("orders", batch(size=100), index=index)
         broker.wait(61_000)
-        assert [partition.log.recovery_point for partition in broker.replicas.of_topic("orders")] == [1, 1, 0]
+        assert [partition.log.checkpoints.recovery_point for partition in broker.replicas.of_topic("orders")] == [
+            1,
+            1,
+            0,
+        ]
 
     def test_maintenance_continues_after_disk_errors(self, monkeypatch):
         broker = SmallBroker(settings={"log.cleaner.backoff.ms": "1000"})
@@ -342,7 +346,7 @@ class TestMaintenance:
         broker.storage.sync_all()
         broker.storage.power_cut()
         partition = restarted(broker, topic).replicas.get("orders", 0)
-        assert (partition.log.unscanned, partition.high_watermark) == (0, 3)
+        assert (partition.log.checkpoints.unscanned, partition.high_watermark) == (0, 3)
 
 
 def test_offsets_of_lost_unsynced_records_are_used_again():
@@ -357,7 +361,7 @@ def test_offsets_of_lost_unsynced_records_are_used_again():
     again = restarted(broker, topic)
     base = again.produce("orders", batch()).base_offset
     assert base in {2, 4}
-    assert again.replicas.get("orders", 0).log.end_offset_for_epoch(0) == (0, base)
+    assert again.replicas.get("orders", 0).log.local.end_offset_for_epoch(0) == (0, base)
 
 
 def test_wall_clock_may_go_back():

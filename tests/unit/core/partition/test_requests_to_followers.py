@@ -78,7 +78,7 @@ def test_new_leader_lists_no_end_offset_before_its_high_watermark_is_known(versi
     )  # the followers have not heard that the record is committed
     others = [process for process in world.processes.values() if process.node_id != leader]
     for process in others:
-        process.broker.replicas.get("orders", 0).log.high_watermark = 0
+        process.broker.replicas.get("orders", 0).log.local.high_watermark = 0
     world.processes[leader].kill()
     assert world.run(1000, lambda: world.leader("orders", 0) not in {leader, -1})
     new = world.leader("orders", 0)

@@ -90,13 +90,13 @@ class TestCut:
             world.disk.power_cut(Seeded(seed))
             again = SmallBroker(world.disk, topics=[world.topic])
             again.wait(10)
-            kept = [one.base_offset for one, _ in again.replicas.get("orders", 0).log.batches(0)]
+            kept = [one.base_offset for one, _ in again.replicas.get("orders", 0).log.reader.batches(0)]
             assert {*kept, *aside_offsets(world.disk, again.replicas.aside.entries.values())} == set(range(12)), seed
 
     def test_log_begins_again_if_the_cleaner_has_read_the_records(self):
         world = Cutting()
         world.broker.controller.change("orders", cleanup_policy="compact")
-        world.partition.log.checkpoint()
+        world.partition.log.checkpoints.begin()
         world.finish()
         world.cut(6)
         world.finish()

@@ -76,7 +76,7 @@ def test_dead_letters_have_copies_of_remote_records():
         assert acquired
     assert member.answer((0, 9, AcknowledgeType.REJECT)) == 0
     world.run(20_000)
-    letters = world.broker.replicas.get("dlq.events", 0).log.records(0)
+    letters = world.broker.replicas.get("dlq.events", 0).log.reader.records(0)
     assert [letter.value for letter in letters] == [value_of(number) for number in range(10)]
 
 
@@ -99,7 +99,7 @@ def test_members_pass_the_empty_batches_of_a_topic_that_was_compacted():
     world.try_create({"cleanup.policy": "compact", "internal.segment.bytes": "1024", "min.cleanable.dirty.ratio": "0"})
     for offset, key in enumerate(b"abzzzzzzzzzze"):
         world.append([(bytes([key]), value_of(offset))])
-    assert world.run(5000, lambda: world.partition.log.cleaned_to == 12)
+    assert world.run(5000, lambda: world.partition.log.local.cleaned_to == 12)
     assert world.alter(TIERED | {"cleanup.policy": "delete"})[0] == 0
     member = member_of(world.claimed().only_remote(12), {"share.auto.offset.reset": "earliest"})
     assert [offset for offset, _, _ in take_all(member)] == [0, 1, 11, 12]

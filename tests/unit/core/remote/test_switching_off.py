@@ -51,7 +51,7 @@ def test_follower_cannot_make_its_leader_give_up_records_from_after_the_switch()
     world.run(300)
     world.write(9)
     follower = follower_of(world)
-    world.processes[follower.node_id].step(lambda _now: follower.log.delete_before(10))
+    world.processes[follower.node_id].step(lambda _now: follower.log.retention.delete_before(10))
     world.write(1)
     world.run(1000)
     assert world.partition.log_start_offset == 4

@@ -61,7 +61,7 @@ def test_new_leader_uploads_the_rest_of_its_own_segment():
     old = world.processes[world.leader(TOPIC, 0)]
     for one in world.replicas:
         if not one.leads:
-            one.log.roll(old.instant())
+            one.log.local.roll(old.instant())
     world.write(4)
     world.uploaded(3)
     old.kill()
@@ -242,7 +242,7 @@ def test_deletion_does_not_read_the_segments_for_their_producers(monkeypatch):
     world = TieredCluster(3).create_tiered({"local.retention.bytes": "1"})
     in_transaction(world, 7)
     end(world, 7, ControlType.COMMIT)
-    monkeypatch.delattr("tautolog.core.log.log.replay_producers")
+    monkeypatch.delattr("tautolog.core.log.checkpoints.writer.replay_producers")
     world.write(9)
     world.uploaded(9)
     assert world.run(2000, lambda: all(one.log.start_offset >= 9 for one in world.replicas))

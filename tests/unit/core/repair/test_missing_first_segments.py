@@ -32,7 +32,7 @@ def test_replica_without_a_checkpoint_keeps_its_start(files, start):
     world.fill()
     world.run(600)
     for node_id in world.processes:
-        world.act(node_id, lambda _, node_id=node_id: world.log(node_id).delete_before(start))
+        world.act(node_id, lambda _, node_id=node_id: world.log(node_id).retention.delete_before(start))
     world.run(600)
     victim, intact = world.first, world.stored(world.first)
     restart_without_first_segment(world, victim, **files)

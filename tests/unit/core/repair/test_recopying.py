@@ -6,6 +6,7 @@ import pytest
 
 from support.clusters.damaged_cluster import DamagedCluster
 from support.sizes import seeds
+from support.storage.logs import compact_some
 from tautolog.core.repair.copies import RepairSource
 from tautolog.core.repair.repairs import Repairs
 from tautolog.protocol.records.control import ControlType, EndMarker
@@ -26,16 +27,16 @@ def clean(world, node_id):
     world.run(520)
     world.roll(node_id)
     for _ in range(2):
-        world.act(node_id, lambda broker: world.log(node_id).compact(broker.now))
-        while world.log(node_id).cleaner_waits:
+        world.act(node_id, lambda broker: compact_some(world.log(node_id), broker.now))
+        while world.log(node_id).compaction.awaits_sync:
             world.run(5)
-            world.act(node_id, lambda broker: world.log(node_id).compact(broker.now))
+            world.act(node_id, lambda broker: compact_some(world.log(node_id), broker.now))
 
 
 def table(world, node_id):
     """What a consumer of committed records builds. Each transaction in the log must have its marker."""
     log, values, unmarked = world.log(node_id), {}, set()
-    for batch, chunk in log.batches(0):
+    for batch, chunk in log.reader.batches(0):
         if batch.is_control:
             unmarked.discard(batch.producer_id)
             continue
@@ -57,7 +58,7 @@ def destroy(world, node_id, offset):
 
 
 def repaired(world, node_id):
-    return world.run(5000, lambda: not world.problems(node_id) and not world.log(node_id).repairing)
+    return world.run(5000, lambda: not world.problems(node_id) and not world.log(node_id).repair.in_progress)
 
 
 def test_damaged_tombstone_that_the_other_replica_has_removed():
@@ -67,7 +68,7 @@ def test_damaged_tombstone_that_the_other_replica_has_removed():
     tombstone = world.write((b"a", None))
     for _ in range(3):
         clean(world, world.second)
-    assert next(world.log(world.second).records(1 + 1)).offset > tombstone
+    assert next(world.log(world.second).reader.records(1 + 1)).offset > tombstone
     destroy(world, world.first, tombstone)
     assert repaired(world, world.first)
     assert table(world, world.first) == {b"b": b"stays"}
@@ -107,10 +108,10 @@ def test_batch_with_another_delete_horizon_is_not_written_in_place():
     world.write((b"a", None), (b"b", b"stays"))
     clean(world, world.first)
     clean(world, world.second)
-    world.act(world.first, lambda _: world.log(world.first).clean_again_from(0))
+    world.act(world.first, lambda _: world.log(world.first).compaction.clean_again_from(0))
     destroy(world, world.first, 0)
     assert repaired(world, world.first)
-    assert not world.log(world.first).overwritten
+    assert not world.log(world.first).repair.overwritten_bytes
     assert table(world, world.first) == {b"b": b"stays"}
 
 
@@ -120,9 +121,9 @@ def test_cleaner_finds_damage_and_continues_after_the_repair():
         world.write((b"a", value))
     world.flip(world.first, 0, 5)  # with its higher offset, the first value would replace the others
     world.roll(world.first)
-    assert world.run(9000, lambda: world.log(world.first).cleaned_to == 3)
+    assert world.run(9000, lambda: world.log(world.first).local.cleaned_to == 3)
     assert world.said("a log is repaired")
-    assert [record.value for record in world.log(world.first).records(0)] == [b"3"]
+    assert [record.value for record in world.log(world.first).reader.records(0)] == [b"3"]
 
 
 def transaction(world, producer_id, pairs, end):
@@ -150,7 +151,7 @@ def test_committed_records_stay_if_their_marker_is_damaged_too():
     act(lambda partition, now: partition.end_transaction(1, 0, marker, now, new_epoch=False, without=frozenset()))
     world.write((b"a", b"new"))
     log = world.log(world.first)
-    log.config = log.config._replace(segment_bytes=100)  # so that the cleaner does not join the segments
+    log.local.config = log.config._replace(segment_bytes=100)  # so that the cleaner does not join the segments
     clean(world, world.first)
     places = {offset: world.place(world.first, offset) for offset in (0, 2)}
     for path, position, size in places.values():
@@ -174,7 +175,7 @@ def test_batch_is_not_replaced_by_an_equal_one_in_the_gap_before_it():
     world.act(world.first, lambda _: world.log(world.first).integrity.suspect(1))
     assert world.run(100, lambda: world.problems(world.first))
     assert repaired(world, world.first)
-    assert 1 in [record.offset for record in world.log(world.first).records(0)]
+    assert 1 in [record.offset for record in world.log(world.first).reader.records(0)]
 
 
 @pytest.mark.parametrize("seed", seeds(1, 20))
@@ -199,7 +200,7 @@ def test_random_histories_keep_their_values(seed):
     process = world.processes[victim]
     world.restart(victim)  # for a checkpoint: a start cuts the log at damage behind the recovery point
     world.run(1000)
-    destroy(world, victim, rng.choice([batch.base_offset for batch, _ in world.log(victim).batches(0)]))
+    destroy(world, victim, rng.choice([batch.base_offset for batch, _ in world.log(victim).reader.batches(0)]))
     if seed % 2:
         world.run(rng.randrange(10, 60))
         world.restart(victim, cleanly=False)
@@ -244,7 +245,9 @@ def test_second_damage_after_a_new_copy():
     world.roll(world.first)
     world.write((b"b", None), (b"c", None))
     for node_id in world.processes:
-        world.log(node_id).config = world.log(node_id).config._replace(segment_bytes=100)  # no segments are joined
+        world.log(node_id).local.config = world.log(node_id).config._replace(
+            segment_bytes=100
+        )  # no segments are joined
     for _ in range(3):
         clean(world, world.first)
     for offset in (3, 0):
@@ -267,7 +270,7 @@ def test_tombstone_counts_although_its_transaction_is_left_out():
     for _ in range(6):
         transaction(world, 1, [(b"d", b"3")], ControlType.COMMIT)
         clean(world, world.first)
-    assert world.log(world.first).batch_at(4).base_offset > 5
+    assert world.log(world.first).reader.batch_at(4).base_offset > 5
     destroy(world, world.first, 2)
     assert repaired(world, world.first)
     assert table(world, world.first) == {b"b": b"stays", b"c": b"stays", b"d": b"3"}

@@ -3,6 +3,7 @@
 import pytest
 
 from support.clusters.damaged_cluster import DamagedCluster
+from tautolog.common.steps import finish
 from tautolog.core.metadata.names import OFFSETS_TOPIC
 from tautolog.core.runtime.ports import StorageError
 from tautolog.protocol.errors import ErrorCode
@@ -47,7 +48,7 @@ def test_each_field_of_a_batch_is_repaired_and_never_served(offset):
 
 def test_recent_data_is_checked_when_it_has_become_old():
     world, intact = filled(replica_fetch_wait_max_ms=9000, controller_quorum_fetch_timeout_ms=9000)
-    assert world.log(world.first).unchecked_from == 16
+    assert world.log(world.first).recent.unchecked_from == 16
     world.flip(world.first, 18)
     world.run(60_000)
     assert world.fetch(16) == (0, [16, 17])
@@ -143,7 +144,7 @@ def test_first_segment_that_is_missing_is_repaired_and_the_others_keep_theirs(st
     world, _ = filled()
     victim = world.first
     for node_id in (victim, world.second, world.third):
-        world.log(node_id).delete_before(start)
+        world.log(node_id).retention.delete_before(start)
     world.run(100)
     served = world.fetch(start)
     disk, (path, _, _) = world.processes[victim].disk, world.place(victim, start)
@@ -221,7 +222,7 @@ def test_power_cut_during_a_repair(seed):
     world, intact = filled(seed=seed, **SCRUB)
     victim = world.processes[world.second]
     world.flip(world.second, 10)
-    assert world.run(1000, lambda: world.log(world.second).overwritten)
+    assert world.run(1000, lambda: world.log(world.second).repair.overwritten_bytes)
     victim.power_off()
     victim.start()
     assert world.run(9000, lambda: victim.ready and world.stored(world.second) == intact)
@@ -233,7 +234,7 @@ def test_sector_that_cannot_be_read_is_written_again():
     path, _, _ = world.place(world.first, 2)
     disk.fail("read", path, times=10**6)
     assert world.fetch(2) == REFUSED
-    assert world.run(100, lambda: world.log(world.first).overwritten)
+    assert world.run(100, lambda: world.log(world.first).repair.overwritten_bytes)
     assert "cannot be read" in world.problems(world.first)[0]
     disk.heal()
     assert world.run(1000, lambda: not world.problems(world.first))
@@ -262,9 +263,9 @@ def test_search_by_time_does_not_pass_damage():
     world.flip(1, 2)
     world.fetch(2)
     world.run(10)
-    assert world.log(1).lookup_timestamp(0).offset == 0
+    assert finish(world.log(1).reader.searching(0)).offset == 0
     with pytest.raises(StorageError, match="damaged"):
-        world.log(1).max_timestamp()
+        finish(world.log(1).reader.searching(None))
 
 
 def test_start_keeps_synced_damage_although_it_must_scan_the_segment():
@@ -311,7 +312,7 @@ def test_repair_of_a_killed_process_becomes_durable():
     disk.spoil(path, position + 100, b"?", 2)
     (spoiled,) = disk.unrepaired
     world.act(world.second, lambda _: world.log(world.second).integrity.suspect(2))
-    assert world.run(1000, lambda: world.log(world.second).overwritten)
+    assert world.run(1000, lambda: world.log(world.second).repair.overwritten_bytes)
     assert spoiled.unrepaired
     world.restart(world.second, cleanly=False)
     assert world.run(1000, lambda: not spoiled.unrepaired)
@@ -334,7 +335,7 @@ def test_repair_that_a_power_cut_tears_is_known_as_damage_and_done_again(byte):
     original = disk.durable_read(path, position, size)
     disk.spoil(path, position + byte, b"?", 2)
     disk.system.short_every = 2  # so a system call writes only a part of the batch
-    assert world.run(1000, lambda: world.log(world.second).overwritten)
+    assert world.run(1000, lambda: world.log(world.second).repair.overwritten_bytes)
     process.kill()
     disk.power_cut(ZeroedSectors())
     assert disk.files()[path][position : position + size] == bytes(size)

@@ -36,7 +36,7 @@ def member_with_records(topic_configs, **settings):
 
 
 def letters(world):
-    return b"".join(record.value for record in world.broker.replicas.get(TOPIC, 0).log.records(0))
+    return b"".join(record.value for record in world.broker.replicas.get(TOPIC, 0).log.reader.records(0))
 
 
 def wait(world, milliseconds):
@@ -136,7 +136,7 @@ def test_unreadable_records_get_dead_letters_without_a_copy(monkeypatch):
     world, member = member_with_records(ENABLED)
     monkeypatch.setattr(dead_letters, "batch_records", only_the_first)
     member.answer((0, 4, AcknowledgeType.REJECT))
-    written = world.broker.replicas.get(TOPIC, 0).log.records(0)
+    written = world.broker.replicas.get(TOPIC, 0).log.reader.records(0)
     assert [record.value for record in written] == [b"a", None, None, b"d", None]
 
 

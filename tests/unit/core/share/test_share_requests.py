@@ -171,7 +171,7 @@ def test_state_of_a_deleted_topic_is_removed(shares):
     ShareMember(shares, "m1").fetch()
     shares.world.controller.delete_topic("orders")
     partition = shares.world.broker.replicas.get(SHARE_STATE_TOPIC, 0)
-    last = list(partition.log.records(0))[-1]
+    last = list(partition.log.reader.records(0))[-1]
     assert decode_key(last.key) == Key("workers", shares.topic_id, 0)
     assert last.value is None
 

@@ -29,11 +29,11 @@ WORTH_A_CHECKPOINT: Final = 512 << 10
 
 
 class Recoverable(Protocol):
-    """A log. `unscanned` is the data that its recovery would have to scan."""
+    """The `Checkpoints` of a log. `unscanned` is the data that its recovery would have to scan."""
 
     unscanned: int
 
-    def checkpoint(self) -> None:
+    def begin(self) -> None:
         """Begin a checkpoint, which reduces `unscanned`."""
 
 
@@ -64,4 +64,4 @@ class RecoveryWork:
 
     def _reduce(self) -> None:
         for log in self.most_unscanned():
-            log.checkpoint()
+            log.begin()

@@ -14,37 +14,31 @@ Tombstones and markers also stay while any replica is not in sync, for however l
 the transaction. If it missed their end, it would bring a deleted key back as the leader, or commit an aborted transaction with the next one.
 A follower removes only those that its leader has removed, so that its own clock decides nothing.
 
-A round is a generator that yields the cost of each part of its work, so that the broker can answer requests in between. It
-can stop at any time without loss. It writes a group of segments into one `.log.cleaned` file. When this file is
-complete and durable, and the checkpoint has announced it (`listing`), it is renamed to `.log.swap`. From then on it replaces the group: in this
-round, or in `finish_swaps` when the log is opened again.
+The cleaner writes each group of small segments into one `.log.cleaned` file, which then replaces the group (`swap.py`). So it can stop
+at any point without loss.
 """
 
 from __future__ import annotations
 
-from collections.abc import Callable, Generator, Iterator
+from collections.abc import Iterator
 from functools import partial
-from typing import Final, TypeAlias
+from typing import Final
 
-from tautolog.common.steps import ENTRY, FILE, RECORD, SPAN, Steps, bytes_cost, removal_cost
+from tautolog.common.steps import ENTRY, FILE, RECORD, SPAN, Steps, bytes_cost
 from tautolog.core.log.compaction.rewriting import cleaned_batch, emptied, with_horizon
-from tautolog.core.log.config import LogConfig
-from tautolog.core.log.producers.states import ProducerStates
-from tautolog.core.log.segments.scan import scan
+from tautolog.core.log.compaction.rounds import Round, Stopped
+from tautolog.core.log.compaction.swap import Swaps
+from tautolog.core.log.corruption.integrity import Integrity
+from tautolog.core.log.segments.local import LocalLog
+from tautolog.core.log.segments.scan import PIECE
 from tautolog.core.log.segments.segment import (
-    INDEX,
-    LOG,
+    CLEANED,
     MAX_RELATIVE_OFFSET,
-    TIMEINDEX,
     Found,
-    Report,
     Segment,
-    file_name,
-    offsets_of,
 )
 from tautolog.core.runtime.disk_reads import DiskIterator
-from tautolog.core.runtime.limits import SHIPPED, NodeLimits
-from tautolog.core.runtime.ports import Storage, StorageError
+from tautolog.core.runtime.limits import SHIPPED
 from tautolog.protocol.messages._base import Buffer
 from tautolog.protocol.records.batch import HEADER_SIZE, MAX_TIMESTAMP, Batch, parse
 from tautolog.protocol.records.codecs import Codec, packing, unpacked
@@ -52,124 +46,48 @@ from tautolog.protocol.records.errors import RecordsError
 from tautolog.protocol.records.record import Span, spans
 from tautolog.protocol.records.timestamps import mend
 
-CLEANED: Final = ".log.cleaned"
-SWAP: Final = ".log.swap"
 MAX_KEY_BYTES: Final = 128 << 20
 """The size of all keys in one round. The next round processes the others."""
 
 _UNREADABLE: Final = SHIPPED.slice_cost
 """The cost of a batch that cannot be read. Its decompression may have failed only at the limit."""
 
-WAIT: Final = -1
-
-Round: TypeAlias = Generator[int, None, None]
-"""The steps of a round. Each one yields its cost (see `slices`), or `WAIT`.
-
-After `WAIT` the round continues when all data that was written before is durable.
-"""
-
-
-class Stopped(BaseException):
-    """Ends a round at the point where it has paused."""
-
-
-def finish_swaps(storage: Storage, folder: str, names: list[str]) -> list[str]:
-    """Complete or undo interrupted changes, and return the names of the remaining files. This may wait for the disk."""
-    if not any(name.endswith((CLEANED, SWAP)) for name in names):
-        return names
-    for name in names:
-        if name.endswith(CLEANED):
-            storage.remove(f"{folder}/{name}")
-    for base_offset in offsets_of(names, SWAP):
-        swap = file_name(folder, base_offset, SWAP)
-        storage.mark_dirty(swap)
-        end = base_offset
-        try:
-            for _, batch, _ in scan(storage, swap, 0, storage.size(swap), verify=False):
-                end = batch.next_offset
-        except RecordsError as error:
-            raise StorageError(f"{swap} is damaged: {error}") from None
-        covered = _covered(storage, folder, base_offset, end)
-        # The indexes are built later.
-        for cost in replace_segments(storage, folder, base_offset, covered, lambda: None):
-            if cost == WAIT:
-                storage.sync_all()
-    storage.sync_all()
-    return storage.list(folder)
-
-
-def _covered(storage: Storage, folder: str, base_offset: int, end_offset: int) -> list[int]:
-    """Return the segments on the disk that a rewritten file replaces, except the first one."""
-    return [base for base in offsets_of(storage.list(folder), LOG) if base_offset < base < end_offset]
-
-
-def replace_segments(
-    storage: Storage, folder: str, base_offset: int, covered: list[int], write_indexes: Callable[[], None]
-) -> Round:
-    """Replace the segment at `base_offset` and the `covered` ones after it by a rewritten file. It can be repeated after a crash."""
-    yield WAIT  # the new file must be durable before an old one is deleted
-    for base in reversed(covered):
-        yield 2 * FILE + removal_cost(storage.size(file_name(folder, base, LOG)))
-        for suffix in (INDEX, TIMEINDEX, LOG):
-            storage.remove(file_name(folder, base, suffix))
-    for suffix in (INDEX, TIMEINDEX):
-        storage.remove(file_name(folder, base_offset, suffix))
-    write_indexes()
-    yield WAIT  # the deletions must be durable before the new file gets its final name
-    storage.rename(file_name(folder, base_offset, SWAP), file_name(folder, base_offset, LOG))
-
 
 class Cleaner:
-    """One round for the `chosen` segments of a log. `producers` are the states at the end of the log.
+    """One pass over the `chosen` segments, which are the first ones of the log.
 
-    `known_to` is the offset of the oldest snapshot of these states. It must show the end of each transaction whose marker is removed.
-    Tombstones and markers from `purge_to` on stay, and so do those whose time ends after `expiry_ms`.
-    `batches` reads a segment from an offset on, and raises at damage.
-
-    `swap(old, new, end_offset)` lets a rewritten segment replace others. At the end, `cleaned_to` is
-    the new first dirty offset, and `without_records` has the offsets of the markers whose transactions have no batch. `purged_to`
-    is the offset of the first tombstone or marker that waits for its time.
+    Tombstones and markers stay if they are at or above `purge_to`, or if their delete horizon is after `expiry_ms`.
     """
 
     def __init__(
         self,
-        storage: Storage,
-        report: Report,
+        local: LocalLog,
+        integrity: Integrity,
+        swaps: Swaps,
         chosen: list[Segment],
-        config: LogConfig,
-        *,
-        cleaned_to: int,
-        end_offset: int,
         now_ms: int,
         expiry_ms: int,
         purge_to: int,
-        producers: ProducerStates,
-        known_to: int,
-        swap: Callable[[list[Segment], Segment, int], Round],
-        batches: Callable[[Segment, int], DiskIterator[Found]],
-        limits: NodeLimits,
     ) -> None:
-        self._limits = limits
-        self.cleaned_to = cleaned_to
-        self._storage = storage
-        self._report = report
-        self._chosen = chosen
-        self._config = config
-        self._ends = [*(segment.base_offset for segment in chosen[1:]), end_offset]
-        self._expiry_ms = expiry_ms
-        self._purge_to = purge_to
-        self.purged_to = end_offset
-        self._horizon_ms = min(now_ms + config.delete_retention_ms, MAX_TIMESTAMP)
-        self._producers = producers
-        self._known_to = known_to
-        self._batches = batches
-        self._swap = swap
+        self._local, self._integrity, self._swaps = local, integrity, swaps
+        self._config, self._producers = local.config, local.producers
+        self._chosen, self._ends = chosen, local.base_offsets[1 : len(chosen) + 1]
+        self._expiry_ms, self._purge_to = expiry_ms, purge_to
+        self._horizon_ms = min(now_ms + local.config.delete_retention_ms, MAX_TIMESTAMP)
+        self._oldest_snapshot = min(local.snapshots.offsets, default=0)
+        """Markers from this offset on stay, because a replay from that snapshot needs them to end their transactions."""
+        self.cleaned_to = max(local.cleaned_to, local.start_offset)
+        """The first dirty offset. It moves at the end of `run`."""
+        self.purged_to = self._ends[-1]
+        """The offset of the first tombstone or marker that still waits for its removal."""
         self.without_records: set[int] = set()
+        """The offsets of the markers whose transactions have no batch left."""
         self._in_transaction: set[int] = set()
         """The producers whose current transaction has batches, at this point of the log."""
         self._map: dict[bytes, int] = {}
+        """The offset map: the last offset of each key between `cleaned_to` and `_mapped_to`."""
         self._key_bytes = 0
-        self._mapped_to = cleaned_to
+        self._mapped_to = self.cleaned_to
 
     def run(self) -> Round:
         """Run the round. Raises `StorageError` and `RecordsError`; the log is valid after each error."""
@@ -179,14 +97,20 @@ class Cleaner:
                 yield from self._rewrite(group, end_offset)
             except (Exception, Stopped):
                 # Not in `finally`: the garbage collector would run that for a simulated process that has crashed, at any later time.
-                self._storage.remove(group[0].path(CLEANED))
+                self._local.storage.remove(group[0].path(CLEANED))
                 raise
-            self._storage.remove(group[0].path(CLEANED))
+            self._local.storage.remove(group[0].path(CLEANED))
         self.cleaned_to = self._mapped_to
         while self._map:  # freeing a million keys at once would be a long step
             for _ in range(min(len(self._map), 1000)):
                 self._map.popitem()
             yield 100 * ENTRY
+
+    def _batches(self, segment: Segment, offset: int) -> DiskIterator[Found]:
+        """Corruption raises an error, unless it is below the start of the log. Then the new file simply leaves it out."""
+        ends = (damage.end.offset for damage in self._integrity.damages)
+        offset = max([offset, *(end for end in ends if end <= self._local.start_offset)])
+        return DiskIterator(self._local.storage, partial(self._integrity.batches, segment, offset, PIECE))
 
     def _map_keys(self) -> Round:
         dirty_from = self.cleaned_to
@@ -213,7 +137,7 @@ class Cleaner:
         """Add the keys of a batch while there is room, and return the offset after them. A damaged batch adds none."""
         buffer, batch = yield from _opened(chunk, batch)
         keys: dict[bytes, int] = {}
-        mapped_to, room = batch.next_offset, self._limits.cleaner_keys - len(self._map)
+        mapped_to, room = batch.next_offset, self._local.limits.cleaner_keys - len(self._map)
         for span in spans(buffer, batch):
             offset = batch.base_offset + span.offset_delta
             if span.key_end >= 0 and offset >= dirty_from:
@@ -297,20 +221,14 @@ class Cleaner:
         self.without_records.add(batch.base_offset)
         if horizon is None:
             return with_horizon(chunk, batch, self._horizon_ms), True
-        is_known = batch.base_offset < self._known_to and not self._producers.was_aborted(batch)
+        is_known = batch.base_offset < self._oldest_snapshot and not self._producers.was_aborted(batch)
         removable = self._has_passed(batch) and is_known and not self._producers.is_last(batch)
         return (None, True) if removable else (whole, False)
 
     def _rewrite(self, group: list[Segment], end_offset: int) -> Round:
-        storage, path = self._storage, group[0].path(CLEANED)
-        target = Segment(
-            storage,
-            self._report,
-            group[0].folder,
-            group[0].base_offset,
-            interval=self._config.index_interval_bytes,
-            now_ms=max(segment.modified_ms for segment in group),
-        )
+        storage, path = self._local.storage, group[0].path(CLEANED)
+        target = self._local.new_segment(group[0].base_offset, max(segment.modified_ms for segment in group))
+        target.interval = self._config.index_interval_bytes  # a round keeps the configs with which it began
         storage.remove(path)
         out = bytearray()
         changed = len(group) > 1
@@ -332,7 +250,7 @@ class Cleaner:
                     yield mend(cleaned, header)
                     target.note(header, target.size)
                     out += cleaned
-                if len(out) >= self._limits.cleaner_write_bytes:
+                if len(out) >= self._local.limits.cleaner_write_bytes:
                     storage.append(path, out)
                     out = bytearray()
                 yield 2 * (RECORD + bytes_cost(batch.size))
@@ -346,7 +264,7 @@ class Cleaner:
             changed = changed or len(last) != batch.size
         if changed:
             storage.append(path, out)
-            yield from self._swap(group, target, end_offset)
+            yield from self._swaps.swapping(group, target)
 
 
 def _opened(chunk: Buffer, batch: Batch) -> Steps[tuple[Buffer, Batch]]:
@@ -354,11 +272,3 @@ def _opened(chunk: Buffer, batch: Batch) -> Steps[tuple[Buffer, Batch]]:
     if batch.compression:
         yield bytes_cost(plain.size)
     return buffer, plain
-
-
-def finish_swap(storage: Storage, segment: Segment, end_offset: int, covered: list[int] | None = None) -> Round:
-    """Give a rewritten segment, which ends at `end_offset`, its final name. `covered` are the segments after its first, if known."""
-    if covered is None:
-        covered = _covered(storage, segment.folder, segment.base_offset, end_offset)
-    yield from replace_segments(storage, segment.folder, segment.base_offset, covered, segment.write_indexes)
-    segment.log_path = segment.path(LOG)

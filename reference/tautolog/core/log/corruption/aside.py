@@ -21,10 +21,9 @@ from typing import Final, NamedTuple
 from tautolog.common.steps import FILE, bytes_cost
 from tautolog.core.log.checkpoints.checkpoint import FILE as CHECKPOINT
 from tautolog.core.log.checkpoints.checkpoint import Checkpoint
-from tautolog.core.log.compaction.cleaner import SWAP
 from tautolog.core.log.corruption.survey import BATCH_START
 from tautolog.core.log.segments.scan import PIECE, scan
-from tautolog.core.log.segments.segment import LOG, LostBoundary, Segment, offsets_of
+from tautolog.core.log.segments.segment import LOG, SWAP, LostBoundary, Segment, offsets_of
 from tautolog.core.runtime.disk_reads import awaiting_disk
 from tautolog.core.runtime.ports import Storage
 from tautolog.core.runtime.slices import Work

@@ -10,18 +10,17 @@ longer than a request may. Reads before and after such a range succeed.
 from __future__ import annotations
 
 from bisect import bisect_right
-from collections.abc import Callable, Iterator
+from collections.abc import Iterator
 from contextlib import suppress
 from struct import Struct
-from typing import Final, NamedTuple, Protocol
+from typing import Final, NamedTuple
 
-from tautolog.core.log.checkpoints.manifest import Manifest
-from tautolog.core.log.config import LogConfig
-from tautolog.core.log.epochs import NO_EPOCH, EpochCache
+from tautolog.core.log.epochs import NO_EPOCH
+from tautolog.core.log.segments.local import LocalLog
 from tautolog.core.log.segments.scan import PIECE, regular_batches, scan
 from tautolog.core.log.segments.segment import MAX_RELATIVE_OFFSET, Found, Segment
 from tautolog.core.runtime.disk_reads import DiskIterator
-from tautolog.core.runtime.ports import Storage, StorageError
+from tautolog.core.runtime.ports import StorageError
 from tautolog.protocol.messages._base import Buffer
 from tautolog.protocol.records.batch import HEADER_SIZE, check
 from tautolog.protocol.records.errors import RecordsError
@@ -78,89 +77,12 @@ class DamagedData(StorageError):  # noqa: N818  # it is a state of the disk
         self.why = why
 
 
-class Watch:
-    """What the logs of a node share with the parts that repair and upload them."""
-
-    __slots__ = (
-        "has_room_to_spare",
-        "kept_data",
-        "manifest",
-        "period",
-        "rolled",
-        "set_aside",
-        "sets_aside",
-        "suspected",
-        "syncs_always",
-    )
-
-    def __init__(self) -> None:
-        self.period = 0
-        """Grows with the time. Data is recent in the period of its append and in the next one."""
-        self.suspected: Callable[[str], None] = lambda _folder: None
-        """Called in the middle of a read, when the log in this folder has a new suspicion."""
-        self.rolled: Callable[[str], None] = lambda _folder: None
-        """Called in the middle of an append, when the log in this folder has begun a new segment."""
-        self.has_room_to_spare: Callable[[], bool] = lambda: True
-        """Whether the disk has room for a checkpoint that only saves a scan. Retention writes its own in any case."""
-        self.sets_aside = False
-        """Whether a recovery keeps the intact batches that it cuts."""
-        self.kept_data = False
-        """Whether it is certain that the power was not cut between the node's last process and the current process."""
-        self.manifest = Manifest()
-        self.syncs_always = False
-        """Whether each answer waits for a sync. Then a power cut takes no record that this node has confirmed."""
-        self.set_aside: Callable[[str], None] = lambda _folder: None
-        """Called when this folder may have got records that a log has given up (`aside`)."""
-
-    def rules_out_power_cut(self, folder: str) -> bool:
-        """Whether no power cut has come since the last recovery of a log. Then no write is torn in the middle of it."""
-        return self.kept_data and not self.manifest.of(folder).may_be_torn
-
-
-class Checked(Protocol):
-    """The parts of a log that say which batches it should have."""
-
-    folder: str
-    config: LogConfig
-    start_offset: int
-    end_offset: int
-    epochs: EpochCache
-
-    @property
-    def cleaned_to(self) -> int:
-        """The first offset that the cleaner has not processed."""
-
-
-class _LastState:
-    """What an abandoned log has last said about its batches."""
-
-    def __init__(self, log: Checked) -> None:
-        self.folder, self.config, self.epochs = log.folder, log.config, log.epochs
-        self.start_offset, self.end_offset, self.cleaned_to = log.start_offset, log.end_offset, log.cleaned_to
-
-
 class Integrity:
-    """The checked reads of `log`, which has `segments` with the base offsets `bases`. Call `forget` after they have changed."""
+    """The checked reads of `log`. Call `forget` after its segments have changed."""
 
-    __slots__ = (
-        "_places",
-        "_stored",
-        "bases",
-        "damages",
-        "inherited",
-        "log",
-        "segments",
-        "storage",
-        "suspicions",
-        "watch",
-    )
-
-    def __init__(self, storage: Storage, log: Checked, segments: list[Segment], bases: list[int], watch: Watch) -> None:
-        self.storage = storage
-        self.log = log
-        self.segments = segments
-        self.bases = bases
-        self.watch = watch
+    def __init__(self, log: LocalLog) -> None:
+        self.log, self.storage, self.watch = log, log.storage, log.watch
+        self.segments, self.bases = log.segments, log.base_offsets
         self.damages: list[Damage] = []
         """The damaged ranges, in the order of their offsets. A range below the start of the log only tells reads where
         to begin."""
@@ -171,10 +93,6 @@ class Integrity:
         before the sync."""
         self._places: dict[int, tuple[Segment, BatchPlace]] = {}  # where the last reads have ended
         self._stored = b""
-
-    def abandon(self) -> None:
-        """Drop the reference to the log, because this cycle would keep a deleted partition in memory."""
-        self.log = _LastState(self.log)
 
     # what is known
 
@@ -253,14 +171,14 @@ class Integrity:
     # reading
 
     def read(self, offset: int, max_bytes: int, end_offset: int, *, at_least_one: bool) -> tuple[Buffer, int]:
-        """`Reader.read`, and the offset after the result. The result ends before a damaged batch, unless that is the first one."""
+        """`SegmentReader.read`, and the offset after the result. The result ends before a damaged batch, unless that is the first one."""
         if regular := self._read_regular(offset, max_bytes, end_offset):
             return regular
         parts: list[Buffer] = []
         buffer: Buffer = b""
         first = last = size = 0
         ended: Found | None = None
-        for segment in self._segments_from(offset):
+        for segment in self.log.reader.segments_from(offset):
             try:
                 for found in self.batches(segment, offset, max(min(max_bytes, PIECE), 0) + HEADER_SIZE):
                     _, batch, chunk = found
@@ -306,12 +224,6 @@ class Integrity:
             return None
         self._remember(segment, BatchPlace(position + size, following, epoch))
         return data[:size], following
-
-    def _segments_from(self, offset: int) -> Iterator[Segment]:
-        index = max(bisect_right(self.bases, offset) - 1, 0)
-        while index < len(self.segments):
-            yield self.segments[index]
-            index += 1
 
     def _remember(self, segment: Segment, place: BatchPlace) -> None:
         self._places[place.offset] = segment, place

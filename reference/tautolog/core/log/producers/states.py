@@ -18,6 +18,7 @@ from struct import Struct, error
 from typing import Final, NamedTuple
 
 from tautolog.common.steps import ENTRY, SPAN, Steps, finish
+from tautolog.core.errors import require
 from tautolog.core.log.producers.aborted import LAST_OFFSET, Aborted, AbortedIndex
 from tautolog.core.runtime.protections import Protection
 from tautolog.core.runtime.slices import Work
@@ -382,6 +383,12 @@ class ProducerStates:
             position += _OLDER.size
             yield SPAN
         return position
+
+    def check_invariants(self) -> None:
+        """The last stable offset depends on the table of open transactions, so that table must agree with the producers."""
+        first_offsets = {key: known.current_txn_first_offset for key, known in self.producers.items()}
+        begun = {key: offset for key, offset in first_offsets.items() if offset >= 0}
+        require(begun == self._open, "the open transactions are those of the producers", begun, self._open)
 
 
 def follows(batch: Batch, earlier: Batch) -> bool:

@@ -19,13 +19,13 @@ from tautolog.common.steps import RECORD
 from tautolog.core.log.checkpoints.checkpoint import FILE as CHECKPOINT_FILE
 from tautolog.core.log.checkpoints.checkpoint import Checkpoint
 from tautolog.core.log.config import LogConfig
-from tautolog.core.log.corruption.integrity import Watch
 from tautolog.core.log.segments.segment import (
     LOG,
     Report,
     file_name,
     offsets_of,
 )
+from tautolog.core.log.watch import Watch
 from tautolog.core.runtime.ports import Storage
 from tautolog.protocol.records.batch import Batch
 

@@ -7,7 +7,7 @@ in its checkpoint, or with a marker file. Recovery reads the announcement, and d
 from __future__ import annotations
 
 from tautolog.core.errors import require
-from tautolog.core.log.compaction.cleaner import finish_swaps
+from tautolog.core.log.compaction.swap import finish_swaps
 from tautolog.core.log.recovery import verdicts
 from tautolog.core.log.recovery.facts import LogFacts
 from tautolog.core.log.recovery.folder import INVALID, LogFolder

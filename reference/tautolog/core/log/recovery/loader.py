@@ -12,7 +12,6 @@ from tautolog.core.log.checkpoints.checkpoint import Checkpoint
 from tautolog.core.log.checkpoints.manifest import OLD_LOST_END
 from tautolog.core.log.config import LogConfig
 from tautolog.core.log.corruption.integrity import FILE as DAMAGED_FILE
-from tautolog.core.log.corruption.integrity import Watch
 from tautolog.core.log.epochs import EpochCache
 from tautolog.core.log.producers.states import ProducerStates
 from tautolog.core.log.recovery import interrupted, verdicts
@@ -33,6 +32,7 @@ from tautolog.core.log.segments.segment import (
     Segment,
 )
 from tautolog.core.log.truncation import marker
+from tautolog.core.log.watch import Watch
 from tautolog.core.runtime.ports import Instant, Storage
 
 

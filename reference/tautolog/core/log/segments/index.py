@@ -84,7 +84,7 @@ class OffsetIndex:
         part = slice(bisect_left(self._offsets, start), bisect_left(self._offsets, end))
         return list(zip(self._offsets[part], self._positions[part], strict=True))
 
-    def cut(self, position: int) -> int:
+    def truncate(self, position: int) -> int:
         """Remove the entries at or after `position` in the log file. Return the number of remaining entries."""
         keep = bisect_left(self._positions, position)
         del self._offsets[keep:], self._positions[keep:]
@@ -160,12 +160,7 @@ class TimeIndex:
         index = bisect_left(range(len(self)), timestamp, key=lambda at: _TIMESTAMP.unpack_from(self._raw, at * 12)[0])
         return int(_TIME.unpack_from(self._raw, (index - 1) * TIME_ENTRY)[1]) if index else -1
 
-    def cut(self, count: int) -> None:
-        """Keep the first `count` entries."""
-        del self._raw[count * TIME_ENTRY :]
-        self.written = min(self.written, count)
-
-    def cut_offset(self, relative_offset: int) -> None:
+    def truncate(self, relative_offset: int) -> None:
         """Remove the entries for `relative_offset` and above."""
         while self._raw and self.last[1] >= relative_offset:
             del self._raw[-TIME_ENTRY:]

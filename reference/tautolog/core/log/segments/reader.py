@@ -2,7 +2,7 @@
 
 Most reads start where an earlier read ended. Such a read needs one call of the storage. For any other offset, the batch
 must be searched first. Several readers often request the same bytes at the same time: followers of one leader, or
-consumers that waited for one append. They share one buffer, which exists as long as an answer uses it.
+consumers that waited for one append. They share one buffer, which exists as long as a response uses it.
 """
 
 from __future__ import annotations
@@ -10,7 +10,7 @@ from __future__ import annotations
 from bisect import bisect_right
 from collections.abc import Iterator
 from struct import Struct
-from typing import Final, NamedTuple
+from typing import Final
 from weakref import ref
 
 from tautolog.core.log.segments.segment import Segment
@@ -24,23 +24,7 @@ _HEADER: Final = Struct(">qi11xi")
 _POSITIONS_KEPT: Final = 64
 
 
-class Ahead(NamedTuple):
-    """A read that was done before its request, in this `version` of the segments."""
-
-    offset: int
-    max_bytes: int
-    end_offset: int
-    version: int
-    records: Buffer
-    read_end: int
-
-    def answers(self, max_bytes: int, end_offset: int, version: int) -> bool:
-        """Whether a read from `offset` would return these records now. A later end matters only if the earlier one has limited them."""
-        same_end = end_offset == self.end_offset or self.read_end < self.end_offset < end_offset
-        return same_end and max_bytes == self.max_bytes and version == self.version
-
-
-class Reader:
+class SegmentReader:
     """Reads `segments` with the base offsets `bases`. Call `forget` after a segment was truncated, replaced or removed."""
 
     __slots__ = (

@@ -33,7 +33,10 @@ LOG: Final = ".log"
 INDEX: Final = ".index"
 TIMEINDEX: Final = ".timeindex"
 SNAPSHOT: Final = ".snapshot"
+CLEANED: Final = ".log.cleaned"
+SWAP: Final = ".log.swap"
 
+MAX_OFFSET: Final = 2**63 - 1
 MAX_RELATIVE_OFFSET: Final = 0x7FFFFFFF
 _DIGITS: Final = 20
 _SAMPLES: Final = 4
@@ -516,13 +519,13 @@ class Segment:
             raise LostBoundary(f"{self.log_path} is damaged after position {start}: {error}") from None
         return timestamp, offset
 
-    def cut(self, position: int, offset: int, largest: tuple[int, int]) -> None:
+    def truncated(self, position: int, offset: int, largest: tuple[int, int]) -> None:
         """Update the segment after its file was truncated to `position`. The next offset is `offset`."""
         self.complete, self._files_in_doubt = False, True
         self.size, self.listed_size, self.rewritten = position, 0, False
-        self.index.cut(position)
+        self.index.truncate(position)
         tip = self.index.around(MAX_RELATIVE_OFFSET)[2]
-        self.times.cut_offset(min(offset - self.base_offset, tip + 1))
+        self.times.truncate(min(offset - self.base_offset, tip + 1))
         self._last_indexed = self.index.last_position
         self._max_timestamp, self._max_offset = largest
         self._fit_files()

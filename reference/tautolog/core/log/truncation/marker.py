@@ -11,35 +11,30 @@ from contextlib import suppress
 from functools import partial
 from typing import Final
 
-from tautolog.core.runtime.ports import Storage, StorageError, WhenDurable
+from tautolog.core.log.segments.local import LocalLog
+from tautolog.core.runtime.ports import StorageError
 
 FILE: Final = "truncating"
 
 
-class CutMark:
-    """The file in the folder of one log."""
+class TruncationMarker:
+    """The marker file of one log."""
 
-    def __init__(self, storage: Storage, folder: str, when_durable: WhenDurable) -> None:
-        self._storage = storage
-        self._path = f"{folder}/{FILE}"
-        self._when_durable = when_durable
-        self._number = 0
+    def __init__(self, local: LocalLog) -> None:
+        self._local = local
+        self._generation = 0  # only the syncs of the latest truncation may remove the file
 
     def set(self, *, syncs: int = 1) -> None:
-        """Create the file for this many syncs. Raises `StorageError`."""
-        self._storage.append(self._path, b"")
-        self._number += 1
-        self._when_durable(partial(self._synced, self._number, syncs - 1))
+        """Create the file, and remove it after this many syncs. Raises `StorageError`."""
+        self._local.storage.append(f"{self._local.folder}/{FILE}", b"")
+        self._generation += 1
+        self._remove_after(syncs, self._generation)
 
-    def abandon(self) -> None:
-        """Leave the file to the next recovery."""
-        self._number += 1
-
-    def _synced(self, number: int, syncs: int) -> None:
-        if number != self._number:
+    def _remove_after(self, syncs: int, generation: int) -> None:
+        if generation != self._generation or self._local.abandoned:
             return
         if syncs:
-            self._when_durable(partial(self._synced, number, syncs - 1))
+            self._local.when_durable(partial(self._remove_after, syncs - 1, generation))
         else:
             with suppress(StorageError):  # then the next recovery syncs once without need
-                self._storage.remove(self._path)
+                self._local.storage.remove(f"{self._local.folder}/{FILE}")

@@ -257,7 +257,7 @@ class Fetches:
             return data
         data = self._read_one(fetch, partition, request, limit, at_least_one=at_least_one)
         is_small = data.records and len(data.records) < SEPARATE
-        if is_small and request.fetch_offset >= log.start_offset and log.read_end == _end(fetch, data):
+        if is_small and request.fetch_offset >= log.start_offset and log.reader.read_end == _end(fetch, data):
             return self._shared_reads.add(partition, request, data, now_ms, committed=fetch.committed)
         return data
 
@@ -305,13 +305,13 @@ class Fetches:
         log, size, limit = partition.log, len(data.records or b""), request.partition_max_bytes
         is_old = request.fetch_offset < log.start_offset
         if self._runtime.traffic is not None:
-            read_end = self._replicas.remote_reads.read_end if is_old else log.read_end
+            read_end = self._replicas.remote_reads.read_end if is_old else log.reader.read_end
             fetch.counts.append((partition.topic_id, size, max(read_end - request.fetch_offset, 0)))
         if not is_old and self._runtime.limits.least_read_ahead_bytes <= size <= limit <= read_ahead.LARGEST:
             end = _end(fetch, data)
             # A consumer near the end would get more with its own read.
-            if end - log.read_end >= log.read_end - request.fetch_offset:
-                fetch.follow_ups.append((log, log.read_end, limit, end))
+            if end - log.reader.read_end >= log.reader.read_end - request.fetch_offset:
+                fetch.follow_ups.append((log, log.reader.read_end, limit, end))
 
     def _with_idle(self, fetch: Fetch) -> Found:
         """Return the results of `_read` and those of the other partitions, unless the session has already told their offsets."""

@@ -40,13 +40,13 @@ class ReadAhead:
     def _read(self, connection: int, log: Log, offset: int, max_bytes: int, end_offset: int) -> None:
         if log in self._logs:
             try:
-                log.read_ahead(offset, max_bytes, end_offset)
+                log.reader.read_ahead(offset, max_bytes, end_offset)
             except NotCached as missing:  # the fetch finds the result of this read, or waits for it
-                log.disk_reads.begin(missing, connection)
+                log.reader.disk_reads.begin(missing, connection)
             except StorageError:  # the fetch reads again, and reports it
                 pass
 
     def _drop_all(self) -> None:
         logs, self._logs = self._logs, {}
         for log in logs:
-            log.ahead = None
+            log.reader.ahead = None

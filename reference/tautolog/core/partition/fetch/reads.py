@@ -123,7 +123,7 @@ def read_partition(
             loading.append(missing.entry)
         except NotCached as missing:
             if from_disk(loading) < MOST_LOADING:
-                loading.append(log.disk_reads.begin(missing, connection))
+                loading.append(log.reader.disk_reads.begin(missing, connection))
         except (DamagedData, Unreadable):  # both are reported once, and clients try again
             return failed(partition.index, ErrorCode.KAFKA_STORAGE_ERROR)
         except StorageError as failure:
@@ -151,7 +151,9 @@ def stops_early(partition: Partition, offset: int, data: PartitionData, *, commi
     log = partition.log
     if data.records and offset < log.start_offset:
         return True  # the object store has only finished segments
-    return (log.read_end if data.records else offset) < (data.last_stable_offset if committed else data.high_watermark)
+    return (log.reader.read_end if data.records else offset) < (
+        data.last_stable_offset if committed else data.high_watermark
+    )
 
 
 def _check_position(
@@ -215,10 +217,10 @@ def _next_records(
         if old is not None:
             records, offset, ended = old
         else:
-            records = log.read_cached(max(offset, log.start_offset), max_bytes, end, at_least_one=at_least_one)
-            offset, ended = log.read_end, []
+            records = log.reader.read_cached(max(offset, log.start_offset), max_bytes, end, at_least_one=at_least_one)
+            offset, ended = log.reader.read_end, []
             if committed and records and log.producers.aborted:
-                ended = log.producers.aborted_between(parse(records).base_offset, log.read_end)
+                ended = log.producers.aborted_between(parse(records).base_offset, log.reader.read_end)
         if not records or offset >= end or has_records(records):
             return records, ended
         # The next read may have to wait, and the cache may lose these batches meanwhile.

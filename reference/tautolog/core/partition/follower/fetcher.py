@@ -110,7 +110,7 @@ class Fetcher:
         self.health.disconnected_ms = None  # the controller has just elected this leader
         topic = self._metadata.image.by_id.get(partition.topic_id)
         is_added = topic is not None and self._node_id in topic.partitions[partition.index].adding
-        if is_added and self._node_id not in partition.isr and not partition.log.integrity.watch.syncs_always:
+        if is_added and self._node_id not in partition.isr and not partition.log.local.watch.syncs_always:
             state.stage = FetchStage.CATCHING_UP
             self._sync_copy(key, state)  # it may have caught up with the previous leader, or before a restart
         self._start()
@@ -303,7 +303,7 @@ class Fetcher:
             state.stage = FetchStage.FOLLOWING
             self._sync_copy(key, state)
         start_offset = partition.log_start_offset
-        log.leader_purged_to = data.last_stable_offset  # an older release sends -1
+        log.compaction.leader_purged_to = data.last_stable_offset  # an older release sends -1
         partition.follow(data.high_watermark, data.log_start_offset)
         if partition.log_start_offset != start_offset:
             self._session.changed[key] = None  # the leader may wait until the records are deleted here, too
@@ -333,7 +333,9 @@ class Fetcher:
             return
         if behind:
             self._runtime.reached.add(Situation.BEHIND_LOG_START)
-            partition.log.restart_at(data.log_start_offset)  # the leader has deleted everything that is missing here
+            partition.log.full_truncation.restart_at(
+                data.log_start_offset
+            )  # the leader has deleted everything that is missing here
             self._session.changed[partition.topic_id, partition.index] = None
             return
         reason = f"{error.name} for {partition.log.folder} at offset {partition.log.end_offset}"
@@ -393,7 +395,7 @@ class Fetcher:
                 self._apply(partition, data)
                 self._start()
 
-        log.restart_at(base_offset, take)
+        log.full_truncation.restart_at(base_offset, take)
         return True
 
     # retries

@@ -148,7 +148,7 @@ class FollowerSession:
                 del self.dirty[partition]
                 high_watermark = self.sent_watermarks[partition] = log.high_watermark
                 # No follower needs the last stable offset, so its field says how far the cleaner has purged tombstones.
-                offsets = high_watermark, log.purged_to, partition.log_start_offset
+                offsets = high_watermark, log.compaction.purged_to, partition.log_start_offset
                 data = PartitionData(
                     partition.index, 0, *offsets, NO_DIVERGENCE, NO_LEADER, NO_SNAPSHOT, None, -1, records
                 )
@@ -159,7 +159,7 @@ class FollowerSession:
         try:
             return self._reader.read(self, partition, offset, max_bytes)
         except NotCached as missing:
-            read = partition.log.disk_reads.begin(missing, OWN_WORK - 1 - self.node_id)
+            read = partition.log.reader.disk_reads.begin(missing, OWN_WORK - 1 - self.node_id)
             read.waiting[_AfterRead(self, partition)] = None
         except StorageError as error:
             if not isinstance(error, DamagedData):  # the repair reports that once

@@ -25,9 +25,9 @@ from tautolog.common.steps import ENTRY, FILE
 from tautolog.core.log.config import LogConfig
 from tautolog.core.log.corruption import aside
 from tautolog.core.log.corruption.aside import SetAsideRecords
-from tautolog.core.log.corruption.integrity import Watch
 from tautolog.core.log.epochs import EpochCache
 from tautolog.core.log.log import Log
+from tautolog.core.log.watch import Watch
 from tautolog.core.metadata import data_version
 from tautolog.core.metadata.image import PartitionImage, RegisteredBroker, Topic
 from tautolog.core.metadata.publisher import Metadata
@@ -116,7 +116,9 @@ class FormerReplicas:
         """Decide about a folder, also if that was done before. `log` is its log, which the caller has abandoned."""
         if log is not None or folder not in self.folders:
             # The recovery of a half emptied log sets its records aside.
-            self.folders[folder] = None if log is None or log.is_emptying else _describe(log, in_sync=in_sync)
+            self.folders[folder] = (
+                None if log is None or log.full_truncation.in_progress else _describe(log, in_sync=in_sync)
+            )
         if (known := self.folders[folder]) is not None:
             known.shared_to = known.end_offset
         self.undecided[folder] = None
@@ -303,7 +305,7 @@ class FormerReplicas:
 
 
 def _describe(log: Log, *, in_sync: bool) -> _Log:
-    compacted = log.config.compacts or log.cleaned_to > log.start_offset
+    compacted = log.config.compacts or log.local.cleaned_to > log.start_offset
     return _Log(log.epochs, log.start_offset, log.high_watermark, log.end_offset, in_sync, compacted, log.end_offset)
 
 

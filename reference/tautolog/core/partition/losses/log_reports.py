@@ -57,7 +57,7 @@ def has_loss(log: Log, partition: Partition | PartitionImage, node_id: int) -> b
 
 def would_repeat_offsets(log: Log, state: PartitionImage) -> bool:
     """The followers would not notice it if other records got the same offsets in the same epoch."""
-    note = log.noted
+    note = log.manifest_entry.note
     return note.written_epoch == state.leader_epoch and log.end_offset < note.written_end
 
 
@@ -69,13 +69,13 @@ def elects_by_logs(metadata: Metadata) -> bool:
 def _lost_end(log: Log, partition: Partition | PartitionImage, node_id: int) -> int:
     """The offset below which this log has had the records, by the manifest or the metadata. Those that are set aside are not lost."""
     synced_end = _synced_end(partition, node_id)
-    has_synced = synced_end <= max(log.end_offset, log.noted.set_aside_to, partition.remote.end_offset)
-    return max(log.noted.lost_end, 0 if has_synced else synced_end)
+    has_synced = synced_end <= max(log.end_offset, log.manifest_entry.note.set_aside_to, partition.remote.end_offset)
+    return max(log.manifest_entry.note.lost_end, 0 if has_synced else synced_end)
 
 
 def _is_cut(log: Log, partition: Partition | PartitionImage) -> bool:
     """Whether an opening has set records aside that another replica may have. An only replica goes on without them."""
-    return len(partition.replicas) > 1 and log.noted.set_aside_to > log.end_offset
+    return len(partition.replicas) > 1 and log.manifest_entry.note.set_aside_to > log.end_offset
 
 
 def _synced_end(partition: Partition | PartitionImage, node_id: int) -> int:
@@ -166,9 +166,9 @@ class LogReports:
             partition.was_in_sync = False
         # Until the metadata has the new end of an only replica, the records that are set aside explain its former one.
         elif self._node_id in partition.isr and (
-            log.noted.lost_end or _synced_end(partition, self._node_id) <= log.end_offset
+            log.manifest_entry.note.lost_end or _synced_end(partition, self._node_id) <= log.end_offset
         ):
-            log.integrity.watch.manifest.end_loss(log.folder)
+            log.local.watch.manifest.end_loss(log.folder)
         matters = len(partition.replicas) > 1 or _lost_end(log, partition, self._node_id) or partition.doubts.lost
         if partition.leader >= 0 or not matters:
             self.removed(partition)

@@ -262,7 +262,7 @@ class SetAsideStore:
 def _same_batches(runtime: Runtime, entry: SetAsideRecords, partition: Partition) -> Steps[None]:
     """Yield the cost of each batch of the entry that the log has or may have removed, and 0 if the entry has one that it never had."""
     log = partition.log
-    own = log.batches(max(entry.first_offset, log.start_offset))
+    own = log.reader.batches(max(entry.first_offset, log.start_offset))
     other, last, proved = next(own, None), None, False
     for path in aside.files(runtime.storage, entry.folder):
         for _, batch, chunk in aside.intact(runtime.storage, path, 0):
@@ -284,7 +284,7 @@ def _same_batches(runtime: Runtime, entry: SetAsideRecords, partition: Partition
 
 def _may_be_removed(log: Log, batch: Batch, own: Batch | None) -> bool:
     """Whether retention or the cleaner explains why the log has the batch `own`, or none, at the offsets of this one."""
-    cleans = log.config.compacts or log.cleaned_to > batch.base_offset
+    cleans = log.config.compacts or log.local.cleaned_to > batch.base_offset
     if own is None:
         return cleans or batch.next_offset <= log.start_offset
     return cleans and (own.base_offset, own.leader_epoch) == (batch.base_offset, batch.leader_epoch)

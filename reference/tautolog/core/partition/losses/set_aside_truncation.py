@@ -54,7 +54,7 @@ class _Cut:
         self._then = then
         self._before = partition.leader_epoch, log.version, log.end_offset
         end_offset = max(end_offset, log.start_offset)
-        cut_point = log.cut_point(end_offset)
+        cut_point = log.full_truncation.target_offset(end_offset)
         self._segment, self._position, self._offset = log.integrity.find_end(cut_point)
         self._first_offset = end_offset if cut_point < end_offset else self._offset  # the leader has the earlier ones
         self._folder = aside.new_folder(runtime.storage, log.folder, runtime.now.wall_ms)
@@ -104,13 +104,13 @@ class _Cut:
 
     def _truncate(self) -> None:
         self._log.truncate(self._offset, self._truncated, into=self._folder)
-        self._log.lower_high_watermark(self._offset)
+        self._log.local.lower_high_watermark(self._offset)
 
     def _truncated(self) -> None:
         if self._log.end_offset >= self._before[2] and self._log.version == self._before[1]:
             self._give_up()  # this broker has become the leader
         else:
-            self._log.integrity.watch.set_aside(self._folder)
+            self._log.local.watch.set_aside(self._folder)
             self._end()
 
     def _give_up(self, error: StorageError | None = None) -> None:
@@ -120,7 +120,7 @@ class _Cut:
             if log.version == self._before[1]:
                 storage.remove(self._path)
             aside.tidy(storage, self._folder)
-        log.integrity.watch.set_aside(self._folder)
+        log.local.watch.set_aside(self._folder)
         if error is None:
             self._end()
         else:

@@ -73,13 +73,13 @@ class TruncationGuard:
     def _cut(self, partition: Partition, offset: int, why: str, again: Action, *, was_behind: bool) -> None:
         log = partition.log
         acknowledged = may_be_acknowledged(
-            log.noted,
+            log.manifest_entry.note,
             partition.doubts,
             max(offset, log.start_offset),
             (_last_epoch(partition), log.end_offset),
             high_watermark=log.high_watermark,
             was_behind=was_behind,
-            syncs_always=log.integrity.watch.syncs_always,
+            syncs_always=log.local.watch.syncs_always,
         )
         truncate_and_set_aside(self._runtime, partition, offset, Reason(why, acknowledged), again)
 
@@ -125,7 +125,7 @@ class TruncationGuard:
                 return True
         if not lacking:
             return False
-        first = min(min(one.end_offset, max(log.end_offset_for_epoch(one.last_epoch)[1], 0)) for one in lacking)
+        first = min(min(one.end_offset, max(log.local.end_offset_for_epoch(one.last_epoch)[1], 0)) for one in lacking)
         why = f"leader {partition.leader} lacked them, and its log begins behind them now"
         self._cut(partition, first, why, again, was_behind=False)
         return True

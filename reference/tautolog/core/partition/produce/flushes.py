@@ -95,7 +95,9 @@ class SyncOrder:
             producer.current_txn_first_offset >= 0 or producer.coordinator_epoch >= 0
             for producer in log.producers.producers.values()
         )
-        return log.recovery_point < log.end_offset and (self._holds_all or self._is_internal or any(transactional))
+        return log.checkpoints.recovery_point < log.end_offset and (
+            self._holds_all or self._is_internal or any(transactional)
+        )
 
 
 class Flushes:

@@ -19,8 +19,8 @@ from tautolog.core.errors import InvariantBroken
 from tautolog.core.log.checkpoints.recovery_work import RecoveryWork
 from tautolog.core.log.config import LogConfig
 from tautolog.core.log.corruption.aside import is_entry
-from tautolog.core.log.corruption.integrity import Watch
 from tautolog.core.log.log import Log
+from tautolog.core.log.watch import Watch
 from tautolog.core.metadata.image import Topic
 from tautolog.core.metadata.publisher import Metadata
 from tautolog.core.partition.losses.former_replicas import FormerReplicas
@@ -124,7 +124,7 @@ class LogManager:
         else:
             if not repeats:
                 return log
-            why = f"its log ends at offset {log.end_offset}, but this leader has written up to {log.noted.written_end}"
+            why = f"its log ends at offset {log.end_offset}, but this leader has written up to {log.manifest_entry.note.written_end}"
             if elects_by_logs(self._metadata):  # the report of the loss ends this epoch
                 runtime.report("error", f"{topic.name}-{index} needs another leader: {why}")
                 return log

@@ -40,7 +40,7 @@ CHECKPOINT: Final = "checkpoint"
 
 def _cleanable_below(log: Log) -> int:
     """Return 0 if the cleaner has seen all complete segments, so that an idle broker asks for no confirmation."""
-    return log.high_watermark if len(log.segments) > 1 and log.cleaned_to < log.segments[-1].base_offset else 0
+    return log.high_watermark if len(log.segments) > 1 and log.local.cleaned_to < log.segments[-1].base_offset else 0
 
 
 class Maintenance:
@@ -114,7 +114,9 @@ class Maintenance:
         """Note what the configs let go. The rest of retention believes no config, so it also runs without a controller."""
         yield from self._retaining(partition, Due(BEFORE_ALL_MS, log.start_offset), log)
         permit, expiry_ms = Permit.of(partition), self._runtime.clock.expiry_ms
-        offset = yield from log.finding_expired(expiry_ms if self._deletes_by_time(partition) else BEFORE_ALL_MS)
+        offset = yield from log.retention.finding_expired(
+            expiry_ms if self._deletes_by_time(partition) else BEFORE_ALL_MS
+        )
         has_idle = yield from log.producers.finding_idle(expiry_ms, log.config.producer_id_expiration_ms)
         if offset > log.start_offset or has_idle:
             expired.append((permit, Due(expiry_ms, offset)))
@@ -138,22 +140,22 @@ class Maintenance:
         runtime, by_time = self._runtime, self._deletes_by_time(partition)
         emptied = log.start_offset == log.end_offset and log.segments and log.segments[-1].size
         if emptied and not partition.truncating and not log.config.remote_storage_enable:
-            log.roll(runtime.now)  # else the last segment would stay until the next append
+            log.local.roll(runtime.now)  # else the last segment would stay until the next append
         led, expiry_ms = partition.leads, min(due.wall_ms, runtime.clock.expiry_ms)
-        for cost in log.retaining(runtime.now, expiry_ms, by_time=by_time, below=due.end_offset):
+        for cost in log.retention.retaining(runtime.now, expiry_ms, by_time=by_time, below=due.end_offset):
             yield cost
             if led and not partition.leads:
                 return  # the clock of the new leader decides now
 
     def _checkpoints(self) -> Work:
         # First, or these logs would be chosen again for data that their checkpoints already cover.
-        for partition in [one for one in self._partitions.values() if one.log.checkpoint_awaits_commit]:
-            yield from self._guarded(CHECKPOINT, partition, Log.completing_checkpoint)
+        for partition in [one for one in self._partitions.values() if one.log.checkpoints.awaits_commit]:
+            yield from self._guarded(CHECKPOINT, partition, lambda log: log.checkpoints.completing())
         logs = dict.fromkeys(self._work.most_unscanned())
-        partitions = [partition for partition in self._partitions.values() if partition.log in logs]
+        partitions = [partition for partition in self._partitions.values() if partition.log.checkpoints in logs]
         yield ENTRY * len(self._partitions)
         for partition in partitions:
-            yield from self._guarded(CHECKPOINT, partition, Log.checkpointing)
+            yield from self._guarded(CHECKPOINT, partition, lambda log: log.checkpoints.beginning())
 
     # compaction
 
@@ -184,10 +186,10 @@ class Maintenance:
             permit, due = self._uncleaned[0]
             partition = permit.partition
             ran = yield from self._guarded(COMPACTION, partition, partial(self._cleaning, permit, due))
-            if ran and partition.log.cleaner_waits:
+            if ran and partition.log.compaction.awaits_sync:
                 self._runtime.when_durable(self._continue_cleaning, Durable.DATA)
                 return
-            if ran and partition.log.uncleanable:
+            if ran and partition.log.compaction.uncleanable:
                 self._skip(COMPACTION, partition, "its log is damaged")
             self._uncleaned.popleft()
         self._clean_later()
@@ -202,11 +204,11 @@ class Maintenance:
         def removes_tombstones() -> bool:
             return may_expire and all(node_id in partition.isr for node_id in partition.replicas)
 
-        purge_to = None if partition.leads else log.leader_purged_to
+        purge_to = None if partition.leads else log.compaction.leader_purged_to
         if Protection.RETENTION_FOLLOWS_LEADER in self._runtime.without:
             purge_to = None
-        if may_expire or not log.config.min_compaction_lag_ms or log.cleaner_has_begun:
-            yield from log.cleaning(self._runtime.now, removes_tombstones, purge_to, due)
+        if may_expire or not log.config.min_compaction_lag_ms or log.compaction.is_running:
+            yield from log.compaction.cleaning(self._runtime.now, removes_tombstones, purge_to, due)
 
     # failures
 

@@ -7,12 +7,12 @@ from operator import attrgetter
 from typing import Final
 
 from tautolog.common.steps import Steps
-from tautolog.core.log.compaction.cleaner import SWAP
 from tautolog.core.log.corruption import aside
 from tautolog.core.log.recovery.folder import LogFolder, containing
 from tautolog.core.log.recovery.restored import listing
 from tautolog.core.log.segments.segment import (
     LOG,
+    SWAP,
     Segment,
 )
 

@@ -1,0 +1,69 @@
+"""Keeps the note of one log in the node's manifest true.
+
+The manifest notes up to which offset the log was committed and synced. A recovery that finds fewer records reports a loss. So a log
+that truncates below that offset on purpose, as after an unclean election, must announce it first. It counts such truncations in its
+checkpoint (`Checkpoint.shortenings`), and a note with a lower count is out of date.
+"""
+
+from __future__ import annotations
+
+import attrs
+
+from tautolog.core.errors import require
+from tautolog.core.log.checkpoints.checkpoint import Checkpoint
+from tautolog.core.log.checkpoints.manifest import Note
+from tautolog.core.log.checkpoints.writer import Checkpoints
+from tautolog.core.log.segments.local import LocalLog
+
+
+@attrs.define(eq=False)
+class ManifestEntry:
+    """One log as the manifest sees it (`Growing`)."""
+
+    folder: str
+    _local: LocalLog
+    _checkpoints: Checkpoints
+    noted_end: int = 0
+    """The highest end offset that the manifest has been given. It may not be written yet."""
+    grows: bool = False
+    """Whether the manifest will ask for `end_to_note` again."""
+
+    @property
+    def note(self) -> Note:
+        """What the manifest says about this log."""
+        return self._local.watch.manifest.of(self.folder)
+
+    def grown(self) -> None:
+        """Tell the manifest that the log has records beyond `noted_end`."""
+        self.grows = True
+        self._local.watch.manifest.grown(self)
+
+    def end_to_note(self) -> tuple[int, int]:
+        """See `Growing`. Only committed records count, so that the usual truncation of a follower needs no announcement."""
+        self.noted_end = max(self.noted_end, self._local.high_watermark)
+        self.grows = self.noted_end < self._local.end_offset
+        return self.noted_end, self._truncation_count()
+
+    def announce_truncation(self, end_offset: int, checkpoint: Checkpoint, **changes: int) -> None:
+        """`Checkpoints.write` before a truncation to `end_offset`, so that a recovery does not take the truncation for a loss."""
+        if end_offset < self.noted_end:
+            self._checkpoints.write(checkpoint, **changes, shortenings=self._truncation_count() + 1)
+            self.noted_end = 0
+        else:
+            self._checkpoints.write(checkpoint, **changes)
+        self.grows = False  # until the next append, because the old end must not be noted again
+
+    def _truncation_count(self) -> int:
+        return max(self._checkpoints.written.shortenings, self.note.shortenings)
+
+    def note_ends(self, led_epoch: int) -> None:
+        """Tell the next opening in this process which records it must find. `led_epoch` is that of a leader with followers, or -1."""
+        local = self._local
+        # An exception in a truncation may have lowered the end offset, and not yet the high watermark.
+        local.watch.manifest.note(self.folder, committed_end=min(local.high_watermark, local.end_offset))
+        if led_epoch >= 0:
+            local.watch.manifest.note(self.folder, written_epoch=led_epoch, written_end=local.end_offset)
+
+    def check_invariants(self) -> None:
+        """An append to a log that `grows` does not tell the manifest, so the manifest must know already."""
+        require(not self.grows or self.folder in self._local.watch.manifest.growing, "the manifest knows a growing log")

@@ -1,0 +1,34 @@
+"""What all logs of a node share: facts about the node, its manifest, and the callbacks by which it watches them."""
+
+from __future__ import annotations
+
+from collections.abc import Callable
+
+from tautolog.core.log.checkpoints.manifest import Manifest
+
+
+class Watch:
+    """The defaults suit a log that stands alone, as in a tool or a test."""
+
+    def __init__(self) -> None:
+        self.period = 0
+        """A counter that the scrubber advances from time to time (`corruption/recent.py`)."""
+        self.suspected: Callable[[str], None] = lambda _folder: None
+        """Called in the middle of a read, when the log in this folder has met a batch that may be corrupt."""
+        self.rolled: Callable[[str], None] = lambda _folder: None
+        """Called in the middle of an append, when the log in this folder has begun a new segment."""
+        self.has_room_to_spare: Callable[[], bool] = lambda: True
+        """Whether the disk has room for a checkpoint that only saves a scan. Retention writes its own in any case."""
+        self.sets_aside = False
+        """Whether a recovery keeps the intact batches that it truncates."""
+        self.kept_data = False
+        """Whether it is certain that the power was not cut between the node's last process and the current process."""
+        self.manifest = Manifest()
+        self.syncs_always = False
+        """Whether each response waits for a sync. Then a power cut takes no record that this node has confirmed."""
+        self.set_aside: Callable[[str], None] = lambda _folder: None
+        """Called when a log may have moved truncated records to this folder (`corruption/aside.py`)."""
+
+    def rules_out_power_cut(self, folder: str) -> bool:
+        """Whether no power cut has come since the last recovery of a log. Then no write is torn in the middle of it."""
+        return self.kept_data and not self.manifest.of(folder).may_be_torn
