@@ -15,7 +15,7 @@ import struct
 from collections.abc import Callable, Iterator
 from functools import lru_cache
 from itertools import islice
-from typing import Any, Final, NamedTuple
+from typing import Final
 
 from tautolog.protocol.codec import decode_request, encode_request, encode_response, request_codec
 from tautolog.protocol.errors import ProtocolError
@@ -49,28 +49,31 @@ _NUMBERS: Final = "ihqqq"
 """The index, the error, the base offset, the append time and the log start offset of a partition."""
 
 
-class Shape(NamedTuple):
+class Shape:
     """The bytes that the requests of a bundle share: before the correlation id, and from there to the end of the topic's name.
 
     `unpack` reads the size of a frame, these bytes with the correlation id, and the beginning of one batch. That takes `size` bytes.
     """
 
-    key_and_version: bytes
-    shared: bytes
-    flexible: bool
-    unpack: Callable[[Buffer, int], tuple[Any, ...]]
-    size: int
+    __slots__ = ("flexible", "key_and_version", "shared", "size", "unpack")
+
+    def __init__(self, key_and_version: bytes, shared: bytes, *, flexible: bool) -> None:
+        head = struct.Struct(f">i4si{len(shared)}s{'BiB' if flexible else 'iii'}")
+        self.key_and_version = key_and_version
+        self.shared = shared
+        self.flexible = flexible
+        self.unpack = head.unpack_from
+        self.size = head.size
 
     def only_batch(self, frame: memoryview) -> tuple[int, PartitionProduceData] | None:
         """Return the correlation id and the batch, if `frame` is one whole request of this shape with one batch below 16 KiB."""
-        key_and_version, shared, flexible, unpack, at = self
-        end = len(frame)
+        shared, at, end = self.shared, self.size, len(frame)
         if end <= at + 3:
             return None
-        size, its_key_and_version, correlation_id, its_shared, count, index, length = unpack(frame, 0)
-        if SIZE_BYTES + size != end or its_shared != shared or its_key_and_version != key_and_version:
+        size, its_key_and_version, correlation_id, its_shared, count, index, length = self.unpack(frame)
+        if SIZE_BYTES + size != end or its_shared != shared or its_key_and_version != self.key_and_version:
             return None
-        if flexible:  # as in `Bundle.extend`
+        if self.flexible:  # as in `Bundle.extend`
             if length > 0x7F:
                 length += (frame[at] << 7) - 0x80
                 at += 1
@@ -95,7 +98,8 @@ class Bundle:
 
     def extend(self, shape: Shape, data: memoryview, frame_limit: int, most: int) -> None:
         """Add the next frames of `data` that have this shape, until the bundle has `most` requests."""
-        key_and_version, shared, flexible, unpack, head = shape
+        key_and_version, shared, flexible = shape.key_and_version, shape.shared, shape.flexible
+        unpack, head = shape.unpack, shape.size
         batches, correlation_ids, counts, ends = self._batches, self.correlation_ids, self.counts, self.ends
         position, end, room = ends[0], len(data), MOST_BATCHES - len(batches)
         one, tags = (2, 3) if flexible else (1, 0)
@@ -184,8 +188,7 @@ def _shape(
     frame = b"".join(encode_request(PRODUCE, version, 0, client_id, empty))
     flexible = request_codec(PRODUCE, version).flexible
     shared = frame[_CLIENT_ID_AT : -3 if flexible else -4]
-    head = struct.Struct(f">i4si{len(shared)}s{'BiB' if flexible else 'iii'}")
-    return Shape(frame[_KEY_AND_VERSION], shared, flexible, head.unpack_from, head.size)
+    return Shape(frame[_KEY_AND_VERSION], shared, flexible=flexible)
 
 
 def _batches_of(frame: memoryview) -> list[PartitionProduceData]:

@@ -191,7 +191,7 @@ def _client_id(data: memoryview, size: int) -> str:
     if size > len(data) - 10:
         raise ProtocolError(f"request header: a client id of {size} bytes announced, {len(data) - 10} left")
     try:
-        return str(data[10 : 10 + size], "utf-8")
+        return data[10 : 10 + size].tobytes().decode()
     except UnicodeDecodeError:
         pass
     raise ProtocolError("request header: the client id is not UTF-8")

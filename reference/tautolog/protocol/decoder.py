@@ -101,7 +101,7 @@ class _Decoder:
         line(indent, "if n:" if self.flexible else "if n >= 0:", path)
         line(indent + 1, "e = o + n - 1" if self.flexible else "e = o + n", path)
         line(indent + 1, "if e > end: raise too_long(e - o, end - o)", path)
-        value = {"string": 'str(b[o:e], "utf-8")', "bytes": "bytes(b[o:e])", "records": "b[o:e]"}[kind]
+        value = {"string": "b[o:e].tobytes().decode()", "bytes": "b[o:e].tobytes()", "records": "b[o:e]"}[kind]
         line(indent + 1, f"{target} = {value}; o = e", path)
         self.null(target, indent, path, nullable=nullable)
 
@@ -124,15 +124,16 @@ class _Decoder:
         if field.type in FORMATS and field.type != "uuid":
             line(inner, f'{target} = list(unpack_from(f">{{n}}{FORMATS[field.type]}", b, o)); o += n * {least}', path)
         else:
-            line(inner, f"{target} = l{depth} = []; a{depth} = l{depth}.append", path)
-            line(inner, "for _ in range(n):", path)
+            line(inner, f"{target} = l{depth} = []; c{depth} = n", path)
+            line(inner, f"while c{depth}:", path)  # most arrays are too short to pay for a `range`
+            line(inner + 1, f"c{depth} -= 1", path)
             if field.is_struct:
                 self.structure(field.type, field.fields, depth + 1, inner + 1, path)
-                line(inner + 1, f"a{depth}(m{depth + 1})", path)
+                line(inner + 1, f"l{depth}.append(m{depth + 1})", path)
             else:
                 self.primitive(field.type, "w", inner + 1, path, nullable=False)
                 self.flush(inner + 1)
-                line(inner + 1, f"a{depth}(w)", path)
+                line(inner + 1, f"l{depth}.append(w)", path)
         self.null(target, indent, path, nullable=self.version in field.nullable)
 
     def count(self, indent: int, path: str) -> None:

@@ -143,12 +143,11 @@ class _Encoder:
         """
         line, part = self.source.line, f"m{depth}"
         self.source.names["Shared"] = SHARED[self.name, field.type]
-        line(indent, f"is_shared = type({part}) is Shared", path)
-        line(indent, f"if is_shared and {self.version} in {part}.encoded:", path)
-        line(indent + 1, f"out += {part}.encoded[{self.version}]; continue", path)
+        line(indent, f"if type({part}) is Shared and (s := {part}.encoded.get({self.version})):", path)
+        line(indent + 1, "out += s; continue", path)
         line(indent, "begin = len(out)", path)
         self.structure(field.fields, depth, indent, path)
-        line(indent, f"if is_shared: {part}.encoded[{self.version}] = bytes(out[begin:])", path)
+        line(indent, f"if type({part}) is Shared: {part}.encoded[{self.version}] = bytes(out[begin:])", path)
 
     def check_size(self, indent: int, path: str) -> None:
         """Stop an answer that grows above its limit. A small request can name a large thing many times."""

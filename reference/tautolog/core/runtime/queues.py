@@ -260,7 +260,7 @@ class AnswerQueue(ByteQueue):
         window = self.windows.get(connection) or self._first_window * (1 if others else WINDOWS_OF_THE_ONLY_ONE)
         room = max(min(window, (self._most - others) / 2), self._share)
         self.limited += self.crowded and room < wanted
-        return int(min(room, wanted))
+        return int(room) if room < wanted else wanted
 
     def note_pace(self, connection: int, size: int, spent_ms: int) -> None:
         """The socket has taken an answer of this size in `spent_ms`."""

@@ -181,6 +181,7 @@ class Answers:
         """Move the answers that do not wait for earlier requests to `ready`."""
         waiting = self.open
         while waiting and (chunks := waiting[0].answer_bytes) is not None:
-            del waiting[0]
-            self.ready += chunks
-            self.size += len(chunks[0]) if len(chunks) == 1 else sum(map(len, chunks))
+            waiting.popleft()
+            for chunk in chunks:
+                self.ready.append(chunk)
+                self.size += len(chunk)

@@ -63,6 +63,10 @@ class State(Enum):
     CLOSED = "closed"
 
 
+_OPEN: Final = State.OPEN
+"""Each request tests this state several times, and Python 3.11 is slow to look up the member of an enum."""
+
+
 class Connection(asyncio.BufferedProtocol):
     """A `BufferedProtocol`: asyncio reads into the buffer of this class."""
 
@@ -102,7 +106,7 @@ class Connection(asyncio.BufferedProtocol):
         self._listener = listener
         self._limits = listener.driver.limits
         self._transport: asyncio.Transport = None  # type: ignore[assignment]  # set before anything else is called
-        self._state = State.OPEN
+        self._state = _OPEN
         self._buffer = ReceiveBuffer(listener.shared_buffer, self._limits)
         self._answers = Answers(self._limits)
         self._acks: int | None = None  # of the last Produce request; with 0, only the log can tell of a loss
@@ -160,7 +164,7 @@ class Connection(asyncio.BufferedProtocol):
 
     def buffer_updated(self, nbytes: int) -> None:
         """Serve the requests in the buffer after `nbytes` have arrived."""
-        if self._state is State.OPEN:
+        if self._state is _OPEN:
             self._buffer.end += nbytes
             if not (self._shared_bundles.collecting and self._share()):
                 self._take_turn()
@@ -171,10 +175,10 @@ class Connection(asyncio.BufferedProtocol):
         """The peer has closed its side. Return whether the connection stays open for requests that it has sent before."""
         self._serve_shared()
         self._ended = True
-        if self._paced is not None and self._state is not State.OPEN:
+        if self._paced is not None and self._state is not _OPEN:
             self._after_writes(self._transport.close)
             return True
-        return self._state is State.OPEN and self._has_more_to_serve()
+        return self._state is _OPEN and self._has_more_to_serve()
 
     def pause_writing(self) -> None:
         """The socket is not writable any more. Called while `_send` writes."""
@@ -285,12 +289,12 @@ class Connection(asyncio.BufferedProtocol):
     def stop_reading(self) -> None:
         """Serve only the requests that have arrived."""
         self._read_enough = True
-        if self._state is State.OPEN:
+        if self._state is _OPEN:
             self._read_on()
 
     def stop(self) -> int:
         """Serve no more requests. Answers are still sent. Return the number of records that were received and not served."""
-        if self._state is not State.OPEN:
+        if self._state is not _OPEN:
             return 0
         dropped = self._unserved_records()
         self._state, self._read_enough = State.STOPPING, False
@@ -386,7 +390,7 @@ class Connection(asyncio.BufferedProtocol):
         is_idle = (
             self._buffer.begin == self._buffer.end and not self._answers.open and self._reading and not self._ended
         )
-        if is_idle and self._state is State.OPEN and not self._transport.is_closing():  # a turn would only send it
+        if is_idle and self._state is _OPEN and not self._transport.is_closing():  # a turn would only send it
             self.last_ms = self._listener.now().monotonic_ms
             self._send()
         else:
@@ -421,7 +425,7 @@ class Connection(asyncio.BufferedProtocol):
 
     def _close_if_served(self) -> None:
         """Close the connection of a peer that has closed its side, unless its last requests need more turns."""
-        if self._state is State.OPEN and not self._has_more_to_serve():
+        if self._state is _OPEN and not self._has_more_to_serve():
             self.close()
 
     def _has_more_to_serve(self) -> bool:
@@ -448,7 +452,7 @@ class Connection(asyncio.BufferedProtocol):
         self._send()
         self._listener.driver.settle()
         buffer = self._buffer
-        if self._state is not State.OPEN:
+        if self._state is not _OPEN:
             buffer.release()
             return
         receiving = self._queues.receiving
@@ -540,7 +544,7 @@ class Connection(asyncio.BufferedProtocol):
         served = 0
         try:
             for frame in self._buffer.frames(self._frame_limit):
-                if served >= self._limits.requests_in_turn or self._state is not State.OPEN:
+                if served >= self._limits.requests_in_turn or self._state is not _OPEN:
                     break
                 may_wait = answers.open or self.blocked_ms is not None or self._muted
                 may_lack_room = records.total or records.waiting or queues.answers.full or queues.requests.full

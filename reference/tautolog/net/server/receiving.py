@@ -36,6 +36,8 @@ class ReceiveBuffer:
 
     def room(self) -> memoryview:
         """Return the buffer for the next bytes. The caller adds their number to `end`."""
+        if not self.end:
+            return self.data
         if self.end == len(self.data):
             self._make_room()
         return self.data[self.end :]

@@ -28,11 +28,12 @@ from tautolog.protocol.records.batch import (
 from tautolog.protocol.records.codecs import unpacked
 from tautolog.protocol.records.crc32c import crc32c
 from tautolog.protocol.records.errors import RecordsError
-from tautolog.protocol.records.varint import read_unsigned, read_varint, write_varint
+from tautolog.protocol.records.varint import VARINTS, read_unsigned, read_varint
 
 Headers: TypeAlias = list[tuple[str, bytes | None]]
 
 _EMPTY: Final = b"\x00"
+_NULL: Final = (VARINTS[-1],)
 
 
 class Record(NamedTuple):
@@ -192,26 +193,16 @@ def write_record(
     out: bytearray, timestamp_delta: int, offset_delta: int, key: Buffer | None, value: Buffer | None, headers: Headers
 ) -> None:
     """Append one record to the body of a batch."""
-    body = bytearray(_EMPTY)
-    write_varint(body, timestamp_delta)
-    write_varint(body, offset_delta)
-    for field in (key, value):
-        if field is None:
-            body.append(1)
-        else:
-            write_varint(body, len(field))
-            body += field
-    write_varint(body, len(headers))
+    parts: list[Buffer] = [_EMPTY, VARINTS[timestamp_delta], VARINTS[offset_delta]]
+    parts += _NULL if key is None else (VARINTS[len(key)], key)
+    parts += _NULL if value is None else (VARINTS[len(value)], value)
+    parts.append(VARINTS[len(headers)])
     for name, content in headers:
         raw = name.encode()
-        write_varint(body, len(raw))
-        body += raw
-        if content is None:
-            body.append(1)
-        else:
-            write_varint(body, len(content))
-            body += content
-    write_varint(out, len(body))
+        parts += VARINTS[len(raw)], raw
+        parts += _NULL if content is None else (VARINTS[len(content)], content)
+    body = b"".join(parts)
+    out += VARINTS[len(body)]
     out += body
 
 

@@ -7,6 +7,8 @@ take a buffer and a position, and return the value and the position after it. An
 
 from __future__ import annotations
 
+from typing import Final
+
 from tautolog.protocol.messages._base import Buffer
 from tautolog.protocol.records.errors import RecordsError
 
@@ -60,6 +62,21 @@ def write_varint(out: bytearray, value: int) -> None:
         out.append(value & 0x7F | 0x80)
         value >>= 7
     out.append(value)
+
+
+class _Varints(dict[int, bytes]):
+    _KEPT = range(-1, 4096)
+
+    def __missing__(self, value: int) -> bytes:
+        write_varint(out := bytearray(), value)
+        encoded = bytes(out)
+        if value in self._KEPT:
+            self[value] = encoded
+        return encoded
+
+
+VARINTS: Final = _Varints()
+"""The zigzag varint of any number. Small ones are encoded only once, because each record has at least six varints."""
 
 
 def read_compact_bytes(buffer: Buffer, position: int) -> tuple[bytes | None, int]:

@@ -4,6 +4,7 @@ import pytest
 
 from tautolog.protocol.records.errors import RecordsError
 from tautolog.protocol.records.varint import (
+    VARINTS,
     read_compact_bytes,
     read_compact_string,
     read_unsigned,
@@ -23,7 +24,7 @@ from tautolog.protocol.records.varint import (
 def test_signed_varint(value, raw):
     out = bytearray()
     write_varint(out, value)
-    assert out.hex() == raw
+    assert out.hex() == VARINTS[value].hex() == raw
     assert read_varint(out, 0) == (value, len(out))
 
 
