@@ -17,7 +17,6 @@ further equal entries out.
 
 from __future__ import annotations
 
-from collections import Counter
 from collections.abc import Callable, Hashable, Iterable, Mapping
 from copy import copy
 from functools import cache
@@ -179,10 +178,9 @@ def merging(api: str, handle: Handle) -> Handle:
         return handle
 
     def handle_merged(broker: Services, peer: Peer, request: Request) -> Message | None:
-        request.body = body = copy(request.body)
         for field, levels in lists.items():
-            if entries := getattr(body, field):
-                setattr(body, field, once(entries, *levels))
+            if entries := getattr(request.body, field):
+                request.body = _with(request.body, field, once(entries, *levels))
         return handle(broker, peer, request)
 
     return handle_merged
@@ -211,17 +209,23 @@ def once(entries: Iterable[T], *levels: Level) -> list[T]:
     merged = []
     for same in named.values():
         lists = [getattr(entry, inner) for entry in same]
-        first = copy(same[0])
-        setattr(first, inner, None if None in lists else once(chain.from_iterable(lists), *below))
-        merged.append(first)
+        merged.append(_with(same[0], inner, None if None in lists else once(chain.from_iterable(lists), *below)))
     return merged
+
+
+def _with(message: T, field: str, value: object) -> T:
+    """Return the message if its field has this value, and otherwise a copy with it."""
+    if getattr(message, field) != value:
+        message = copy(message)
+        setattr(message, field, value)
+    return message
 
 
 def too_often(names: Iterable[Hashable]) -> list[bool]:
     """Return for each name whether `MOST_REPEATS` equal ones come before it."""
-    counts: Counter[Hashable] = Counter()
+    counts: dict[Hashable, int] = {}
     found = []
     for name in names:
-        found.append(counts[name] >= MOST_REPEATS)
-        counts[name] += 1
+        counts[name] = counts.get(name, 0) + 1
+        found.append(counts[name] > MOST_REPEATS)
     return found

@@ -32,7 +32,7 @@ def handle(broker: Services, peer: Peer, request: Request) -> None:  # noqa: ARG
     body = cast("OffsetCommitRequest", request.body)
     answer = _answer(broker, request)
     if answer is not None:
-        final = any(part.error_code in FINAL for topic in answer.topics for part in topic.partitions)
+        final = not FINAL.isdisjoint([part.error_code for topic in answer.topics for part in topic.partitions])
         broker.groups.journal.reply([body.group_id], request.token, answer, final=final)
 
 
@@ -81,16 +81,18 @@ def _commit(broker: Services, version: int, body: OffsetCommitRequest, asked: li
         owned, unchanged = {}, set()
     commits: dict[TopicPartition, CommittedOffset] = {}
     results: list[OffsetCommitResponsePartition] = []
+    notes = {part.committed_metadata or "" for _, _, parts in asked for part in parts}  # usually all are the same
+    too_large = {note for note in notes if not offsets.metadata_fits(note, with_expiry=expires_ms is not None)}
     for answer, topic, parts in asked:
         for part in parts:
             result = OffsetCommitResponsePartition(part.partition_index)
             answer.partitions.append(result)
             metadata = part.committed_metadata or ""
-            if (topic.topic_id, part.partition_index) in unchanged:
+            if unchanged and (topic.topic_id, part.partition_index) in unchanged:
                 results.append(result)
             elif refused and (topic.topic_id, part.partition_index) not in owned:
                 result.error_code = refused
-            elif not offsets.metadata_fits(metadata, with_expiry=expires_ms is not None):
+            elif metadata in too_large:
                 result.error_code = ErrorCode.OFFSET_METADATA_TOO_LARGE
             else:
                 results.append(result)

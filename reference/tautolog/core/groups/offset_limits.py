@@ -23,7 +23,7 @@ from __future__ import annotations
 
 from collections.abc import Callable, Iterable, Iterator
 from functools import partial
-from itertools import groupby, starmap
+from itertools import groupby
 from typing import Final, NamedTuple, cast
 
 from tautolog.core.channel import BrokerChannel
@@ -118,7 +118,9 @@ class OffsetLimits:
             log_epoch = state.unclean_epochs[-1] - 1
         else:
             return new  # no consumer has read this far, so somebody wants exactly this offset
-        return new._replace(log_epoch=log_epoch, late_since_ms=_late_since_ms(state, new, last))
+        late_since_ms = _late_since_ms(state, new, last) if state.unclean_epochs else None
+        offset, leader_epoch, note, timestamp_ms, expires_ms, topic_id, _, _ = new  # `_replace` is much slower
+        return CommittedOffset(offset, leader_epoch, note, timestamp_ms, expires_ms, topic_id, log_epoch, late_since_ms)
 
     def limit(
         self,
@@ -136,20 +138,23 @@ class OffsetLimits:
         if committed.log_epoch < 0 or (state := self._metadata.image.partition(topic, index)) is None:
             return []
         own = self._replicas.get(topic, index)
-
-        def check(epoch: int | None, client_epoch: int | None = None) -> OffsetCheck:
-            query = EpochQuery(topic, index, state.leader, state.leader_epoch, epoch)
-            return OffsetCheck(group_id, result, query, resumes, committed.log_epoch, client_epoch)
-
-        ends = list(_epochs_to_check(state, committed))
+        ends: list[tuple[int | None, int | None]] = []
+        if state.unclean_epochs:
+            ends += _epochs_to_check(state, committed)
         if not ends:
-            is_in_sync = own is not None and own.node_id in (*state.isr, *state.elr)
-            return [] if is_in_sync or not resumes or committed.offset <= state.doubts.synced_end else [check(None)]
-        if own is None or not own.leads:
-            return list(starmap(check, ends))
+            is_in_sync = own is not None and (own.node_id in state.isr or own.node_id in state.elr)
+            if is_in_sync or not resumes or committed.offset <= state.doubts.synced_end:
+                return []
+            ends = [(None, None)]  # the leader only confirms that it still leads
+        checks = []
         for epoch, client_epoch in ends:
-            check(epoch, client_epoch).apply(*own.end_offset_for_epoch(epoch))
-        return []
+            query = EpochQuery(topic, index, state.leader, state.leader_epoch, epoch)
+            check = OffsetCheck(group_id, result, query, resumes, committed.log_epoch, client_epoch)
+            if epoch is not None and own is not None and own.leads:
+                check.apply(*own.end_offset_for_epoch(epoch))
+            else:
+                checks.append(check)
+        return checks
 
     def ask(self, checks: Iterable[OffsetCheck], then: Callable[[set[str]], None]) -> None:
         """Ask each leader once, and limit the offsets. `then` gets the groups that must try again. There must be a check."""

@@ -251,7 +251,7 @@ class Offsets:
                 partition = committed.topic_id, index
                 stored = self._offset(group_id, topic, partition)
                 group.former_positions.committing(group.unit_of(partition), partition, stored)
-        offsets = [(OffsetKey(group_id, *position), committed) for position, committed in commits.items()]
+        offsets = [(OffsetKey(group_id, topic, index), committed) for (topic, index), committed in commits.items()]
         if producer is None:
             self._replace(key for key, _ in offsets)
             self._learn(offsets)
@@ -303,7 +303,7 @@ class Offsets:
         """Return the committed offset, unless it belongs to a deleted topic with the same name."""
         group = self._groups.get(group_id)
         committed = group.offsets.get(topic, {}).get(partition) if group is not None else None
-        if committed is None or ZERO_UUID in {committed.topic_id, topic_id} or committed.topic_id == topic_id:
+        if committed is None or committed.topic_id == topic_id or ZERO_UUID in {committed.topic_id, topic_id}:
             return committed
         return None
 

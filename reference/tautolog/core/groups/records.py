@@ -12,6 +12,7 @@ name. Here the id follows its last field, where other readers do not look. Versi
 
 from __future__ import annotations
 
+from functools import lru_cache
 from struct import Struct
 from typing import Final, NamedTuple
 
@@ -35,6 +36,7 @@ _GROUP_TYPE: Final = b"\0\2"
 _TOPIC_ID_TAG: Final = b"\0\20"  # tag 0, sixteen bytes
 _LOG_EPOCH: Final = Struct(">iq")
 _LOG_EPOCH_TAG: Final = 100
+_LOG_EPOCH_FIELD: Final = bytes([_LOG_EPOCH_TAG, _LOG_EPOCH.size])
 
 
 class OffsetKey(NamedTuple):
@@ -64,7 +66,13 @@ def pack_string(text: str) -> bytes:
 
 def offset_key(group_id: str, topic: str, partition: int) -> bytes:
     """Encode the key of a committed offset."""
-    return _OFFSET_TYPE + pack_string(group_id) + pack_string(topic) + _INT32.pack(partition)
+    return _offset_key_prefix(group_id, topic) + _INT32.pack(partition)
+
+
+@lru_cache(maxsize=64)
+def _offset_key_prefix(group_id: str, topic: str) -> bytes:
+    """Cached, because a commit usually has many partitions of one topic."""
+    return _OFFSET_TYPE + pack_string(group_id) + pack_string(topic)
 
 
 def group_key(group_id: str) -> bytes:
@@ -88,7 +96,7 @@ def offset_value(committed: CommittedOffset) -> bytes:
         out += _TOPIC_ID_TAG
         out += committed.topic_id
     if log_epoch:
-        out += bytes([_LOG_EPOCH_TAG, len(log_epoch)]) + log_epoch
+        out += _LOG_EPOCH_FIELD + log_epoch
     return bytes(out)
 
 
