@@ -31,6 +31,7 @@ from tautolog.core.groups.group import CommittedOffset
 from tautolog.core.metadata.image import MOST_UNCLEAN_EPOCHS, PartitionImage
 from tautolog.core.metadata.publisher import Changes, Metadata
 from tautolog.core.partition.replicas import Replicas
+from tautolog.core.partition.tiered_epochs import end_offset_for_epoch
 from tautolog.core.runtime.node import Answer, Outcome
 from tautolog.core.runtime.protections import Protection
 from tautolog.core.runtime.reloading import Part
@@ -151,7 +152,7 @@ class OffsetLimits:
             query = EpochQuery(topic, index, state.leader, state.leader_epoch, epoch)
             check = OffsetCheck(group_id, result, query, resumes, committed.log_epoch, client_epoch)
             if epoch is not None and own is not None and own.leads:
-                check.apply(*own.end_offset_for_epoch(epoch))
+                check.apply(*end_offset_for_epoch(own, epoch))
             else:
                 checks.append(check)
         return checks
