@@ -1,12 +1,34 @@
-"""The partitions of one broker: appends, reads, and the work of replication. Its rules are in `core/replication/`; read those first.
+"""The partitions of one broker: it appends to them, commits, serves fetches, and replicates them.
 
-Begin with `partition` (one partition) and `replicas` (all of them, as the metadata changes). Then follow one of these paths, in its order:
+`core/log/` stores the records, and `core/replication/` has the rules of replication; read those rules first. This package
+connects both to requests, timers and other brokers. It keeps one invariant:
 
-    a produce request     `validation`, `refused`, `joining`, `flushes`, `results`
-    a consumer's fetch    `fetches`, `sessions`, `reads`, `waiting`; for speed: `shared_reads`, `read_ahead`
-    a leader              `replication` gives each partition its role; `followers`, `isr_changes`, `leadership`
-    a follower            `fetcher`, `shortening`, `cuts`; `throttles` slow both sides down during a move
-    after a loss          `reports` and `synced_ends` tell the controller what a log has, `notes` tells the next start,
-                          and `aside_records` keeps what a log has given up
-    in the background     `maintenance`, `turns`; `folders` and `leftovers` delete the logs of former replicas
+    Consumers see only committed records, and a producer with `acks=all` is told of success only for committed records.
+
+This is the life of a record:
+
+    1. the leader validates its batch, assigns offsets, and appends      `Partition.append`
+    2. the produce request waits                                         `Partition.when_committed`
+    3. the waiting fetches of the followers get the batch                `Partition.announce`, `FollowerSession.notify`
+    4. each follower appends it, and fetches from its new end            `Fetcher._append`, `Fetcher._fetch`
+    5. that offset acknowledges the batch, and the high watermark moves  `Followers.fetch`, `Partition.advance_high_watermark`
+    6. the producer and the waiting consumers get their responses        `Purgatory.committed`, `Purgatory.wake_fetches`
+
+A sole replica commits in step 1. None of these steps waits for the disk: the server holds back each response and each fetch until
+the earlier writes are as durable as `--fsync` demands (`net/server/durability.py`).
+
+Read in this order:
+
+1. `partition`: one partition, as a leader and as a follower. `purgatory` has its waiting requests, and `results` its return
+   values.
+2. `produce/`: what happens to a batch before and after its append.
+3. `fetch/`: the fetches of consumers.
+4. `replication`, then `leader/` and `follower/`: the two ends of a follower's fetch.
+5. `replicas`: all partitions, as the metadata changes. `storage/` opens, maintains and deletes their logs.
+
+The rest can wait. `losses/` handles replicas that have lost committed records, `throttles` limits the rate of reassignments,
+`tiered_epochs` serves tiered storage, and `long_requests` keeps an expensive request from blocking the broker.
+
+A `require` or an `IllegalChange` states what the code relies on. Each `check_invariants` states what holds between two steps;
+only the simulator and tests call it. Skip each `if Protection.NAME in without:`, which lets the simulator replay a known bug.
 """

@@ -1,10 +1,10 @@
-"""Runs the long part of requests in slices, one request after another.
+"""Runs expensive requests in slices, one request at a time.
 
-A few kilobytes of a request can cost seconds: a compressed batch with millions of records, or a search by time in many partitions. Such
-requests wait in one line, so that only one of them holds decompressed records. The connections take turns, so a client waits for
-one request of each other client, and not for all of them. Most requests are short and never join the line.
+A request of a few kilobytes can cost seconds: a compressed batch with millions of records, or a search by timestamp in many
+partitions. Such requests wait in one queue, so that only one of them holds decompressed records. Connections are served
+round-robin, so a client waits for at most one request of each other client. Most requests are cheap, and never join the queue.
 
-While a request waits for the disk, its connection is out of the line.
+While a request waits for the disk, its connection is skipped.
 """
 
 from __future__ import annotations
@@ -23,7 +23,7 @@ from tautolog.core.runtime.slices import Job, Work
 from tautolog.core.runtime.timers import Action
 
 
-class _Turn(NamedTuple):
+class _LongRequest(NamedTuple):
     peer: Peer
     work: Work
     then: Action | None
@@ -38,16 +38,16 @@ def _until_pause(work: Work) -> Steps[Pause | None]:
 
 
 class LongRequests:
-    """The line of one broker. `waiting` counts the requests of each connection in it."""
+    """The queue of one broker. `waiting` counts the unfinished requests of each connection."""
 
     def __init__(self, runtime: Runtime) -> None:
         self.waiting: Counter[int] = Counter()
         self._runtime = runtime
-        self._line: OrderedDict[int, deque[_Turn]] = OrderedDict()
+        self._queue: OrderedDict[int, deque[_LongRequest]] = OrderedDict()
         """The requests of each connection. The first one of the first connection runs."""
-        self._paused: dict[int, deque[_Turn]] = {}
+        self._paused: dict[int, deque[_LongRequest]] = {}
         self._done: deque[tuple[Peer, Action | None]] = deque()
-        """Each has a timer, which ends the oldest. Timers alone keep no order: one that a timer has set waits a millisecond longer."""
+        """The finished requests. Each timer completes the oldest, because timers keep no order: those set by a timer run 1 ms later."""
         self._job: Job | None = None
 
     def now_or_later(self, peer: Peer, begin: Callable[[], Work], then: Action | None) -> bool:
@@ -64,14 +64,14 @@ class LongRequests:
                     break
             else:
                 return True
-            # The work begins anew, because it would keep its memory while it waits, and because after a pause it would
-            # take its next turn for the end of the read.
-            if self._line or type(cost) is Pause:
+            # Start the work over. It would hold its memory while it waits, and after a pause it would assume that its
+            # disk read has ended.
+            if self._queue or type(cost) is Pause:
                 work.close()
                 work = begin()
         self.waiting[peer.connection] += 1
-        requests = self._paused.get(peer.connection) or self._line.setdefault(peer.connection, deque())
-        requests.append(_Turn(peer, work, then))
+        requests = self._paused.get(peer.connection) or self._queue.setdefault(peer.connection, deque())
+        requests.append(_LongRequest(peer, work, then))
         self._serve_soon()
         return False
 
@@ -80,27 +80,27 @@ class LongRequests:
             self._job = self._runtime.slices.start("long requests", self._serve())
 
     def _resume(self, connection: int) -> None:
-        self._line[connection] = self._paused.pop(connection)
+        self._queue[connection] = self._paused.pop(connection)
         self._serve_soon()
 
     def _serve(self) -> Work:
-        # This step has done enough, and the caller must first copy what it has borrowed.
+        # This step has done enough, and the caller must first copy the request out of the receive buffer.
         yield self._runtime.limits.short_request_cost
-        while self._line:
-            requests = next(iter(self._line.values()))
+        while self._queue:
+            requests = next(iter(self._queue.values()))
             peer, work, then = requests[0]
             try:
                 if (pause := (yield from _until_pause(work))) is not None:
-                    self._paused[peer.connection] = self._line.pop(peer.connection)
+                    self._paused[peer.connection] = self._queue.pop(peer.connection)
                     self._runtime.disk_reads.after(pause, partial(self._resume, peer.connection), peer.connection)
                     continue
             except Exception as error:  # noqa: BLE001  # a failure ends only this request
                 then = partial(self._failed, peer, error)
             requests.popleft()
             if requests:
-                self._line.move_to_end(peer.connection)
+                self._queue.move_to_end(peer.connection)
             else:
-                del self._line[peer.connection]
+                del self._queue[peer.connection]
             self._done.append((peer, then))
             self._runtime.after(0, self._end)  # outside of this job, so that it may begin others
             yield FILE
@@ -124,7 +124,7 @@ class LongRequests:
         """A wrong count would let a request overtake an earlier one of its connection."""
         counts = Counter(peer.connection for peer, _ in self._done)
         counts.update(
-            request.peer.connection for queue in (*self._line.values(), *self._paused.values()) for request in queue
+            request.peer.connection for queue in (*self._queue.values(), *self._paused.values()) for request in queue
         )
         require(counts == self.waiting, "each unfinished long request is counted", counts, self.waiting)
-        require(self._line.keys().isdisjoint(self._paused), "a connection that waits for the disk takes no turn")
+        require(self._queue.keys().isdisjoint(self._paused), "a connection that waits for the disk takes no turn")

@@ -1,11 +1,15 @@
-"""One partition on this broker: it appends batches, commits them, and reads them.
+"""One partition on this broker: its role, its appends, and its high watermark.
 
-The leader writes offsets and its leader epoch into each batch, keeps the high watermark, and refuses invalid
-batches. A follower appends the batches of the leader without changes. This module does not access the disk
-(`tautolog.core.log` does), and never waits (`fetches`, `followers` and `fetcher` do).
+The leader validates each batch, writes offsets and its leader epoch into it, and commits it when the in-sync replicas have it. A
+follower appends the leader's batches with the offsets that they have, and adopts the leader's high watermark. The offsets are
+ordered like this:
 
-`core/replication/` decides when a record is committed, and whether the log of a follower continues this one. With one replica, each append
-is committed at once. Followers learn of each append, consumers only of committed records.
+    log start offset <= last stable offset <= high watermark <= log end offset
+
+Followers may read up to the end of the log, consumers up to the high watermark, and `read_committed` consumers up to the last
+stable offset.
+
+This class sends nothing. It calls back those who wait for it: the requests in `purgatory`, and the followers in `sessions`.
 """
 
 from __future__ import annotations
@@ -46,7 +50,7 @@ from tautolog.protocol.records.timestamps import mend
 
 
 class ReplicaFollower(Protocol):
-    """A follower that copies partitions of this broker."""
+    """What a partition needs of a follower's fetch session (`leader/session.py`)."""
 
     node_id: int
     positions: dict[Partition, FetchPartition]
@@ -57,10 +61,10 @@ class ReplicaFollower(Protocol):
         """The partition has new records or a new high watermark."""
 
     def forget(self, partition: Partition) -> None:
-        """The follower no longer copies this partition from this broker."""
+        """The follower no longer fetches this partition from this broker."""
 
     def invalidate(self) -> None:
-        """Let the follower name all its partitions again."""
+        """Make the follower start a new session."""
 
 
 HIGH_WATERMARK: Final = -1
@@ -72,11 +76,7 @@ _NONE: Final = ErrorCode.NONE
 
 @attrs.define(eq=False)
 class Partition:
-    """One partition on this broker. `update` tells it who leads.
-
-    `leader`, `replicas` and `isr` are node ids. `report(level, text)` writes one line to the log. `waiting` has the
-    fetches of consumers that wait for committed records, `sessions` has the followers that wait for appends.
-    """
+    """One replica. It is created from its identity and its log, and has no role until `update` gives it one."""
 
     topic: str
     topic_id: bytes
@@ -221,7 +221,7 @@ class Partition:
         self.purgatory.abort_all()
 
     def close(self) -> None:
-        """This broker no longer has the partition: answer all waiting requests."""
+        """Stop leading, and abort all waiting requests."""
         self.leader = NO_LEADER_ID
         self._step_down()
         if self.flushes is not None:
@@ -232,14 +232,14 @@ class Partition:
     def append(
         self, records: Buffer | None, now: Instant, checked: Checked | None = None, following: Following = ()
     ) -> Appended:
-        """Check a client's batch, write the offset and the leader epoch into it, and append it.
+        """Validate a client's batch, assign its offsets, and append it. Call `announce` after the last append of a request.
 
-        `checked` is the result of `validation`, if the caller has it. The transaction coordinator must know the transaction
-        of the batch, if it has one (see `transactions.verification`). A read-only buffer is copied first. Call `announce` after all
-        appends of a request, to inform the waiting fetches.
+        `checked` is the result of the validation, if the caller already has it. For a transactional batch, the caller must have
+        verified the transaction (`core/transactions/verification.py`). The offsets are written into `records`, unless that buffer
+        is read-only.
 
-        The first batches of `following` share the write, as far as an append of each would succeed and go to the same segment. The
-        result names them. The caller appends the others with further calls, so each error comes from a call of its own.
+        `following` has later batches for this partition. As many as are sure to succeed, and fit the segment, share the write;
+        `Appended.joined` lists them. The caller appends the rest with further calls, so an error always concerns the first batch.
         """
         log = self.log
         verdict = (
@@ -287,7 +287,7 @@ class Partition:
         return Appended(_NONE, base_offset, append_time, self.log_start_offset, None, None, end_offset, batches[1:])
 
     def _write(self, data: memoryview, batches: list[Batch], now: Instant) -> bool:
-        """Append as many of `batches` as the segment and the disk take at once, and remove the others from the list."""
+        """Append `batches` with one write, and return whether that worked. While the segment or the disk is too full, halve the list."""
         while True:
             try:
                 if len(batches) == 1 or self.log.local.fits(len(data), batches, now):
@@ -302,6 +302,7 @@ class Partition:
             del batches[half:]
 
     def _appended(self, batches: list[Batch], *, hold: bool = False) -> None:
+        """Request the syncs that new batches need, count their bytes for the waiting fetches, and try to commit them."""
         if self._sync_order is not None and (hold or self._sync_order.holds(batches)):
             self._hold(self._sync_order, batches[0].base_offset)
         elif self.flushes is not None:
@@ -395,7 +396,7 @@ class Partition:
             offset = self.in_sync.committed(offset, log.config.min_insync_replicas)
         elif self.leader != self.node_id:
             return
-        elif self.flushes is None:  # an only replica has nobody to wait for
+        elif self.flushes is None:  # a sole replica has nobody to wait for
             log.local.set_high_watermark(offset)
             return
         if offset <= log.high_watermark or self.holds_commits:
@@ -461,7 +462,10 @@ class Partition:
 
     @property
     def low_watermark(self) -> int:
-        """No in-sync replica has records below it. Or the metadata has this start offset, so that no later leader serves them."""
+        """The lowest start offset among the in-sync replicas, which DeleteRecords waits for.
+
+        A tiered partition need not ask its followers: its start offset is in the metadata, so it binds each later leader.
+        """
         if self.remote.start_offset >= self.log_start_offset:
             return self.log_start_offset
         followers = (self.sessions.get(node_id) for node_id in self.isr if node_id != self.node_id)
@@ -491,10 +495,7 @@ class Partition:
         return len(headers), size
 
     def follow(self, high_watermark: int, log_start_offset: int) -> None:
-        """On a follower: use the leader's high watermark and start offset (`fetch_high_watermark` in the model).
-
-        Inform the consumers that read here.
-        """
+        """Adopt the leader's high watermark and start offset (`fetch_high_watermark` in the model)."""
         if self.leader == self.node_id:
             raise IllegalChange(f"the leader of {self} follows another broker", "a leader sets its own high watermark")
         offset = min(high_watermark, self.log.end_offset)
@@ -505,26 +506,23 @@ class Partition:
             self.purgatory.complete_fetches(self.last_stable_offset)
 
     def truncate(self, end_offset: int, then: Action) -> None:
-        """On a follower: remove records that the leader does not have.
-
-        `then` is called when the next append is possible.
-        """
+        """Remove the records from `end_offset` on, which the leader lacks. Call `then` when appends are possible again."""
         require(not self.leads, "a leader never truncates its log", self)
         self.log.truncate(end_offset, partial(self._truncated, then))
         self.truncating = True
         self.log.local.lower_high_watermark(end_offset)
 
     def restart_at(self, offset: int, then: Action) -> None:
-        """On a follower: remove everything. `then` is called when an append at `offset` is possible."""
+        """Truncate the whole log, and start it again at `offset`. Call `then` when appends are possible again."""
         require(not self.leads, "a leader never truncates its log", self)
         self.log.full_truncation.restart_at(offset, partial(self._truncated, then))
         self.truncating = True
 
     def discard(self, then: Action) -> None:
-        """On a follower: remove all records, because the leader's log begins at the end of this one.
+        """Remove all records, because the leader's log starts where this log ends. Call `then` when appends are possible again.
 
-        A record above the high watermark may be one that the leader never had. Then the states of the producers go, too. Otherwise
-        this replica would later confirm a repeated batch that is in no log. `then` is called when the next append is possible.
+        The leader may never have had the records above the high watermark. If there are any, the producer states are dropped too.
+        Otherwise this replica could later acknowledge a retry as the duplicate of a batch that is in no log.
         """
         log = self.log
         if self.high_watermark == log.end_offset:
@@ -561,7 +559,7 @@ class Partition:
         self._need_flushes(order.runtime).appended(first_offset, self.log.end_offset, self.log.config, hold=True)
 
     def _hold_recovered(self) -> None:
-        """The log was just opened. Hold the records that it may have found only in the page cache, if `SyncOrder` concerns them."""
+        """A killed process may have left held batches unsynced in the page cache, so a newly opened log holds them again."""
         if self._sync_order is not None and self._sync_order.holds_recovered(self.log):
             self._hold(self._sync_order, self.high_watermark)
 

@@ -1,9 +1,11 @@
-"""All partitions on this broker. The committed metadata has the list of partitions, their leaders and their configs.
+"""All partitions on this broker, like Kafka's `ReplicaManager`. It applies the metadata to them, and finds the partition for a request.
 
-This module opens and deletes their logs, applies each change of the metadata, and finds the partition for a request.
+A partition that the metadata assigns to this broker goes through these steps:
 
-A new state of an open partition applies at once. Logs are opened in slices, or when a producer needs them. If a log cannot be opened,
-only its partition fails: requests for it get NOT_LEADER_OR_FOLLOWER, and the other partitions go on. See also `maintenance`.
+    queued    `_update`    its log waits in the `OpeningQueue`
+    opened    `_opening`   its log is recovered, and it is in `partitions`
+    placed    `_place`     it leads or follows; each later state in the metadata is applied at once
+    closed    `_delete`    its topic is deleted, or a reassignment has removed this replica
 """
 
 from __future__ import annotations
@@ -90,7 +92,7 @@ class Replicas:
 
     @property
     def flushing(self) -> bool:
-        """Whether a sole replica holds records. A start waits for that, or clients would see its high watermark go back."""
+        """Whether a sole replica holds records for a sync. The broker is not ready before that, or its high watermark would seem to go back."""
         return any(partition.flushing and len(partition.replicas) == 1 for partition in self.partitions.values())
 
     def get(self, topic: str, index: int) -> Partition | None:
@@ -162,6 +164,7 @@ class Replicas:
             self.logs.reclaim(topic, index)
 
     def _place(self, partition: Partition, state: image.PartitionImage) -> None:
+        """Give an open partition its role. A replica that has lost records, or is behind the object store, must not lead yet."""
         state = self.replication.reports.permitted(partition, state)
         if not self.restarts.holds_back(partition, state):
             before = partition.leader_epoch, len(partition.replicas)
@@ -181,7 +184,7 @@ class Replicas:
         self.replication.removed(partition)
 
     def _place_again(self, partition: Partition) -> None:
-        """A restart has ended. The other parts of the broker must hear of a leader that has waited for it."""
+        """A log has caught up with the object store. Publish its state again, because the coordinators must hear of a new leader too."""
         self._leave(partition)
         self._metadata.repeat(partition.topic_id, partition.index)
 
@@ -219,10 +222,10 @@ class Replicas:
         return self.logs.loading(topic, index, partial(self.maintenance.when_durable, (topic.name, index)))
 
     def reload(self, partition: Partition) -> None:
-        """Open the log of a partition again, because an exception may have left it half changed.
+        """Load the log of a partition from its files again, because an exception may have left it half changed.
 
-        The partition keeps its followers and its waiting requests. If the log cannot be opened, the partition is closed.
-        A log that ends below its former high watermark has lost its end (`reports`). So has a shorter log of a leader with followers.
+        The partition keeps its followers and its waiting requests. It is closed if the log cannot be loaded, or if it leads and
+        has lost records: committed ones, or any that a follower may have fetched (`losses/log_reports.py`).
         """
         key, old = (partition.topic, partition.index), partition.log
         topic = self._metadata.image.by_id.get(partition.topic_id)
@@ -305,4 +308,5 @@ class Replicas:
             require(not is_former, "the folder of an open log is no candidate for deletion", partition)
             partition.check_invariants()
         self.replication.check_invariants()
+        self.logs.former_replicas.check_invariants()
         self.long_requests.check_invariants()

@@ -1,4 +1,4 @@
-"""Connects the parts of replication: this broker's partitions either have followers, or copy another leader."""
+"""Gives each partition its side of replication: `leader/` if this broker leads it, and otherwise the fetcher for its leader."""
 
 from __future__ import annotations
 
@@ -67,7 +67,7 @@ class Replication:
     def reload(self) -> None:
         """Start again after an exception, which may have left a fetcher without a next fetch.
 
-        New fetchers begin new sessions. The old ones have no partitions, so they end with their last answer.
+        New fetchers begin new sessions. The old ones have no partitions, so they end with their last response.
         """
         # `_sources` may be half changed, and name a fetcher that was never created
         for fetcher in self._fetchers.values():
@@ -82,11 +82,11 @@ class Replication:
 
     @property
     def gone(self) -> set[int]:
-        """The leaders that have probably just ended. Clients should wait for other ones."""
+        """The leaders whose processes have probably just ended. Clients should wait for their successors."""
         return {leader_id for leader_id, fetcher in self._fetchers.items() if fetcher.health.gone}
 
     def fetch(self, body: FetchRequest, token: Token) -> FetchResponse | None:
-        """Answer a follower."""
+        """Handle the fetch of a follower. None means that it waits."""
         return self._followers.fetch(body, token)
 
     def opened(self, partition: Partition, state: PartitionImage, returned: ReturnedLog | None) -> None:
@@ -96,14 +96,14 @@ class Replication:
         self.reports.opened(partition, partition.log, state)
 
     def placed(self, partition: Partition) -> None:
-        """A partition has a new state: lead it, or copy the leader (`become_follower` in the model)."""
+        """A partition has a new state: lead it, or fetch from its leader (`become_follower` in the model)."""
         self.reports.placed(partition)
         source = (partition.leader, partition.leader_epoch)
         if partition.leads or partition.leader < 0:
             self._stop_fetching(partition)
             if partition.leads and len(partition.replicas) > 1:
                 self._followers.expect(partition)
-                self._isr_changes.look(partition)
+                self._isr_changes.maybe_expand(partition)
         elif self._sources.get(partition) != source:
             # Also with the same leader: it may have followed another one in an epoch between, and truncated its log (KAFKA-7164).
             compares = True
@@ -120,7 +120,7 @@ class Replication:
         self._isr_changes.broker_changed(node_id)
 
     def removed(self, partition: Partition) -> None:
-        """This broker no longer has the partition."""
+        """Stop replicating a partition until it is `placed` again."""
         self.reports.removed(partition)
         self._stop_fetching(partition)
 
@@ -167,3 +167,4 @@ class Replication:
             fetcher.check_invariants()
         self._followers.check_invariants()
         self._isr_changes.check_invariants()
+        self.reports.check_invariants()

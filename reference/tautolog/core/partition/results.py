@@ -14,7 +14,7 @@ from tautolog.protocol.records.batch import Batch
 NO_DIVERGENCE: Final = EpochEndOffset()
 NO_LEADER: Final = LeaderIdAndEpoch()
 NO_SNAPSHOT: Final = SnapshotId()
-"""Default fields of most answers. The answers share these objects, so do not change them."""
+"""Default fields of most responses. The responses share these objects, so do not change them."""
 
 
 @attrs.define(eq=False)
@@ -44,5 +44,5 @@ class ReadCache:
 
 
 def failed(index: int, error: ErrorCode) -> PartitionData:
-    """Return the answer for a partition with an error. Its list of aborted transactions is null, as in Kafka."""
+    """Return the response for a partition with an error. Its list of aborted transactions is null, as in Kafka."""
     return PartitionData(index, error, -1, -1, -1, NO_DIVERGENCE, NO_LEADER, NO_SNAPSHOT, None, -1, b"")

@@ -1,4 +1,4 @@
-"""Replication throttles (KIP-73): they limit the bytes that a broker sends as a leader, or copies as a follower, in a second.
+"""Replication throttles (KIP-73): they limit the bytes that a broker sends as a leader, or fetches as a follower, in a second.
 
 A throttle has a rate on the broker, and a list of replicas on each topic. All bytes of the listed replicas count, but only a replica that
 is not in sync has to wait. Bytes count after they have passed, so a batch of any size gets through, and the next one waits for longer.
@@ -30,7 +30,10 @@ LOOK_AGAIN_MS: Final = 500
 
 
 class Throttle:
-    """One direction on one broker. `rate` and `replicas` are the names of its configs."""
+    """A token bucket for one direction on one broker. `rate` and `replicas` are the names of its configs.
+
+    In place of tokens it stores a time, `_used_until_ms`: when the bytes counted so far would have passed at exactly the rate.
+    """
 
     def __init__(
         self, runtime: Runtime, metadata: Metadata, config: BrokerConfig, rate: str, replicas: str, *, node_id: int
@@ -85,7 +88,7 @@ class Throttle:
         self._used_until_ms = max(self._used_until_ms, until_ms)
 
     def _begin_ms(self) -> float:
-        """The begin of the time whose bytes are unused. An idle throttle saves those of one window."""
+        """The time since which the rate has gone unused. An idle throttle saves up at most one window."""
         return max(self._used_until_ms, self._runtime.now.monotonic_ms - self._window_ms())
 
     def _window_ms(self) -> int:

@@ -19,7 +19,7 @@ def epoch_at(partition: Partition, offset: int) -> int:
 
 
 def end_offset_for_epoch(partition: Partition, epoch: int) -> tuple[int, int]:
-    """`LocalLog.end_offset_for_epoch`, which also knows the epochs of the remote records."""
+    """Return the latest epoch up to `epoch` that has local or remote records, and its end offset."""
     log, last = partition.log, partition.remote.last_epoch
     if 0 <= epoch < last:
         return partition.remote.end_offset_for(epoch)

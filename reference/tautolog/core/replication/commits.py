@@ -48,7 +48,7 @@ def has_min_isr(isr: Sequence[int], replicas: Sequence[int], min_isr: int) -> bo
     """Whether `min.insync.replicas` are in sync. A partition with fewer replicas than that needs all of them.
 
     The leader and the controller must agree on this: while it is false, the leader commits nothing, and the controller relies on that.
-    So a leader takes a smaller ISR only from the metadata, which brings a new value of the config first (`IsrChanges._take`).
+    So a leader takes a smaller ISR only from the metadata, which brings a new value of the config first (`IsrChanges._accepted`).
 
     Model: `replication-elr`, `advance_high_watermark` and `alter_partition`. There, `min.insync.replicas` never changes.
     """

@@ -329,7 +329,7 @@ def test_late_answer_to_a_proposal_does_not_make_a_deleted_replica_a_leader():
     follower.kill()
     assert world.run(6000, lambda: len(partition.isr) == 2)
     changes, late = leader.broker.replicas.replication._isr_changes, []
-    answered, changes._answered = changes._answered, lambda *arguments: late.append(arguments)
+    answered, changes._responded = changes._responded, lambda *arguments: late.append(arguments)
     leader.broker.replicas._update = lambda *_: None  # a snapshot has only the deletion, and not the new state
     follower.start()
     assert world.run(6000, lambda: late)

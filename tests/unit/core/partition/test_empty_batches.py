@@ -48,7 +48,7 @@ def test_partition_without_room_for_its_record_gets_no_empty_batch():
 
 def test_long_row_of_empty_batches_takes_several_steps(monkeypatch):
     world = compacted()
-    monkeypatch.setattr(reads, "MOST_PASSED", 2)
+    monkeypatch.setattr(reads, "MOST_EMPTY_READS", 2)
     assert not world.fetch(4, max_wait_ms=0).records
     assert offsets_of(world.fetch(4, max_wait_ms=0))[0] == 12
 

@@ -1,7 +1,7 @@
-"""Admits the batches that exceed the limit of their fetch. Windows cannot bound them, because a consumer must get its next batch whole.
+"""Bounds the memory for batches that exceed the limit of their fetch. A consumer must get such a batch whole, or it would be stuck.
 
-All readers of such a batch get the same buffer, which counts once in the queue of responses. If the queue has no room for a batch, its
-fetch goes on with the other partitions, or waits here. So only the readers of large batches wait for each other.
+All readers of a batch share one buffer, which counts once in the queue of responses. If the queue has no room for it, the fetch
+continues with its other partitions, or waits here. So only the readers of large batches wait for each other.
 """
 
 from __future__ import annotations
@@ -18,7 +18,7 @@ from tautolog.core.runtime.timers import Timer, is_set
 from tautolog.protocol.messages._base import Buffer
 from tautolog.protocol.records.batch import HEADER_SIZE
 
-LOOK_MS: Final = 20
+POLL_MS: Final = 20
 """Sockets free the room outside of the node's steps, so a timer looks for it."""
 
 
@@ -47,16 +47,16 @@ class LargeBatches:
             return queue.batches.get(key) or LargeBatch(key, batch, set())
         queue.limited += 1
         awaited.append(self._awaited.setdefault(key, AwaitedRoom(len(batch))))
-        self._look_later()
+        self._schedule_poll()
         return None
 
-    def _look_later(self) -> None:
+    def _schedule_poll(self) -> None:
         if self._awaited and not is_set(self._timer):
-            self._timer = self._runtime.after(LOOK_MS, self._look)
+            self._timer = self._runtime.after(POLL_MS, self._poll)
 
-    def _look(self) -> None:
+    def _poll(self) -> None:
         self._awaited = {key: room for key, room in self._awaited.items() if room.waiting}
-        self._look_later()
+        self._schedule_poll()
         for key, room in self._awaited.items():
             if self._runtime.kept_answers.has_room_for(key, room.size):
                 next(iter(room.waiting)).complete()  # only one in a step, because each reads megabytes

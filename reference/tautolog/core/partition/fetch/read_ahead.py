@@ -1,6 +1,6 @@
-"""Reads the next records for a consumer that is behind, while it is still busy with the last answer.
+"""Reads the next records for a consumer that is behind, while it is still busy with the last response.
 
-A consumer has one open fetch for each broker, so its speed depends on the time until an answer begins. Most of that time is the read
+A consumer has one open fetch for each broker, so its speed depends on the time until a response begins. Most of that time is the read
 of the records and their check. A consumer that has filled its limit for a partition nearly always asks for the next records, with the
 same limit.
 
@@ -19,7 +19,7 @@ from tautolog.core.runtime.runtime import Runtime
 LARGEST: Final = 2 << 20
 MOST_LOGS: Final = 8
 KEPT_MS: Final = 100
-"""A consumer that needs more time for one answer does not wait for this broker."""
+"""A consumer that needs more time for one response does not wait for this broker."""
 
 
 class ReadAhead:
@@ -30,7 +30,7 @@ class ReadAhead:
         self._logs: dict[Log, None] = {}
 
     def expect(self, connection: int, log: Log, offset: int, max_bytes: int, end_offset: int) -> None:
-        """A fetch will probably ask for this read. Do it in the next step, so that the current answer leaves first."""
+        """A fetch will probably ask for this read. Do it in the next step, so that the current response leaves first."""
         if log in self._logs or len(self._logs) < MOST_LOGS:
             if not self._logs:
                 self._runtime.after(KEPT_MS, self._drop_all)

@@ -1,11 +1,11 @@
-"""Answers one partition of a consumer's fetch: checks the position, and reads the committed records after it.
+"""Builds the response to a consumer for one partition: checks the position, and reads the committed records after it.
 
-Records below the local log come from the object store, and those that are not in the page cache from a thread. Until they have arrived,
-the answer has no records, and the caller may wait.
+Records below the local log come from the object store, and a thread reads those that are not in the page cache. Until they have
+arrived, the response has no records, and the caller may wait.
 
-The cleaner leaves a batch without records at the end of each segment, where Kafka's leaves none. If an answer has only such batches,
-KafkaJS asks for them for ever, and kafka-go goes back to offset 1. So a read passes them, unless they are the last ones that the consumer
-may read: then they move its position to the end, as in Kafka.
+The cleaner leaves an empty batch at the end of each segment, where Kafka's leaves none. If a response has only empty batches,
+KafkaJS requests them for ever, and kafka-go goes back to offset 1. So a read skips them, unless they are the last batches that
+the consumer may read: then they move its position to the end, as in Kafka.
 """
 
 from __future__ import annotations
@@ -15,7 +15,7 @@ from typing import Final
 
 from tautolog.core.log.corruption.integrity import DamagedData
 from tautolog.core.log.producers.aborted import Aborted
-from tautolog.core.partition.fetch.sessions import Wanted
+from tautolog.core.partition.fetch.sessions import CachedPartition
 from tautolog.core.partition.fetch.waiting import Watched
 from tautolog.core.partition.partition import Partition
 from tautolog.core.partition.results import NO_DIVERGENCE, NO_LEADER, NO_SNAPSHOT, failed
@@ -33,21 +33,21 @@ from tautolog.protocol.records.batch import HEADER_SIZE, has_records, parse
 from tautolog.protocol.shared_parts import SharedPartitionData
 
 MOST_LOADING: Final = 32
-"""The partitions of one fetch that wait for the store, and as many for the disk. The others come later, because each arrival lets the fetch read all again."""
-MOST_PASSED: Final = 1000
-"""The reads without records in one step. The next step continues after them."""
+"""The most partitions of one fetch that wait for the object store, and as many for the disk. Each arrival makes it read all again."""
+MOST_EMPTY_READS: Final = 1000
+"""The most reads of only empty batches in one step. The next step continues after them."""
 
 
-class _NotKnownError(Exception):
-    """A follower has passed empty batches, and does not know what comes after them (`_may_serve`)."""
+class _CannotServeError(Exception):
+    """A follower has skipped empty batches, and has reached an offset that it may not serve (`_may_serve`)."""
 
 
-def with_news(positions: dict[Partition, Wanted]) -> list[Wanted]:
-    """Leave out the partitions in which `read_partition` would surely give a consumer neither records nor an error. Most are like this."""
+def worth_reading(positions: dict[Partition, CachedPartition]) -> list[CachedPartition]:
+    """Return the partitions that may have records or an error for the consumer. Usually it is at the end of most of them."""
     return [
-        wanted
-        for partition, wanted in positions.items()
-        if (request := wanted.request).fetch_offset != partition.log.high_watermark
+        cached
+        for partition, cached in positions.items()
+        if (request := cached.request).fetch_offset != partition.log.high_watermark
         or partition.leader != partition.node_id
         or request.last_fetched_epoch >= 0
         or (request.current_leader_epoch != partition.leader_epoch and request.current_leader_epoch >= 0)
@@ -55,7 +55,7 @@ def with_news(positions: dict[Partition, Wanted]) -> list[Wanted]:
 
 
 def at_end(partition: Partition, *, committed: bool) -> PartitionData:
-    """Return the result of `read_partition` for a partition without news. All consumers get the same one until an offset changes."""
+    """Return what `read_partition` would give a consumer at the end of the log. All consumers share it until an offset changes."""
     log, data = partition.log, partition.read_cache.at_end[committed]
     # A last stable offset that has reached the high watermark cannot change before it.
     if (
@@ -72,7 +72,7 @@ def at_end(partition: Partition, *, committed: bool) -> PartitionData:
 
 def read_partition(
     partition: Partition,
-    wanted: FetchPartition,
+    position: FetchPartition,
     max_bytes: int,
     remote: RemoteReads | RemoteTurns,
     loading: list[Watched],
@@ -83,18 +83,18 @@ def read_partition(
     replica_id: int = -1,
     from_follower: bool = False,
 ) -> PartitionData:
-    """Return the answer for one partition of a Fetch, with at most `max_bytes` of records.
+    """Return the response for one partition of a Fetch, with at most `max_bytes` of records.
 
     With `at_least_one`, the first batch may be larger. `committed` means the isolation level read_committed. A
     `replica_id` of 0 or more is a follower. With `from_follower`, a consumer may read here although another
     broker is the leader (KIP-392). If the records must come from `remote` or the disk first, `loading` gets what to wait for.
     """
     log = partition.log
-    offset, start_offset = wanted.fetch_offset, partition.log_start_offset
-    if answer := _check_position(
-        partition, wanted, start_offset, replica_id, from_follower=from_follower, committed=committed
+    offset, start_offset = position.fetch_offset, partition.log_start_offset
+    if response := _check_position(
+        partition, position, start_offset, replica_id, from_follower=from_follower, committed=committed
     ):
-        return answer
+        return response
     high_watermark = log.high_watermark
     stable = partition.last_stable_offset
     records: Buffer = b""
@@ -116,8 +116,8 @@ def read_partition(
                 connection=connection,
             )
             if committed and ended:
-                aborted = [AbortedTransaction(one.producer_id, one.first_offset) for one in ended]
-        except _NotKnownError:
+                aborted = [AbortedTransaction(txn.producer_id, txn.first_offset) for txn in ended]
+        except _CannotServeError:
             return failed(partition.index, ErrorCode.NOT_LEADER_OR_FOLLOWER)
         except NotLoaded as missing:
             loading.append(missing.entry)
@@ -131,19 +131,8 @@ def read_partition(
                 "error", f"{partition.topic}-{partition.index} cannot be read at offset {offset}: {failure}"
             )
             return failed(partition.index, ErrorCode.KAFKA_STORAGE_ERROR)
-    return PartitionData(
-        partition.index,
-        0,
-        high_watermark,
-        stable,
-        start_offset,
-        NO_DIVERGENCE,
-        NO_LEADER,
-        NO_SNAPSHOT,
-        aborted,
-        -1,
-        records,
-    )
+    offsets = high_watermark, stable, start_offset
+    return PartitionData(partition.index, 0, *offsets, NO_DIVERGENCE, NO_LEADER, NO_SNAPSHOT, aborted, -1, records)
 
 
 def stops_early(partition: Partition, offset: int, data: PartitionData, *, committed: bool) -> bool:
@@ -158,32 +147,32 @@ def stops_early(partition: Partition, offset: int, data: PartitionData, *, commi
 
 def _check_position(
     partition: Partition,
-    wanted: FetchPartition,
+    position: FetchPartition,
     start_offset: int,
     replica_id: int,
     *,
     from_follower: bool,
     committed: bool,
 ) -> PartitionData | None:
-    """Return the answer if this broker does not read at the position, or else None. The first reason decides the error."""
-    offset = wanted.fetch_offset
-    if 0 <= wanted.current_leader_epoch != partition.leader_epoch:
-        return failed(partition.index, partition.check_epoch(wanted.current_leader_epoch))
+    """Return the response if this broker does not read at the position, or else None. The first reason decides the error."""
+    offset = position.fetch_offset
+    if 0 <= position.current_leader_epoch != partition.leader_epoch:
+        return failed(partition.index, partition.check_epoch(position.current_leader_epoch))
     may_read_here = partition.leader == partition.node_id or (
         from_follower and replica_id < 0 and _may_serve(partition, offset)
     )
     if not may_read_here:
         return failed(partition.index, ErrorCode.NOT_LEADER_OR_FOLLOWER)
     if replica_id >= 0 and (replica_id == partition.leader or replica_id not in partition.replicas):
-        known = wanted.current_leader_epoch >= 0
+        known = position.current_leader_epoch >= 0
         return failed(partition.index, ErrorCode.UNKNOWN_LEADER_EPOCH if known else ErrorCode.NOT_LEADER_OR_FOLLOWER)
     if offset < start_offset:
         return failed(partition.index, ErrorCode.OFFSET_OUT_OF_RANGE)
-    if wanted.last_fetched_epoch >= 0:  # the reader asks whether this log has its last record (KIP-320)
-        epoch, end = end_offset_for_epoch(partition, wanted.last_fetched_epoch)
+    if position.last_fetched_epoch >= 0:  # the reader asks whether this log has its last record (KIP-320)
+        epoch, end = end_offset_for_epoch(partition, position.last_fetched_epoch)
         if end < 0:
             return failed(partition.index, ErrorCode.OFFSET_OUT_OF_RANGE)
-        if epoch < wanted.last_fetched_epoch or end < offset:
+        if epoch < position.last_fetched_epoch or end < offset:
             offsets = partition.high_watermark, partition.last_stable_offset, start_offset
             diverging = EpochEndOffset(epoch, end)
             aborted: list[AbortedTransaction] | None = [] if committed else None
@@ -208,14 +197,14 @@ def _next_records(
         state, first, after = partition.read_cache.empty_range
         if state == (partition.leader_epoch, log.version) and first <= start < after < end:
             start, offset = first, after
-    for _ in range(MOST_PASSED):
+    for _ in range(MOST_EMPTY_READS):
         if offset != start and not partition.leads and not _may_serve(partition, offset):
-            raise _NotKnownError
-        old = None
+            raise _CannotServeError
+        tiered = None
         if offset < log.start_offset:
-            old = remote.read(partition, offset, max_bytes, end, at_least_one=at_least_one, connection=connection)
-        if old is not None:
-            records, offset, ended = old
+            tiered = remote.read(partition, offset, max_bytes, end, at_least_one=at_least_one, connection=connection)
+        if tiered is not None:
+            records, offset, ended = tiered
         else:
             records = log.reader.read_cached(max(offset, log.start_offset), max_bytes, end, at_least_one=at_least_one)
             offset, ended = log.reader.read_end, []
@@ -234,10 +223,10 @@ def from_disk(loading: list[Watched]) -> int:
 
 
 def _may_serve(partition: Partition, offset: int) -> bool:
-    """Whether a replica that does not lead knows what is at this offset.
+    """Whether a follower knows what is at this offset of a tiered partition.
 
-    Its metadata may lack the last remote segments. Or it waits for its restart, perhaps as the next leader, and OFFSET_OUT_OF_RANGE would
-    make the consumer skip records.
+    Its metadata may lack the newest remote segments, or its log may still have to catch up with them. OFFSET_OUT_OF_RANGE would
+    then make the consumer skip records, so the follower sends it to the leader.
     """
     remote, log = partition.remote, partition.log
     if remote.start_offset < 0:

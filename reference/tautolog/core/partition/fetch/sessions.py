@@ -1,11 +1,11 @@
 """Fetch sessions (KIP-227): the broker remembers the partitions of a consumer, so a request has only changes.
 
-A session has a list of partitions, with the last request and the last answer for each. Requests and answers have
+A session has a list of partitions, with the last request and the last response for each. Requests and responses have
 increasing epochs. If an epoch is wrong, the request is refused and the client starts again. This module does not read
-logs: it converts a request to the partitions to read (`Asked`), and the result to the answer.
+logs: it converts a request to the partitions to read (`FetchContext`), and the result to the response.
 
 Sessions do not belong to a connection. A session ends when it is closed or empty, or when a new session needs its
-place. There are `max.incremental.fetch.session.cache.slots` places.
+slot. There are `max.incremental.fetch.session.cache.slots` slots.
 """
 
 from __future__ import annotations
@@ -41,8 +41,8 @@ Key: TypeAlias = tuple[str | bytes, int]
 """The key of a partition in a session: the topic id or the topic name, depending on the requests, and the index."""
 
 
-class Wanted:
-    """One partition to read: the last request and the last answer.
+class CachedPartition:
+    """One partition to read: the last request and the last response.
 
     `topic` is None while the topic id is unknown.
     """
@@ -58,12 +58,12 @@ class Wanted:
         self.log_start_offset = -1
 
     def changed(self, data: PartitionData) -> bool:
-        """Return whether the answer must contain this partition.
+        """Return whether the response must contain this partition.
 
         It has records, an error, a divergence, a new offset, or a replica that the consumer must read from instead.
         """
         if data.error_code:
-            self.high_watermark = -1  # so that the partition is in the first answer after the error
+            self.high_watermark = -1  # so that the partition is in the first response after the error
             return True
         moved = data.high_watermark != self.high_watermark or data.log_start_offset != self.log_start_offset
         if moved:
@@ -72,30 +72,30 @@ class Wanted:
         return moved or bool(data.records) or data.diverging_epoch.end_offset >= 0 or data.preferred_read_replica >= 0
 
 
-Found: TypeAlias = list[tuple[Wanted, PartitionData]]
-"""The result for each partition, in the order of the answer."""
+Results: TypeAlias = list[tuple[CachedPartition, PartitionData]]
+"""The result for each partition, in the order of the response."""
 
 
 class FetchSession:
-    """One session. `size` and `settled` have the values of its last use, and decide about its eviction."""
+    """One session. It is `settled` if it was older than `EVICTION_MS` at its last use, when it had `size` partitions."""
 
-    __slots__ = ("by_id", "created_ms", "epoch", "id", "settled", "size", "used_ms", "wanted")
+    __slots__ = ("by_id", "created_ms", "epoch", "id", "partitions", "settled", "size", "used_ms")
 
-    def __init__(self, session_id: int, wanted: dict[Key, Wanted], now_ms: int, *, by_id: bool) -> None:
+    def __init__(self, session_id: int, partitions: dict[Key, CachedPartition], now_ms: int, *, by_id: bool) -> None:
         self.id = session_id
-        self.wanted = wanted
+        self.partitions = partitions
         self.by_id = by_id
         self.epoch = INITIAL_EPOCH + 1
         self.created_ms = self.used_ms = now_ms
-        self.size = len(wanted)
+        self.size = len(partitions)
         self.settled = False
 
 
 @attrs.define(eq=False)
-class Asked:
+class FetchContext:
     """The partitions that one request reads, including those that only its session remembers."""
 
-    wanted: dict[Key, Wanted]
+    partitions: dict[Key, CachedPartition]
     by_id: bool
     """Whether the request names topics by their ids."""
     session: FetchSession | None = None
@@ -118,14 +118,14 @@ class FetchSessions:
     def __len__(self) -> int:
         return len(self._sessions)
 
-    def take(self, body: FetchRequest, version: int, now_ms: int) -> Asked | ErrorCode:
+    def take(self, body: FetchRequest, version: int, now_ms: int) -> FetchContext | ErrorCode:
         """Update the session with a request, and return what to read. Return the error if the session cannot be used."""
         by_id = version >= 13
         epoch = body.session_epoch
         if epoch in {INITIAL_EPOCH, FINAL_EPOCH}:
             if body.session_id in self._sessions:
                 self._close(self._sessions[body.session_id])
-            return Asked(_merge({}, body, by_id=by_id), by_id, starts=epoch == INITIAL_EPOCH)
+            return FetchContext(_merge({}, body, by_id=by_id), by_id, starts=epoch == INITIAL_EPOCH)
         session = self._sessions.get(body.session_id)
         if session is None:
             return ErrorCode.FETCH_SESSION_ID_NOT_FOUND
@@ -133,40 +133,42 @@ class FetchSessions:
             return ErrorCode.INVALID_FETCH_SESSION_EPOCH
         if session.by_id != by_id:
             return ErrorCode.FETCH_SESSION_TOPIC_ID_ERROR
-        _merge(session.wanted, body, by_id=by_id)
+        _merge(session.partitions, body, by_id=by_id)
         for topic in body.forgotten_topics_data:
             for index in topic.partitions:
-                session.wanted.pop((topic.topic_id if by_id else topic.topic, index), None)
-        session.epoch = 1 if epoch == LAST_EPOCH else epoch + 1  # also if it ends, because a fetch may still wait in it
-        if len(session.wanted) > MOST_PARTITIONS:
+                session.partitions.pop((topic.topic_id if by_id else topic.topic, index), None)
+        session.epoch = 1 if epoch == LAST_EPOCH else epoch + 1  # even if it ends, because a fetch may still wait in it
+        if len(session.partitions) > MOST_PARTITIONS:
             self._close(session)
             return ErrorCode.FETCH_SESSION_ID_NOT_FOUND
-        if not session.wanted:
+        if not session.partitions:
             self._close(session)
-            return Asked(_merge({}, body, by_id=by_id), by_id)
+            return FetchContext(_merge({}, body, by_id=by_id), by_id)
         self._touch(session, now_ms)
-        return Asked(session.wanted, by_id, session, session.epoch)
+        return FetchContext(session.partitions, by_id, session, session.epoch)
 
-    def respond(self, context: Asked, found: Found, now_ms: int) -> FetchResponse:
-        """Return the answer: all partitions, or only the changed ones in an incremental request."""
+    def respond(self, context: FetchContext, found: Results, now_ms: int) -> FetchResponse:
+        """Return the response: all partitions, or only the changed ones in an incremental request."""
         session = context.session
         if session is None:
-            opened = self._open(context.wanted, found, now_ms, by_id=context.by_id) if context.starts else NO_SESSION
+            opened = (
+                self._open(context.partitions, found, now_ms, by_id=context.by_id) if context.starts else NO_SESSION
+            )
             return FetchResponse(0, ErrorCode.NONE, opened, grouped(found), [])
         if session.epoch != context.epoch:  # another request of the same session came while this one waited
             return FetchResponse(0, ErrorCode.INVALID_FETCH_SESSION_EPOCH, session.id, [], [])
-        changed = [(wanted, data) for wanted, data in found if wanted.changed(data)]
-        for wanted, data in changed:
+        changed = [(cached, data) for cached, data in found if cached.changed(data)]
+        for cached, data in changed:
             if data.records:  # a partition with records comes last next time, so that all partitions are read
-                key: Key = (wanted.topic_id if session.by_id else wanted.topic or "", wanted.index)
-                session.wanted[key] = session.wanted.pop(key)
+                key: Key = (cached.topic_id if session.by_id else cached.topic or "", cached.index)
+                session.partitions[key] = session.partitions.pop(key)
         return FetchResponse(0, ErrorCode.NONE, session.id, grouped(changed), [])
 
-    def _open(self, wanted: dict[Key, Wanted], found: Found, now_ms: int, *, by_id: bool) -> int:
-        """Start a session with these partitions, and return its id. Return `NO_SESSION` if there is no free place."""
-        if len(wanted) > MOST_PARTITIONS:
+    def _open(self, partitions: dict[Key, CachedPartition], found: Results, now_ms: int, *, by_id: bool) -> int:
+        """Start a session with these partitions, and return its id. Return `NO_SESSION` if there is no free slot."""
+        if len(partitions) > MOST_PARTITIONS:
             return NO_SESSION
-        if len(self._sessions) >= self._slots() and not self._evict(len(wanted), now_ms):
+        if len(self._sessions) >= self._slots() and not self._evict(len(partitions), now_ms):
             return NO_SESSION
         for partition, data in found:
             partition.high_watermark = data.high_watermark
@@ -174,16 +176,16 @@ class FetchSessions:
         session_id = NO_SESSION
         while session_id == NO_SESSION or session_id in self._sessions:
             session_id = 1 + self._chance.below(2**31 - 1)
-        self._sessions[session_id] = FetchSession(session_id, wanted, now_ms, by_id=by_id)
+        self._sessions[session_id] = FetchSession(session_id, partitions, now_ms, by_id=by_id)
         return session_id
 
     def _touch(self, session: FetchSession, now_ms: int) -> None:
         session.used_ms = now_ms
         self._sessions.move_to_end(session.id)
         settled = now_ms - session.created_ms > EVICTION_MS
-        if session.size != len(session.wanted) or session.settled != settled:
+        if session.size != len(session.partitions) or session.settled != settled:
             self._unsettle(session)
-            session.size, session.settled = len(session.wanted), settled
+            session.size, session.settled = len(session.partitions), settled
             if settled:
                 self._settled.setdefault(session.size, OrderedDict())[session.id] = session
 
@@ -198,10 +200,7 @@ class FetchSessions:
         del self._sessions[session.id]
 
     def _evict(self, size: int, now_ms: int) -> bool:
-        """Make place for a session with `size` partitions.
-
-        Remove an unused session, or else the smallest one that is smaller.
-        """
+        """Free a slot for a session with `size` partitions: evict an unused session, or else the smallest settled one if it is smaller."""
         if not self._sessions:
             return False
         victim = next(iter(self._sessions.values()))
@@ -220,21 +219,21 @@ class FetchSessions:
         require(indexed == settled, "exactly the old fetch sessions can be evicted by size", sorted(indexed ^ settled))
 
 
-def grouped(found: Found) -> list[FetchableTopicResponse]:
+def grouped(found: Results) -> list[FetchableTopicResponse]:
     """Group neighbouring partitions of the same topic."""
     topics: list[FetchableTopicResponse] = []
     topic: str | None = None
     topic_id = ZERO_UUID
-    for wanted, data in found:
-        if not topics or wanted.topic != topic or wanted.topic_id != topic_id:
-            topic, topic_id = wanted.topic, wanted.topic_id
+    for cached, data in found:
+        if not topics or cached.topic != topic or cached.topic_id != topic_id:
+            topic, topic_id = cached.topic, cached.topic_id
             topics.append(FetchableTopicResponse(topic or "", topic_id, [data]))
         else:
             topics[-1].partitions.append(data)
     return topics
 
 
-def _merge(partitions: dict[Key, Wanted], body: FetchRequest, *, by_id: bool) -> dict[Key, Wanted]:
+def _merge(partitions: dict[Key, CachedPartition], body: FetchRequest, *, by_id: bool) -> dict[Key, CachedPartition]:
     """Add the positions of a request to `partitions`, and return them. If a partition occurs twice, the last position counts."""
     for topic in body.topics:
         name, topic_id = (None, topic.topic_id) if by_id else (topic.topic, ZERO_UUID)
@@ -243,5 +242,5 @@ def _merge(partitions: dict[Key, Wanted], body: FetchRequest, *, by_id: bool) ->
             if key in partitions:
                 partitions[key].request = position
             else:
-                partitions[key] = Wanted(name, topic_id, position)
+                partitions[key] = CachedPartition(name, topic_id, position)
     return partitions

@@ -1,7 +1,7 @@
-"""The last small answers for the end of a partition. The groups of a topic ask for the same new records a moment after each other.
+"""Caches small responses at the end of a log, because the consumer groups of a topic fetch the same new records within moments.
 
-They share the read and the encoded answer. The key of an answer has all that `read_partition` has looked at, so no change of a log needs
-to tell this module. A large read needs no entry, because its readers share the buffer (`tautolog.core.log.segments.reader`).
+They share the read and the encoded bytes. The key contains everything that `read_partition` depends on, so a change of a log need
+not invalidate the cache. Large reads need no entry, because the log already shares their buffer.
 """
 
 from __future__ import annotations
@@ -13,18 +13,18 @@ from tautolog.core.partition.partition import Partition
 from tautolog.protocol.messages.fetch import FetchPartition, PartitionData
 from tautolog.protocol.shared_parts import SharedPartitionData
 
-MOST_ANSWERS: Final = 256
+MOST_RESPONSES: Final = 256
 KEPT_MS: Final = 100
 """After this time the records come from the log again, which may have found or repaired damage."""
 
 
-def _key(partition: Partition, wanted: FetchPartition, *, committed: bool) -> Hashable:
-    """What decides the answer for a consumer, except for its limit."""
+def _key(partition: Partition, position: FetchPartition, *, committed: bool) -> Hashable:
+    """What decides the response for a consumer, except for its limit."""
     log = partition.log
     return (
-        wanted.fetch_offset,
-        wanted.current_leader_epoch,
-        wanted.last_fetched_epoch,
+        position.fetch_offset,
+        position.current_leader_epoch,
+        position.last_fetched_epoch,
         committed,
         partition,
         partition.leader_epoch,
@@ -36,33 +36,33 @@ def _key(partition: Partition, wanted: FetchPartition, *, committed: bool) -> Ha
 
 
 class SharedReads:
-    """The answers of one broker."""
+    """The responses of one broker."""
 
     def __init__(self) -> None:
-        self._answers: dict[Hashable, PartitionData] = {}
+        self._responses: dict[Hashable, PartitionData] = {}
         self._until_ms = 0
 
     def clear(self) -> None:
-        """Forget all answers, because their keys would keep deleted partitions in memory."""
-        self._answers.clear()
+        """Forget all responses, because their keys would keep deleted partitions in memory."""
+        self._responses.clear()
 
     def find(
-        self, partition: Partition, wanted: FetchPartition, max_bytes: int, now_ms: int, *, committed: bool
+        self, partition: Partition, position: FetchPartition, max_bytes: int, now_ms: int, *, committed: bool
     ) -> PartitionData | None:
-        """Return the answer with all records up to the end, if it is known and has at most `max_bytes`."""
+        """Return the response with all records up to the end, if it is known and has at most `max_bytes`."""
         if now_ms >= self._until_ms:
             return None
-        data = self._answers.get(_key(partition, wanted, committed=committed))
+        data = self._responses.get(_key(partition, position, committed=committed))
         return data if data is not None and len(data.records or b"") <= max_bytes else None
 
     def add(
-        self, partition: Partition, wanted: FetchPartition, data: PartitionData, now_ms: int, *, committed: bool
+        self, partition: Partition, position: FetchPartition, data: PartitionData, now_ms: int, *, committed: bool
     ) -> PartitionData:
-        """Keep a leader's small answer that has all local records up to the end. Return the answer to send."""
+        """Keep a leader's small response that has all local records up to the end. Return the response to send."""
         if now_ms >= self._until_ms:
-            self._answers.clear()
+            self._responses.clear()
             self._until_ms = now_ms + KEPT_MS
-        elif len(self._answers) >= MOST_ANSWERS:
-            del self._answers[next(iter(self._answers))]
-        shared = self._answers[_key(partition, wanted, committed=committed)] = SharedPartitionData.of(data)
+        elif len(self._responses) >= MOST_RESPONSES:
+            del self._responses[next(iter(self._responses))]
+        shared = self._responses[_key(partition, position, committed=committed)] = SharedPartitionData.of(data)
         return shared

@@ -17,7 +17,7 @@ class Limited(Protocol):
     """A request with a limit for each partition."""
 
     def room(self, partition: Partition, /) -> int:
-        """How many new bytes of a partition the answer can take."""
+        """How many new bytes of a partition the response can take."""
 
 
 F = TypeVar("F", bound=Limited)
@@ -64,14 +64,14 @@ class WaitingFetch(Generic[F]):
             watched.waiting[self] = None
 
     def arrived(self, partition: Partition, size: int) -> None:
-        """`size` more bytes of a partition can be read. If the answer cannot take them all, a longer wait would only build a backlog."""
+        """`size` more bytes of a partition can be read. If the response cannot take them all, a longer wait would only build a backlog."""
         arrived = self._arrived[partition] = self._arrived.get(partition, 0) + size
         self._lacking -= size
         if self._lacking <= 0 or arrived > self.fetch.room(partition):
             self.complete()
 
     def complete(self) -> None:
-        """Stop waiting and send the answer."""
+        """Stop waiting and send the response."""
         self.drop()
         self._completed(self)
 
@@ -84,7 +84,7 @@ class WaitingFetch(Generic[F]):
 
 
 class WaitingFetches(Generic[F]):
-    """All waiting fetches of one kind. `finish` reads again and answers."""
+    """All waiting fetches of one kind. `finish` reads again and responds."""
 
     def __init__(self, runtime: Runtime, finish: Callable[[F, int, Token], None]) -> None:
         self._runtime = runtime
@@ -104,7 +104,7 @@ class WaitingFetches(Generic[F]):
         return waiting
 
     def _complete(self, waiting: WaitingFetch[F]) -> None:
-        """Answer a fetch that waited."""
+        """Respond to a fetch that has stopped waiting."""
         of_connection = self._waiting.get(waiting.connection, {})
         of_connection.pop(waiting, None)
         if not of_connection:

@@ -1,17 +1,14 @@
-"""The follower's side of replication: one fetcher for each leader, for all partitions that this broker follows there.
+"""The fetch loop of a follower. There is one fetcher for each leader, for all partitions that this broker follows there.
 
-The offset of a fetch tells the leader which records this broker has. With `--fsync always` these records are synced before the
-fetch is sent. The answer has whole batches with the leader's offsets. The follower checks and appends them, and the next fetch
-lists the partitions that have changed. A large answer is appended in slices, and the next fetch waits for the last of them.
+    `_fetch`      sends the end offsets that have changed
+    `_fetched`    gets the response; after a failure, it starts a new session
+    `_applying`   appends or truncates in each partition, in slices, and then calls `_fetch` again
 
-If the log has records that the leader does not have, the follower removes them first. `core/replication/truncation.py` says which, and
-`shortening` does it.
+The offset of a fetch acknowledges all earlier records. So with `--fsync always`, the server syncs them before it sends the fetch.
 
-A partition that waits for the throttle leaves the session, so the fetches of the other partitions go on. So does a replica that a
-move adds, while it syncs its copy: the fetch that shows it caught up may end the move, and then a power cut must not take the old records.
-
-A follower gives up a fetch after `replica.socket.timeout.ms` without a byte. If this config is not set, the follower first tries a new
-connection after 3 s, because a dead connection delays all commits. That second fetch has the default of 30 s.
+If the leader reports a diverging epoch, the follower truncates its log; `core/replication/truncation.py` says where. Before that,
+it asks the `TruncationGuard`, which steps in only if the leader may have lost committed records. Skip those calls on a first
+reading.
 """
 
 from __future__ import annotations
@@ -61,13 +58,14 @@ CHANGES = Part.REPLICATION
 FETCH: Final = api_keys.FETCH, (17, 18)
 CHANNEL: Final = "replication"
 RETRY_MS: Final = 20
-"""The pause before the next request, if the leader did not answer, refused the last one, or does not lead the partition yet."""
+"""The pause before the next request, if the leader did not respond, refused the last one, or does not lead the partition yet."""
 
 
 class Fetcher:
-    """Copies partitions from one leader. `follow` and `leave` change the set of partitions.
+    """Replicates partitions from one leader. `follow` and `leave` change the set of partitions.
 
-    `restart` lets a partition continue after the remote segments below the start of the leader's log, and then follows it again.
+    `restart` and `backpressure` serve tiered storage. `restart` lets a log continue behind the remote segments, if the leader no
+    longer has its next records on disk.
     """
 
     def __init__(
@@ -136,7 +134,7 @@ class Fetcher:
     # the request
 
     def _start(self) -> None:
-        """Fetch now, or after the current fetch."""
+        """Start the loop, unless it is running."""
         if not self._in_flight and self.followed:
             self._in_flight = True
             self._runtime.when_durable(self._fetch, Durable.NOTHING)
@@ -159,7 +157,7 @@ class Fetcher:
         self._throttled.hold_back()
         for key in session.changed:
             if self.followed[key].partition.flushing:
-                # The offset of a fetch tells the leader that these records are safe (`flushes`).
+                # The offset of a fetch tells the leader that these records are safe (`produce/flushes.py`).
                 self._runtime.sync_folder(self.followed[key].partition.log.folder, self._fetch)
                 return
         timeout_ms = self._config.get_int(TIMEOUT)
@@ -224,14 +222,14 @@ class Fetcher:
         self._runtime.after(delay_ms, self._start)
 
     def _applying(self, parts: list[tuple[TopicIdPartition, PartitionData]]) -> Work:
-        """Handle an answer, and fetch again. After each slice, a partition may be deleted, or have another leader."""
+        """Apply a response, and fetch again. Between two slices, a partition may be deleted or get another leader."""
         cost = 0
         for key, data in parts:
             more = True
             while more:
                 yield cost  # before each part and not after the last one, because the next fetch acknowledges the records
                 state = self.followed.get(key)
-                # The controller may have changed the leader and chosen this one again while the answer was on its way.
+                # The controller may have changed the leader and chosen this one again while the response was in flight.
                 if state is None or state.requested != (state.partition.leader_epoch, state.partition.log.end_offset):
                     cost = ENTRY
                     break
@@ -239,7 +237,7 @@ class Fetcher:
         self._fetch()
 
     def _apply(self, partition: Partition, data: PartitionData) -> tuple[int, bool]:
-        """Handle the answer for one partition. Return the cost, and whether `data` has more records to append."""
+        """Handle the response for one partition. Return the cost, and whether `data` has more records to append."""
         key = partition.topic_id, partition.index
         state = self.followed[key]
         try:
@@ -268,19 +266,19 @@ class Fetcher:
             self._retry_after(partition, self._config.get_int("replica.fetch.backoff.ms"))
         except (InvariantBroken, SyncFailed):
             raise
-        except Exception as error:  # noqa: BLE001  # the other partitions of this answer continue
+        except Exception as error:  # noqa: BLE001  # the other partitions of this response continue
             self._retry_after(partition, self._config.get_int("replica.fetch.backoff.ms"))
             self._runtime.after(0, partial(self._runtime.recover, f"the replication of {partition.log.folder}", error))
         return FILE, False
 
     def _append(self, key: TopicIdPartition, state: FetchState, data: PartitionData) -> tuple[int, bool]:
-        """`_apply` for a log that the leader's continues: append the records, and take over the high watermark and the start offset."""
+        """Append the records, and adopt the leader's high watermark and start offset. Return the same as `_apply`."""
         partition, log, throttled = state.partition, state.partition.log, self._throttled
         cost, more = RECORD, False
         if data.records:
             if self._waits_for_room(partition, data) or self._starts_inside_batch(partition, data):
                 return 5 * FILE, False
-            if state.append_failed:  # a full disk needs the leader's deletions, also if the append fails again
+            if state.append_failed:  # a full disk needs the leader's deletions, even if the append fails again
                 partition.follow(data.high_watermark, data.log_start_offset)
             segments = len(log.segments)
             in_sync = log.end_offset >= data.high_watermark
@@ -311,7 +309,7 @@ class Fetcher:
         return cost, more
 
     def _truncate(self, state: FetchState, data: PartitionData) -> None:
-        """The leader lacks the last records of this log."""
+        """Remove the end of the log, which has diverged from the leader's."""
         partition, log, without = state.partition, state.partition.log, self._runtime.without
         offset = truncation.common_end(log.epochs, log.end_offset, data.diverging_epoch, without)
         if Protection.KIP_279_EPOCH_LOOKUP in without:
@@ -322,6 +320,7 @@ class Fetcher:
             partition.truncate(offset, fetch_again)
 
     def _handle_error(self, partition: Partition, error: ErrorCode, data: PartitionData) -> None:
+        """Restart the log if the leader no longer has its next records. After any other error, retry."""
         log, out_of_range = partition.log, error is ErrorCode.OFFSET_OUT_OF_RANGE
         behind = out_of_range and data.log_start_offset > log.end_offset
         # If the log seems to continue the remote segments, the metadata of this broker does not have the last of them yet.
@@ -377,10 +376,10 @@ class Fetcher:
         return True
 
     def _starts_inside_batch(self, partition: Partition, data: PartitionData) -> bool:
-        """Whether this log is empty and the first batch begins before it.
+        """Whether this log is empty, and starts in the middle of the first fetched batch.
 
-        This happens if DeleteRecords has moved the leader's start offset into a batch. Then the log restarts at the begin of the
-        batch, and appends it when the restart is durable.
+        DeleteRecords can move the leader's start offset there. A batch cannot be split, so the log restarts at its base offset,
+        and appends it when the restart is durable.
         """
         log, leader_epoch = partition.log, partition.leader_epoch
         if log.start_offset < log.end_offset:
@@ -390,12 +389,12 @@ class Fetcher:
         if base_offset >= log.end_offset:
             return False
 
-        def take() -> None:
+        def restarted() -> None:
             if self._still_follows(partition, leader_epoch) and log.end_offset == base_offset:
                 self._apply(partition, data)
                 self._start()
 
-        log.full_truncation.restart_at(base_offset, take)
+        log.full_truncation.restart_at(base_offset, restarted)
         return True
 
     # retries

@@ -1,10 +1,7 @@
-"""The leader's side of replication: one session for each follower, for all partitions that it copies from this broker.
+"""Handles the fetch of a follower: checks its session, counts its positions, and responds or lets it wait.
 
-A session has the position of the follower in each partition, and the partitions with *news*: new records or a new high watermark. A
-request has only partitions whose position has changed (KIP-227), and the answer has only partitions with news. So the cost of a
-fetch depends on the changes and not on the number of partitions. A fetch without news waits for the next append, or for
-`replica.fetch.wait.max.ms`. Records that the throttle holds back are no news until it has room again.
-Nor are records that are only on the disk, until a thread has read them.
+Followers send no acknowledgements. The offset of a fetch says that the follower has all earlier records, so this is where records
+get committed, and where a follower that has caught up is proposed for the ISR.
 """
 
 from __future__ import annotations
@@ -61,7 +58,7 @@ class Followers:
         self._sessions: dict[int, FollowerSession] = {}
 
     def fetch(self, body: FetchRequest, token: Token) -> FetchResponse | None:
-        """Save the positions of a follower and answer with the news. None means that the fetch waits."""
+        """Count the positions of a follower, and respond with what it lacks. None means that the fetch waits."""
         node_id = body.replica_state.replica_id
         session = self._sessions.get(node_id)
         if session is not None and body.replica_state.replica_epoch < session.broker_epoch:
@@ -69,7 +66,7 @@ class Followers:
         if session is None or body.session_epoch == 0:
             session = self._new_session(node_id)
         elif body.session_epoch != session.epoch or body.replica_state.replica_epoch != session.broker_epoch:
-            # A position counts only in the broker epoch that has named it, and an idle partition is named only in a new session.
+            # A position counts only for the broker epoch that has sent it, and only a new session sends idle partitions again.
             return FetchResponse(0, ErrorCode.INVALID_FETCH_SESSION_EPOCH)
         session.epoch = body.session_epoch + 1
         session.broker_epoch = body.replica_state.replica_epoch
@@ -79,11 +76,11 @@ class Followers:
         if body.forgotten_topics_data:
             self._forget(session, body.forgotten_topics_data)
         touched: list[Partition] = []
-        for asked in body.topics:
-            for wanted in asked.partitions:
-                refused = self._position(session, asked.topic_id, wanted, touched)
+        for topic in body.topics:
+            for position in topic.partitions:
+                refused = self._position(session, topic.topic_id, position, touched)
                 if refused is not None:
-                    add_partition(errors, asked.topic_id, refused)
+                    add_partition(errors, topic.topic_id, refused)
         consumers_read_followers = touched and self._config.get_str("replica.selector.class")
         for partition in touched:
             partition.announce()
@@ -102,24 +99,24 @@ class Followers:
         return None
 
     def _position(
-        self, session: FollowerSession, topic_id: bytes, wanted: FetchPartition, touched: list[Partition]
+        self, session: FollowerSession, topic_id: bytes, position: FetchPartition, touched: list[Partition]
     ) -> PartitionData | None:
-        """Save one position. Return an answer if the follower cannot continue from it."""
-        partition = self._find(topic_id, wanted.partition)
+        """Count one position, and add its partition to `touched`. Return a response instead if the position is invalid."""
+        partition = self._find(topic_id, position.partition)
         if partition is None:
-            return failed(wanted.partition, ErrorCode.UNKNOWN_TOPIC_ID)
-        refused = check_follower(partition, session.node_id, wanted)
-        if refused is None and wanted.log_start_offset > partition.log.start_offset:
-            error = switching_off.align(self._metadata.image.by_id[topic_id], partition, wanted.log_start_offset)
-            refused = failed(wanted.partition, error) if error else None
+            return failed(position.partition, ErrorCode.UNKNOWN_TOPIC_ID)
+        refused = check_follower(partition, session.node_id, position)
+        if refused is None and position.log_start_offset > partition.log.start_offset:
+            error = switching_off.align(self._metadata.image.by_id[topic_id], partition, position.log_start_offset)
+            refused = failed(position.partition, error) if error else None
         if refused is not None:
             # The offset of a follower whose log differs does not count, because its records are not those of this log.
             if Protection.KAFKA_13141_DIVERGING_FETCH in self._runtime.without and not refused.error_code:
-                self._acknowledged(session, partition, wanted.fetch_offset)
+                self._acknowledged(session, partition, position.fetch_offset)
             session.reject(partition)
             return refused
-        session.accept(partition, wanted)
-        self._acknowledged(session, partition, wanted.fetch_offset)
+        session.accept(partition, position)
+        self._acknowledged(session, partition, position.fetch_offset)
         self._caught_up(partition, session.node_id)
         touched.append(partition)
         return None
@@ -132,7 +129,7 @@ class Followers:
         for topic in topics:
             for index in topic.partitions:
                 partition = self._find(topic.topic_id, index)
-                # An expected partition is in no session, so the follower means an earlier leader epoch, and names it again soon.
+                # If the partition is expected, the follower has left an earlier leader epoch, and will soon request it again.
                 if partition is not None and partition not in session.expected:
                     session.forget(partition)
 
@@ -149,10 +146,7 @@ class Followers:
                 session.notify(partition)
 
     def expect(self, partition: Partition) -> None:
-        """This broker is the new leader of a partition.
-
-        Answer the waiting fetches of its followers, so that they can request it.
-        """
+        """This broker has become the leader of a partition. Complete the waiting fetches of its followers, so that they can request it."""
         for node_id in partition.replicas:
             if node_id != partition.node_id:
                 session = self._sessions.get(node_id) or self._new_session(node_id)

@@ -21,6 +21,8 @@ from functools import partial
 from itertools import islice
 from typing import Final, cast
 
+import attrs
+
 from tautolog.common.steps import RECORD
 from tautolog.core.channel import ControllerChannel
 from tautolog.core.configs.broker import BrokerConfig
@@ -53,27 +55,19 @@ _COST: Final = 5 * RECORD
 """The work of the controller for one proposal."""
 
 
+@attrs.define(eq=False, repr=False, slots=False)
 class IsrChanges:
     """The proposals for all partitions that this broker leads."""
 
-    def __init__(
-        self,
-        runtime: Runtime,
-        channel: ControllerChannel,
-        metadata: Metadata,
-        config: BrokerConfig,
-        partitions: Mapping[TopicPartition, Partition],
-        *,
-        node_id: int,
-    ) -> None:
-        self._runtime = runtime
-        self._channel = channel
-        self._metadata = metadata
-        self._config = config
-        self._partitions = partitions
-        self._node_id = node_id
-        self._proposed: dict[TopicIdPartition, Partition] = {}
-        self._busy = False
+    _runtime: Runtime
+    _channel: ControllerChannel
+    _metadata: Metadata
+    _config: BrokerConfig
+    _partitions: Mapping[TopicPartition, Partition]
+    _node_id: int
+    _unsent: dict[TopicIdPartition, Partition] = attrs.Factory(dict)
+    _in_flight: bool = False
+    """Whether a request is scheduled or in flight. The proposals that come meanwhile share the next request."""
 
     def start(self) -> None:
         """Check regularly for slow followers, and propose to remove them."""
@@ -90,7 +84,7 @@ class IsrChanges:
 
     def reload(self) -> None:
         """Send the open proposals again, because an exception may have lost their request."""
-        self._busy = False
+        self._in_flight = False
         for partition in self._partitions.values():
             if partition.in_sync is not None and partition.in_sync.proposal is not None:
                 self._send_soon(partition)
@@ -107,9 +101,9 @@ class IsrChanges:
         """A broker was fenced or unfenced. If it has caught up, it can be added now."""
         for partition in self._partitions.values():
             if node_id in partition.replicas:
-                self.look(partition)
+                self.maybe_expand(partition)
 
-    def look(self, partition: Partition) -> None:
+    def maybe_expand(self, partition: Partition) -> None:
         """Propose the followers of a partition that have already caught up."""
         if partition.in_sync is not None:
             for node_id in list(partition.in_sync.progress):
@@ -121,9 +115,9 @@ class IsrChanges:
         self._send_soon(partition)
 
     def _send_soon(self, partition: Partition) -> None:
-        self._proposed[partition.topic_id, partition.index] = partition
-        if not self._busy:
-            self._busy = True
+        self._unsent[partition.topic_id, partition.index] = partition
+        if not self._in_flight:
+            self._in_flight = True
             self._runtime.when_durable(self._send, Durable.NOTHING)
 
     def _send(self) -> None:
@@ -132,8 +126,8 @@ class IsrChanges:
         if own is None:  # it is about to register again
             self._runtime.after(RETRY_MS, self._send)
             return
-        keys = list(islice(self._proposed, self._runtime.limits.slice_cost // _COST))
-        proposed = {key: self._proposed.pop(key) for key in keys}
+        keys = list(islice(self._unsent, self._runtime.limits.slice_cost // _COST))
+        proposed = {key: self._unsent.pop(key) for key in keys}
         sent: dict[TopicIdPartition, tuple[Partition, int]] = {}
         topics: dict[bytes, AlterPartitionRequestTopicData] = {}
         for (topic_id, index), partition in proposed.items():
@@ -151,15 +145,15 @@ class IsrChanges:
             )
             topics.setdefault(topic_id, AlterPartitionRequestTopicData(topic_id, [])).partitions.append(data)
         if not topics:
-            self._busy = bool(self._proposed)
-            if self._busy:
+            self._in_flight = bool(self._unsent)
+            if self._in_flight:
                 self._runtime.after(0, self._send)
             return
         body = AlterPartitionRequest(self._node_id, own.epoch, list(topics.values()))
-        self._channel.send(*ALTER_PARTITION, body, partial(self._answered, sent))
+        self._channel.send(*ALTER_PARTITION, body, partial(self._responded, sent))
 
-    def _answered(self, sent: dict[TopicIdPartition, tuple[Partition, int]], outcome: Outcome) -> None:
-        self._busy = False
+    def _responded(self, sent: dict[TopicIdPartition, tuple[Partition, int]], outcome: Outcome) -> None:
+        self._in_flight = False
         states: dict[TopicIdPartition, AlterPartitionResponsePartitionData] = {}
         if isinstance(outcome, Answer):
             for topic in cast("AlterPartitionResponse", outcome.message).topics:
@@ -167,14 +161,14 @@ class IsrChanges:
         for key, (partition, partition_epoch) in sent.items():
             data = states.get(key)
             if data is not None and not data.error_code:
-                self._take(partition, data)
+                self._accepted(partition, data)
             else:  # the proposal stays and counts, because a copy of the request may still be accepted
-                self._runtime.after(RETRY_MS, partial(self._again, partition, partition_epoch))
-        if self._proposed:
-            self._busy = True
+                self._runtime.after(RETRY_MS, partial(self._retry, partition, partition_epoch))
+        if self._unsent:
+            self._in_flight = True
             self._send()
 
-    def _take(self, partition: Partition, data: AlterPartitionResponsePartitionData) -> None:
+    def _accepted(self, partition: Partition, data: AlterPartitionResponsePartitionData) -> None:
         """The controller has accepted a proposal. Use a larger ISR before it arrives in the metadata.
 
         A smaller one must come with the metadata, behind each config that the controller has used for it. If that has raised
@@ -193,13 +187,13 @@ class IsrChanges:
         )
         if partition.leads and data.leader_epoch == partition.leader_epoch:
             partition.update(state, self._runtime.now, self._runtime.without)
-            self.look(partition)
+            self.maybe_expand(partition)
 
-    def _again(self, partition: Partition, partition_epoch: int) -> None:
+    def _retry(self, partition: Partition, partition_epoch: int) -> None:
         """Repeat a proposal, unless the metadata already has another state."""
         if partition.partition_epoch == partition_epoch:
             self._send_soon(partition)
 
     def check_invariants(self) -> None:
         """A proposal that is never sent would block all later changes of its ISR."""
-        require(self._busy or not self._proposed, "an unsent proposal waits only for a request in flight")
+        require(self._in_flight or not self._unsent, "an unsent proposal waits only for a request in flight")

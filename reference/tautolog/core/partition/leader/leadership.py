@@ -1,7 +1,7 @@
 """Finds out whether this broker still leads a partition, without writing a record.
 
 A broker whose metadata is behind takes itself for the leader after another one was elected. A write shows this, because it is never
-committed, but an answer from memory does not. So the leader waits for new fetches of all in-sync replicas: each replica that can be elected
+committed, but a response from memory does not. So the leader waits for new fetches of all in-sync replicas: each replica that can be elected
 is among them, and a new leader no longer fetches. Raft confirms its reads in the same way (ReadIndex).
 """
 
@@ -18,7 +18,7 @@ from tautolog.protocol.errors import ErrorCode
 
 _FETCHES: Final = 2
 """The number of fetches by which a follower confirms its leader. The first fetch may have been sent before the check
-began, but the second fetch follows the answer to the first."""
+began, but the second fetch follows the response to the first."""
 _LONGEST_PAUSE_MS: Final = 100
 
 

@@ -16,46 +16,46 @@ from tautolog.protocol.errors import ErrorCode
 from tautolog.protocol.messages.fetch import FetchPartition, PartitionData
 
 
-def check_follower(partition: Partition, node_id: int, wanted: FetchPartition) -> PartitionData | None:
-    """Return None if a follower is in this epoch and has a part of this log, so that its position counts. Otherwise its answer."""
+def check_follower(partition: Partition, node_id: int, position: FetchPartition) -> PartitionData | None:
+    """Return None if the position counts, and otherwise the response for this partition."""
     if not partition.leads:
         return failed(partition.index, ErrorCode.NOT_LEADER_OR_FOLLOWER)
-    if wanted.current_leader_epoch not in {partition.leader_epoch, NO_EPOCH}:
+    if position.current_leader_epoch not in {partition.leader_epoch, NO_EPOCH}:
         without = frozenset() if partition.in_sync is None else partition.in_sync.without
-        if error := fence(partition.leader_epoch, wanted.current_leader_epoch, without):
+        if error := fence(partition.leader_epoch, position.current_leader_epoch, without):
             return failed(partition.index, error)
     if node_id not in partition.replicas:
         return failed(partition.index, ErrorCode.UNKNOWN_LEADER_EPOCH)
-    log, offset, last_epoch = partition.log, wanted.fetch_offset, wanted.last_fetched_epoch
+    log, offset, last_epoch = partition.log, position.fetch_offset, position.last_fetched_epoch
     if offset <= log.start_offset:
-        return _check_at_log_start(partition, wanted)
+        return _check_at_log_start(partition, position)
     if last_epoch >= 0 and (diverging := truncation.divergence(log.epochs, log.end_offset, last_epoch, offset)):
-        answer = failed(partition.index, ErrorCode.NONE)
-        answer.diverging_epoch = diverging
+        response = failed(partition.index, ErrorCode.NONE)
+        response.diverging_epoch = diverging
         if diverging.epoch >= 0:
             # The watermark tells the follower whether other records are committed in place of its own.
-            answer.high_watermark = partition.high_watermark
-        return answer
+            response.high_watermark = partition.high_watermark
+        return response
     return failed(partition.index, ErrorCode.OFFSET_OUT_OF_RANGE) if offset > log.end_offset else None
 
 
-def _check_at_log_start(partition: Partition, wanted: FetchPartition) -> PartitionData | None:
+def _check_at_log_start(partition: Partition, position: FetchPartition) -> PartitionData | None:
     """`check_follower` if this log no longer has the follower's last record, because it was deleted or moved to the object store."""
-    log, offset = partition.log, wanted.fetch_offset
+    log, offset = partition.log, position.fetch_offset
     is_tiered = partition.remote.start_offset < log.start_offset <= partition.remote.end_offset
     if offset == log.start_offset:
-        # The store has the record before this log. Without it, a record of the same epoch as the first one here is as good.
+        # Compare with the last remote record. Without one, the logs agree if the follower ends in the epoch that starts this log.
         epoch = partition.remote.epoch_at(offset - 1) if is_tiered else log.epochs.epoch_at(offset)
-        has_older = 0 <= wanted.log_start_offset < offset
-        if not has_older or wanted.last_fetched_epoch in {NO_EPOCH, epoch}:
+        has_older = 0 <= position.log_start_offset < offset
+        if not has_older or position.last_fetched_epoch in {NO_EPOCH, epoch}:
             return None
     if is_tiered:  # the follower compares its log with the store, or continues at the remote end
-        answer = failed(partition.index, ErrorCode.OFFSET_MOVED_TO_TIERED_STORAGE)
+        response = failed(partition.index, ErrorCode.OFFSET_MOVED_TO_TIERED_STORAGE)
     elif offset < log.start_offset:
-        answer = failed(partition.index, ErrorCode.OFFSET_OUT_OF_RANGE)
+        response = failed(partition.index, ErrorCode.OFFSET_OUT_OF_RANGE)
     else:
-        # Its records may never have been committed, so it must remove them before its position counts. An answer without an error
+        # Its records may never have been committed, so it must remove them before its position counts. A response without an error
         # and without a high watermark says so.
-        answer = failed(partition.index, ErrorCode.NONE)
-    answer.log_start_offset = log.start_offset
-    return answer
+        response = failed(partition.index, ErrorCode.NONE)
+    response.log_start_offset = log.start_offset
+    return response

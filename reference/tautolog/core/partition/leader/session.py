@@ -33,10 +33,10 @@ from tautolog.protocol.messages.fetch import (
     PartitionData,
 )
 
-LARGEST_ANSWER: Final = 1 << 20
-"""The records in one answer, unless the follower asks for more of one partition. Commits wait for the whole answer."""
+LARGEST_RESPONSE: Final = 1 << 20
+"""The records in one response, unless the follower asks for more of one partition. Commits wait for the whole response."""
 LARGEST_PART: Final = 32 << 20
-"""The most bytes of one partition in an answer, whatever `replica.fetch.max.bytes` allows, because the leader reads
+"""The most bytes of one partition in a response, whatever `replica.fetch.max.bytes` allows, because the leader reads
 them in one step."""
 
 
@@ -58,7 +58,7 @@ class FollowerSession:
     broker_epoch: int = -1
     epoch: int = 0
     """The session epoch that the next fetch must have."""
-    max_bytes: int = LARGEST_ANSWER
+    max_bytes: int = LARGEST_RESPONSE
     positions: dict[Partition, FetchPartition] = attrs.Factory(dict)
     """The last request for each partition."""
     dirty: dict[Partition, None] = attrs.Factory(dict)
@@ -135,7 +135,7 @@ class FollowerSession:
                 self.forget(partition)
                 continue
             limit = min(position.partition_max_bytes, LARGEST_PART)
-            left = min(self.max_bytes, max(limit, LARGEST_ANSWER)) - size
+            left = min(self.max_bytes, max(limit, LARGEST_RESPONSE)) - size
             if size and left <= 0:
                 break
             # A deletion may have passed the position since it was accepted. The next records would leave a gap in the follower's log,
@@ -178,7 +178,7 @@ class FollowerSession:
 
 
 class _AfterRead(NamedTuple):
-    """A replica that waits for the disk. It is a value, so it waits only once, however many appends wake it."""
+    """Marks a partition dirty when its disk read ends. Equal values collapse, so many appends cause only one notification."""
 
     session: FollowerSession
     partition: Partition
@@ -189,7 +189,7 @@ class _AfterRead(NamedTuple):
 
 
 def add_partition(topics: list[FetchableTopicResponse], topic_id: bytes, data: PartitionData) -> None:
-    """Add a partition to an answer. Neighbours of one topic share its entry."""
+    """Add a partition to a response. Neighbours of one topic share its entry."""
     if topics and topics[-1].topic_id == topic_id:
         topics[-1].partitions.append(data)
     else:

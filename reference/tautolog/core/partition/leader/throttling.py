@@ -54,7 +54,7 @@ class ThrottledReader:
             self._timer = self._runtime.after(self._throttle.wait_ms(), self._release)
 
     def _release(self) -> None:
-        """Give the room of the throttle to the replicas that have waited for the longest time."""
+        """Wake the replicas that may read again, beginning with the one that has waited longest."""
         try:
             for session, partition in list(self.held):
                 if partition not in session.positions:

@@ -1,15 +1,16 @@
-"""The folders of partitions that the metadata does not give to this broker. One is deleted only with one of two proofs.
+"""Deletes the folders of partitions that the metadata no longer assigns to this broker, but only with one of two proofs.
 
-* The metadata remembers that its topic was deleted. That it does not know the topic proves nothing: it may be from an old copy.
-* The leader of the partition says that it has these records, durable and intact (`repair/confirming.py`). The end of a move does not prove
-  that: the new replicas may have copied a leader that had lost records, or may have lost records themselves since. A leader of release 0.4
-  or older says it without a sync, so the folder stays until a newer one leads.
+* The metadata remembers that the topic was deleted. An unknown topic proves nothing, because the metadata may come from a backup.
+* The leader confirms that it has the same records, durable and intact (`core/repair/confirming.py`). A completed reassignment
+  does not prove that: the new replicas may have fetched from a leader that had lost records, or may have lost records since. A
+  leader of release 0.4 or older confirms without a sync, so the folder stays until a newer one leads.
 
-Any other folder with records stays where it is, and counts as set aside. It is not renamed, so it is used again if the mistake is corrected.
-So does one whose checkpoint counts records that are gone: if the metadata is gone with them, nothing else would name the loss.
+Records are the same if they have the same offsets and leader epochs. Of a replica that was in sync, only the records below its
+high watermark count.
 
-To have the records means to have their offsets in the same epoch. For a replica that was in sync, only those below its high watermark
-count. Records that the leader lacks are set aside, also if the replica is moved back.
+Without a proof, a folder with records counts as set aside. It keeps its name, so that it is used again if the mistake is
+corrected; the records that the leader lacks are then set aside from the log. A folder whose checkpoint counts missing records is
+reported too, because if the metadata was lost with them, nothing else would show the loss.
 """
 
 from __future__ import annotations
@@ -22,6 +23,7 @@ from typing import Final, NamedTuple, cast
 import attrs
 
 from tautolog.common.steps import ENTRY, FILE
+from tautolog.core.errors import require
 from tautolog.core.log.config import LogConfig
 from tautolog.core.log.corruption import aside
 from tautolog.core.log.corruption.aside import SetAsideRecords
@@ -49,7 +51,7 @@ from tautolog.protocol.messages.offset_for_leader_epoch import (
 
 ASK: Final = api_keys.OFFSET_FOR_LEADER_EPOCH, (4, 4)
 CHANNEL: Final = "leftovers"
-ANSWER_MS: Final = 2000
+TIMEOUT_MS: Final = 2000
 AGAIN_MS: Final = 200
 AT_ONCE: Final = 500
 SYNCS_SINCE_VERSION: Final = 5
@@ -57,8 +59,8 @@ SYNCS_SINCE_VERSION: Final = 5
 
 
 @attrs.define
-class _Log:
-    """What the folder of a removed replica has. `in_sync` says that it had no committed record that its leader lacked."""
+class _LogSummary:
+    """The log of a former replica. `in_sync` says that it was in the ISR when it was removed."""
 
     epochs: EpochCache
     start_offset: int
@@ -74,7 +76,7 @@ class _Log:
 
 
 class ReturnedLog(NamedTuple):
-    """The records with which a replica joins a partition. It may have been moved away, and the others may have lost them since."""
+    """The old records with which a former replica rejoins its partition. The other replicas may have lost them meanwhile."""
 
     end: tuple[int, int]
     """The last epoch, and the end offset."""
@@ -84,36 +86,28 @@ class ReturnedLog(NamedTuple):
     """Whether there is a sign that the records which the leader lacks may have been acknowledged."""
 
 
+@attrs.define(eq=False, repr=False, slots=False)
 class FormerReplicas:
-    """`folders` has each such folder of this broker, with its log if that has been read."""
+    """`folders` has the folder of each former replica, with a summary of its log once that has been read."""
 
-    def __init__(
-        self,
-        runtime: Runtime,
-        metadata: Metadata,
-        folders: Folders,
-        records: SetAsideStore,
-        watch: Watch,
-        log_config: Callable[[Topic], LogConfig],
-        node_id: int,
-    ) -> None:
-        self.folders: dict[str, _Log | None] = {}
-        self.undecided: dict[str, None] = {}
-        """The folders that wait to be read, or for the answer of a leader."""
-        self._runtime = runtime
-        self._metadata = metadata
-        self._deleter = folders
-        self._records = records
-        self._watch = watch
-        self._log_config = log_config
-        self._node_id = node_id
-        self._lacked: dict[str, int] = {}
-        """The folders with records that their leader has lacked, and that may have been acknowledged, with their first offset."""
-        self._busy = False
-        self._calls = 0
+    _runtime: Runtime
+    _metadata: Metadata
+    _deleter: Folders
+    _records: SetAsideStore
+    _watch: Watch
+    _log_config: Callable[[Topic], LogConfig]
+    _node_id: int
+    folders: dict[str, _LogSummary | None] = attrs.Factory(dict)
+    undecided: dict[str, None] = attrs.Factory(dict)
+    """The folders that wait to be read, or for the response of a leader."""
+    _lacked: dict[str, int] = attrs.Factory(dict)
+    """For each folder with possibly acknowledged records that the leader has lacked, the first such offset."""
+    _round_is_open: bool = False
+    """A round reads the undecided folders and asks their leaders. It is open from its scheduling until the last response."""
+    _requests_in_flight: int = 0
 
     def add(self, folder: str, log: Log | None = None, *, in_sync: bool = False) -> None:
-        """Decide about a folder, also if that was done before. `log` is its log, which the caller has abandoned."""
+        """Decide about a folder, even if that was done before. `log` is its log, which the caller has abandoned."""
         if log is not None or folder not in self.folders:
             # The recovery of a half emptied log sets its records aside.
             self.folders[folder] = (
@@ -131,21 +125,23 @@ class FormerReplicas:
             self._work_after(0)
 
     def remove(self, folder: str) -> None:
-        """The folder is that of a replica of this broker again, or it is gone."""
+        """Stop tracking a folder, because it is in use again or deleted."""
         if folder in self.folders:
             del self.folders[folder]
             self.undecided.pop(folder, None)
             self._records.entries.pop(folder, None)
 
     def returned_log(self, log: Log, state: PartitionImage) -> ReturnedLog | None:
-        """Keep the doubt about a folder that is moved back, because the metadata has none about a partition with one replica."""
-        joins_only_replica = self._node_id in state.adding and len(state.replicas) - len(state.adding) == 1
-        joins_only_replica = joins_only_replica and state.leader not in state.adding  # else the move has had a failover
+        """Describe a newly opened log for the `TruncationGuard`, if a reassignment has brought it back with records."""
+        joins_sole_replica = self._node_id in state.adding and len(state.replicas) - len(state.adding) == 1
+        joins_sole_replica = (
+            joins_sole_replica and state.leader not in state.adding
+        )  # else the reassignment has had a failover
         lacked_from = self._lacked.pop(log.folder, log.end_offset)
         lacked = lacked_from < log.end_offset
         if (lacked or self._node_id in state.adding) and log.start_offset < log.end_offset:
             end = log.epochs.epoch_at(log.end_offset - 1), log.end_offset
-            return ReturnedLog(end, lacked_from, acknowledged=lacked or joins_only_replica)
+            return ReturnedLog(end, lacked_from, acknowledged=lacked or joins_sole_replica)
         return None
 
     def _delete(self, folder: str) -> None:
@@ -154,24 +150,24 @@ class FormerReplicas:
         self._deleter.delete(folder)
 
     def _is_deleted(self, folder: str) -> bool:
-        return _named(folder)[1] in self._metadata.image.deleted_topics
+        return _partition_of(folder)[1] in self._metadata.image.deleted_topics
 
     def _topic_of(self, folder: str) -> tuple[Topic | None, int]:
-        _, topic_id, index = _named(folder)
+        _, topic_id, index = _partition_of(folder)
         topic = self._metadata.image.by_id.get(topic_id)
         return topic if topic is not None and index < len(topic.partitions) else None, index
 
     def _work_after(self, delay_ms: int) -> None:
-        if self.undecided and not self._busy:
-            self._busy = True
+        if self.undecided and not self._round_is_open:
+            self._round_is_open = True
             self._runtime.after(delay_ms, self._begin)
 
     def _begin(self) -> None:
         self._runtime.slices.start("the check of folders without a replica", self._working(), self._ended)
 
     def _ended(self) -> None:
-        if not self._calls:
-            self._busy = False
+        if not self._requests_in_flight:
+            self._round_is_open = False
             self._work_after(AGAIN_MS)
 
     def _working(self) -> Work:
@@ -189,6 +185,7 @@ class FormerReplicas:
         self._ended()
 
     def _unknown(self, folder: str) -> None:
+        """Report the records of a partition that the metadata does not know."""
         storage = self._runtime.storage
         why = "the metadata does not know their partition, and does not remember its deletion"
         first_offset = aside.first_offset(storage, folder)
@@ -200,7 +197,9 @@ class FormerReplicas:
         del self.undecided[folder]
         if first_offset is not None:
             self._records.add(
-                SetAsideRecords(folder, *_named(folder), first_offset, -1, why, acknowledged=True, is_gone=is_gone)
+                SetAsideRecords(
+                    folder, *_partition_of(folder), first_offset, -1, why, acknowledged=True, is_gone=is_gone
+                )
             )
 
     def _reading(self, folder: str) -> Work:
@@ -222,7 +221,7 @@ class FormerReplicas:
     def _ask(self) -> None:
         """Ask each leader where the last epoch of these logs ends in its own."""
         image = self._metadata.image
-        by_leader: dict[int, dict[tuple[str, int], tuple[str, _Log, OffsetForLeaderPartition]]] = {}
+        by_leader: dict[int, dict[tuple[str, int], tuple[str, _LogSummary, OffsetForLeaderPartition]]] = {}
         for folder in list(self.undecided)[:AT_ONCE]:
             # A partition without a leader must not hold up the others.
             self.undecided[folder] = self.undecided.pop(folder)
@@ -231,36 +230,36 @@ class FormerReplicas:
                 continue
             state = topic.partitions[index]
             if state.leader in image.brokers and image.brokers[state.leader].epoch != log.unsynced_in:
-                wanted = OffsetForLeaderPartition(index, state.leader_epoch, log.epochs.epoch_at(log.shared_to - 1))
-                by_leader.setdefault(state.leader, {})[topic.name, index] = folder, log, wanted
+                query = OffsetForLeaderPartition(index, state.leader_epoch, log.epochs.epoch_at(log.shared_to - 1))
+                by_leader.setdefault(state.leader, {})[topic.name, index] = folder, log, query
         for leader, asked in by_leader.items():
             broker = image.brokers[leader]
             if (address := broker.endpoint(CONTROLLERS)) is not None:
-                topics = [OffsetForLeaderTopic(name, [wanted]) for (name, _), (_, _, wanted) in asked.items()]
-                body, then = OffsetForLeaderEpochRequest(self._node_id, topics), partial(self._answered, broker, asked)
-                self._calls += 1
-                self._runtime.call(address, CHANNEL, *ASK, body, then, timeout_ms=ANSWER_MS, after=Durable.NOTHING)
+                topics = [OffsetForLeaderTopic(name, [query]) for (name, _), (_, _, query) in asked.items()]
+                body, then = OffsetForLeaderEpochRequest(self._node_id, topics), partial(self._responded, broker, asked)
+                self._requests_in_flight += 1
+                self._runtime.call(address, CHANNEL, *ASK, body, then, timeout_ms=TIMEOUT_MS, after=Durable.NOTHING)
 
-    def _answered(
+    def _responded(
         self,
         leader: RegisteredBroker,
-        asked: dict[tuple[str, int], tuple[str, _Log, OffsetForLeaderPartition]],
+        asked: dict[tuple[str, int], tuple[str, _LogSummary, OffsetForLeaderPartition]],
         outcome: Outcome,
     ) -> None:
-        self._calls -= 1
+        self._requests_in_flight -= 1
         self._ended()
         if not isinstance(outcome, Answer):
             return
         for topic in cast("OffsetForLeaderEpochResponse", outcome.message).topics:
             for found in topic.partitions:
-                folder, log, wanted = asked[topic.topic, found.partition]
+                folder, log, query = asked[topic.topic, found.partition]
                 current = (
-                    self.folders.get(folder) is log and log.epochs.epoch_at(log.shared_to - 1) == wanted.leader_epoch
+                    self.folders.get(folder) is log and log.epochs.epoch_at(log.shared_to - 1) == query.leader_epoch
                 )
                 if current and folder in self.undecided and not found.error_code:
                     self._compare(folder, log, leader, found.leader_epoch, found.end_offset)
 
-    def _compare(self, folder: str, log: _Log, leader: RegisteredBroker, epoch: int, end_offset: int) -> None:
+    def _compare(self, folder: str, log: _LogSummary, leader: RegisteredBroker, epoch: int, end_offset: int) -> None:
         """Find where the logs differ, as a follower does (KIP-279), and decide."""
         asked = log.epochs.epoch_at(log.shared_to - 1)
         log.shared_to = min(log.shared_to, end_offset)
@@ -293,9 +292,9 @@ class FormerReplicas:
         if committed:
             self._lacked[folder] = first_offset
         why = f"the replica was moved away, but leader {leader.node_id} lacks them"
-        self._records.add(SetAsideRecords(folder, *_named(folder), first_offset, log.end_offset, why, committed))
+        self._records.add(SetAsideRecords(folder, *_partition_of(folder), first_offset, log.end_offset, why, committed))
 
-    def _confirmed(self, folder: str, log: _Log, leader: RegisteredBroker) -> None:
+    def _confirmed(self, folder: str, log: _LogSummary, leader: RegisteredBroker) -> None:
         if data_version.of(leader) >= SYNCS_SINCE_VERSION:
             self._delete(folder)
         else:
@@ -303,13 +302,20 @@ class FormerReplicas:
             text = f"{folder} stays until broker {leader.node_id} is upgraded, which cannot say that its copy is synced"
             self._runtime.report("info", text)
 
+    def check_invariants(self) -> None:
+        """No folder stays undecided for lack of a next round."""
+        require(self.undecided.keys() <= self.folders.keys(), "only the folders of former replicas await a decision")
+        require(self._round_is_open or not self.undecided, "an undecided folder is checked again", *self.undecided)
 
-def _describe(log: Log, *, in_sync: bool) -> _Log:
+
+def _describe(log: Log, *, in_sync: bool) -> _LogSummary:
     compacted = log.config.compacts or log.local.cleaned_to > log.start_offset
-    return _Log(log.epochs, log.start_offset, log.high_watermark, log.end_offset, in_sync, compacted, log.end_offset)
+    return _LogSummary(
+        log.epochs, log.start_offset, log.high_watermark, log.end_offset, in_sync, compacted, log.end_offset
+    )
 
 
-def _named(folder: str) -> tuple[str, bytes, int]:
+def _partition_of(folder: str) -> tuple[str, bytes, int]:
     named = aside.partition_of(folder)
     assert named is not None
     return named

@@ -1,11 +1,11 @@
-"""Tells the controller what the logs of this broker have, so that it can elect by them (`controller/by_logs.py`).
+"""Reports the offsets and epochs of logs to the controller, so that it can elect the most complete replica (`core/controller/by_logs.py`).
 
-A log is reported while its partition has no leader, because then it does not change. A follower also reports its log to dispute a leader
-that lacks records (`shortening.py`). A broker that starts stays fenced until its reports have arrived, so the controller knows what the
-start has cut or missed before it can elect this broker.
+A log is reported while its partition has no leader, because it cannot change then. A follower also reports its log to dispute a
+leader that lacks records (`truncation_guard`). A starting broker stays fenced until its reports have arrived, so the controller
+knows what recovery has truncated or found missing before it can elect this broker.
 
-The only replica of a partition has nothing to be compared with. It is reported only if it has lost its log or the end of it, or has it again.
-The metadata shows such a loss, too, if the log ends before the offset that it had synced (`synced_ends.py`).
+A sole replica has nothing to be compared with. It is reported only if it has lost records, or has got them back. Its loss shows
+in the manifest, or in the synced end that the metadata keeps (`synced_ends`).
 """
 
 from __future__ import annotations
@@ -19,6 +19,7 @@ import attrs
 
 from tautolog.core.channel import ControllerChannel
 from tautolog.core.controller.by_logs import needed_end
+from tautolog.core.errors import require
 from tautolog.core.log.log import Log
 from tautolog.core.metadata import data_version
 from tautolog.core.metadata.doubts import SINCE_VERSION
@@ -30,7 +31,7 @@ from tautolog.core.runtime.node import Answer, FailureKind, Outcome
 from tautolog.core.runtime.problems import LOST, OwnProblem, named
 from tautolog.core.runtime.reloading import Part
 from tautolog.core.runtime.runtime import Runtime
-from tautolog.core.runtime.timers import Timer
+from tautolog.core.runtime.timers import Timer, is_set
 from tautolog.protocol.messages import api_keys
 from tautolog.protocol.messages.report_logs import ReportedEpoch, ReportedLog, ReportLogsRequest, ReportLogsResponse
 
@@ -40,23 +41,23 @@ REPORT_LOGS: Final = api_keys.REPORT_LOGS, (0, 0)
 AT_ONCE: Final = 200
 """The most logs in one request, because the controller may elect a leader for each log in one step."""
 MOST_EPOCHS: Final = 100
-CUTS_SINCE_VERSION: Final = 5
+IS_CUT_SINCE_VERSION: Final = 5
 """A controller with an older data version ignores `is_cut`."""
 NAMED: Final = 5
 MOST_IN_COMMAND: Final = 50
 """A problem counts the losses of `NAMED` partitions one by one, and its command names `MOST_IN_COMMAND` partitions. The
 next check names the other partitions."""
 AGAIN_MS: Final = 250
-"""While a partition has no leader, a request without logs asks so often whether the controller is still the same."""
+"""While a partition has no leader, an empty request checks at this interval whether the controller has changed."""
 
 
 def has_loss(log: Log, partition: Partition | PartitionImage, node_id: int) -> bool:
     """Whether a replica must report its log before it may lead."""
-    return _lost_end(log, partition, node_id) > log.end_offset or _is_cut(log, partition)
+    return _lost_end(log, partition, node_id) > log.end_offset or _has_set_aside(log, partition)
 
 
 def would_repeat_offsets(log: Log, state: PartitionImage) -> bool:
-    """The followers would not notice it if other records got the same offsets in the same epoch."""
+    """Whether a leader has lost records of its current epoch. Followers could not tell new records at these offsets from the old ones."""
     note = log.manifest_entry.note
     return note.written_epoch == state.leader_epoch and log.end_offset < note.written_end
 
@@ -67,14 +68,14 @@ def elects_by_logs(metadata: Metadata) -> bool:
 
 
 def _lost_end(log: Log, partition: Partition | PartitionImage, node_id: int) -> int:
-    """The offset below which this log has had the records, by the manifest or the metadata. Those that are set aside are not lost."""
+    """The end offset that this log is known to have had, by the manifest or the metadata. Set-aside records do not count as lost."""
     synced_end = _synced_end(partition, node_id)
     has_synced = synced_end <= max(log.end_offset, log.manifest_entry.note.set_aside_to, partition.remote.end_offset)
     return max(log.manifest_entry.note.lost_end, 0 if has_synced else synced_end)
 
 
-def _is_cut(log: Log, partition: Partition | PartitionImage) -> bool:
-    """Whether an opening has set records aside that another replica may have. An only replica goes on without them."""
+def _has_set_aside(log: Log, partition: Partition | PartitionImage) -> bool:
+    """Whether recovery has set records aside that another replica may have. A sole replica continues without them."""
     return len(partition.replicas) > 1 and log.manifest_entry.note.set_aside_to > log.end_offset
 
 
@@ -97,9 +98,9 @@ class LogReports:
         """The partitions that this broker leads, and that have continued without their most complete replica."""
         self._lost_in_epoch: dict[Partition, int] = {}
         """The logs that were opened with a loss that the controller may not know of, each with the leader epoch at that time."""
-        self._told = -1, -1
+        self._reported_to = -1, -1
         """The epoch of the controller that has the reports, and the broker epoch in which it has got them."""
-        self._busy = self._refused = False
+        self._in_flight = self._unsupported = False
         self._timer: Timer | None = None
         runtime.problems.watch(self._problems)
 
@@ -111,13 +112,16 @@ class LogReports:
     @property
     def pending(self) -> bool:
         """Whether the controller still lacks the report of a partition without a leader."""
-        return self.possible and not self._refused and any(one in self._leaderless for one in self._unsent)
+        return (
+            self.possible and not self._unsupported and any(partition in self._leaderless for partition in self._unsent)
+        )
 
     def opened(self, partition: Partition, log: Log, state: PartitionImage, *, again: bool = False) -> bool:
-        """A recovery has ended. Return whether it has found a loss although this replica may be elected without a report.
+        """A log was recovered. Return whether it has lost records although the controller could elect it without a report.
 
-        A broker leaves the in-sync replicas when it registers. But a log can be loaded `again`, and the metadata alone elects an
-        only replica. In both cases the controller may count the replica as in sync before `state` shows it.
+        Usually it cannot, because a broker leaves the ISR when it registers. But a running broker can load a log `again`, and a
+        sole replica is elected without a comparison. In both cases the controller may count the replica as in sync before `state`
+        shows it.
         """
         electable = again or self._node_id in state.isr or state.replicas == [self._node_id]
         self.forget_loss(partition)
@@ -139,11 +143,11 @@ class LogReports:
         return state
 
     def _has_unhandled_loss(self, partition: Partition, state: PartitionImage) -> bool:
-        """Return the state that a partition may take. With such a loss it reports its log, and does not give these offsets out again."""
+        """Whether the log was opened with a loss that no election has taken into account yet."""
         log, epoch = partition.log, self._lost_in_epoch.get(partition)
         if epoch is None:
             return False
-        compared = any(one.leader_epoch > epoch for one in state.doubts.elections)
+        compared = any(election.leader_epoch > epoch for election in state.doubts.elections)
         # A later leader was elected in spite of the known loss, and takes this replica in sync only with all committed records.
         replaced = (
             state.leader_epoch > epoch
@@ -164,7 +168,7 @@ class LogReports:
         log = partition.log
         if partition in self._lost_in_epoch:
             partition.was_in_sync = False
-        # Until the metadata has the new end of an only replica, the records that are set aside explain its former one.
+        # Keep the note until the metadata has a sole replica's new end, because only the note explains why the log is shorter.
         elif self._node_id in partition.isr and (
             log.manifest_entry.note.lost_end or _synced_end(partition, self._node_id) <= log.end_offset
         ):
@@ -191,12 +195,12 @@ class LogReports:
 
     def reload(self) -> None:
         """Report all logs again, because an exception may have lost a request."""
-        self._busy = False
+        self._in_flight = False
         self._unsent |= self._leaderless
         self._send_after(0)
 
     def _send_after(self, delay_ms: int) -> None:
-        if not self._busy and (self._unsent or self._leaderless):
+        if not self._in_flight and (self._unsent or self._leaderless):
             if self._timer is not None:
                 self._timer.cancel()
             self._timer = self._runtime.after(delay_ms, self._send)
@@ -207,14 +211,20 @@ class LogReports:
         if own is None or not self.possible:
             self._send_after(AGAIN_MS)
             return
-        sent = dict(islice((one for one in self._unsent.items() if not one[0].truncating), AT_ONCE))
-        body = ReportLogsRequest(self._node_id, own.epoch, [self._described(*one) for one in sent.items()])
-        self._busy = True
-        self._channel.send(*REPORT_LOGS, body, partial(self._answered, sent, own.epoch))
+        sent = dict(
+            islice(
+                ((partition, epoch) for partition, epoch in self._unsent.items() if not partition.truncating), AT_ONCE
+            )
+        )
+        body = ReportLogsRequest(self._node_id, own.epoch, [self._described(*item) for item in sent.items()])
+        self._in_flight = True
+        self._channel.send(*REPORT_LOGS, body, partial(self._responded, sent, own.epoch))
 
     def _described(self, partition: Partition, leader_epoch: int) -> ReportedLog:
         log = partition.log
-        epochs = [ReportedEpoch(*one) for one in log.epochs.entries[-MOST_EPOCHS:] if one[1] < log.end_offset]
+        epochs = [
+            ReportedEpoch(epoch, start) for epoch, start in log.epochs.entries[-MOST_EPOCHS:] if start < log.end_offset
+        ]
         reported = ReportedLog(
             partition.topic_id,
             partition.index,
@@ -225,26 +235,26 @@ class LogReports:
             epochs if log.start_offset < log.end_offset else [],
             partition.was_in_sync,
             _lost_end(log, partition, self._node_id),
-            _is_cut(log, partition),
+            _has_set_aside(log, partition),
         )
-        if reported.is_cut and data_version.older_than(self._metadata.image, CUTS_SINCE_VERSION):
+        if reported.is_cut and data_version.older_than(self._metadata.image, IS_CUT_SINCE_VERSION):
             reported.lost_end = needed_end(reported)
         return reported
 
-    def _answered(self, sent: dict[Partition, int], broker_epoch: int, outcome: Outcome) -> None:
-        self._busy = False
+    def _responded(self, sent: dict[Partition, int], broker_epoch: int, outcome: Outcome) -> None:
+        self._in_flight = False
         # A node that is only a controller may have an earlier release. It elects without reports.
-        self._refused = not isinstance(outcome, Answer) and outcome.kind is FailureKind.UNSUPPORTED
-        if self._refused:
+        self._unsupported = not isinstance(outcome, Answer) and outcome.kind is FailureKind.UNSUPPORTED
+        if self._unsupported:
             for partition in sent:
                 self.forget_loss(partition)
-        answer = cast("ReportLogsResponse", outcome.message) if isinstance(outcome, Answer) else None
-        if answer is None or answer.error_code:
+        response = cast("ReportLogsResponse", outcome.message) if isinstance(outcome, Answer) else None
+        if response is None or response.error_code:
             self._send_after(AGAIN_MS)
             return
-        if self._told != (answer.controller_epoch, broker_epoch):
-            self._told = answer.controller_epoch, broker_epoch
-            # From the first partition on, as the other brokers do. So each controller elects some, also if it soon changes again.
+        if self._reported_to != (response.controller_epoch, broker_epoch):
+            self._reported_to = response.controller_epoch, broker_epoch
+            # Start over in the same order as the other brokers, so that even a short-lived controller can elect some leaders.
             self._unsent = self._leaderless | self._unsent | self._leaderless
         for partition, leader_epoch in sent.items():
             if self._unsent.get(partition) == leader_epoch:
@@ -252,7 +262,7 @@ class LogReports:
         self._send_after(0 if any(not partition.truncating for partition in self._unsent) else AGAIN_MS)
 
     def _lost_replicas(self, lost: list[Partition]) -> OwnProblem:
-        """An operator must know the price of `give-up` before running it, and the command must cost no more than that."""
+        """Describe the losses for an operator, with a `give-up` command that gives up no more than the text says."""
         keys = [(partition.topic, partition.index) for partition in lost]
         text = f"does not lead {named(keys)}, because it has lost files or found damage in them, or runs with a new disk, an older copy, "
         text += "or a copy that was made from a running broker; "
@@ -273,7 +283,7 @@ class LogReports:
         return OwnProblem("replica-lost", text, advice, keys)
 
     def _lacks(self, partition: Partition) -> int:
-        """How many offsets the log is known to have had behind its end."""
+        """How many offsets the log is known to have lost from its end."""
         ends = [lost.end_offset for lost in partition.doubts.lost if lost.node_id == self._node_id]
         return max(0, max([_lost_end(partition.log, partition, self._node_id), *ends]) - partition.log.end_offset)
 
@@ -282,14 +292,16 @@ class LogReports:
             yield self._lost_replicas(lost)
         for certain, kind in LOST.items():
             found = {
-                (one.topic, one.index): (one, loss)
-                for one in self._with_losses
-                for loss in one.doubts.losses[:1]
-                if one.leads and loss.certain == certain
+                (partition.topic, partition.index): (partition, loss)
+                for partition in self._with_losses
+                for loss in partition.doubts.losses[:1]
+                if partition.leads and loss.certain == certain
             }
             for _, loss in islice(found.values(), 1):
                 # An election waits only a moment for a replica that was not in sync at the end. That one may have more than the winner.
-                away = {node for one, _ in found.values() for node in one.replicas if node not in one.isr}
+                away = {
+                    node for partition, _ in found.values() for node in partition.replicas if node not in partition.isr
+                }
                 others = ", ".join(map(str, sorted(away - {loss.node_id})))
                 text = f"leads {named([*found])} without the log that broker {loss.node_id} has lost: acknowledged records "
                 text += f"{('are missing' if others else 'are gone') if certain else 'may be gone'}, in the first one from offset {loss.continued_at} on"
@@ -299,3 +311,12 @@ class LogReports:
                 yield OwnProblem(
                     kind, text, f"{advice}to accept the loss, run: tautolog cluster give-up --reported", [*found]
                 )
+
+    def check_invariants(self) -> None:
+        """A replica with a loss does not lead, and no report is forgotten."""
+        for partition in self._lost_in_epoch:
+            require(
+                not partition.leads, "a replica with a loss leads only after an election that knows of it", partition
+            )
+        is_sending = self._in_flight or is_set(self._timer)
+        require(is_sending or not self._unsent, "each report is sent until the controller has it", *self._unsent)

@@ -1,10 +1,11 @@
-"""Keeps the manifest up to date (`tautolog.core.log.checkpoints.manifest`): how far each log is synced, and how far this broker has committed as a leader.
+"""Records in the manifest how far each log is synced, and how far this broker has committed as a leader.
 
-An end is noted after the sync that it describes, so no response waits for a second sync. The notes cause no sync of records.
+A start compares each log with its *synced end* to notice a loss. That offset is written after the sync that it describes, so no
+response waits for a second sync, and no sync of records is added.
 
-A leader crashes, misses the next election, and returns with records that the new leader lacks. Either nobody had copied them yet, or the new
-leader runs with an older copy of its directory. They are set aside in both cases, but only the second one needs an operator. The note of
-its commits tells them apart (`may_be_acknowledged`).
+The *committed end* explains a divergence. Suppose that a leader crashes, misses the next election, and returns with records that
+the new leader lacks. Either no follower had fetched them, or the new leader was restored from a backup. The records are set aside
+in both cases, but only the second needs an operator. `may_be_acknowledged` tells the cases apart.
 """
 
 from __future__ import annotations
@@ -52,21 +53,23 @@ def may_be_acknowledged(
         return True
     # The replica's last commits may lack a note. So each later leader must be a replica that should have these records,
     # also after a power cut.
-    return not all(one.seemed_complete and (syncs_always or not one.after_crash) for one in doubts.passed_over(*end))
+    return not all(
+        election.seemed_complete and (syncs_always or not election.after_crash) for election in doubts.passed_over(*end)
+    )
 
 
 class ManifestWriter:
-    """Writes `manifest`. An idle broker has no timer for it."""
+    """Updates the manifest in rounds. An idle broker has no timer for it."""
 
     def __init__(self, runtime: Runtime) -> None:
         self.manifest = Manifest(runtime.storage, runtime.when_synced)
         self.manifest.changed = self._wake
         self._runtime = runtime
         self._leaders: dict[str, tuple[Partition, int, int]] = {}
-        self._pauses = self._awaits_sync = False
+        self._round_is_scheduled = self._awaits_sync = False
 
     def commits(self, partition: Partition) -> None:
-        """A partition with followers has begun a leader epoch here, or its high watermark has moved."""
+        """Record the high watermark of a leader in the next round. Until then, further commits need not call this again."""
         if partition.in_sync is not None:  # an earlier leader may have committed all that this one has begun with
             partition.on_commit = None
             self._leaders[partition.log.folder] = partition, partition.leader_epoch, partition.in_sync.epoch_start
@@ -84,20 +87,20 @@ class ManifestWriter:
         self.manifest.try_to_write()
 
     def _wake(self) -> None:
-        if not self._pauses:
-            self._pauses = True
+        if not self._round_is_scheduled:
+            self._round_is_scheduled = True
             self._runtime.after(0, self._write)
 
-    def _in_steps(self, handle: Callable[[list[str]], None], folders: list[str], then: Action) -> None:
+    def _in_slices(self, handle: Callable[[list[str]], None], folders: list[str], then: Action) -> None:
         handle(folders[:AT_ONCE])
         if len(folders) > AT_ONCE:
-            self._runtime.after(1, partial(self._in_steps, handle, folders[AT_ONCE:], then))
+            self._runtime.after(1, partial(self._in_slices, handle, folders[AT_ONCE:], then))
         else:
             then()
 
     def _write(self) -> None:
-        """Run one round: write what is known, and take the ends that the next sync makes true."""
-        self._in_steps(self._note_commits, list(self._leaders), partial(self._look, len(self._leaders)))
+        """Run one round: write what is known, and collect the end offsets that the next sync will make durable."""
+        self._in_slices(self._note_commits, list(self._leaders), partial(self._finish_round, len(self._leaders)))
 
     def _note_commits(self, folders: list[str]) -> None:
         for folder in filter(self._leaders.__contains__, folders):
@@ -105,7 +108,7 @@ class ManifestWriter:
             self.manifest.note(folder, led_epoch=epoch, led_end=max(epoch_start, partition.high_watermark))
             partition.on_commit = self.commits
 
-    def _look(self, leaders: int) -> None:
+    def _finish_round(self, leaders: int) -> None:
         has_written = self.manifest.try_to_write()
         if has_written:
             self._runtime.when_durable(lambda: None, Durable.DATA, forced=False)
@@ -115,11 +118,11 @@ class ManifestWriter:
             if self.manifest.awaiting_sync and not self._awaits_sync:
                 self._awaits_sync = True
                 self._runtime.when_synced(self._synced)
-            self._pauses = has_written or bool(folders or self._leaders)
-            if self._pauses:
+            self._round_is_scheduled = has_written or bool(folders or self._leaders)
+            if self._round_is_scheduled:
                 self._runtime.after(max(PAUSE_MS, (leaders + len(folders)) // _NOTES_PER_MS), self._write)
 
-        self._in_steps(self._take_ends, folders, end)
+        self._in_slices(self._take_ends, folders, end)
 
     def _take_ends(self, folders: list[str]) -> None:
         manifest = self.manifest
@@ -138,7 +141,7 @@ class ManifestWriter:
             if self.manifest.growing:
                 self._wake()
 
-        self._in_steps(self._note_ends, list(self.manifest.awaiting_sync), end)
+        self._in_slices(self._note_ends, list(self.manifest.awaiting_sync), end)
 
     def _note_ends(self, folders: list[str]) -> None:
         manifest = self.manifest

@@ -1,19 +1,22 @@
-"""The records that this broker has set aside: it names them as problems, and lets an operator read and discard them.
+"""Keeps track of the records that this broker has set aside: reports them as problems, and lets an operator read and discard them.
 
-Only two things remove them. One is the operator. The other is the proof that they are not the last copy: the log of their partition on this
-broker has the same batches, committed and durable. That is usual after a power cut, when the leader has sent a torn end again.
+Without an operator, they are deleted only with proof that they are not the last copy: the log of their partition on this broker
+has the same batches, committed and durable. That is usual after a power cut, once the leader has sent the torn end of the log
+again.
 
-Retention or the cleaner may remove such batches from the log before they are compared. That is no reason to keep them for ever, if they have
-been in this log: it has a later record of the same epoch, or only clean elections have come since. After such elections, a replica that is
-in sync has all committed records, so what its start has set aside is only a warning.
+Retention or compaction may remove those batches from the log before they are compared. Then it is enough to know that the log
+once had them: it has a later record of the same epoch, or all elections since were clean. After clean elections, an in-sync
+replica has all committed records, so what its recovery has set aside is only a warning.
 """
 
 from __future__ import annotations
 
-from collections.abc import Iterator, Mapping
+from collections.abc import Callable, Collection, Iterator, Mapping
 from contextlib import suppress
 from functools import partial
 from typing import Final, NamedTuple
+
+import attrs
 
 from tautolog.common.steps import ENTRY, FILE, RECORD, Steps, bytes_cost
 from tautolog.core.log.corruption import aside
@@ -57,6 +60,34 @@ class Piece(NamedTuple):
     damaged: bool = False
 
 
+@attrs.define(eq=False)
+class _Rounds:
+    """Runs `work` for each of `folders`, again and again with a pause, until none is left."""
+
+    _runtime: Runtime
+    _what: str
+    _pause_ms: int
+    _folders: Collection[str]
+    _work: Callable[[str], Work]
+    _is_active: bool = False
+
+    def schedule(self) -> None:
+        if self._folders and not self._is_active:
+            self._is_active = True
+            self._runtime.after(self._pause_ms, self._start)
+
+    def _start(self) -> None:
+        self._runtime.slices.start(self._what, self._running())
+
+    def _running(self) -> Work:
+        try:
+            for folder in list(self._folders):
+                yield from self._work(folder)
+        finally:
+            self._is_active = False
+        self.schedule()
+
+
 class SetAsideStore:
     """`entries` has what is set aside on this broker, by its folder."""
 
@@ -70,8 +101,11 @@ class SetAsideStore:
         self._partitions = partitions
         self._uncompared: dict[str, None] = {}
         self._rated: set[str] = set()
-        self._files: dict[str, list[str]] = {}  # of each cut, when it was found
-        self._comparing = self._checking = False
+        self._files: dict[str, list[str]] = {}  # of each entry, when it was found
+        what = "the comparison of records that are set aside"
+        self._comparisons = _Rounds(runtime, what, LOOK_MS, self._uncompared, self._comparing)
+        what = "the check of files that are set aside"
+        self._file_checks = _Rounds(runtime, what, CHECK_FILES_MS, self._files, self._checking)
         runtime.problems.watch(self._problems)
 
     def start(self, folders: list[str]) -> None:
@@ -93,7 +127,7 @@ class SetAsideStore:
         self._runtime.after(0, partial(self.found, folder))
 
     def found(self, folder: str) -> None:
-        """Name the records in this folder, if it has some."""
+        """Track the records in this folder, if it has any."""
         try:
             entry = aside.read_entry(self._runtime.storage, folder)
             files = aside.files(self._runtime.storage, folder)
@@ -103,27 +137,14 @@ class SetAsideStore:
         if entry is not None:
             self.add(entry)
             self._uncompared[folder] = None
-            self._compare_later()
+            self._comparisons.schedule()
             self._files[folder] = files
-            self._check_later()
+            self._file_checks.schedule()
 
-    def _check_later(self) -> None:
-        if self._files and not self._checking:
-            self._checking = True
-            self._runtime.after(CHECK_FILES_MS, self._check)
-
-    def _check(self) -> None:
-        self._runtime.slices.start("the check of files that are set aside", self._checking_files())
-
-    def _checking_files(self) -> Work:
-        try:
-            for folder in list(self._files):
-                with suppress(StorageError):  # the next round tries again
-                    self._check_files(folder)
-                yield FILE
-        finally:
-            self._checking = False
-        self._check_later()
+    def _checking(self, folder: str) -> Work:
+        with suppress(StorageError):  # the next round tries again
+            self._check_files(folder)
+        yield FILE
 
     def _check_files(self, folder: str) -> None:
         """An operator who needs room may remove the files by hand. Raises `StorageError`."""
@@ -136,7 +157,7 @@ class SetAsideStore:
             self.add(entry._replace(why=why, is_gone=True))
 
     def add(self, entry: SetAsideRecords) -> None:
-        """Name an entry from now on."""
+        """Track an entry, and report it if it is new or has changed."""
         topic = self._metadata.image.by_id.get(entry.topic_id)
         entry = entry if topic is None else entry._replace(topic=topic.name)
         if self.entries.get(entry.folder) != entry:
@@ -179,33 +200,21 @@ class SetAsideStore:
 
     # entries that are not the last copy
 
-    def _compare_later(self) -> None:
-        if self._uncompared and not self._comparing:
-            self._comparing = True
-            self._runtime.after(LOOK_MS, self._compare)
-
-    def _compare(self) -> None:
-        self._runtime.slices.start("the comparison of records that are set aside", self._comparing_all())
-
-    def _comparing_all(self) -> Work:
-        try:
-            for folder in list(self._uncompared):
-                yield ENTRY
-                entry = self.entries.get(folder)
-                if entry is None or entry.end_offset < 0 or entry.is_gone:
-                    del self._uncompared[folder]
-                elif (partition := self._partition_of(entry)) is not None:
-                    with suppress(StorageError):  # the next look tries again
-                        yield from self._comparing_one(entry, partition)
-        finally:
-            self._comparing = False
-        self._compare_later()
+    def _comparing(self, folder: str) -> Work:
+        yield ENTRY
+        entry = self.entries.get(folder)
+        if entry is None or entry.end_offset < 0 or entry.is_gone:
+            del self._uncompared[folder]
+        elif (partition := self._partition_of(entry)) is not None:
+            with suppress(StorageError):  # the next round tries again
+                yield from self._comparing_with_log(entry, partition)
 
     def _partition_of(self, entry: SetAsideRecords) -> Partition | None:
         partition = self._partitions.get((entry.topic, entry.partition))
         return None if partition is None or partition.topic_id != entry.topic_id or partition.truncating else partition
 
-    def _comparing_one(self, entry: SetAsideRecords, partition: Partition) -> Work:
+    def _comparing_with_log(self, entry: SetAsideRecords, partition: Partition) -> Work:
+        """Delete an entry if the log has the same batches, once they are committed and durable there."""
         log, version = partition.log, partition.log.version
 
         def unchanged() -> bool:
@@ -218,7 +227,7 @@ class SetAsideStore:
                 del self.entries[entry.folder]
                 self._folders.delete(entry.folder)
 
-        # No other replica sends them again, or the metadata would not show that.
+        # A sole replica cannot get the records back, and with an older release the metadata has no evidence about elections.
         if len(partition.replicas) == 1 or not elects_by_logs(self._metadata):
             self._revise(entry.folder, differs=True)
         elif partition.node_id in partition.isr and entry.folder not in self._rated:
@@ -237,6 +246,7 @@ class SetAsideStore:
         self._runtime.when_durable(durable, Durable.DATA)
 
     def _rating(self, entry: SetAsideRecords, partition: Partition) -> Work:
+        """Downgrade an entry to a warning if all elections since its last batch were clean."""
         last = None
         for path in (
             aside.files(self._runtime.storage, entry.folder) if entry.acknowledged and not entry.differs else ()
@@ -301,9 +311,8 @@ def _has_had(partition: Partition, batch: Batch) -> bool:
 def _only_clean_elections(partition: Partition, batch: Batch) -> bool:
     """Whether each later leader had this batch and all earlier batches, as far as they were committed."""
     doubts, end = partition.doubts, (batch.leader_epoch, batch.next_offset)
-    is_plausible = (
-        0 <= batch.leader_epoch <= partition.leader_epoch and batch.base_offset >= 0
-    )  # no checksum covers them
+    # No checksum covers these two fields.
+    is_plausible = 0 <= batch.leader_epoch <= partition.leader_epoch and batch.base_offset >= 0
     return is_plausible and not doubts.gave_up(*end) and not doubts.passed_over(*end)
 
 

@@ -1,7 +1,7 @@
-"""Truncates the log of a follower, and sets the records aside that it gives up (`tautolog.core.log.corruption.aside` has the files).
+"""Truncates the log of a follower, but keeps the removed records in a separate folder (`core/log/corruption/aside.py`).
 
-The log stays as it is until the records are durable in their new place. If the disk refuses that, nothing is cut: the follower asks its
-leader again later, and stays out of sync meanwhile.
+The log does not change until the records are durable in their new place. If the disk fails, nothing is truncated: the follower
+stays out of sync, and tries again later.
 """
 
 from __future__ import annotations
@@ -28,23 +28,28 @@ AGAIN_MS: Final = 5000
 def truncate_and_set_aside(
     runtime: Runtime, partition: Partition, end_offset: int, reason: Reason, then: Action
 ) -> None:
-    """`Partition.truncate`, but the records stay in files. `partition.truncating` is true until `then` is called.
+    """Like `Partition.truncate`, but the records are kept. `partition.truncating` is true until `then` is called.
 
-    If the leader epoch changes first, or the disk fails, `then` is called although the log was not cut. So the caller must compare the
-    logs again. Raises `StorageError`.
+    If the leader epoch changes first, or the disk fails, `then` is called although the log was not truncated. So the caller must
+    compare the logs again. Raises `StorageError`.
     """
     log = partition.log
     keeps = max(end_offset, log.start_offset) < log.end_offset
     if Protection.SET_ASIDE in runtime.without:
         keeps = False
     if keeps:
-        _Cut(runtime, partition, end_offset, reason, then).begin()
+        _SetAsideTruncation(runtime, partition, end_offset, reason, then).begin()
     else:
         partition.truncate(end_offset, then)
 
 
-class _Cut:
-    """One cut: copy, sync, rename the copy, sync, truncate."""
+class _SetAsideTruncation:
+    """One truncation, in three steps with a sync between them. If the leader or the log has changed, the next step is `_give_up`.
+
+    `_copying`     copies the tail of the segment that is split, under a temporary name
+    `_name_copy`   gives the complete copy its name
+    `_truncate`    truncates the log, which moves its later segments into the same folder
+    """
 
     def __init__(self, runtime: Runtime, partition: Partition, end_offset: int, reason: Reason, then: Action) -> None:
         self._runtime = runtime
@@ -52,11 +57,13 @@ class _Cut:
         self._log = log = partition.log
         self._reason = reason
         self._then = then
-        self._before = partition.leader_epoch, log.version, log.end_offset
+        self._leader_epoch, self._version, self._end_offset = partition.leader_epoch, log.version, log.end_offset
         end_offset = max(end_offset, log.start_offset)
-        cut_point = log.full_truncation.target_offset(end_offset)
-        self._segment, self._position, self._offset = log.integrity.find_end(cut_point)
-        self._first_offset = end_offset if cut_point < end_offset else self._offset  # the leader has the earlier ones
+        target_offset = log.full_truncation.target_offset(end_offset)
+        self._segment, self._position, self._offset = log.integrity.find_end(target_offset)
+        self._first_offset = (
+            end_offset if target_offset < end_offset else self._offset
+        )  # the leader has the earlier ones
         self._folder = aside.new_folder(runtime.storage, log.folder, runtime.now.wall_ms)
         self._path = file_name(self._folder, self._offset, LOG)
         self._copies = self._offset > log.start_offset and self._position < self._segment.size
@@ -65,20 +72,21 @@ class _Cut:
         self._partition.truncating = True
         self._runtime.slices.start(f"the cut of {self._log.folder}", self._copying(), self._give_up)
 
-    def _is_wanted(self) -> bool:
+    def _is_current(self) -> bool:
         """Whether the leader and the log are still the same. A log that was abandoned has another version."""
-        return (self._partition.leader_epoch, self._log.version, self._log.end_offset) == self._before
+        has_same_log = self._log.version == self._version and self._log.end_offset == self._end_offset
+        return has_same_log and self._partition.leader_epoch == self._leader_epoch
 
     def _copying(self) -> Work:
         storage, segment = self._runtime.storage, self._segment
         try:
-            if self._is_wanted():
+            if self._is_current():
                 aside.describe(storage, self._folder, self._first_offset, self._log.end_offset, self._reason)
-            if self._is_wanted() and self._copies:
+            if self._is_current() and self._copies:
                 target = self._path + aside.COPYING
                 for cost in aside.copying(storage, segment.log_path, self._position, segment.size, target):
                     yield cost
-                    if not self._is_wanted():
+                    if not self._is_current():
                         break
         except StorageError as error:
             self._give_up(error)
@@ -89,7 +97,7 @@ class _Cut:
     def _after_sync(self, step: Action) -> None:
         def durable() -> None:
             try:
-                step() if self._is_wanted() else self._give_up()
+                step() if self._is_current() else self._give_up()
             except StorageError as error:
                 self._give_up(error)
             except Exception:
@@ -107,7 +115,7 @@ class _Cut:
         self._log.local.lower_high_watermark(self._offset)
 
     def _truncated(self) -> None:
-        if self._log.end_offset >= self._before[2] and self._log.version == self._before[1]:
+        if self._log.end_offset >= self._end_offset and self._log.version == self._version:
             self._give_up()  # this broker has become the leader
         else:
             self._log.local.watch.set_aside(self._folder)
@@ -117,7 +125,7 @@ class _Cut:
         """Remove the copy, unless the log has lost records meanwhile."""
         log, storage = self._log, self._runtime.storage
         with suppress(StorageError):  # then the next start finds the files
-            if log.version == self._before[1]:
+            if log.version == self._version:
                 storage.remove(self._path)
             aside.tidy(storage, self._folder)
         log.local.watch.set_aside(self._folder)

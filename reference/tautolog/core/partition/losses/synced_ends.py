@@ -1,12 +1,11 @@
-"""Tells the controller how far the only replica of a partition is synced, so that the metadata can show an older copy of its log.
+"""Tells the controller how far each sole replica is synced, so that a restored backup of its log is noticed.
 
-A log that is restored from a snapshot looks whole, and an only replica has no follower that could dispute it. It would give the lost offsets
-to new records. So the metadata keeps the synced end (`Doubts.synced_end`), and a start that finds less has lost its log (`reports.py`).
-Only a synced end counts, because a power cut may take the rest, and must not stop the partition.
+A restored log looks intact, and a sole replica has no follower that could dispute it. It would assign the lost offsets to new
+records. So the metadata keeps its synced end (`Doubts.synced_end`), and a start that finds a shorter log reports a loss
+(`log_reports`). Unsynced records do not count, because an ordinary power cut may take them, and must not stop the partition.
 
-The ends that have changed are sent with each interval of the checkpoints, when the broker begins to lead, and before a clean stop.
-
-That costs one metadata record for each such partition that has grown.
+Changed end offsets are sent at each checkpoint interval, when the broker begins to lead, and before a clean shutdown. Each costs
+one metadata record.
 """
 
 from __future__ import annotations
@@ -14,6 +13,8 @@ from __future__ import annotations
 from collections.abc import Mapping
 from functools import partial
 from typing import Final, cast
+
+import attrs
 
 from tautolog.common.steps import ENTRY
 from tautolog.core.channel import ControllerChannel
@@ -35,31 +36,24 @@ STOP_MS: Final = 1000
 """A stop does not wait longer for the disk and the controller."""
 
 
+@attrs.define(eq=False, repr=False, slots=False)
 class SyncedEnds:
     """The reports of one broker about its `partitions`. A round that fails is not repeated, because the next one sends the same."""
 
-    def __init__(
-        self,
-        runtime: Runtime,
-        channel: ControllerChannel,
-        metadata: Metadata,
-        config: BrokerConfig,
-        partitions: Mapping[TopicPartition, Partition],
-        node_id: int,
-    ) -> None:
-        self._runtime = runtime
-        self._channel = channel
-        self._metadata = metadata
-        self._config = config
-        self._partitions = partitions
-        self._node_id = node_id
-        self._timer: Timer | None = None
-        self._rounds = 0
+    _runtime: Runtime
+    _channel: ControllerChannel
+    _metadata: Metadata
+    _config: BrokerConfig
+    _partitions: Mapping[TopicPartition, Partition]
+    _node_id: int
+    _timer: Timer | None = None
+    _rounds: int = 0
+    """The number of the newest round. An older round stops sending."""
 
     def leads(self, partition: Partition) -> None:
         """This broker has begun to lead a partition, or its replicas have changed."""
         if len(partition.replicas) == 1:
-            self._send_within(SOON_MS if _has_news(partition) else self._config.get_int(INTERVAL))
+            self._send_within(SOON_MS if _has_new_end(partition) else self._config.get_int(INTERVAL))
 
     def before_stop(self, then: Action) -> None:
         """Send the last ends, and call `then` once."""
@@ -90,11 +84,21 @@ class SyncedEnds:
 
     def _collecting(self, number: int, then: Action) -> Work:
         logs = []
-        for one in list(self._partitions.values()):
-            if _has_news(one):
-                log = one.log
+        for partition in list(self._partitions.values()):
+            if _has_new_end(partition):
+                log = partition.log
                 offsets = log.start_offset, log.high_watermark, log.end_offset
-                logs.append(ReportedLog(one.topic_id, one.index, one.leader_epoch, *offsets, [], one.was_in_sync, 0))
+                logs.append(
+                    ReportedLog(
+                        partition.topic_id,
+                        partition.index,
+                        partition.leader_epoch,
+                        *offsets,
+                        [],
+                        partition.was_in_sync,
+                        0,
+                    )
+                )
             yield ENTRY
         if logs and elects_by_logs(self._metadata):
             self._runtime.when_durable(partial(self._send, number, logs, then), Durable.DATA)
@@ -107,12 +111,12 @@ class SyncedEnds:
             then()
             return
 
-        def answered(outcome: Outcome) -> None:
+        def responded(outcome: Outcome) -> None:
             accepted = isinstance(outcome, Answer) and not cast("ReportLogsResponse", outcome.message).error_code
             self._send(number, logs[AT_ONCE:] if accepted else [], then)
 
-        self._channel.send(*REPORT_LOGS, ReportLogsRequest(self._node_id, own.epoch, logs[:AT_ONCE]), answered)
+        self._channel.send(*REPORT_LOGS, ReportLogsRequest(self._node_id, own.epoch, logs[:AT_ONCE]), responded)
 
 
-def _has_news(partition: Partition) -> bool:
+def _has_new_end(partition: Partition) -> bool:
     return partition.leads and len(partition.replicas) == 1 and partition.log.end_offset != partition.doubts.synced_end

@@ -1,16 +1,18 @@
-"""Carries out what a follower does with records that its leader lacks: it truncates, sets them aside, or disputes the leader.
+"""Stops a follower from truncating records that may have been committed.
 
-`core/replication/truncation.py` has the rule. This module adds the replicas that a move brings back, and the leaders that have deleted
-all that a follower could compare.
+Usually the records that a leader lacks were never committed, and the guard does nothing. Otherwise the follower disputes the
+leader, or sets the records aside if the leader has to stay. `core/replication/truncation.py` has that rule. This module applies
+it, and adds two cases:
 
-The metadata does not show what an only replica has lost. Nor does it show that a partition once had only one. So each log that is moved
-back sets the records aside, as `leftovers.py` would.
+* A reassignment has brought a replica back with its old log. The partition may have had a sole replica meanwhile, and the
+  metadata shows neither that nor what it has lost. So the records that the leader lacks are always set aside.
+* The leader's log starts behind the end of the follower's, so the logs cannot be compared (`intercepts_restart`).
 
-Records that are set aside make the cluster unhealthy, unless they are what an outage leaves: the last writes of a leader that it has not
-committed (`notes.py`).
+Set-aside records make the cluster unhealthy, unless they are only the uncommitted last writes of a crashed leader
+(`may_be_acknowledged`).
 
-A follower also removes the records below the start of its leader. That is safe because only retention and DeleteRecords raise the start
-of a replicated log. A start with missing files never does, also without its checkpoint.
+Deleting the records below the leader's start offset needs no guard. Only retention and DeleteRecords raise the start offset of a
+replicated log; missing files never do, even if the checkpoint is missing too.
 """
 
 from __future__ import annotations
@@ -36,7 +38,7 @@ DISPUTE_MS: Final = 200
 
 
 class TruncationGuard:
-    """The decisions for the followers of one broker. Its methods may raise `StorageError`."""
+    """If a method returns True, it has taken over, and calls `fetch_again` when it is done. Each may raise `StorageError`."""
 
     def __init__(self, runtime: Runtime, metadata: Metadata, reports: LogReports) -> None:
         self._runtime = runtime
@@ -45,8 +47,10 @@ class TruncationGuard:
         self.returned_logs: dict[Partition, ReturnedLog] = {}
         """The open partitions that a reassignment has brought back to this broker with their old records."""
 
-    def intercepts_truncation(self, partition: Partition, offset: int, leader_committed: int, again: Action) -> bool:
-        """The leader lacks the records from `offset` on, and has the high watermark `leader_committed`. `again` fetches again."""
+    def intercepts_truncation(
+        self, partition: Partition, offset: int, leader_committed: int, fetch_again: Action
+    ) -> bool:
+        """The leader, with the high watermark `leader_committed`, lacks the records from `offset` on. False allows a plain truncation."""
         log = partition.log
         end = _last_epoch(partition), log.end_offset
         doubtful = truncation.may_be_committed(max(offset, log.start_offset), end, log.high_watermark, partition.doubts)
@@ -54,23 +58,25 @@ class TruncationGuard:
         if Protection.FOLLOWER_KEEPS_COMMITTED in self._runtime.without:
             doubtful, returned = False, None
         if returned is not None and not doubtful:
-            self._cut_returned(partition, returned, offset, again)
+            self._set_aside_returned(partition, returned, offset, fetch_again)
         elif not doubtful:
             return False
         elif (why := self._why_leader_wins(partition, offset, leader_committed)) is not None:
             # A replica that was known to be behind, with records older than the winner's, most likely has the tail of a former leader.
             elections = partition.doubts.passed_over(*end)
-            behind = not any(one.lacked(*end) or partition.node_id in one.trusted for one in elections)
-            self._cut(partition, offset, why, again, was_behind=behind)
+            behind = not any(election.lacked(*end) or partition.node_id in election.trusted for election in elections)
+            self._set_aside(partition, offset, why, fetch_again, was_behind=behind)
         else:
-            self._dispute(partition, again)
+            self._dispute(partition, fetch_again)
         return True
 
-    def _cut_returned(self, partition: Partition, returned: ReturnedLog, offset: int, again: Action) -> None:
+    def _set_aside_returned(
+        self, partition: Partition, returned: ReturnedLog, offset: int, fetch_again: Action
+    ) -> None:
         why = f"the replica was moved away, but leader {partition.leader} lacks them"
-        self._cut(partition, offset, why, again, was_behind=not returned.acknowledged)
+        self._set_aside(partition, offset, why, fetch_again, was_behind=not returned.acknowledged)
 
-    def _cut(self, partition: Partition, offset: int, why: str, again: Action, *, was_behind: bool) -> None:
+    def _set_aside(self, partition: Partition, offset: int, why: str, fetch_again: Action, *, was_behind: bool) -> None:
         log = partition.log
         acknowledged = may_be_acknowledged(
             log.manifest_entry.note,
@@ -81,17 +87,17 @@ class TruncationGuard:
             was_behind=was_behind,
             syncs_always=log.local.watch.syncs_always,
         )
-        truncate_and_set_aside(self._runtime, partition, offset, Reason(why, acknowledged), again)
+        truncate_and_set_aside(self._runtime, partition, offset, Reason(why, acknowledged), fetch_again)
 
-    def disputes_epoch(self, partition: Partition, again: Action) -> bool:
-        """Dispute a leader whose epoch is older than the last record here. The metadata is an older copy then, and must skip epochs."""
+    def disputes_epoch(self, partition: Partition, fetch_again: Action) -> bool:
+        """Dispute a leader whose epoch is older than the last record here. The metadata was restored from a backup, and must skip epochs."""
         if ahead := _last_epoch(partition) > partition.leader_epoch:
-            self._dispute(partition, again)
+            self._dispute(partition, fetch_again)
         return ahead
 
-    def _dispute(self, partition: Partition, again: Action) -> None:
+    def _dispute(self, partition: Partition, fetch_again: Action) -> None:
         self._reports.send(partition)
-        self._runtime.after(DISPUTE_MS, again)
+        self._runtime.after(DISPUTE_MS, fetch_again)
 
     def _why_leader_wins(self, partition: Partition, offset: int, leader_committed: int) -> str | None:
         own = self._metadata.image.brokers.get(partition.node_id)
@@ -107,10 +113,10 @@ class TruncationGuard:
             why = "lacks them, and a broker is too old for a comparison"
         return None if why is None else f"leader {partition.leader} {why}"
 
-    def intercepts_restart(self, partition: Partition, again: Action) -> bool:
-        """The log is about to begin again behind its end. Return whether it sets records aside first; `again` then fetches again.
+    def intercepts_restart(self, partition: Partition, fetch_again: Action) -> bool:
+        """The whole log is about to be truncated, because the leader's starts behind it. False allows that.
 
-        The leader has deleted all that they could be compared with. Those that it has had are deleted on purpose.
+        Records that the leader once had were deleted on purpose. Records that it is known to have lacked are set aside first.
         """
         log = partition.log
         end = _last_epoch(partition), log.end_offset
@@ -121,17 +127,20 @@ class TruncationGuard:
         if returned is not None and not lacking:
             first = min(returned.lacked_from, _differs_from_remote(partition))
             if first < min(log.end_offset, returned.end[1]):
-                self._cut_returned(partition, returned, first, again)
+                self._set_aside_returned(partition, returned, first, fetch_again)
                 return True
         if not lacking:
             return False
-        first = min(min(one.end_offset, max(log.local.end_offset_for_epoch(one.last_epoch)[1], 0)) for one in lacking)
+        first = min(
+            min(election.end_offset, max(log.local.end_offset_for_epoch(election.last_epoch)[1], 0))
+            for election in lacking
+        )
         why = f"leader {partition.leader} lacked them, and its log begins behind them now"
-        self._cut(partition, first, why, again, was_behind=False)
+        self._set_aside(partition, first, why, fetch_again, was_behind=False)
         return True
 
     def _returned(self, partition: Partition) -> ReturnedLog | None:
-        """What the replica has joined with, as long as it has copied nothing newer and has not been in sync."""
+        """The old log with which this replica came back, unless it has since fetched newer records or joined the ISR."""
         returned, end = self.returned_logs.get(partition), (_last_epoch(partition), partition.log.end_offset)
         return returned if returned and end[0] >= 0 and end <= returned.end and not partition.was_in_sync else None
 

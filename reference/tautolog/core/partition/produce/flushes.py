@@ -46,6 +46,7 @@ from collections.abc import Sequence
 from functools import partial
 from typing import Final
 
+from tautolog.core.errors import require
 from tautolog.core.log.config import LogConfig
 from tautolog.core.log.log import Log
 from tautolog.core.metadata.image import Topic
@@ -142,5 +143,6 @@ class Flushes:
             self._timer = None
 
     def _release(self) -> None:
+        require(self.held, "each sync releases the append that has requested it", self._folder)
         self.held.popleft()
         self._released()

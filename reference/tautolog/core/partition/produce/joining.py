@@ -17,9 +17,9 @@ Following: TypeAlias = Iterable[tuple[PartitionProduceData, Checked | None]]
 
 
 def join(first: memoryview, batches: list[Batch], following: Following, producers: ProducerStates) -> memoryview:
-    """Return the batch in `first` together with the next ones, up to one that a log might refuse or find to be repeated.
+    """Concatenate the batch in `first` with the following batches. Stop before a batch that is invalid, out of sequence, or a retry.
 
-    `batches` has the header of the first one. The other headers are added, with their positions in the result.
+    `batches` has the header of the first batch. The other headers are added to it, with their positions in the result.
     """
     parts: list[Buffer] = [first]
     last = {batches[0].producer_id: batches[0]}  # `producers` learns of the joined batches only after the write

@@ -60,7 +60,7 @@ _MOST_RATIO: Final = 1 << 15
 MOST_EXPANDED: Final = 32 << 20
 """The size that compressed records may have when the broker reads them, unless `max.message.bytes` is larger."""
 _MOST_ERRORS: Final = 1000
-"""The most invalid records that an answer names, because a small compressed batch can have millions."""
+"""The most invalid records that a response names, because a small compressed batch can have millions."""
 _read_header: Final = HEADER.unpack_from
 
 
@@ -68,7 +68,7 @@ class InvalidBatch(NamedTuple):
     """The reason why a batch is refused.
 
     `message` is for the log of the client. `record_errors` names the invalid records by their index in the batch,
-    if Kafka names them. `before_log` says that Kafka refuses the batch before it looks at the log, so the answer has
+    if Kafka names them. `before_log` says that Kafka refuses the batch before it looks at the log, so the response has
     no log start offset.
     """
 

@@ -1,11 +1,12 @@
-"""The folders of partitions: their names, and the deletion of old ones.
+"""The folders of partitions: their names, and their deletion.
 
 The name of a folder contains the topic id (`orders-0@FGhl8-1FQe2tXLCl1cf8Ww`). So after a crash, the folder of a deleted topic is
 not mistaken for that of a new topic with the same name.
 
-A deleted folder is renamed to a name that ends in `-delete`. Then its files are removed. Both happen in slices. If the broker was
-down or crashed before the rename, `leftovers` finds the folder at the next start. Folders without an id come from earlier versions. The first start renames
-them. If the partition does not exist, the new name ends in `-stray`.
+A folder is deleted in two steps, both in slices: it gets the suffix `-delete`, and then its files are removed. If the broker
+stops before the rename, `losses/former_replicas.py` finds the folder at the next start.
+
+Earlier releases named folders without the id. The first start adds it, or the suffix `-stray` if the partition does not exist.
 """
 
 from __future__ import annotations
@@ -17,6 +18,7 @@ from collections.abc import Callable, Container, Mapping
 from typing import Final
 
 from tautolog.common.steps import FILE, removal_cost
+from tautolog.core.errors import require
 from tautolog.core.log.corruption import aside
 from tautolog.core.metadata.image import Image
 from tautolog.core.runtime.node import METADATA_FOLDER
@@ -59,14 +61,15 @@ class Folders:
     def __init__(self, runtime: Runtime, deleting: Callable[[str], None] = lambda _folder: None) -> None:
         self._runtime = runtime
         self._deleting = deleting
-        self._unwanted: OrderedDict[str, None] = OrderedDict()  # deleted, but not yet renamed
-        self._deleted: OrderedDict[str, None] = OrderedDict()
+        self._to_rename: OrderedDict[str, None] = OrderedDict()
+        self._to_remove: OrderedDict[str, None] = OrderedDict()
         self._job: Job | None = None
 
     def start(self, owned: Mapping[str, str]) -> list[str]:
-        """Rename old folders, and continue the deletion of others. `owned` has this node's folders, by their names without an id.
+        """Resume interrupted deletions, and rename the folders of earlier releases. `owned` is the result of `owned_folders`.
 
-        Return the folders of other partitions, and of records that are set aside. Raises `StorageError`. This waits for the disk after an update from an earlier version.
+        Return the folders of former replicas and of set-aside records. Raises `StorageError`. After a rename, this waits for a
+        sync.
         """
         storage, report = self._runtime.storage, self._runtime.report
         names = dict.fromkeys(name.removesuffix("/") for name in storage.list("") if name.endswith("/"))
@@ -101,43 +104,44 @@ class Folders:
 
     def delete(self, folder: str) -> None:
         """Delete a folder in slices. Call `make_room` before a log uses its name again."""
+        require(folder and folder != METADATA_FOLDER, "only the folders of partitions are deleted", folder)
         self._deleting(folder)
-        self._unwanted[folder] = None
+        self._to_rename[folder] = None
         if self._job is None or not self._job.running:
             self._job = self._runtime.slices.start("the deletion of folders", self._rename_all())
 
     def make_room(self, folder: str) -> None:
         """Rename a deleted folder now if it still has its name. Raises `StorageError`."""
-        if folder not in self._unwanted:
+        if folder not in self._to_rename:
             return
         storage = self._runtime.storage
         if storage.list(folder):
-            target = _free_name(folder + DELETED, self._deleted)
+            target = _free_name(folder + DELETED, self._to_remove)
             storage.rename(folder, target)
             self._remove_later(target)
-        del self._unwanted[folder]
+        del self._to_rename[folder]
 
     def close(self) -> None:
         """Rename all deleted folders, because the next start removes only those with the new name."""
-        while self._unwanted:
+        while self._to_rename:
             self._rename_first()
 
     def _rename_first(self) -> None:
-        folder = next(iter(self._unwanted))
+        folder = next(iter(self._to_rename))
         try:
             self.make_room(folder)
         except StorageError as error:
-            del self._unwanted[folder]
+            del self._to_rename[folder]
             self._runtime.report("warning", f"{folder} is deleted, but its files remain: {error}")
 
     def _rename_all(self) -> Work:
-        while self._unwanted:
+        while self._to_rename:
             self._rename_first()
             yield 3 * FILE
 
     def _remove_later(self, folder: str) -> None:
-        self._deleted[folder] = None
-        if len(self._deleted) == 1:
+        self._to_remove[folder] = None
+        if len(self._to_remove) == 1:
             self._runtime.after(_PAUSE_MS, self._start_removal)
 
     def _start_removal(self) -> None:
@@ -145,8 +149,8 @@ class Folders:
 
     def _remove_all(self) -> Work:
         storage = self._runtime.storage
-        while self._deleted:
-            folder = next(iter(self._deleted))
+        while self._to_remove:
+            folder = next(iter(self._to_remove))
             yield FILE
             try:
                 for name in storage.list(folder):
@@ -154,7 +158,7 @@ class Folders:
                     storage.remove(f"{folder}/{name}")
             except StorageError as error:
                 self._runtime.report("warning", f"{folder} is deleted, but files remain until the next start: {error}")
-            del self._deleted[folder]
+            del self._to_remove[folder]
 
 
 def _free_name(name: str, taken: Container[str]) -> str:

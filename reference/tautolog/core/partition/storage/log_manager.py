@@ -82,13 +82,13 @@ class LogManager:
             others = self.folders.start(owned)
         except StorageError as error:
             runtime.report("error", f"the folders of old partitions cannot be renamed: {error}")
-        leftovers = list(filterfalse(is_entry, others))
-        # First the manifest, because the deletion of a leftover removes its note.
+        former = list(filterfalse(is_entry, others))
+        # The manifest comes first, because deleting a former replica removes its entry.
         self.watch.manifest.load(
-            [*owned.values(), *leftovers], kept_data=self.watch.kept_data, syncs_always=self.watch.syncs_always
+            [*owned.values(), *former], kept_data=self.watch.kept_data, syncs_always=self.watch.syncs_always
         )
         self.aside.start([folder for folder in others if is_entry(folder)])
-        for folder in leftovers:
+        for folder in former:
             self.former_replicas.add(folder)
 
     def loading(self, topic: Topic, index: int, when_durable: Callable[[Action], None]) -> Steps[Log | None]:

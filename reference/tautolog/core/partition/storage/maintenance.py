@@ -111,7 +111,7 @@ class Maintenance:
         self._runtime.slices.start(RETENTION, self._removing(expired))
 
     def _finding_expired(self, partition: Partition, expired: list[tuple[Permit, Due]], log: Log) -> Work:
-        """Note what the configs let go. The rest of retention believes no config, so it also runs without a controller."""
+        """Add to `expired` what the configs allow to delete. What depends on no config is done at once, even without a controller."""
         yield from self._retaining(partition, Due(BEFORE_ALL_MS, log.start_offset), log)
         permit, expiry_ms = Permit.of(partition), self._runtime.clock.expiry_ms
         offset = yield from log.retention.finding_expired(
@@ -131,7 +131,7 @@ class Maintenance:
             yield from self._retaining(permit.partition, due, log)
 
     def _deletes_by_time(self, partition: Partition) -> bool:
-        """A follower deletes by time only what its leader has deleted: each answer to a fetch has the leader's start offset."""
+        """A follower deletes by time only what its leader has deleted: each response to a fetch has the leader's start offset."""
         if Protection.RETENTION_FOLLOWS_LEADER in self._runtime.without:
             return True
         return partition.leads
@@ -149,7 +149,9 @@ class Maintenance:
 
     def _checkpoints(self) -> Work:
         # First, or these logs would be chosen again for data that their checkpoints already cover.
-        for partition in [one for one in self._partitions.values() if one.log.checkpoints.awaits_commit]:
+        for partition in [
+            partition for partition in self._partitions.values() if partition.log.checkpoints.awaits_commit
+        ]:
             yield from self._guarded(CHECKPOINT, partition, lambda log: log.checkpoints.completing())
         logs = dict.fromkeys(self._work.most_unscanned())
         partitions = [partition for partition in self._partitions.values() if partition.log.checkpoints in logs]
@@ -196,7 +198,7 @@ class Maintenance:
 
     def _cleaning(self, permit: Permit, due: Due, log: Log) -> Work:
         partition = permit.partition
-        # A round keeps the time of its begin, so it keeps this, too.
+        # A round uses the time at which it began, so the clock must have been trusted then, too.
         may_expire = self._cleaner_may_expire and self._runtime.clock.may_expire
         if not self._permits.holds(permit):
             due = due._replace(end_offset=0)

@@ -1,10 +1,13 @@
-"""The one rule of retention, compaction and the expiry of remote segments: they remove records only by configs that are confirmed.
+"""Keeps retention, compaction and the expiry of remote segments from deleting records because of a stale config.
 
-1. The task finds what is due, and takes a `Permit` with the configs that it has used.
-2. It waits in `Permits.when_confirmed` (`tautolog.core.confirmed_metadata`).
-3. It removes at most what it has found in step 1, and only if the permit `holds`. Otherwise its next round begins again.
+A broker that was paused or partitioned may not know that an operator has raised `retention.ms`. So each such task takes three
+steps:
 
-Truncations and repairs do not wait, because they believe no config.
+1. It finds what is due, and takes a `Permit` with the configs that it has used.
+2. It waits until the metadata of this broker is confirmed to be current (`tautolog.core.confirmed_metadata`).
+3. If the permit still `holds`, it removes at most what it found in step 1. Otherwise its next round starts over.
+
+Truncations and repairs do not wait, because they depend on no config.
 """
 
 from __future__ import annotations
