@@ -207,12 +207,12 @@ class Progress(Rule):
         ):
             limit_ms = config("log.flush.offset.checkpoint.interval.ms")
             yield f"the records below offset {replica.end} get no checkpoint", limit_ms
-        cleans = log.config.compacts and replica.node.broker.config.get_bool("log.cleaner.enable")
-        cleans = cleans and (replica.node.broker.clock.may_expire or not log.config.min_compaction_lag_ms)
+        cleans = log.local.config.compacts and replica.node.broker.config.get_bool("log.cleaner.enable")
+        cleans = cleans and (replica.node.broker.clock.may_expire or not log.local.config.min_compaction_lag_ms)
         if cleans and is_confirmed and not (clock.syncs and any(one.log.compaction.awaits_sync for one in replicas)):
             yield f"the cleaner does not run again after {clock.cleaned} visits", config("log.cleaner.backoff.ms")
-        if log.config.flush_ms != NEVER and len(replica.configs) == 1 and not replica.is_durable(replica.end):
-            yield f"offset {replica.durable_end} is not synced", max(log.config.flush_ms, 0)
+        if log.local.config.flush_ms != NEVER and len(replica.configs) == 1 and not replica.is_durable(replica.end):
+            yield f"offset {replica.durable_end} is not synced", max(log.local.config.flush_ms, 0)
 
     def _of_folders(self, node: Node) -> Iterator[Due]:
         clock = self._clocks[node]
@@ -286,8 +286,8 @@ def _is_disk_error(text: str) -> bool:
 
 
 def _has_expired_segment(replica: Replica) -> bool:
-    log, tiered = replica.log, replica.log.config.remote_storage_enable
-    config = log.config.local if tiered else log.config
+    log, tiered = replica.log, replica.log.local.config.remote_storage_enable
+    config = log.local.config.local if tiered else log.local.config
     if not config.deletes or not log.segments or (config.retention_ms < 0 and config.retention_bytes < 0):
         return False
     first = log.segments[0]
@@ -306,7 +306,7 @@ def _has_expired_segment(replica: Replica) -> bool:
     too_old = newest_ms >= 0 and 0 <= config.retention_ms < replica.node.broker.now.wall_ms - newest_ms
     # Whether the doubts about a clock end is the subject of `tests/simulation/core/test_clocks.py`.
     too_old = too_old and replica.node.broker.clock.may_expire and (tiered or replica.leads)
-    return (too_old and len(log.segments) > 1) or 0 <= config.retention_bytes <= log.size_bytes - first.size
+    return (too_old and len(log.segments) > 1) or 0 <= config.retention_bytes <= log.local.size_bytes - first.size
 
 
 def _of_leader(replica: Replica, config: Callable[[str], int]) -> Iterator[Due]:

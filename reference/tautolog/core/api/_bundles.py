@@ -66,7 +66,7 @@ def may_share(broker: Services, peer: Peer, request: Request) -> bool:
     partition = broker.replicas.partitions.get(
         (topic.name if known is None else known.name, topic.partition_data[0].index)
     )
-    if partition is None or partition.topic in INTERNAL or partition.log.config.remote_storage_enable:
+    if partition is None or partition.topic in INTERNAL or partition.log.local.config.remote_storage_enable:
         return False
     # If the bundle had to wait for its turn, later requests on the same connections could overtake the bundle.
     small, transactional = survey(body)

@@ -71,7 +71,7 @@ def checking_all(broker: Services, body: ProduceRequest) -> Steps[list[Checked |
                 key = name, index
                 repeated = key in named
                 partition = broker.replicas.partitions.get(key) or broker.replicas.open_now(*key)
-                config = partition.log.config if partition is not None and partition.leads else None
+                config = partition.log.local.config if partition is not None and partition.leads else None
                 if config is not None:
                     named.add(key)
             repeats += repeated

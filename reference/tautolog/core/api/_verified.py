@@ -63,7 +63,7 @@ def verified(broker: Services, request: Request, then: Callable[[Errors], None])
         for partition, later in dict(reversed(_transactional(broker, request))).items():  # the first batch of each
             if partition not in unknown and not _is_open(broker, partition, later):  # it has changed in the meantime
                 errors[partition] = ErrorCode.NOT_ENOUGH_REPLICAS
-            known = later.producer_id in broker.replicas.partitions[partition].log.producers.producers
+            known = later.producer_id in broker.replicas.partitions[partition].log.local.producers.producers
             if adds and not known and later.base_sequence > 0:  # each transaction begins with sequence number 0
                 errors.setdefault(partition, ErrorCode.OUT_OF_ORDER_SEQUENCE_NUMBER)
         then(_for_client(errors, request.version))
@@ -126,7 +126,7 @@ def _transactional(broker: Services, request: Request) -> list[tuple[TopicPartit
 
 def _is_open(broker: Services, partition: TopicPartition, batch: Batch) -> bool:
     """Whether the partition has the first records of this transaction."""
-    producers = broker.replicas.partitions[partition].log.producers
+    producers = broker.replicas.partitions[partition].log.local.producers
     return producers.in_transaction(batch.producer_id, batch.producer_epoch)
 
 

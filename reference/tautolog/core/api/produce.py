@@ -234,7 +234,7 @@ class _Produce:
         if acks == ALL and not partition.has_min_isr():
             # The batch could not be committed now. It is refused before the append, so a retry makes no duplicate.
             return Appended(ErrorCode.NOT_ENOUGH_REPLICAS, log_start_offset=partition.log_start_offset)
-        if partition.log.config.remote_storage_enable and broker.tiering.backpressure.refuses(name):
+        if partition.log.local.config.remote_storage_enable and broker.tiering.backpressure.refuses(name):
             return Appended(ErrorCode.KAFKA_STORAGE_ERROR, message=REFUSAL)
         earlier = broker.refused_batches
         if earlier.first and not earlier.admit(topic, data, partition, broker.now.monotonic_ms):
@@ -246,7 +246,7 @@ class _Produce:
         self, partition: Partition, data: PartitionProduceData, checked: Checked | None, following: Following
     ) -> Appended:
         """Append a batch, and count it against the uploads of a tiered topic."""
-        log = partition.log
+        log = partition.log.local
         size_before = log.size_bytes
         appended = partition.append(data.records, self.broker.now, checked, following)
         if log.config.remote_storage_enable:

@@ -298,7 +298,7 @@ class Journal:
     def _reply(self, partitions: list[Partition], token: Token, answer: Message, *, final: bool) -> None:
         for number, partition in enumerate(partitions, 1):
             confirm = final and leadership.has_followers(partition)
-            if confirm or partition.high_watermark < partition.log.end_offset:
+            if confirm or partition.high_watermark < partition.log.local.end_offset:
                 then = partial(self._committed, partitions[number:], token, answer, final=final)
                 self._wait(partition, then, confirm=confirm)
                 return
@@ -306,7 +306,7 @@ class Journal:
 
     def _wait(self, partition: Partition, then: Committed, *, confirm: bool = False) -> None:
         """Call `then` when all records are committed, or with an error after `offsets.commit.timeout.ms`."""
-        waiting, end_offset = [then], partition.log.end_offset
+        waiting, end_offset = [then], partition.log.local.end_offset
 
         def done(error: ErrorCode) -> None:
             timer.cancel()
@@ -458,7 +458,7 @@ class Journal:
 
 
 def _room(partition: Partition) -> int:
-    return min(partition.log.config.max_message_bytes, MOST_BYTES) - _BATCH_OVERHEAD
+    return min(partition.log.local.config.max_message_bytes, MOST_BYTES) - _BATCH_OVERHEAD
 
 
 def _size(record: Pair) -> int:

@@ -138,14 +138,14 @@ class Partition:
     def log_start_offset(self) -> int:
         """The first offset that is still readable. With remote segments, `log.start_offset` is only the start of the local ones."""
         remote = self.remote
-        if remote.segments or remote.start_offset > self.log.start_offset:
+        if remote.segments or remote.start_offset > self.log.local.start_offset:
             return remote.start_offset
-        return self.log.start_offset
+        return self.log.local.start_offset
 
     @property
     def last_stable_offset(self) -> int:
         """No open transaction has records below it (KIP-98)."""
-        log = self.log
+        log = self.log.local
         stable = log.producers.last_stable_offset(log.high_watermark)
         if stable < self.remote.start_offset:  # the log applies the start in the metadata a moment later
             stable = min(self.remote.start_offset, log.high_watermark)
@@ -154,12 +154,12 @@ class Partition:
     @property
     def high_watermark(self) -> int:
         """All records below it are committed."""
-        return self.log.high_watermark
+        return self.log.local.high_watermark
 
     @property
     def log_end_offset(self) -> int:
         """The offset that the next record will get."""
-        return self.log.end_offset
+        return self.log.local.end_offset
 
     def check_epoch(self, current_leader_epoch: int) -> ErrorCode:
         """Compare the leader epoch of a client with the current one (KIP-320). -1 means that the client knows none."""
@@ -241,7 +241,7 @@ class Partition:
         `following` has later batches for this partition. As many as are sure to succeed, and fit the segment, share the write;
         `Appended.joined` lists them. The caller appends the rest with further calls, so an error always concerns the first batch.
         """
-        log = self.log
+        log = self.log.local
         verdict = (
             checked
             or check_quickly(records, log.config, now.wall_ms)
@@ -307,7 +307,7 @@ class Partition:
             self._hold(self._sync_order, batches[0].base_offset)
         elif self.flushes is not None:
             for batch in batches:
-                self.flushes.appended(batch.base_offset, batch.base_offset + batch.record_count, self.log.config)
+                self.flushes.appended(batch.base_offset, batch.base_offset + batch.record_count, self.log.local.config)
         if self.in_sync is not None or self.flushes is not None:
             for batch in batches:
                 self.purgatory.uncommitted_batches.append((batch.base_offset + batch.record_count, batch.size))
@@ -352,7 +352,9 @@ class Partition:
         With `new_epoch`, the transaction had an earlier epoch than its marker (KIP-890). Then a marker that comes again
         is recognised.
         """
-        refusal = self.log.producers.check_marker(producer_id, epoch, marker, new_epoch=new_epoch, without=without)
+        refusal = self.log.local.producers.check_marker(
+            producer_id, epoch, marker, new_epoch=new_epoch, without=without
+        )
         if refusal is not None:
             return refusal
         data = build_end_marker(marker, timestamp=now.wall_ms, producer_id=producer_id, producer_epoch=epoch)
@@ -365,7 +367,7 @@ class Partition:
 
     def _append_built(self, data: bytearray, now: Instant, *, hold: bool = False) -> int:
         batch = parse(data)
-        assign(data, batch, self.log.end_offset, self.leader_epoch)
+        assign(data, batch, self.log.local.end_offset, self.leader_epoch)
         self.log.append(data, [batch], now)
         self._appended([batch], hold=hold)
         self.announce()
@@ -377,29 +379,29 @@ class Partition:
         """Tell the followers about new records, and the waiting fetches about new committed records."""
         if self.sessions:
             for session in list(self.sessions.values()):
-                if session.positions[self].fetch_offset < self.log.end_offset:
+                if session.positions[self].fetch_offset < self.log.local.end_offset:
                     session.notify(self)
         if self.purgatory.unannounced_bytes:
-            self.purgatory.wake_fetches(self, self.last_stable_offset, self.log.high_watermark)
+            self.purgatory.wake_fetches(self, self.last_stable_offset, self.log.local.high_watermark)
 
     def acknowledged(self, node_id: int, broker_epoch: int, offset: int, now_ms: int) -> None:
         """A follower has all records below `offset`."""
         if self.in_sync is not None:
-            self.in_sync.fetched(node_id, broker_epoch, offset, self.log.end_offset, now_ms)
+            self.in_sync.fetched(node_id, broker_epoch, offset, self.log.local.end_offset, now_ms)
             self.advance_high_watermark()
 
     def advance_high_watermark(self) -> None:
         """Commit what `InSync.committed` allows, and respond to those who wait for it. `flushes` and `holds_commits` only delay that."""
         log = self.log
-        offset = log.end_offset if self.flushes is None else self.flushed_offset
+        offset = log.local.end_offset if self.flushes is None else self.flushed_offset
         if self.in_sync is not None:
-            offset = self.in_sync.committed(offset, log.config.min_insync_replicas)
+            offset = self.in_sync.committed(offset, log.local.config.min_insync_replicas)
         elif self.leader != self.node_id:
             return
         elif self.flushes is None:  # a sole replica has nobody to wait for
             log.local.set_high_watermark(offset)
             return
-        if offset <= log.high_watermark or self.holds_commits:
+        if offset <= log.local.high_watermark or self.holds_commits:
             return
         log.local.set_high_watermark(offset)
         if self.on_commit is not None:
@@ -414,7 +416,7 @@ class Partition:
 
     def when_committed(self, end_offset: int, then: Committed) -> None:
         """Call `then` when all records below `end_offset` are committed, or with an error if that is not possible."""
-        if end_offset <= self.log.high_watermark:
+        if end_offset <= self.log.local.high_watermark:
             then(ErrorCode.NONE)
         elif self.leader != self.node_id:
             then(ErrorCode.NOT_LEADER_OR_FOLLOWER)
@@ -423,7 +425,7 @@ class Partition:
 
     def has_min_isr(self) -> bool:
         """Whether enough replicas are in sync for `acks=all`."""
-        return self.in_sync is None or has_min_isr(self.isr, self.replicas, self.log.config.min_insync_replicas)
+        return self.in_sync is None or has_min_isr(self.isr, self.replicas, self.log.local.config.min_insync_replicas)
 
     @property
     def knows_committed(self) -> bool:
@@ -484,24 +486,24 @@ class Partition:
             if not check(records, batch.position, batch):
                 raise RecordsError(f"the batch at offset {batch.base_offset} is damaged")
             mend(records, batch)  # an earlier release may have stored a wrong max timestamp
-        if headers[0].base_offset < self.log.end_offset:
-            raise RecordsError(f"a batch at offset {headers[0].base_offset} comes after {self.log.end_offset}")
+        if headers[0].base_offset < self.log.local.end_offset:
+            raise RecordsError(f"a batch at offset {headers[0].base_offset} comes after {self.log.local.end_offset}")
         size = headers[-1].position + headers[-1].size
         self.log.append(records if size == len(records) else memoryview(records)[:size], headers, now)
         if self._sync_order is not None and self._sync_order.holds(headers):
             self._hold(self._sync_order, headers[0].base_offset)
         elif self.flushes is not None:
-            self.flushes.appended(headers[0].base_offset, self.log.end_offset, self.log.config)
+            self.flushes.appended(headers[0].base_offset, self.log.local.end_offset, self.log.local.config)
         return len(headers), size
 
     def follow(self, high_watermark: int, log_start_offset: int) -> None:
         """Adopt the leader's high watermark and start offset (`fetch_high_watermark` in the model)."""
         if self.leader == self.node_id:
             raise IllegalChange(f"the leader of {self} follows another broker", "a leader sets its own high watermark")
-        offset = min(high_watermark, self.log.end_offset)
-        if log_start_offset > self.log.start_offset:
-            self.log.retention.delete_before(min(log_start_offset, self.log.end_offset))
-        if offset > self.log.high_watermark:
+        offset = min(high_watermark, self.log.local.end_offset)
+        if log_start_offset > self.log.local.start_offset:
+            self.log.retention.delete_before(min(log_start_offset, self.log.local.end_offset))
+        if offset > self.log.local.high_watermark:
             self.log.local.set_high_watermark(offset)
             self.purgatory.complete_fetches(self.last_stable_offset)
 
@@ -546,7 +548,7 @@ class Partition:
     def flushed_offset(self) -> int:
         """No record below it waits for a sync."""
         held = None if self.flushes is None else self.flushes.held
-        return min(held[0], self.log.end_offset) if held else self.log.end_offset
+        return min(held[0], self.log.local.end_offset) if held else self.log.local.end_offset
 
     def when_flushed(self, end_offset: int, then: Committed) -> None:
         """Call `then` when no record below `end_offset` waits for a sync, or with an error if the leader changes first."""

@@ -137,17 +137,17 @@ class MetadataLog:
     @property
     def start_offset(self) -> int:
         """The first offset that can be read."""
-        return self._log.start_offset
+        return self._log.local.start_offset
 
     @property
     def end_offset(self) -> int:
         """The offset of the next record."""
-        return self._log.end_offset
+        return self._log.local.end_offset
 
     @property
     def last_epoch(self) -> int:
         """The epoch of the last record, or that of the snapshot if the log is empty."""
-        return max(self._log.epochs.latest, self.snapshot.epoch)
+        return max(self._log.local.epochs.latest, self.snapshot.epoch)
 
     @property
     def position(self) -> Position:

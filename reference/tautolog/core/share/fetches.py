@@ -348,10 +348,10 @@ def _likely_bytes(shared: SharePartition, state: in_flight.InFlight, records: in
     asks for the same bytes again.
     """
     log, offset = shared.partition.log, state.next_offset()
-    if offset is None or not log.start_offset <= offset < log.end_offset:
+    if offset is None or not log.local.start_offset <= offset < log.local.end_offset:
         return READ_BYTES
     offsets = max(state.end_offset - offset, 0) + records
-    size = 2 * offsets * log.size_bytes // (log.end_offset - log.start_offset)
+    size = 2 * offsets * log.local.size_bytes // (log.local.end_offset - log.local.start_offset)
     return max(1 << size.bit_length(), LEAST_READ_BYTES)
 
 

@@ -199,7 +199,11 @@ def _settled(running: Running) -> Iterator[tuple[Broker, SimDisk, Partition]]:
     """The partitions that have had records, and whose truncation is not half done."""
     for broker, disk in running:
         for partition in broker.replicas.partitions.values():
-            if partition.log.end_offset and not partition.truncating and not disk.is_damaged(partition.log.folder):
+            if (
+                partition.log.local.end_offset
+                and not partition.truncating
+                and not disk.is_damaged(partition.log.folder)
+            ):
                 yield broker, disk, partition
 
 

@@ -62,7 +62,7 @@ class Sequences(Rule):
     def look(self, node: Node) -> None:
         """A replica forgets a producer only when it has expired."""
         for replica in node.replicas.values():
-            known = replica.log.producers.producers
+            known = replica.log.local.producers.producers
             for producer_id, last in _last_batches(replica, self.observer.nodes.values()).items():
                 if producer_id not in known and self._is_known(replica, last):
                     text = f"producer {producer_id} is forgotten before producer.id.expiration.ms has passed"

@@ -236,7 +236,7 @@ class Fetches:
                     left -= len(data.records)
                 elif (
                     size or fetch.lacks_room
-                ) and partition.log.start_offset <= request.fetch_offset < data.last_stable_offset:
+                ) and partition.log.local.start_offset <= request.fetch_offset < data.last_stable_offset:
                     unused += max(limit, 0)  # it has read the start of a batch that does not fit
                     left = 0 if unused > LARGEST_RESPONSE else left
             if data.error_code or data.diverging_epoch is not NO_DIVERGENCE:
@@ -257,7 +257,11 @@ class Fetches:
             return data
         data = self._read_one(fetch, partition, request, limit, at_least_one=at_least_one)
         is_small = data.records and len(data.records) < SEPARATE
-        if is_small and request.fetch_offset >= log.start_offset and log.reader.read_end == _readable_end(fetch, data):
+        if (
+            is_small
+            and request.fetch_offset >= log.local.start_offset
+            and log.reader.read_end == _readable_end(fetch, data)
+        ):
             return self._shared_reads.add(partition, request, data, now_ms, committed=fetch.committed)
         return data
 
@@ -265,7 +269,7 @@ class Fetches:
         self, fetch: Fetch, partition: Partition, request: FetchPartition, limit: int, *, at_least_one: bool
     ) -> PartitionData:
         reader = self._preferred_replica(partition, request.fetch_offset, fetch.rack) if fetch.rack else NO_REPLICA
-        if request.fetch_offset < partition.log.start_offset and fetch.turns is None:
+        if request.fetch_offset < partition.log.local.start_offset and fetch.turns is None:
             fetch.turns = self._remote_turns(fetch)
         data = read_partition(
             partition,
@@ -296,14 +300,14 @@ class Fetches:
         positions = []
         for cached in fetch.positions.values():
             partition = self._replicas.partitions.get((cached.topic or "", cached.index))
-            if partition is not None and cached.request.fetch_offset < partition.log.start_offset:
+            if partition is not None and cached.request.fetch_offset < partition.log.local.start_offset:
                 positions.append((partition, cached.request.fetch_offset))
         return RemoteTurns(self._replicas.remote_reads, positions, fetch.max_bytes)
 
     def _note_read(self, fetch: Fetch, partition: Partition, request: FetchPartition, data: PartitionData) -> None:
         """Keep what `_respond` needs to know of the last read of this partition's log."""
         log, size, limit = partition.log, len(data.records or b""), request.partition_max_bytes
-        is_remote = request.fetch_offset < log.start_offset
+        is_remote = request.fetch_offset < log.local.start_offset
         if self._runtime.traffic is not None:
             read_end = self._replicas.remote_reads.read_end if is_remote else log.reader.read_end
             fetch.counts.append((partition.topic_id, size, max(read_end - request.fetch_offset, 0)))
@@ -319,7 +323,7 @@ class Fetches:
         return [
             (cached, results[cached] if cached in results else at_end(partition, committed=committed))
             for partition, cached in fetch.positions.items()
-            if cached.high_watermark != partition.log.high_watermark
+            if cached.high_watermark != partition.log.local.high_watermark
             or cached in results
             or cached.log_start_offset != partition.log_start_offset
         ]

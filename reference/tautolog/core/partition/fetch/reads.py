@@ -47,7 +47,7 @@ def worth_reading(positions: dict[Partition, CachedPartition]) -> list[CachedPar
     return [
         cached
         for partition, cached in positions.items()
-        if (request := cached.request).fetch_offset != partition.log.high_watermark
+        if (request := cached.request).fetch_offset != partition.log.local.high_watermark
         or partition.leader != partition.node_id
         or request.last_fetched_epoch >= 0
         or (request.current_leader_epoch != partition.leader_epoch and request.current_leader_epoch >= 0)
@@ -60,10 +60,10 @@ def at_end(partition: Partition, *, committed: bool) -> PartitionData:
     # A last stable offset that has reached the high watermark cannot change before it.
     if (
         data is None
-        or not data.last_stable_offset == data.high_watermark == log.high_watermark
+        or not data.last_stable_offset == data.high_watermark == log.local.high_watermark
         or data.log_start_offset != partition.log_start_offset
     ):
-        offsets = log.high_watermark, partition.last_stable_offset, partition.log_start_offset
+        offsets = log.local.high_watermark, partition.last_stable_offset, partition.log_start_offset
         data = partition.read_cache.at_end[committed] = SharedPartitionData(
             partition.index, 0, *offsets, NO_DIVERGENCE, NO_LEADER, NO_SNAPSHOT, [] if committed else None, -1, b""
         )
@@ -95,13 +95,13 @@ def read_partition(
         partition, position, start_offset, replica_id, from_follower=from_follower, committed=committed
     ):
         return response
-    high_watermark = log.high_watermark
+    high_watermark = log.local.high_watermark
     stable = partition.last_stable_offset
     records: Buffer = b""
     aborted: list[AbortedTransaction] | None = [] if committed else None
     end = stable if committed else high_watermark
     has_room = (at_least_one or max_bytes >= HEADER_SIZE) and (
-        offset >= log.start_offset or len(loading) - from_disk(loading) < MOST_LOADING
+        offset >= log.local.start_offset or len(loading) - from_disk(loading) < MOST_LOADING
     )
     if offset < end and has_room:
         try:
@@ -138,7 +138,7 @@ def read_partition(
 def stops_early(partition: Partition, offset: int, data: PartitionData, *, committed: bool) -> bool:
     """Whether more records can be read after `data`, which `read_partition` has just returned for this offset."""
     log = partition.log
-    if data.records and offset < log.start_offset:
+    if data.records and offset < log.local.start_offset:
         return True  # the object store has only finished segments
     return (log.reader.read_end if data.records else offset) < (
         data.last_stable_offset if committed else data.high_watermark
@@ -177,7 +177,7 @@ def _check_position(
             diverging = EpochEndOffset(epoch, end)
             aborted: list[AbortedTransaction] | None = [] if committed else None
             return PartitionData(partition.index, 0, *offsets, diverging, NO_LEADER, NO_SNAPSHOT, aborted, -1, b"")
-    return failed(partition.index, ErrorCode.OFFSET_OUT_OF_RANGE) if offset > partition.log.end_offset else None
+    return failed(partition.index, ErrorCode.OFFSET_OUT_OF_RANGE) if offset > partition.log.local.end_offset else None
 
 
 def _next_records(
@@ -201,15 +201,17 @@ def _next_records(
         if offset != start and not partition.leads and not _may_serve(partition, offset):
             raise _CannotServeError
         tiered = None
-        if offset < log.start_offset:
+        if offset < log.local.start_offset:
             tiered = remote.read(partition, offset, max_bytes, end, at_least_one=at_least_one, connection=connection)
         if tiered is not None:
             records, offset, ended = tiered
         else:
-            records = log.reader.read_cached(max(offset, log.start_offset), max_bytes, end, at_least_one=at_least_one)
+            records = log.reader.read_cached(
+                max(offset, log.local.start_offset), max_bytes, end, at_least_one=at_least_one
+            )
             offset, ended = log.reader.read_end, []
-            if committed and records and log.producers.aborted:
-                ended = log.producers.aborted_between(parse(records).base_offset, log.reader.read_end)
+            if committed and records and log.local.producers.aborted:
+                ended = log.local.producers.aborted_between(parse(records).base_offset, log.reader.read_end)
         if not records or offset >= end or has_records(records):
             return records, ended
         # The next read may have to wait, and the cache may lose these batches meanwhile.
@@ -230,5 +232,5 @@ def _may_serve(partition: Partition, offset: int) -> bool:
     """
     remote, log = partition.remote, partition.log
     if remote.start_offset < 0:
-        return not (log.config.remote_storage_enable and offset < log.start_offset)
-    return not remote.end_offset <= offset < log.start_offset and continues_remote(partition)
+        return not (log.local.config.remote_storage_enable and offset < log.local.start_offset)
+    return not remote.end_offset <= offset < log.local.start_offset and continues_remote(partition)

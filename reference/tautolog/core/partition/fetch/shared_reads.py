@@ -28,7 +28,7 @@ def _key(partition: Partition, position: FetchPartition, *, committed: bool) -> 
         committed,
         partition,
         partition.leader_epoch,
-        log.high_watermark,
+        log.local.high_watermark,
         partition.last_stable_offset,
         partition.log_start_offset,
         log.version,

@@ -188,9 +188,9 @@ class Fetcher:
             if partition.truncating:
                 self._retry_after(partition, RETRY_MS)
                 continue
-            leader_epoch, offset = state.requested = partition.leader_epoch, log.end_offset
-            last_epoch = log.epochs.epoch_at(offset - 1) if state.sends_last_epoch and offset else -1
-            position = FetchPartition(partition.index, leader_epoch, offset, last_epoch, log.start_offset, limit)
+            leader_epoch, offset = state.requested = partition.leader_epoch, log.local.end_offset
+            last_epoch = log.local.epochs.epoch_at(offset - 1) if state.sends_last_epoch and offset else -1
+            position = FetchPartition(partition.index, leader_epoch, offset, last_epoch, log.local.start_offset, limit)
             topics.setdefault(partition.topic_id, []).append(position)
         return [FetchTopic("", topic_id, positions) for topic_id, positions in topics.items()]
 
@@ -230,7 +230,8 @@ class Fetcher:
                 yield cost  # before each part and not after the last one, because the next fetch acknowledges the records
                 state = self.followed.get(key)
                 # The controller may have changed the leader and chosen this one again while the response was in flight.
-                if state is None or state.requested != (state.partition.leader_epoch, state.partition.log.end_offset):
+                position = state and (state.partition.leader_epoch, state.partition.log.local.end_offset)
+                if state is None or state.requested != position:
                     cost = ENTRY
                     break
                 cost, more = self._apply(state.partition, data)
@@ -281,21 +282,21 @@ class Fetcher:
             if state.append_failed:  # a full disk needs the leader's deletions, even if the append fails again
                 partition.follow(data.high_watermark, data.log_start_offset)
             segments = len(log.segments)
-            in_sync = log.end_offset >= data.high_watermark
+            in_sync = log.local.end_offset >= data.high_watermark
             count, size = partition.append_fetched(data.records, self._runtime.now)
-            if log.config.remote_storage_enable and self._backpressure is not None:
+            if log.local.config.remote_storage_enable and self._backpressure is not None:
                 self._backpressure.appended((partition.topic, partition.index), size)
             if throttled.throttle.covers(partition):
                 throttled.throttle.count(size, in_sync=in_sync)
             cost += FILE // 2 + 2 * FILE * (len(log.segments) - segments) + RECORD * count + bytes_cost(size)
             if more := size < len(data.records):
                 data.records = memoryview(data.records)[size:]
-                state.requested = partition.leader_epoch, log.end_offset
+                state.requested = partition.leader_epoch, log.local.end_offset
             state.append_failed = False
             self._session.changed[key] = None
         # With all committed records, this replica may be in the ISR before its own metadata says so.
         throttled.lagging.pop(key, None)
-        if log.end_offset < data.high_watermark:
+        if log.local.end_offset < data.high_watermark:
             throttled.lagging[key] = None
         elif state.stage is FetchStage.CATCHING_UP and not more:
             state.stage = FetchStage.FOLLOWING
@@ -365,7 +366,7 @@ class Fetcher:
         """Whether records that wait for their upload have almost filled the disk. Then the partition leaves the session for a while."""
         name, key = (partition.topic, partition.index), (partition.topic_id, partition.index)
         if (
-            not partition.log.config.remote_storage_enable
+            not partition.log.local.config.remote_storage_enable
             or self._backpressure is None
             or self._backpressure.may_copy(name)
         ):
@@ -382,15 +383,15 @@ class Fetcher:
         and appends it when the restart is durable.
         """
         log, leader_epoch = partition.log, partition.leader_epoch
-        if log.start_offset < log.end_offset:
+        if log.local.start_offset < log.local.end_offset:
             return False
         data.records = bytes(data.records or b"")
         base_offset = parse(data.records).base_offset
-        if base_offset >= log.end_offset:
+        if base_offset >= log.local.end_offset:
             return False
 
         def restarted() -> None:
-            if self._still_follows(partition, leader_epoch) and log.end_offset == base_offset:
+            if self._still_follows(partition, leader_epoch) and log.local.end_offset == base_offset:
                 self._apply(partition, data)
                 self._start()
 

@@ -106,7 +106,7 @@ class Followers:
         if partition is None:
             return failed(position.partition, ErrorCode.UNKNOWN_TOPIC_ID)
         refused = check_follower(partition, session.node_id, position)
-        if refused is None and position.log_start_offset > partition.log.start_offset:
+        if refused is None and position.log_start_offset > partition.log.local.start_offset:
             error = switching_off.align(self._metadata.image.by_id[topic_id], partition, position.log_start_offset)
             refused = failed(position.partition, error) if error else None
         if refused is not None:

@@ -92,7 +92,7 @@ class IsrChanges:
     def caught_up(self, partition: Partition, node_id: int) -> None:
         """A follower has fetched. Propose it if it has caught up."""
         state, known = partition.in_sync, self._metadata.image
-        if state is None or not membership.may_join(state, node_id, partition.log.high_watermark, known.brokers):
+        if state is None or not membership.may_join(state, node_id, partition.log.local.high_watermark, known.brokers):
             return
         if not disks.stays_out(known, known.brokers[node_id], state.isr):
             self._propose(partition, [*state.isr, node_id])

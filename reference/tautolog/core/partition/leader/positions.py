@@ -27,35 +27,37 @@ def check_follower(partition: Partition, node_id: int, position: FetchPartition)
     if node_id not in partition.replicas:
         return failed(partition.index, ErrorCode.UNKNOWN_LEADER_EPOCH)
     log, offset, last_epoch = partition.log, position.fetch_offset, position.last_fetched_epoch
-    if offset <= log.start_offset:
+    if offset <= log.local.start_offset:
         return _check_at_log_start(partition, position)
-    if last_epoch >= 0 and (diverging := truncation.divergence(log.epochs, log.end_offset, last_epoch, offset)):
+    if last_epoch >= 0 and (
+        diverging := truncation.divergence(log.local.epochs, log.local.end_offset, last_epoch, offset)
+    ):
         response = failed(partition.index, ErrorCode.NONE)
         response.diverging_epoch = diverging
         if diverging.epoch >= 0:
             # The watermark tells the follower whether other records are committed in place of its own.
             response.high_watermark = partition.high_watermark
         return response
-    return failed(partition.index, ErrorCode.OFFSET_OUT_OF_RANGE) if offset > log.end_offset else None
+    return failed(partition.index, ErrorCode.OFFSET_OUT_OF_RANGE) if offset > log.local.end_offset else None
 
 
 def _check_at_log_start(partition: Partition, position: FetchPartition) -> PartitionData | None:
     """`check_follower` if this log no longer has the follower's last record, because it was deleted or moved to the object store."""
     log, offset = partition.log, position.fetch_offset
-    is_tiered = partition.remote.start_offset < log.start_offset <= partition.remote.end_offset
-    if offset == log.start_offset:
+    is_tiered = partition.remote.start_offset < log.local.start_offset <= partition.remote.end_offset
+    if offset == log.local.start_offset:
         # Compare with the last remote record. Without one, the logs agree if the follower ends in the epoch that starts this log.
-        epoch = partition.remote.epoch_at(offset - 1) if is_tiered else log.epochs.epoch_at(offset)
+        epoch = partition.remote.epoch_at(offset - 1) if is_tiered else log.local.epochs.epoch_at(offset)
         has_older = 0 <= position.log_start_offset < offset
         if not has_older or position.last_fetched_epoch in {NO_EPOCH, epoch}:
             return None
     if is_tiered:  # the follower compares its log with the store, or continues at the remote end
         response = failed(partition.index, ErrorCode.OFFSET_MOVED_TO_TIERED_STORAGE)
-    elif offset < log.start_offset:
+    elif offset < log.local.start_offset:
         response = failed(partition.index, ErrorCode.OFFSET_OUT_OF_RANGE)
     else:
         # Its records may never have been committed, so it must remove them before its position counts. A response without an error
         # and without a high watermark says so.
         response = failed(partition.index, ErrorCode.NONE)
-    response.log_start_offset = log.start_offset
+    response.log_start_offset = log.local.start_offset
     return response

@@ -71,7 +71,7 @@ class FollowerSession:
         self.positions[partition] = position
         self.expected.pop(partition, None)
         partition.sessions[self.node_id] = self
-        if position.fetch_offset < partition.log.end_offset:
+        if position.fetch_offset < partition.log.local.end_offset:
             self.dirty[partition] = None
         else:
             self.dirty.pop(partition, None)
@@ -103,7 +103,7 @@ class FollowerSession:
         """Mark the partitions dirty whose high watermark or start offset the follower does not know yet."""
         self.compared_ms = self._runtime.now.monotonic_ms
         for partition, position in self.positions.items():
-            log = partition.log
+            log = partition.log.local
             deleted = position.log_start_offset < log.start_offset and partition.remote.start_offset < 0
             if deleted or log.high_watermark != self.sent_watermarks.get(partition):
                 self.dirty[partition] = None
@@ -140,13 +140,15 @@ class FollowerSession:
                 break
             # A deletion may have passed the position since it was accepted. The next records would leave a gap in the follower's log,
             # and it would miss the transaction markers in that gap.
-            if position.fetch_offset < log.start_offset and (data := check_follower(partition, self.node_id, position)):
+            if position.fetch_offset < log.local.start_offset and (
+                data := check_follower(partition, self.node_id, position)
+            ):
                 self.reject(partition)
             else:
                 records = self._read(partition, position.fetch_offset, min(left, limit))
                 size += len(records)
                 del self.dirty[partition]
-                high_watermark = self.sent_watermarks[partition] = log.high_watermark
+                high_watermark = self.sent_watermarks[partition] = log.local.high_watermark
                 # No follower needs the last stable offset, so its field says how far the cleaner has purged tombstones.
                 offsets = high_watermark, log.compaction.purged_to, partition.log_start_offset
                 data = PartitionData(

@@ -28,7 +28,7 @@ class ThrottledReader:
         """Return the next records for a follower, or none if it must wait for the throttle."""
         log, throttle = partition.log, self._throttle
         if not throttle.covers(partition):
-            return log.reader.read_cached(offset, max_bytes, log.end_offset, at_least_one=True)
+            return log.reader.read_cached(offset, max_bytes, log.local.end_offset, at_least_one=True)
         if self._must_wait(session, partition):
             self.held[session, partition] = None
             self._schedule_release()
@@ -36,7 +36,7 @@ class ThrottledReader:
         self.held.pop((session, partition), None)
         in_sync = _is_in_sync(session, partition)
         limit = max_bytes if in_sync else min(max_bytes, throttle.free_bytes())
-        records = log.reader.read_cached(offset, limit, log.end_offset, at_least_one=True)
+        records = log.reader.read_cached(offset, limit, log.local.end_offset, at_least_one=True)
         throttle.count(len(records), in_sync=in_sync)
         return records
 
