@@ -256,7 +256,14 @@ def _committed_in(content: bytes, known: _Partition) -> Iterator[Entry]:
             if content.startswith(entry.data, batch.position):
                 yield entry
             elif known.compacted and check(content, batch.position, batch):
-                yield Entry(batch, content, "", batch.position)
+                # The checksum does not cover the offset, so a corrupt batch can stand at the place of another one.
+                cleaned = Entry(batch, content, "", batch.position)
+                if _contents(cleaned) <= _contents(entry):
+                    yield cleaned
+
+
+def _contents(entry: Entry) -> set[tuple[int, bytes | None, bytes | None]]:
+    return {(record.offset, record.key, record.value) for record in entry.records}
 
 
 def _lacking(known: _Partition, owed: Sequence[Entry], copies: Sequence[bytes]) -> list[tuple[int, Entry]]:
