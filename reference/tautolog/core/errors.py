@@ -7,7 +7,8 @@ the quorum.
 
 An invariant that one part can check by itself, in constant time, is a check in the core. So a reader finds what the code relies on, and a
 real broker refuses the change before it is stored. That costs a few comparisons for each change, and a wrong invariant makes a real node
-load again without need.
+load again without need. An invariant that takes longer to check is in the `check_invariants` of its part, which only the simulator and the
+tests call.
 
 A check that compares nodes, asks the disk, or computes a response a second time is in `tautolog.invariants`, and runs only in the
 simulator. The core has no hooks for these checks, because a real broker would pay for them. They reach private state through one table

@@ -32,7 +32,7 @@ class MemoryPartition:
         self.world = world
         self.index = index
         self.written: list[Record] = []
-        self.log = self
+        self.log = self.local = self.reader = self
         self.config = LogConfig()
         self.start_offset = self.leader_epoch = 0
         self.leads = True

@@ -1,9 +1,44 @@
-"""One partition's log over a `Storage`: segments and their indexes, leader epochs, producers, recovery, retention, compaction.
+"""The log of one partition: record batches in segment files, with their indexes, leader epochs and producer states.
 
-No step waits for a sync. These rules make that safe:
+The log knows no replicas and validates no batch. Its owner, a partition or the metadata quorum, assigns the offsets and sets the high
+watermark. No method waits for the disk, except a recovery. Where the order of two writes matters, the second one is passed to
+`when_durable`, which runs it after the next sync. All parts serve one invariant:
 
-* The recovery point of a log never passes the high watermark. So a follower can truncate without changing the checkpoint first. A
-  checkpoint whose sync ends before its commit waits for it, because under a steady load each later one would be too early as well.
-* A follower appends again when its truncation is durable. Otherwise a power cut could mix old records with new ones.
-* The name of a partition's folder contains the topic's id. So the folder of a deleted topic needs no sync before the name is used again.
+    After a power cut at any moment, a recovery finds each synced record that was not removed on purpose.
+    It may also find later records, but never with a hole between them, and never new records mixed with truncated ones.
+
+**How a record becomes durable**
+
+1. `Log.append` writes its batch to the active segment. It is now in the page cache, and survives a kill of the process.
+2. The node syncs all files that were written (`net/server/durability.py`). Now the record survives a power cut. With `--fsync always`,
+   a leader holds its response until then, and a follower its next fetch. The log itself does not ask for this sync.
+3. When all in-sync replicas have the record, the owner moves the high watermark past it: it is committed. This may come before step 2.
+4. Soon after both, the node's *manifest* notes the new end. If the disk loses the record from now on, a recovery reports that.
+5. Later, a *checkpoint* moves the *recovery point* past the record, so that a recovery no longer has to read it.
+
+Only steps 1 and 2 make the record durable. A start after a power cut scans the batches after the recovery point, and truncates the log
+at the first invalid one.
+
+**The parts.** `Log` in `log.py` creates them, as Kafka's `UnifiedLog` is built around its `LocalLog`. Each part gets only parts that
+were created before it, and none knows `Log`. Read them in this order:
+
+| read | part of `Log` | subject |
+|---|---|---|
+| `segments/` | `local` | appends, rolls, indexes, offsets |
+| `epochs.py`, `producers/` | in `local` | the state that is derived from the batches |
+| `reads.py` | `reader` | fetches, replays, searches by timestamp |
+| `checkpoints/` | `checkpoints`, `manifest_entry` | what a recovery may trust, and what it must find |
+| `recovery/` | | a start |
+| `truncation/` | `tail_truncation`, `full_truncation` | removing records at the end |
+| `retention/` | `retention` | removing records at the start |
+| `compaction/` | `compaction`, `swaps` | removing records in the middle |
+| `corruption/` | `integrity`, `recent`, `repair` | a disk that returns wrong bytes; skip the calls of these parts at first |
+
+`config.py` declares the configs of a topic, and `watch.py` has what the logs of a node share.
+
+A method whose name ends in -ing is a generator that yields the cost of its work, so that the node can run it in slices
+(`core/runtime/slices.py`). Anything may change at a `yield`. `require` states what the code relies on, and `check_invariants` what holds
+between two steps of the node.
+
+The files have Kafka's names. The name of the folder contains the topic's id, so a topic can be deleted and created again without a sync.
 """

@@ -61,7 +61,7 @@ class EpochCache:
         known = dict(before)
         self.clear()
         for epoch in sorted({*known, *starts}):
-            self.assign(epoch, max(min(one[epoch] for one in (known, starts) if epoch in one), start_offset))
+            self.assign(epoch, max(min(table[epoch] for table in (known, starts) if epoch in table), start_offset))
         self.changed = changed or self.entries != before
 
     def epoch_at(self, offset: int) -> int:
@@ -110,9 +110,8 @@ class EpochCache:
         return f"0\n{len(lines)}\n{''.join(lines)}".encode()
 
     def load(self, content: Buffer) -> bool:
-        """Read the content of a file. Return False if it is damaged; the cache is empty then."""
+        """Read the content of a file. Return False if it is corrupt; the cache is empty then."""
         self.clear()
-        self.changed = True
         try:
             lines = bytes(content).decode("ascii").splitlines()
             entries = [(int(epoch), int(start)) for epoch, start in (line.split(" ") for line in lines[2:])]
@@ -122,8 +121,7 @@ class EpochCache:
             return False
         for epoch, start in entries:
             if epoch <= self.latest or epoch < 0 or (self._starts and start <= self._starts[-1]) or start < 0:
-                self._epochs.clear()
-                self._starts.clear()
+                self.clear()
                 return False
             self._epochs.append(epoch)
             self._starts.append(start)

@@ -16,6 +16,7 @@ import attrs
 from tautolog.common.steps import Steps, restarting
 from tautolog.core.log.corruption.integrity import DamagedData, Integrity
 from tautolog.core.log.corruption.recent import RecentAppends
+from tautolog.core.log.corruption.verified import verified
 from tautolog.core.log.segments.local import LocalLog
 from tautolog.core.log.segments.lookup import TimestampOffset, first_at, newest
 from tautolog.core.log.segments.scan import PIECE
@@ -133,7 +134,7 @@ class LogReader:
     def _batches_from(self, offset: int, *, skip_damaged: bool) -> Iterator[tuple[Batch, Buffer]]:
         for segment in self._local.reader.segments_from(offset):
             if skip_damaged:
-                yield from segment.verified(offset, skip_damaged=True)
+                yield from verified(segment, offset)
             else:
                 for _, batch, chunk in self._integrity.batches(segment, offset):
                     yield batch, chunk

@@ -156,7 +156,7 @@ def _result(outcome: Outcome) -> PartitionData | str:
 
 def _copies(data: PartitionData, offset: int) -> list[Copy]:
     records, copies = memoryview(data.records or b""), list[Copy]()
-    aborted = {one.first_offset for one in data.aborted_transactions or ()}
+    aborted = {transaction.first_offset for transaction in data.aborted_transactions or ()}
     try:
         for batch in batches(records):
             if (

@@ -123,7 +123,7 @@ class Repairs:
 
     def _take_suspected(self) -> None:
         folders, self._suspected = self._suspected, {}
-        for partition in [one for one in self._partitions.values() if one.log.folder in folders]:
+        for partition in [held for held in self._partitions.values() if held.log.folder in folders]:
             case = self._cases.get(partition.log.folder)
             if case is None or case.log is not partition.log:
                 case = self._cases[partition.log.folder] = _Case(partition)
@@ -230,7 +230,9 @@ class Repairs:
         for _ in range(_STORE_CHECK[0]):
             remote_end = partition.remote.end_offset
             ends = [
-                min(one.end.offset, remote_end) for one in log.integrity.unrepaired if one.start.offset < remote_end
+                min(damage.end.offset, remote_end)
+                for damage in log.integrity.unrepaired
+                if damage.start.offset < remote_end
             ]
             if not ends or ends[-1] <= log.start_offset or partition.truncating or not continues_remote(partition):
                 return
@@ -318,9 +320,9 @@ def _names(case: _Case) -> list[str]:
     """The entries of `DISCARD` for the first damaged segment. Its ranges can only go together."""
     partition, damages = case.partition, case.log.integrity.unrepaired
     return [
-        f"{partition.topic}-{partition.index}:{one.start.offset}-{one.end.offset - 1}"
-        for one in damages
-        if one.segment is damages[0].segment
+        f"{partition.topic}-{partition.index}:{damage.start.offset}-{damage.end.offset - 1}"
+        for damage in damages
+        if damage.segment is damages[0].segment
     ]
 
 
@@ -332,7 +334,7 @@ def _advice(case: _Case) -> str:
     )
 
 
-def _overlap(one: Damage, other: Damage) -> bool:
-    return one.start.offset == other.start.offset or (
-        one.start.offset < other.end.offset and other.start.offset < one.end.offset
+def _overlap(damage: Damage, other: Damage) -> bool:
+    return damage.start.offset == other.start.offset or (
+        damage.start.offset < other.end.offset and other.start.offset < damage.end.offset
     )

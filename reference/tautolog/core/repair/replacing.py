@@ -41,8 +41,8 @@ class NewSegment:
         self._old = old
         self._next_offset, self._end_offset = old.base_offset, log.integrity.end_of(old)
         aborted = log.producers.aborted_between(old.base_offset, self._end_offset)
-        inside = (one for one in aborted if old.base_offset <= one.last_offset < self._end_offset)
-        self._aborted = deque(sorted(inside, key=lambda one: one.last_offset))
+        inside = (ended for ended in aborted if old.base_offset <= ended.last_offset < self._end_offset)
+        self._aborted = deque(sorted(inside, key=lambda ended: ended.last_offset))
         self._out = bytearray()
 
     def add(self, data: Buffer) -> int:
@@ -149,9 +149,9 @@ class Replacement:
                 storage.remove(segment.path(CLEANED))
                 yield FILE
             yield from writing(new)
-            for one in new.values():
-                yield one.finish()
-            for step in log.swaps.swapping_together(old, [one.segment for one in new.values()]):
+            for rewritten in new.values():
+                yield rewritten.finish()
+            for step in log.swaps.swapping_together(old, [rewritten.segment for rewritten in new.values()]):
                 self._swapped()
                 yield step
             self._swapped()

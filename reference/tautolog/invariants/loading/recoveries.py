@@ -86,7 +86,7 @@ _RULES: Final = Rules(
             "cleaned_to",  # if the disk refuses the checkpoint, the cleaner repeats its round
         ),
         Segment: (
-            *(*probes.segment_storage_fields, "interval", "created_ms", "modified_ms"),  # from the broker that opens it
+            *("storage", "interval", "created_ms", "modified_ms"),  # from the broker that opens it
             *probes.segment_use_fields,  # what was read or written until now
             "listed_size",  # only an opening compares it
             "rewritten",  # an opening does not know it for a swap that it completes

@@ -52,6 +52,7 @@ class StoppedLog:
         watch.manifest.load([FOLDER], kept_data=True)
         self.log = Log(self.disk, FOLDER, self.config, lambda *_: None, self.unsynced.append, watch=watch)
         finish(self.log.opening(NOW, restorable=True))
+        self.log.check_invariants()
 
     def sync(self):
         while self.unsynced:

@@ -100,6 +100,7 @@ class OwnedLog:
     # comparisons
 
     def compare(self):
+        self.log.check_invariants()
         log, history = self.log, self.history
         if (log.start_offset, log.end_offset) != (history.start, history.end):
             text = f"the log has the offsets {log.start_offset} to {log.end_offset}, and not {history.start} to {history.end}"

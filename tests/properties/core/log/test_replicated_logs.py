@@ -185,6 +185,7 @@ class Replicated(RuleBasedStateMachine):
     def state_matches_the_batches(self):
         for replica in self.replicas:
             log = replica.log
+            log.check_invariants()
             epochs, offset = {}, log.start_offset
             for batch, buffer in log.reader.batches(log.start_offset):
                 epochs.setdefault(batch.leader_epoch, max(batch.base_offset, log.start_offset))

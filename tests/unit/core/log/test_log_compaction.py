@@ -304,7 +304,7 @@ class TestTransactions:
             build_end_marker(EndMarker(ControlType.COMMIT, 0), timestamp=1, producer_id=7, producer_epoch=0)
         )
         tried.append(keyed(b"a"))
-        tried.log.producers.expire(10 * HOUR, HOUR)
+        finish(tried.log.producers.expiring(10 * HOUR, HOUR))
         for wall_ms in (2000, 3000, 4000):
             assert self.clean(tried, wall_ms) == ([2], [1])
         assert tried.log.checkpoints.producers_at(3).last_stable_offset(3) == 3
@@ -313,7 +313,7 @@ class TestTransactions:
         tried = self.log(ControlType.ABORT)
         for wall_ms in (2000, 3000):
             self.clean(tried, wall_ms)
-        tried.log.producers.expire(10 * HOUR, HOUR)
+        finish(tried.log.producers.expiring(10 * HOUR, HOUR))
         tried.checkpoint()
         assert self.clean(tried, 3000 + HOUR) == ([], [])
 

@@ -5,6 +5,7 @@ import struct
 import pytest
 
 from support.storage.logs import TryLog
+from tautolog.common.steps import finish
 from tautolog.core.log.producers.states import ProducerBatch, ProducerStates
 from tautolog.protocol.errors import ErrorCode
 from tautolog.protocol.records.batch import assign, parse
@@ -136,7 +137,7 @@ class TestTransactions:
 
     def test_open_transaction_keeps_its_producer(self):
         made = states(batch(0, transactional=True), batch(0, producer_id=8))
-        made.expire(10**9, 10)
+        finish(made.expiring(10**9, 10))
         assert list(made.producers) == [7]
 
     def test_markers_end_transactions(self):
@@ -164,7 +165,7 @@ class TestTransactions:
 def test_idle_producers_are_removed(wall_ms, left):
     made = states(batch(0, timestamp=1000), batch(0, producer_id=8, timestamp=1500))
     made.changed = False
-    made.expire(wall_ms, 500)
+    finish(made.expiring(wall_ms, 500))
     assert (list(made.producers), made.changed) == (left, len(left) < 2)
 
 
@@ -290,7 +291,7 @@ def test_checkpoint_names_no_truncated_snapshot_after_all_producers_have_expired
     tried.append(b"diverging", producer_id=7, producer_epoch=0, base_sequence=0)
     tried.log.checkpoints.begin()
     tried.settle()
-    tried.log.producers.expire(10**9, 1)
+    finish(tried.log.producers.expiring(10**9, 1))
     tried.truncate(1)
     tried.checkpoint()
     tried.reopen()

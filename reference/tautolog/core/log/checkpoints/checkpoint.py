@@ -1,7 +1,7 @@
 """The checkpoint of a log: a small file that lists its segments, and says where the scan of the log starts after a crash.
 
 It is written when all data below its recovery point is durable. It is a text with one name and its numbers in each line.
-The last line has a checksum. If the file is missing or damaged, the whole log is scanned.
+The last line has a checksum. If the file is missing or corrupt, the whole log is scanned.
 """
 
 from __future__ import annotations
@@ -41,7 +41,7 @@ class Checkpoint(NamedTuple):
     cleaned_to: int = 0
     """The first offset that the cleaner has not processed."""
     discarded_to: int = 0
-    """If not 0, the log is empty, and all segment files must go (`emptying`). The value is the offset at which these
+    """If not 0, the log is empty, and all segment files must go (`truncation/full.py`). The value is the offset at which these
     files ended."""
     segments: tuple[int, ...] = ()
     """The base offsets of the segments up to `segment` (`listing`). A checkpoint from before data version 5 has none."""
@@ -56,9 +56,9 @@ class Checkpoint(NamedTuple):
     copying: int = 0
     """If not 0, rewritten files that are not announced are from a repair that has not ended. They replace nothing, and can go."""
     shortenings: int = 0
-    """How often the log has given up records below the end in the manifest. That end counts only with the same number."""
+    """The number of truncations below the end in the manifest. An end that was noted with a lower number is void (`manifest_entry.py`)."""
     last_epoch: int = 0
-    """The leader epoch of the record before the recovery point, if known. A file of the epochs that lacks it is an older one."""
+    """The leader epoch of the record before the recovery point, if known. A file of leader epochs without it is out of date."""
     number: int = 0
     """A number that grows with each checkpoint of a log, so that a checkpoint from an older copy of the directory does
     not replace a newer one."""
@@ -83,16 +83,18 @@ class Checkpoint(NamedTuple):
 
     def listing(self, segments: Sequence[Segment]) -> Checkpoint:
         """Return this checkpoint with the list of these segments."""
-        kept = [one for one in segments if one.base_offset <= self.segment]
-        sizes = (max(one.size, one.listed_size) if one.base_offset < self.segment else 0 for one in kept)
+        kept = [segment for segment in segments if segment.base_offset <= self.segment]
+        sizes = (
+            max(segment.size, segment.listed_size) if segment.base_offset < self.segment else 0 for segment in kept
+        )
         return self._replace(
-            segments=tuple(one.base_offset for one in kept),
+            segments=tuple(segment.base_offset for segment in kept),
             sizes=tuple(sizes),
-            rewritten=tuple(one.base_offset for one in kept if one.rewritten),
+            rewritten=tuple(segment.base_offset for segment in kept if segment.rewritten),
         )
 
     def voids(self, snapshot: int) -> bool:
-        """If the checkpoint knows no producers, earlier snapshots are from records that the log has given up."""
+        """Whether a snapshot must be ignored: the checkpoint knows no producers, so an earlier snapshot describes truncated records."""
         return self.snapshot < 0 < self.recovery_point and snapshot <= self.recovery_point
 
     def encode(self) -> bytes:
@@ -106,7 +108,7 @@ class Checkpoint(NamedTuple):
 
     @classmethod
     def decode(cls, content: Buffer) -> Checkpoint | None:
-        """Return the checkpoint in a file, or None if the file is damaged or has another version."""
+        """Return the checkpoint in a file, or None if the file is corrupt or has another version."""
         text, separator, last = bytes(content).rpartition(b"crc32c ")
         try:
             if not separator or int(last) != crc32c(text):

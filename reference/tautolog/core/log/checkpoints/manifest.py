@@ -1,4 +1,4 @@
-"""The manifest of a node: what each of its logs has had, so that an opening compares the files with facts and does not guess.
+"""The manifest of a node: a *note* for each log that says how far it was synced, so that a recovery can tell a loss from a torn write.
 
 A checkpoint writes several files for one log, so it lags by a minute. A note costs one small append for all logs, and lags by less than a
 second (`partition/losses/manifest_writer.py`). The manifest is outside of the logs' folders, so it outlives their loss.
@@ -6,9 +6,9 @@ second (`partition/losses/manifest_writer.py`). The manifest is outside of the l
 Each line has a checksum and a JSON object, and the last note about a folder counts. Each process begins a new file, because the last one may
 end in a torn line, and so does a file that has grown too long. Its first line has all notes. The older files go when it is durable.
 
-A line may be lost or damaged. An older end then counts, which is still true. But an old note of a leader's commits is worse than none, so
-any doubt drops those. A loss is in two lines, because nothing else may know of it. A file that the disk refuses to read is not damaged: it
-stays, and no log opens until it can be read or an operator has removed it.
+A line may be lost or corrupt. An older synced end then counts, which is still true. But an older note of a leader's commits would make
+committed records seem uncommitted, so any doubt drops those notes. A loss is written in two lines, because no other file may know of it.
+A file that the disk refuses to read is not corrupt: it stays, and no log opens until it can be read or an operator has removed it.
 """
 
 from __future__ import annotations
@@ -22,6 +22,7 @@ from functools import partial
 from itertools import compress
 from typing import Any, Final, NamedTuple, Protocol
 
+from tautolog.core.log.checkpoints import version4
 from tautolog.core.log.checkpoints.checkpoint import Checkpoint
 from tautolog.core.log.epochs import NO_EPOCH
 from tautolog.core.runtime.ports import READ_ATTEMPTS, Storage, StorageError, WhenDurable
@@ -33,15 +34,7 @@ SPARE_BYTES: Final = 64 << 10
 
 _STORED: Final = 7
 """The number of fields of a `Note`, from the first one on, that are written to the manifest."""
-_NEVER_REACHED: Final = 2**63 - 1
-"""The end of a loss that no append can end."""
 _NAME: Final = re.compile(rf"{PREFIX}(\d{{1,18}})", re.ASCII)
-# The files of data version 4. The first one has the lines of a manifest, with the first two fields of each note.
-_OLD_COMMITS: Final = "leader-commits"
-_OLD_UNRECOVERED: Final = "unrecovered-logs"
-_OLD_FOLDERS: Final = "partition-folders"
-OLD_LOST_END: Final = "lost-end"
-_OLD_LOSS: Final = re.compile(rb"(\d{1,19})(?: (\d{1,19}))?")
 
 
 class Note(NamedTuple):
@@ -53,7 +46,7 @@ class Note(NamedTuple):
     synced_end: int = 0
     """The records below it were committed, and a sync has made them durable here."""
     shortenings: int = 0
-    """The field of the checkpoint at that time. A higher one there says that the log has given up such records since."""
+    """`Checkpoint.shortenings` at that time. If the checkpoint has a higher count, the log was truncated since, and `synced_end` is void."""
     lost_end: int = 0
     """The log has lost records below this offset. The note stays until the log has the records again, or its replica is
     in sync without them."""
@@ -61,7 +54,7 @@ class Note(NamedTuple):
     """An opening has set aside records below this offset that may have been acknowledged. The note stays as long as
     `lost_end` would, and `cluster health` names these records as an error."""
     may_be_torn: bool = False
-    """Whether no opening has read the log since a power cut. That may have come before the last process, which could not open it."""
+    """Whether the log has not been recovered since the last power cut. This outlives a process that failed to open the log."""
     committed_end: int = 0
     """The high watermark at which this process has closed the log after an exception, until the next opening."""
     written_epoch: int = NO_EPOCH
@@ -75,7 +68,7 @@ class Note(NamedTuple):
         return max(self.lost_end, self.set_aside_to)
 
     def synced_end_with(self, point: Checkpoint) -> int:
-        """Return the synced end, or 0 if the checkpoint of the log has announced a shorter one since."""
+        """Return the synced end, or 0 if the checkpoint of the log has announced a truncation since."""
         return self.synced_end if point.shortenings <= self.shortenings else 0
 
 
@@ -83,7 +76,7 @@ _EMPTY: Final = Note()
 
 
 class Growing(Protocol):
-    """A log. It `grows` from an append until `end_to_note` has returned its end."""
+    """The `ManifestEntry` of a log. It `grows` from an append until `end_to_note` has returned its end."""
 
     folder: str
     grows: bool
@@ -92,7 +85,7 @@ class Growing(Protocol):
         """Return `Note.synced_end` and `Note.shortenings`. They are true after the next sync."""
 
 
-def _read_again_if_damaged(storage: Storage) -> tuple[dict[str, Note], bool]:
+def _read_again_if_corrupt(storage: Storage) -> tuple[dict[str, Note], bool]:
     """Return the notes, and whether their files are whole. Raises `StorageError` if the disk refuses each read."""
     result = None
     for attempts_left in reversed(range(READ_ATTEMPTS)):
@@ -117,12 +110,12 @@ class Manifest:
         self.growing: dict[str, Growing] = {}
         """The logs whose ends are not noted, by their folders."""
         self.awaiting_sync: dict[str, tuple[int, int]] = {}
-        """The results of `end_to_note` that are not true yet."""
+        """The results of `end_to_note` that become true with the next sync."""
         self._storage = storage
         self._when_synced = when_synced
         self._notes: dict[str, Note] = {}
         self._unwritten: dict[str, Note] = {}  # with the note that the files have
-        self._is_outdated = False  # whether the files are damaged, or have notes that no longer count
+        self._is_outdated = False  # whether the files are corrupt, or have notes that no longer count
         self._is_refused = False  # whether the last write has failed
         self._unread: tuple[dict[str, None], bool, bool] | None = None  # the arguments of a `load` that has failed
         self._number = 0
@@ -140,7 +133,7 @@ class Manifest:
         if self._unread is None or storage is None:
             return
         folders, kept_data, syncs_always = self._unread
-        found, is_whole = _read_again_if_damaged(storage)
+        found, is_whole = _read_again_if_corrupt(storage)
         self._unread = None
         self._notes = {folder: found[folder] for folder in folders if folder in found}
         self._is_outdated = not is_whole or len(self._notes) < len(found)
@@ -197,10 +190,9 @@ class Manifest:
             self._storage.sync_all()
 
     def take_old_loss(self, storage: Storage, folder: str) -> None:
-        """Move the file `OLD_LOST_END` into the note. If it is damaged, only an operator or another replica can end the loss."""
-        path = f"{folder}/{OLD_LOST_END}"
-        found = _OLD_LOSS.fullmatch(bytes(storage.read(path, 0, storage.size(path))).strip())
-        lost_end, set_aside_to = map(int, found.groups(b"0")) if found else (_NEVER_REACHED, 0)
+        """Move the file `version4.LOST_END` into the note."""
+        path = f"{folder}/{version4.LOST_END}"
+        lost_end, set_aside_to = version4.decode_loss(storage.read(path, 0, storage.size(path)))
         self.note_loss(folder, lost_end, set_aside_to=set_aside_to)
         storage.remove(path)
 
@@ -230,7 +222,7 @@ class Manifest:
             self._write_at_once()
 
     def _write_at_once(self) -> None:
-        """After an error each attempt encodes all notes, and one step can change thousands. So they wait for the next attempt."""
+        """Write, unless the last write has failed: each retry encodes all notes, and one step can change thousands of them."""
         if not self._is_refused:
             self.try_to_write()
 
@@ -248,9 +240,11 @@ class Manifest:
         return had_news
 
     def _has_old_commits_and_no_loss(self) -> bool:
-        """Whether the files are worse than none."""
-        old = (one for folder, one in self._unwritten.items() if one[:2] != self.of(folder)[:2])
-        return any(one.led_epoch != NO_EPOCH for one in old) and not any(one.former_end for one in self._notes.values())
+        """Whether it is safer to delete the files: they understate the commits of a leader, and record no loss that would be forgotten."""
+        old = (note for folder, note in self._unwritten.items() if note[:2] != self.of(folder)[:2])
+        return any(note.led_epoch != NO_EPOCH for note in old) and not any(
+            note.former_end for note in self._notes.values()
+        )
 
     def write(self) -> None:
         """Append the notes that have changed. Raises `StorageError`."""
@@ -285,7 +279,7 @@ def read(names: list[str], content: Callable[[str], Buffer]) -> tuple[dict[str, 
     found: dict[str, Note] = {}
     is_whole, files = True, _files(names)
     for name in files:
-        if name not in {_OLD_UNRECOVERED, _OLD_FOLDERS}:
+        if name not in version4.LISTS:
             lines = bytes(content(name)).splitlines()
             intact = [line[:8] == b"%08x" % zlib.crc32(line[8:]) for line in lines]
             if intact[:1] == [True]:
@@ -293,8 +287,8 @@ def read(names: list[str], content: Callable[[str], Buffer]) -> tuple[dict[str, 
             is_whole = intact[:1] == [True] and all(intact[:-1])
             for line in compress(lines, intact):
                 found |= {folder: Note(*fields) for folder, fields in json.loads(line[8:]).items()}
-    if _OLD_UNRECOVERED in files and not _numbers(files):
-        for folder in bytes(content(_OLD_UNRECOVERED)).decode(errors="replace").splitlines():
+    if version4.UNRECOVERED in files and not _numbers(files):
+        for folder in bytes(content(version4.UNRECOVERED)).decode(errors="replace").splitlines():
             found[folder] = found.get(folder, _EMPTY)._replace(may_be_torn=True)
     return found, is_whole
 
@@ -305,7 +299,7 @@ def _numbers(names: list[str]) -> list[int]:
 
 def _files(names: list[str]) -> list[str]:
     """The files of the manifest, the oldest first."""
-    old = [name for name in (_OLD_FOLDERS, _OLD_UNRECOVERED, _OLD_COMMITS) if name in names]
+    old = [name for name in version4.FILES if name in names]
     return [*old, *(f"{PREFIX}{number}" for number in _numbers(names))]
 
 

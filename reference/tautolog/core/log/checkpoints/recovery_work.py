@@ -22,7 +22,7 @@ LIMIT: Final = 128 << 20
 
 
 MOST_LEFT: Final = 384 << 20
-"""Logs get one until the others have at most this much to scan. With a fixed number, the scan would grow with the logs."""
+"""More logs get a checkpoint until the others have at most this much to scan. Otherwise the scan would grow with the number of logs."""
 
 WORTH_A_CHECKPOINT: Final = 512 << 10
 """A checkpoint writes and syncs several files. That takes longer than a scan of less data than this."""

@@ -134,7 +134,7 @@ class Cleaner:
             self._mapped_to = end
 
     def _map_batch(self, batch: Batch, chunk: Buffer, dirty_from: int) -> Steps[int]:
-        """Add the keys of a batch while there is room, and return the offset after them. A damaged batch adds none."""
+        """Add the keys of a batch while there is room, and return the offset after them. A corrupt batch adds none."""
         buffer, batch = yield from _opened(chunk, batch)
         keys: dict[bytes, int] = {}
         mapped_to, room = batch.next_offset, self._local.limits.cleaner_keys - len(self._map)

@@ -8,6 +8,7 @@ from typing import Final, NamedTuple, TypeAlias
 
 from tautolog.common.steps import ENTRY, Steps
 from tautolog.core.log.config import LogConfig
+from tautolog.core.log.corruption.time_index import loading_times
 from tautolog.core.log.retention.expiry import newest_ms
 from tautolog.core.log.segments.segment import Segment
 
@@ -42,14 +43,14 @@ def choose(
         if following.base_offset > last_stable_offset:
             break
         if config.min_compaction_lag_ms:  # without a lag, a record from the future must not stop the cleaner
-            yield from segment.loading_times()
+            yield from loading_times(segment)
             if now_ms - newest_ms(segment) < config.min_compaction_lag_ms:
                 break
         chosen.append(segment)
         if following.base_offset <= cleaned_to:
             clean += segment.size
         else:
-            yield from segment.loading_times()
+            yield from loading_times(segment)
             dirty += segment.size
             overdue = overdue or now_ms - (yield from segment.reading_first_timestamp()) > config.max_compaction_lag_ms
         yield ENTRY

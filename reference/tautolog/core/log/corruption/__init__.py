@@ -15,6 +15,9 @@ Read the modules in this order:
 2. `survey`: finds the boundaries of a corrupt range.
 3. `reindexing`: saves a rebuilt index, so that a power cut cannot leave half of it.
 4. `aside`: the folders of records that are set aside, and how to find the intact batches in a corrupt file.
+5. `recent`: which records need no check.
+6. `repair`: the changes that a repair makes to a log.
+7. `verified`, `time_index`: the checks before a replay trusts a batch, and before retention trusts a time index.
 
 `core/log/recovery/corrupt/` handles the corruption that a start finds.
 """

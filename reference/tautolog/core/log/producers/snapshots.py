@@ -14,7 +14,7 @@ from tautolog.core.runtime.ports import Storage
 
 
 class Snapshots:
-    """The snapshots in one folder, by their `offsets`. `newest` is current unless `producers.changed`, or -1."""
+    """The snapshots in one folder, by their `offsets`. `newest` was written last, or is -1. It is current unless `ProducerStates.changed`."""
 
     def __init__(self, storage: Storage, folder: str, offsets: Iterable[int] = (), newest: int = -1) -> None:
         self.offsets = list(offsets)
@@ -31,9 +31,9 @@ class Snapshots:
             self.offsets.append(offset)
 
     def remove_old(self, end_offset: int, needed: int, others: Container[int] = ()) -> None:
-        """Keep the last two, `others`, and `needed`: the one of a checkpoint that a recovery may find.
+        """Delete all snapshots but the last two, `others`, and `needed`, which belongs to a checkpoint that a power cut may bring back.
 
-        It can be older, because a snapshot stays when its checkpoint is given up for records that are not committed.
+        `needed` can be older than the last two, because a cancelled checkpoint leaves its snapshot behind.
         """
         valid = sorted(offset for offset in self.offsets if offset <= end_offset)
         kept = [offset for offset in valid if offset == needed or offset in others or offset in valid[-2:]]

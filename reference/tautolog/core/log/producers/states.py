@@ -5,7 +5,7 @@ headers. The aborted transactions of the log are here, too, because consumers wi
 
 A snapshot file has Kafka's format (`ProducerSnapshot` version 1), which contains only the last batch. The four batches
 before it and the aborted transactions follow after the part that Kafka reads. So a repetition of these batches is
-recognised after a restart, too. Kafka answers OUT_OF_ORDER_SEQUENCE_NUMBER.
+recognised after a restart, too. Kafka responds with OUT_OF_ORDER_SEQUENCE_NUMBER.
 """
 
 from __future__ import annotations
@@ -16,6 +16,8 @@ from collections.abc import Set as AbstractSet
 from itertools import starmap, takewhile
 from struct import Struct, error
 from typing import Final, NamedTuple
+
+import attrs
 
 from tautolog.common.steps import ENTRY, SPAN, Steps, finish
 from tautolog.core.errors import require
@@ -54,29 +56,18 @@ class ProducerBatch(NamedTuple):
     timestamp: int
 
 
+@attrs.define(eq=False, repr=False, weakref_slot=False)
 class Producer:
     """The state of one producer id. `current_txn_first_offset` is -1 if no transaction is open."""
 
-    __slots__ = (
-        "batches",
-        "coordinator_epoch",
-        "current_txn_first_offset",
-        "encoded",
-        "epoch",
-        "last_timestamp",
-        "producer_id",
-    )
-
-    def __init__(self, producer_id: int) -> None:
-        self.producer_id = producer_id
-        self.epoch = -1
-        self.batches: list[ProducerBatch] = []
-        self.last_timestamp = -1
-        self.coordinator_epoch = -1
-        self.current_txn_first_offset = NO_OFFSET
-        self.encoded: tuple[bytes, bytes] | None = None
-        """The result of `encode`, kept until the producer's state changes, so that a snapshot encodes only the
-        producers that were active."""
+    producer_id: int
+    epoch: int = -1
+    batches: list[ProducerBatch] = attrs.field(factory=list)
+    last_timestamp: int = -1
+    coordinator_epoch: int = -1
+    current_txn_first_offset: int = NO_OFFSET
+    encoded: tuple[bytes, bytes] | None = None
+    """The result of `encode`, kept until the state changes, so that a snapshot encodes only the producers that were active."""
 
     @property
     def last_sequence(self) -> int:
@@ -122,7 +113,9 @@ class ProducerStates:
     def check(self, batch: Batch) -> ErrorCode | ProducerBatch:
         """Check a batch of a client. Return NONE, an error, or the batch in the log that it repeats."""
         known = self.producers.get(batch.producer_id)
-        if known is None:  # its state may have expired, so any sequence number can be right (see `partition.refused`)
+        if (
+            known is None
+        ):  # its state may have expired, so any sequence number can be right (see `partition/produce/refused.py`)
             return ErrorCode.INVALID_PRODUCER_EPOCH if batch.producer_epoch < -1 else ErrorCode.NONE
         first, last = batch.base_sequence, batch.last_sequence
         if batch.producer_epoch == known.epoch:
@@ -147,7 +140,7 @@ class ProducerStates:
     def check_marker(
         self, producer_id: int, epoch: int, marker: EndMarker, *, new_epoch: bool, without: frozenset[Protection]
     ) -> ErrorCode | None:
-        """Check the end of a transaction from a coordinator. Return the answer if it must not be written, or else None."""
+        """Check the end of a transaction from a coordinator. Return the response if it must not be written, or else None."""
         known = self.producers.get(producer_id)
         if known is None:
             return None
@@ -159,7 +152,7 @@ class ProducerStates:
             return None
         if new_epoch and epoch == known.epoch:
             # The marker brings the epoch of the next transaction, so this log has it already. If that transaction is open, a second
-            # copy would end it (KIP-1228). Otherwise the answer was lost, and the coordinator asks until it succeeds (KAFKA-19999).
+            # copy would end it (KIP-1228). Otherwise the response was lost, and the coordinator asks until it succeeds (KAFKA-19999).
             if Protection.KAFKA_19999_MARKER_AGAIN in without:
                 return ErrorCode.INVALID_PRODUCER_EPOCH
             return ErrorCode.INVALID_PRODUCER_EPOCH if known.current_txn_first_offset >= 0 else ErrorCode.NONE
@@ -217,10 +210,6 @@ class ProducerStates:
             known.epoch = batch.producer_epoch
             known.batches.clear()
         return known
-
-    def expire(self, wall_ms: int, expiration_ms: int) -> None:
-        """Do all of `expiring` now."""
-        finish(self.expiring(wall_ms, expiration_ms))
 
     def expiring(self, wall_ms: int, expiration_ms: int) -> Work:
         """Remove producers without an open transaction that were idle for `expiration_ms`.
@@ -319,7 +308,7 @@ class ProducerStates:
         return finish(self.loading(content))
 
     def loading(self, content: Buffer) -> Steps[bool]:
-        """Read a snapshot of Kafka or Tautolog. Return False if it is damaged; there are no producers then."""
+        """Read a snapshot of Kafka or Tautolog. Return False if it is corrupt; there are no producers then."""
         self.clear()
         self.changed = False
         try:
@@ -328,7 +317,7 @@ class ProducerStates:
             _, _, count = _HEADER.unpack_from(content)
             position = _HEADER.size
             for _ in range(count):
-                self._load_entry(*_ENTRY.unpack_from(content, position))
+                self._load_entry(_ENTRY.unpack_from(content, position))
                 position += _ENTRY.size
                 yield SPAN
             if position < len(content):
@@ -351,22 +340,9 @@ class ProducerStates:
         self._open = OrderedDict((producer_id, offset) for offset, producer_id in sorted(open_at))
         return True
 
-    def _load_entry(
-        self,
-        producer_id: int,
-        epoch: int,
-        last_sequence: int,
-        last_offset: int,
-        delta: int,
-        timestamp: int,
-        coordinator_epoch: int,
-        current_txn_first_offset: int,
-    ) -> None:
-        known = self.producers[producer_id] = Producer(producer_id)
-        known.epoch = epoch
-        known.last_timestamp = timestamp
-        known.coordinator_epoch = coordinator_epoch
-        known.current_txn_first_offset = current_txn_first_offset
+    def _load_entry(self, entry: tuple[int, ...]) -> None:
+        producer_id, epoch, last_sequence, last_offset, delta, timestamp, coordinator_epoch, txn_offset = entry
+        known = self.producers[producer_id] = Producer(producer_id, epoch, [], timestamp, coordinator_epoch, txn_offset)
         if last_offset >= 0:
             # the batches of a group coordinator have no sequence numbers
             first_sequence = NO_SEQUENCE if last_sequence < 0 else last_sequence - delta & MAX_SEQUENCE
@@ -409,7 +385,7 @@ def is_intact(content: Buffer) -> bool:
 
 
 def without_aborted(content: Buffer, markers: AbstractSet[int]) -> bytes | None:
-    """Return a snapshot without the aborted transactions that end at `markers`. None if it has none at all, or is damaged."""
+    """Return a snapshot without the aborted transactions that end at `markers`. None if it has none at all, or is corrupt."""
     try:
         if not is_intact(content):
             return None

@@ -7,9 +7,9 @@ from typing import NamedTuple
 
 from tautolog.common.steps import RECORD, Steps
 from tautolog.core.errors import require
+from tautolog.core.log.checkpoints import version4
 from tautolog.core.log.checkpoints.checkpoint import FILE as CHECKPOINT_FILE
 from tautolog.core.log.checkpoints.checkpoint import Checkpoint
-from tautolog.core.log.checkpoints.manifest import OLD_LOST_END
 from tautolog.core.log.config import LogConfig
 from tautolog.core.log.corruption.integrity import FILE as DAMAGED_FILE
 from tautolog.core.log.epochs import EpochCache
@@ -142,7 +142,7 @@ def _read_checkpoint(folder: LogFolder) -> bool:
 
 def _read_facts(folder: LogFolder, leader_epoch: int | None, *, restorable: bool, has_checkpoint: bool) -> LogFacts:
     """Learn from the checkpoint and the manifest which offsets the log must have."""
-    if OLD_LOST_END in folder.names:
+    if version4.LOST_END in folder.names:
         folder.watch.manifest.take_old_loss(folder.storage, folder.path)
     checkpoint, note = folder.checkpoint, folder.watch.manifest.of(folder.path)
     facts = LogFacts(

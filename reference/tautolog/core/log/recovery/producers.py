@@ -11,6 +11,7 @@ from bisect import bisect_right
 from tautolog.common.steps import RECORD, Steps, bytes_cost
 from tautolog.core.log.checkpoints.checkpoint import Checkpoint
 from tautolog.core.log.corruption import aside
+from tautolog.core.log.corruption.verified import verified
 from tautolog.core.log.producers.states import ProducerStates
 from tautolog.core.log.recovery.facts import LogFacts
 from tautolog.core.log.recovery.folder import LogFolder
@@ -88,7 +89,7 @@ def replay_producers(
     for segment in segments[max(bisect_right(bases, from_offset) - 1, 0) :]:
         if max(from_offset, segment.base_offset) >= end_offset:
             break
-        found = segment.verified(from_offset, skip_damaged=True)
+        found = verified(segment, from_offset)
         for batch, chunk in aside.past_damage(storage, segment, from_offset, found) if past_damage else found:
             if batch.last_offset >= end_offset:
                 break

@@ -12,6 +12,7 @@ from typing import Final
 
 from tautolog.common.steps import ENTRY
 from tautolog.core.log.config import LogConfig
+from tautolog.core.log.corruption.time_index import loading_times
 from tautolog.core.log.segments.segment import Segment
 from tautolog.core.runtime.slices import Work
 
@@ -57,7 +58,7 @@ def loading_candidates(segments: Sequence[Segment], config: LogConfig, now_ms: i
     """Read the timestamps that `count_expired` will need, from the segment with the index `first` on."""
     if config.deletes and config.retention_ms >= 0:
         for segment in segments[first:]:
-            yield from segment.loading_times()
+            yield from loading_times(segment)
             yield ENTRY
             if now_ms - newest_ms(segment) <= config.retention_ms:
                 return

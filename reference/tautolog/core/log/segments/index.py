@@ -3,7 +3,7 @@
     .index      relative offset 4 · position 4     the last offset of a batch, and the position of this batch
     .timeindex  timestamp 8 · relative offset 4    the largest timestamp so far, and the last offset of its batch
 
-Offsets are relative to the base offset of the segment. A missing or damaged index is built again from the batches. Each
+Offsets are relative to the base offset of the segment. A missing or corrupt index is built again from the batches. Each
 lookup checks the entry that it uses.
 """
 

@@ -10,6 +10,7 @@ from collections.abc import Sequence
 from typing import NamedTuple
 
 from tautolog.common.steps import ENTRY, FILE, RECORD, SPAN, Steps, bytes_cost
+from tautolog.core.log.corruption.time_index import loading_times
 from tautolog.core.log.segments.segment import Segment
 from tautolog.protocol.messages._base import Buffer
 from tautolog.protocol.records.batch import Batch, wrapped
@@ -35,7 +36,7 @@ def first_at(
     """
     for number in range(bisect_left(peaks, timestamp), len(segments)):
         segment = segments[number]
-        yield from segment.loading_times()
+        yield from loading_times(segment)
         if number == len(peaks) < len(segments) - 1:  # the last segment still grows
             peaks.append(max([segment.largest[0], *peaks[-1:]]))
         yield ENTRY
@@ -57,7 +58,7 @@ def first_at(
 def newest(segments: Sequence[Segment], start_offset: int) -> Steps[TimestampOffset | None]:
     """Return the record at or above `start_offset` with the largest timestamp, or the first one of them."""
     for segment in segments:
-        yield from segment.loading_times()
+        yield from loading_times(segment)
         yield ENTRY
     best: TimestampOffset | None = None
     for segment in sorted(segments, key=lambda segment: -segment.largest[0]):  # so that most segments are not read

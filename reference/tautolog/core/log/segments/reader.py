@@ -13,6 +13,8 @@ from struct import Struct
 from typing import Final
 from weakref import ref
 
+import attrs
+
 from tautolog.core.log.segments.segment import Segment
 from tautolog.core.runtime.limits import NodeLimits
 from tautolog.core.runtime.ports import Storage, StorageError
@@ -24,36 +26,24 @@ _HEADER: Final = Struct(">qi11xi")
 _POSITIONS_KEPT: Final = 64
 
 
+@attrs.define(eq=False)
 class SegmentReader:
     """Reads `segments` with the base offsets `bases`. Call `forget` after a segment was truncated, replaced or removed."""
 
-    __slots__ = (
-        "_bases",
-        "_last",
-        "_last_end",
-        "_last_request",
-        "_limits",
-        "_positions",
-        "_segments",
-        "_storage",
-        "peaks",
-        "read_end",
-        "version",
-    )
-
-    def __init__(self, storage: Storage, segments: list[Segment], bases: list[int], limits: NodeLimits) -> None:
-        self._limits = limits
-        self.read_end = self._last_end = 0
-        self.version = 0
-        """Changes when positions in the files, or their names, are no longer valid."""
-        self.peaks: list[int] = []
-        """The cache of `lookup.first_at`."""
-        self._storage = storage
-        self._segments = segments
-        self._bases = bases
-        self._positions: dict[int, tuple[Segment, int]] = {}  # offset -> where its batch starts
-        self._last: ref[memoryview] | None = None
-        self._last_request = (-1, 0, 0, False)
+    _storage: Storage
+    _segments: list[Segment]
+    _bases: list[int]
+    _limits: NodeLimits
+    read_end: int = 0
+    """The offset after the batches of the last read that returned some."""
+    version: int = 0
+    """Changes when positions in the files, or their names, are no longer valid."""
+    peaks: list[int] = attrs.field(factory=list)
+    """The cache of `lookup.first_at`."""
+    _positions: dict[int, tuple[Segment, int]] = attrs.field(factory=dict)  # offset -> where its batch starts
+    _last: ref[memoryview] | None = None
+    _last_request: tuple[int, int, int, bool] | None = None
+    _last_end: int = 0
 
     def forget(self) -> None:
         """Clear the caches, because the segments have changed."""

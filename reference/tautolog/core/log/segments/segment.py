@@ -3,16 +3,17 @@
 The name of the file is the first offset of the segment.
 
 `note` is called for each batch, after an append or during a recovery, and updates the indexes. The indexes of older
-segments are read when they are used, and freed when they are no longer used. Missing or damaged indexes are built again.
+segments are read when they are used, and freed when they are no longer used. Missing or corrupt indexes are rebuilt.
 """
 
 from __future__ import annotations
 
 from collections.abc import Callable, Iterator
 from functools import partial
-from itertools import islice
 from struct import Struct
 from typing import Final, TypeAlias
+
+import attrs
 
 from tautolog.common.steps import FILE, RECORD, Steps, bytes_cost, finish
 from tautolog.core.log.segments.index import OFFSET_ENTRY, TIME_ENTRY, OffsetIndex, TimeIndex
@@ -21,13 +22,14 @@ from tautolog.core.runtime.disk_reads import DiskIterator, awaiting_disk
 from tautolog.core.runtime.ports import Storage, StorageError
 from tautolog.core.runtime.slices import Work
 from tautolog.protocol.messages._base import Buffer
-from tautolog.protocol.records.batch import HEADER, HEADER_SIZE, MAGIC, Batch, check
+from tautolog.protocol.records.batch import HEADER, HEADER_SIZE, MAGIC, Batch
 from tautolog.protocol.records.errors import RecordsError
-from tautolog.protocol.records.timestamps import DAY_MS, doubtful, mend
+from tautolog.protocol.records.timestamps import doubtful, mend
 
 Report: TypeAlias = Callable[[str, str], None]
 Found: TypeAlias = tuple[int, Batch, Buffer]
 """As in `scan`: the position in the file, the header, and the buffer for `batch.position`."""
+_Filter: TypeAlias = Callable[[Iterator[Found]], Iterator[Found]]
 
 LOG: Final = ".log"
 INDEX: Final = ".index"
@@ -39,8 +41,6 @@ SWAP: Final = ".log.swap"
 MAX_OFFSET: Final = 2**63 - 1
 MAX_RELATIVE_OFFSET: Final = 0x7FFFFFFF
 _DIGITS: Final = 20
-_SAMPLES: Final = 4
-_SAMPLE_BYTES: Final = 4096 + HEADER_SIZE
 _ENTRY: Final = Struct(">q8xb6xi")
 
 
@@ -60,78 +60,56 @@ def offsets_of(names: list[str], suffix: str) -> list[int]:
 
 
 class LostBoundary(StorageError):  # noqa: N818  # it is a state of the disk
-    """A damaged header hides where the next batch begins."""
+    """A corrupt header hides where the next batch begins."""
 
 
+@attrs.define(eq=False, repr=False)
 class Segment:
-    """One segment. `complete` means that no more batches will be appended.
+    """One segment. It begins empty; `found` gives it an existing file."""
 
-    `modified_ms` is the time of the last append by this process, or the time at which the log was opened.
-    """
+    storage: Storage
+    report: Report
+    folder: str
+    base_offset: int
+    interval: int
+    """The bytes between two index entries."""
+    created_ms: int = attrs.field(alias="now_ms")
+    modified_ms: int = 0
+    """The time of the last append by this process, or the time at which the log was opened."""
+    log_path: str = ""
+    size: int = 0
+    complete: bool = False
+    """Whether no more batches will be appended."""
+    listed_size: int = 0
+    """The size that the checkpoint had for this file when its log was opened."""
+    rewritten: bool = False
+    """Whether the cleaner or a repair has written this file, up to the offset before the next segment."""
 
-    __slots__ = (
-        "_files_in_doubt",
-        "_first_timestamp",
-        "_has_files",
-        "_indexed",
-        "_last_indexed",
-        "_loaded",
-        "_max_offset",
-        "_max_timestamp",
-        "_report",
-        "_storage",
-        "_times_checked",
-        "_used",
-        "base_offset",
-        "complete",
-        "created_ms",
-        "folder",
-        "index",
-        "interval",
-        "lacks_entries",
-        "listed_size",
-        "log_path",
-        "modified_ms",
-        "rebuilds",
-        "rebuilt",
-        "rewritten",
-        "size",
-        "times",
-    )
+    # what `note` derives from the batches
+    index: OffsetIndex = attrs.field(factory=OffsetIndex)
+    times: TimeIndex = attrs.field(factory=TimeIndex)
+    _last_indexed: int = 0  # the position of the last batch with an index entry
+    _first_timestamp: int | None = None
+    _max_timestamp: int = -1
+    _max_offset: int = 0
 
-    def __init__(
-        self, storage: Storage, report: Report, folder: str, base_offset: int, *, interval: int, now_ms: int
-    ) -> None:
-        self._storage = storage
-        self._report = report
-        self.folder = folder
-        self.base_offset = base_offset
-        self.log_path = file_name(folder, base_offset, LOG)
-        self.size = 0
-        self.listed_size = 0
-        """The size that the checkpoint had for this file when its log was opened."""
-        self.rewritten = False
-        """Whether the cleaner or a repair has written this file, up to the offset before the next segment."""
-        self.index = OffsetIndex()
-        self.times = TimeIndex()
-        self.interval = interval
-        self.created_ms = now_ms
-        self.modified_ms = now_ms
-        self.complete = False
-        self.rebuilds = 0
-        """How often the indexes of the complete segment were built again. `rebuilt` then saves them (`reindexing`)."""
-        self.rebuilt: Callable[[Segment], None] | None = None
-        self.lacks_entries = False
-        """Whether the indexes were built while damage hid some batches."""
-        self._indexed = self._times_checked = True
-        self._loaded = True
-        self._used = True  # whether the indexes were needed since the last `unload_if_unused`
-        self._has_files = False  # whether `save` has created both index files
-        self._files_in_doubt = False  # whether a disk error may have stopped a change of the index files
-        self._last_indexed = 0  # the position of the last batch with an index entry
-        self._first_timestamp: int | None = None
-        self._max_timestamp = -1
-        self._max_offset = base_offset
+    # the indexes in memory and in their files
+    _loaded: bool = True
+    _used: bool = True  # whether they were needed since the last `unload_if_unused`
+    _indexed: bool = True  # whether `load` can expect both files
+    _has_files: bool = False  # whether `save` has created both files
+    _files_in_doubt: bool = False  # whether a disk error may have stopped a change of the files
+
+    # for `corruption/`
+    times_checked: bool = True
+    lacks_entries: bool = False
+    """Whether the indexes were built while corruption hid some batches."""
+    rebuilds: int = 0
+    """How often the indexes of the complete segment were rebuilt. `rebuilt` then saves them (`corruption/reindexing.py`)."""
+    rebuilt: Callable[[Segment], None] | None = None
+
+    def __attrs_post_init__(self) -> None:
+        self.log_path, self.modified_ms, self._max_offset = self.path(LOG), self.created_ms, self.base_offset
 
     def found(self, size: int, *, indexed: bool) -> None:
         """Use an existing, complete file of `size` bytes.
@@ -140,12 +118,16 @@ class Segment:
         """
         self.size = size
         self.complete = True
-        self._loaded = self._times_checked = False
+        self._loaded = self.times_checked = False
         self._indexed = indexed
 
     @property
     def needs_last_offset(self) -> bool:
-        """Whether a gap after this complete file is a loss, also in a compacted log. A truncation can leave one that is not."""
+        """Whether missing offsets at the end of this file are a loss, even in a compacted log.
+
+        They are if the file is empty or has shrunk, or if it was rewritten, which keeps the last offset. Otherwise a truncation may have
+        ended the segment in a gap.
+        """
         return self.rewritten or self.size < max(self.listed_size, 1)
 
     def path(self, suffix: str) -> str:
@@ -184,7 +166,7 @@ class Segment:
     def first_timestamp(self) -> int:
         """The max timestamp of the first batch, or -1. `segment.ms` counts from it."""
         if self._first_timestamp is None:
-            first = next(self._headers(0, HEADER_SIZE), None)
+            first = next(self.headers(0, HEADER_SIZE), None)
             self._first_timestamp = (
                 -1 if first is None else first.base_timestamp if doubtful(first) else first.max_timestamp
             )
@@ -192,10 +174,10 @@ class Segment:
 
     def reading_first_timestamp(self) -> Steps[int]:
         """`first_timestamp` for work in slices."""
-        return awaiting_disk(self._storage, lambda: self.first_timestamp)
+        return awaiting_disk(self.storage, lambda: self.first_timestamp)
 
     def forget_first_timestamp(self) -> None:
-        """Drop the cached first timestamp, because it may have been read from a damaged header."""
+        """Drop the cached first timestamp, because it may have been read from a corrupt header."""
         self._first_timestamp = None
 
     @property
@@ -208,16 +190,16 @@ class Segment:
         return self._max_timestamp, self._max_offset
 
     def remove(self, into: str | None = None) -> None:
-        """Delete all files, or move the batches to the folder `into`. They go last, because recovery deletes indexes without batches."""
+        """Delete all files, or move the batches to the folder `into`. The indexes go first, because they can be rebuilt."""
         self._files_in_doubt = True
         for suffix in (INDEX, TIMEINDEX):
-            self._storage.remove(self.path(suffix))
+            self.storage.remove(self.path(suffix))
         if self.log_path != self.path(LOG):  # a rewritten segment without its final name
-            self._storage.remove(self.path(LOG))
-        if into is not None and self._storage.size(self.log_path):
-            self._storage.rename(self.log_path, file_name(into, self.base_offset, LOG))
+            self.storage.remove(self.path(LOG))
+        if into is not None and self.storage.size(self.log_path):
+            self.storage.rename(self.log_path, file_name(into, self.base_offset, LOG))
         else:
-            self._storage.remove(self.log_path)
+            self.storage.remove(self.log_path)
 
     # indexes on disk
 
@@ -230,18 +212,18 @@ class Segment:
                 continue
             content = index.unwritten()
             if content or (self.complete and index.written == 0 and not self._has_files):
-                self._storage.append(self.path(suffix), content)
+                self.storage.append(self.path(suffix), content)
                 index.written = len(index)
         self._has_files = self.complete and INDEX in suffixes
 
     def _fit_files(self) -> None:
         """Let each index file end with the entries that count as written. A file that lacks some is written again."""
         for suffix, index, entry in ((INDEX, self.index, OFFSET_ENTRY), (TIMEINDEX, self.times, TIME_ENTRY)):
-            size = self._storage.size(self.path(suffix))
+            size = self.storage.size(self.path(suffix))
             if size < index.written * entry:
                 index.written, self._has_files = 0, False
             if size > index.written * entry:
-                self._storage.truncate(self.path(suffix), index.written * entry)
+                self.storage.truncate(self.path(suffix), index.written * entry)
         self._files_in_doubt = False
 
     def write_indexes(self) -> None:
@@ -269,7 +251,7 @@ class Segment:
         return True
 
     def skip_to(self, position: int, largest: tuple[int, int]) -> None:
-        """Continue behind damaged bytes, which get no index entries."""
+        """Continue behind corrupt bytes, which get no index entries."""
         self.size, self.lacks_entries = position, True
         self._max_timestamp, self._max_offset = largest
 
@@ -281,8 +263,8 @@ class Segment:
         self.size, self.listed_size, self.rewritten = 0, 0, False
         for suffix, length in ((INDEX, keep[0] * OFFSET_ENTRY), (TIMEINDEX, keep[1] * TIME_ENTRY)):
             path = self.path(suffix)
-            if self._storage.size(path) > length:
-                self._storage.truncate(path, length)
+            if self.storage.size(path) > length:
+                self.storage.truncate(path, length)
 
     def load(self) -> None:
         """Read the indexes into memory if they are not there. Build them again if they do not match the segment."""
@@ -307,7 +289,7 @@ class Segment:
         self._used = True
         if self._loaded:
             return
-        if why := (yield from awaiting_disk(self._storage, self._load_files)):
+        if why := (yield from awaiting_disk(self.storage, self._load_files)):
             yield from self.rebuilding(why)
         else:
             yield 2 * FILE + (len(self.index) + len(self.times)) // 4
@@ -316,8 +298,8 @@ class Segment:
         """Return why the indexes must be built again, if they must."""
         if self._loaded:  # by another step, while this one has waited for the disk
             return ""
-        index = self._read(INDEX, self._storage.size(self.path(INDEX))) if self._indexed else None
-        times = self._read(TIMEINDEX, self._storage.size(self.path(TIMEINDEX))) if self._indexed else None
+        index = self._read(INDEX, self.storage.size(self.path(INDEX))) if self._indexed else None
+        times = self._read(TIMEINDEX, self.storage.size(self.path(TIMEINDEX))) if self._indexed else None
         if index is None or times is None:
             return "missing"
         if not self.index.load(index, self.size) or not self.times.load(times) or self._lacks_times():
@@ -330,48 +312,11 @@ class Segment:
         return ""
 
     def _lacks_times(self) -> bool:
-        return not len(self.times) and any(first.max_timestamp >= 0 for first in self._headers(0, HEADER_SIZE))
+        return not len(self.times) and any(first.max_timestamp >= 0 for first in self.headers(0, HEADER_SIZE))
 
-    def loading_times(self) -> Work:
-        """Load the indexes in slices, before `largest` or `times` decide something. The segment may only grow meanwhile.
-
-        Earlier versions have built the time index from unchecked headers. It is built again if a sample of the batches shows this,
-        or that it has lost its last entries. Retention would then delete the segment too early (KAFKA-19200).
-        """
-        yield from self.loading()
-        if not self._times_checked:
-            if (yield from awaiting_disk(self._storage, self._has_wrong_times)):
-                yield from self.rebuilding("has wrong timestamps")
-            self._times_checked = True
-            yield FILE
-
-    def _has_wrong_times(self) -> bool:
-        if self.largest[0] > self.modified_ms + DAY_MS:
-            for _, batch, chunk in islice(self.walk(self._max_offset), 1):
-                mend(chunk, batch)
-                if batch.max_timestamp < self._max_timestamp:
-                    return True
-        places = [
-            self.index.position_before(self.size * n // _SAMPLES, MAX_RELATIVE_OFFSET)[0] for n in range(_SAMPLES + 1)
-        ]
-        for position in dict.fromkeys(places):
-            for batch in self._headers(position, _SAMPLE_BYTES):
-                if doubtful(batch):
-                    older = self.base_offset + self.times.before(batch.base_timestamp)
-                    if batch.base_timestamp > self._max_timestamp or batch.last_offset <= older:
-                        return True
-                elif batch.max_timestamp > self._max_timestamp and self._is_intact(position + batch.position, batch):
-                    return True
-        return False
-
-    def _is_intact(self, position: int, batch: Batch) -> bool:
-        """A damaged header says nothing about the index."""
-        whole = position + batch.size <= self.size
-        return whole and check(self._storage.read(self.log_path, position, batch.size), 0, batch)
-
-    def _headers(self, position: int, length: int) -> Iterator[Batch]:
+    def headers(self, position: int, length: int) -> Iterator[Batch]:
         """Yield the headers that are in `length` bytes of the file, from a batch at `position` on."""
-        piece = self._storage.read(self.log_path, position, min(length, self.size - position)) if self.size else b""
+        piece = self.storage.read(self.log_path, position, min(length, self.size - position)) if self.size else b""
         at = 0
         while at + HEADER_SIZE <= len(piece):
             batch = Batch(at, *HEADER.unpack_from(piece, at))
@@ -386,15 +331,15 @@ class Segment:
 
     def rebuilding(self, why: str) -> Work:
         """`rebuild` in slices. The new indexes grow in a second object, because other steps use this one meanwhile."""
-        new = Segment(self._storage, self._report, self.folder, self.base_offset, interval=self.interval, now_ms=0)
+        new = Segment(self.storage, self.report, self.folder, self.base_offset, interval=self.interval, now_ms=0)
         damage, lowest = None, self.base_offset
 
         def rest(_: Found | None) -> Iterator[Found]:
-            return scan(self._storage, self.log_path, new.size, self.size, verify=False)
+            return scan(self.storage, self.log_path, new.size, self.size, verify=False)
 
         try:
             while new.size < self.size:
-                batches = DiskIterator(self._storage, rest)
+                batches = DiskIterator(self.storage, rest)
                 while found := (yield from batches.next()):
                     position, batch, chunk = found
                     if not lowest <= batch.base_offset <= batch.last_offset <= self.base_offset + MAX_RELATIVE_OFFSET:
@@ -406,14 +351,14 @@ class Segment:
             damage = f"{self.log_path} is damaged at position {new.size}: {error}"
             if self._loaded:  # the old entries still find the batches behind the damage
                 raise StorageError(damage) from None
-        self._report("warning" if why == "damaged" else "info", f"{self.log_path}: index {why}, built again")
+        self.report("warning" if why == "damaged" else "info", f"{self.log_path}: index {why}, built again")
         self._files_in_doubt, self._has_files = True, False
         for suffix in (INDEX, TIMEINDEX):
-            self._storage.remove(self.path(suffix))
+            self.storage.remove(self.path(suffix))
         self._files_in_doubt = False
         self.index, self.times, self._last_indexed = new.index, new.times, new._last_indexed
         self._max_timestamp, self._max_offset = new.largest
-        self._loaded = self._times_checked = True
+        self._loaded = self.times_checked = True
         self.lacks_entries = damage is not None
         if damage is not None:
             raise StorageError(damage)
@@ -425,22 +370,22 @@ class Segment:
 
     def _read(self, suffix: str, length: int) -> Buffer | None:
         path = self.path(suffix)
-        if self._storage.size(path) < length:
+        if self.storage.size(path) < length:
             return None
         if length:
-            return self._storage.read(path, 0, length)
+            return self.storage.read(path, 0, length)
         return b""
 
     # finding a batch
 
     def walking(self, offset: int) -> DiskIterator[Found]:
         """`walk` for work in slices."""
-        return DiskIterator(self._storage, partial(self.walk, offset))
+        return DiskIterator(self.storage, partial(self.walk, offset))
 
-    def walk(self, offset: int, after: Found | None = None, *, corrected: bool = False) -> Iterator[Found]:
+    def walk(self, offset: int, after: Found | None = None, *, through: _Filter = iter) -> Iterator[Found]:
         """Yield all batches from the one that contains `offset`, or the next one. `after` is where an earlier walk has ended.
 
-        With `corrected`, the headers pass through `_with_true_offsets`.
+        `through` may change the headers before their offsets are compared.
         """
         self.load()
         if after is None:
@@ -451,67 +396,30 @@ class Segment:
             self.rebuild("damaged")
             start, upper, known = self.index.around(offset - self.base_offset)
         piece = max(upper - start, 0) + (1 << 16)
-        batches = scan(self._storage, self.log_path, start, self.size, verify=False, piece=piece)
+        batches = scan(self.storage, self.log_path, start, self.size, verify=False, piece=piece)
         try:
-            for found in self._with_true_offsets(batches) if corrected else batches:
+            for found in through(batches):
                 if found[1].last_offset >= offset:
                     yield found
         except RecordsError as error:
             raise LostBoundary(f"{self.log_path} is damaged after position {start}: {error}") from None
 
-    def _with_true_offsets(self, batches: Iterator[Found]) -> Iterator[Found]:
-        """Correct a base offset that damage has raised, if the batch exactly fills the room between its neighbours.
-
-        No checksum covers this field. A replay would take such a batch for its end, and miss the later ones.
-        """
-        end = self.base_offset
-        for position, batch, chunk in batches:
-            if batch.base_offset > end and position + batch.size + HEADER_SIZE <= self.size:
-                at = batch.position + batch.size
-                following = chunk[at : at + 8]
-                if at + 8 > len(chunk):
-                    following = self._storage.read(self.log_path, position + batch.size, 8)
-                if int.from_bytes(following, "big") == end + batch.last_offset_delta + 1:
-                    batch.base_offset = end
-            end = batch.next_offset
-            yield position, batch, chunk
-
-    def verified(self, offset: int, *, skip_damaged: bool) -> Iterator[tuple[Batch, Buffer]]:
-        """`walk` for a caller that builds state from the batches, so their checksums must be right.
-
-        A batch with a wrong one is read again. If the disk returns the same bytes, it is damaged for good, and may be skipped.
-        Otherwise this raises `StorageError`.
-        """
-        for position, batch, chunk in self.walk(offset, corrected=True):
-            if check(chunk, batch.position, batch):
-                yield batch, chunk
-                continue
-            again = self._storage.read(self.log_path, position, batch.size)
-            header = Batch(0, *HEADER.unpack_from(again))
-            problem = f"{self.log_path} has a wrong checksum at position {position}"
-            if header.size == batch.size and check(again, 0, header):
-                yield header, again
-            elif skip_damaged and again == chunk[batch.position : batch.position + batch.size]:
-                self._report("error", f"{problem}: the batch is skipped")
-            else:
-                raise StorageError(problem)
-
     def entry_is_right(self, position: int, relative_offset: int) -> bool:
         """Return whether an index entry is right: a batch at `position` ends with `relative_offset`."""
-        header = self._storage.read(self.log_path, position, HEADER_SIZE)
+        header = self.storage.read(self.log_path, position, HEADER_SIZE)
         if len(header) < HEADER_SIZE:
             return False
         base_offset, magic, delta = _ENTRY.unpack_from(header)
         return bool(magic == MAGIC and base_offset + delta - self.base_offset == relative_offset)
 
     def largest_before(self, position: int) -> tuple[int, int]:
-        """Return `largest` of the batches before `position`. A truncation reads it first, because a later error would leave a wrong one."""
+        """Return `largest` of the batches before `position`. A truncation calls this before it changes the file, because it can fail."""
         self.load()
         start, tip = self.index.position_before(position - 1, MAX_RELATIVE_OFFSET)
         timestamp, relative = self.times.last_up_to(tip)
         offset = self.base_offset + relative
         try:
-            for _, batch, chunk in scan(self._storage, self.log_path, start, position, verify=False):
+            for _, batch, chunk in scan(self.storage, self.log_path, start, position, verify=False):
                 mend(chunk, batch)
                 if batch.max_timestamp > timestamp:
                     timestamp, offset = batch.max_timestamp, batch.last_offset
