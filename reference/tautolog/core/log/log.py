@@ -205,6 +205,7 @@ class Log:
             self.checkpoints.check_invariants()
             self.manifest_entry.check_invariants()
             self.swaps.check_invariants()
+            self.integrity.check_invariants()
             self.compaction.check_invariants()
             self.retention.check_invariants()
             self.full_truncation.check_invariants()

@@ -88,13 +88,13 @@ class StoppedLog:
         assert remembered, "whether a start remembers damage"
 
     def survey(self, damaged):
-        log, bases, ends = self.log, {one.base for one in damaged}, {one.end for one in damaged}
+        log, bases, ends = self.log, {entry.base for entry in damaged}, {entry.end for entry in damaged}
         offset, expected = 0, list(zip(sorted(bases - ends), sorted(ends - bases), strict=True))
         while offset < log.end_offset:
             offset = finish(surveying(log.integrity, offset, self.draws.noise.pick([1, 10_000]))).next_offset
-        for offset in sorted(bases | ends | {max(one - 1, 0) for one in bases}):
+        for offset in sorted(bases | ends | {max(base - 1, 0) for base in bases}):
             finish(surveying(log.integrity, min(offset, log.end_offset - 1), 1))
-            found = [(one.start.offset, one.end.offset) for one in log.integrity.unrepaired]
+            found = [(damage.start.offset, damage.end.offset) for damage in log.integrity.unrepaired]
             assert found == expected, "the damage"
         assert self.unreadable(log.end_offset) == damaged, "the list of unreadable batches"
 
@@ -108,7 +108,7 @@ class StoppedLog:
                 )
                 offset = log.reader.read_end
         found = offset, damaged in log.integrity.suspicions, data
-        expected = damaged, True, b"".join(one.data for one in self.history.between(0, damaged))
+        expected = damaged, True, b"".join(entry.data for entry in self.history.between(0, damaged))
         assert found == expected, "the result of reads up to damage"
 
     def unreadable(self, below):
@@ -159,7 +159,7 @@ def test_two_damaged_batches_are_two_ranges(draws):
 def test_lost_end_of_an_old_segment_is_damage(draws):
     """A complete segment loses its end, perhaps at the border of a batch."""
     stored = StoppedLog(draws)
-    path = draws.choose("file", [one.log_path for one in stored.log.segments[:-1]])
+    path = draws.choose("file", [segment.log_path for segment in stored.log.segments[:-1]])
     lost = [entry for entry, place in stored.places.items() if place[0] == path][-draws.between(1, 2) :]
     rest = draws.choose(f"bytes that stay of the batch at offset {lost[0].base}", [0, 0, 30])
     stored.disk.truncate(path, stored.places[lost[0]][1] + rest)
@@ -179,7 +179,7 @@ def test_truncation_beside_damage_is_exact(draws):
         stored.log.truncate(end)
         stored.sync()
         found = stored.log.end_offset, stored.log.size_bytes, len(stored.log.integrity.unrepaired)
-        size = sum(len(one.data) for one in stored.history.between(0, end))
+        size = sum(len(entry.data) for entry in stored.history.between(0, end))
         assert found == (end, size, count), "the end, the size and the damage after a truncation"
 
 
@@ -199,16 +199,16 @@ def test_batches_behind_damage_above_the_recovery_point_are_set_aside(draws):
     for _ in range(2):
         stored.open()
         assert stored.log.end_offset == entries[number].base, "the end of the log"
-        cuts = aside.entries(stored.disk)
-        found = [(one.first_offset, one.end_offset, one.acknowledged) for one in cuts]
+        set_aside = aside.entries(stored.disk)
+        found = [(entry.first_offset, entry.end_offset, entry.acknowledged) for entry in set_aside]
         assert found == [(entries[number].base, stored.history.end, True)], "the cut"
-        assert aside.new_folder(stored.disk, FOLDER, NOW.wall_ms) != cuts[0].folder, (
+        assert aside.new_folder(stored.disk, FOLDER, NOW.wall_ms) != set_aside[0].folder, (
             "a second cut at the same time would overwrite the first"
         )
-        inside = cuts[0]._replace(first_offset=stored.history.end - 1)
+        inside = set_aside[0]._replace(first_offset=stored.history.end - 1)
         assert len(list(aside.batches(stored.disk, inside))) == 1, "the number of batches aside from the last offset on"
-        kept = [batch.base_offset for batch, _ in aside.batches(stored.disk, cuts[0])]
-        assert kept == [one.base for one in entries[number + 1 :]], "the batches aside"
+        kept = [batch.base_offset for batch, _ in aside.batches(stored.disk, set_aside[0])]
+        assert kept == [entry.base for entry in entries[number + 1 :]], "the batches aside"
 
 
 @drawn(size(10, 1000))

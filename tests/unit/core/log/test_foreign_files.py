@@ -62,7 +62,7 @@ def started(tried, *, acknowledged=False):
     finish(log.opening(tried.now, restorable=True))
     entries = aside.entries(tried.disk)
     assert all(entry.acknowledged == acknowledged for entry in entries)
-    return log, sorted(path.rpartition("/")[2] for one in entries for path in aside.files(tried.disk, one.folder))
+    return log, sorted(path.rpartition("/")[2] for entry in entries for path in aside.files(tried.disk, entry.folder))
 
 
 def merged_twice(older_of=files):
@@ -175,7 +175,9 @@ def test_power_cut_in_a_round_of_the_cleaner_leaves_no_foreign_or_missing_file(s
         write(tried, range(12))
         clean(tried)
         done = tried.cut_short(calls, Seeded(seed + calls).below(1 << 30), partial(merge, tried))
-        assert {b"key-%d" % number for number in range(12)} <= {bytes(one.key) for _, _, one in everything(tried.log)}
+        assert {b"key-%d" % number for number in range(12)} <= {
+            bytes(record.key) for _, _, record in everything(tried.log)
+        }
         assert not [text for _, text in tried.reports if "no part of the log" in text or "are missing" in text]
         calls += 1
 
@@ -246,7 +248,7 @@ def test_segment_from_before_a_merge_is_damaged_although_it_is_not_smaller(size)
 
 def test_segment_from_before_its_compaction_brings_no_deleted_key_back():
     def keys():
-        return [bytes(one.key) for _, _, one in everything(tried.log)]
+        return [bytes(record.key) for _, _, record in everything(tried.log)]
 
     tried = TryLog(
         cleanup_policy=("compact",), segment_bytes=1000, min_cleanable_dirty_ratio=0.0, delete_retention_ms=1

@@ -15,6 +15,7 @@ CRASH = POWER_CUT._replace(no_power_cut=True)
 NOT_RESTORABLE = POWER_CUT._replace(restorable=False)
 NO_MANIFEST = POWER_CUT._replace(synced_end=0, committed_end=0)
 DELETED_TO_25 = POWER_CUT._replace(start_offset=25)
+TWO_GAPS = OffsetGap(22, 24, missing=True), OffsetGap(26, 28, missing=True)
 
 
 def situations(columns, **rows):
@@ -107,6 +108,9 @@ def test_losses(facts, end_offset, set_aside_to, lost_checkpointed, lost_committ
 
 @situations(
     "previous, epoch, following, fits",
+    same_as_both_neighbours=(3, 3, 3, True),
+    first_batch_of_a_new_leader=(3, 4, 4, True),
+    last_batch_keeps_the_epoch=(3, 3, None, True),
     between_its_neighbours=(3, 4, 5, True),
     above_the_next_batch=(3, 4, 3, False),
     below_the_previous_batch=(3, 2, 3, False),
@@ -129,6 +133,7 @@ def test_epoch_fits(previous, epoch, following, fits):
     intact_batch_is_only_a_value=(CRASH, 25, IntactRange(10, 12), (10, 26), True, 0),
     synced_batch_is_corrupt=(CRASH, 25, IntactRange(25, 40, (OffsetGap(25, 28, False),)), (25, 40), True, 0),
     synced_file_is_too_short=(CRASH, 25, IntactRange(25, 40, (OffsetGap(25, 35, True),)), (35, 40), True, 30),
+    two_files_are_missing=(CRASH, 21, IntactRange(21, 40, TWO_GAPS), (21, 40), True, 28),
     unsynced_file_is_missing=(CRASH, 25, IntactRange(25, 40, (OffsetGap(30, 35, True),)), (25, 40), True, 0),
 )
 def test_salvage(facts, offset, intact, offsets, acknowledged, lost_end):

@@ -1,9 +1,9 @@
-"""Reads only intact batches from a log, and remembers where it is damaged.
+"""Reads only intact batches from a log, and remembers which offset ranges are corrupt.
 
 The checksum of a batch covers neither its offset, its length nor its leader epoch. A wrong length gives a wrong checksum. The offset
 must lie between those of the neighbours, and the epoch must be that of the epoch cache or of a neighbour.
 
-A read that meets a bad batch raises `DamagedData` and leaves a *suspicion*. `survey` then finds the whole damaged range, which takes
+A read that meets a corrupt batch raises `DamagedData` and leaves a *suspicion*. `survey` then finds the whole corrupt range, which takes
 longer than a request may. Reads before and after such a range succeed.
 """
 
@@ -15,6 +15,7 @@ from contextlib import suppress
 from struct import Struct
 from typing import Final, NamedTuple
 
+from tautolog.core.errors import require
 from tautolog.core.log.epochs import NO_EPOCH
 from tautolog.core.log.segments.local import LocalLog
 from tautolog.core.log.segments.scan import PIECE, regular_batches, scan
@@ -26,11 +27,11 @@ from tautolog.protocol.records.batch import HEADER_SIZE, check
 from tautolog.protocol.records.errors import RecordsError
 
 FILE: Final = "damaged-offsets"
-"""The file with the first and the last offset of each damaged range, so that a restart does not forget the ranges. The
-file exists only while the log has damage."""
+"""The file with the first and the last offset of each corrupt range, so that a restart does not forget the ranges. The
+file exists only while the log has such a range."""
 
 _UNCOVERED: Final = Struct(">q4xi")
-"""The base offset and the leader epoch of a batch."""
+"""The base offset and the leader epoch of a batch, which its checksum does not cover."""
 _PLACES_KEPT: Final = 64
 _SMALL_BATCH: Final = 128 << 10
 """The largest batch for which a read takes the short path. For a larger batch, the checksum costs more than the code
@@ -53,7 +54,7 @@ def place_after(found: Found) -> BatchPlace:
 
 
 class Damage(NamedTuple):
-    """The bytes from `start` to `end` of a segment are not the batches that belong there. Intact ones, or its borders, are around them."""
+    """The bytes from `start` to `end` of a segment are not the batches that belong there. On each side is an intact batch, or the edge of the file."""
 
     segment: Segment
     start: BatchPlace
@@ -84,7 +85,7 @@ class Integrity:
         self.log, self.storage, self.watch = log, log.storage, log.watch
         self.segments, self.bases = log.segments, log.base_offsets
         self.damages: list[Damage] = []
-        """The damaged ranges, in the order of their offsets. A range below the start of the log only tells reads where
+        """The corrupt ranges, in the order of their offsets. A range below the start of the log only tells reads where
         to begin."""
         self.suspicions: dict[int, None] = {}
         """The offsets at which a read has failed, and that no survey has looked at since."""
@@ -94,11 +95,18 @@ class Integrity:
         self._places: dict[int, tuple[Segment, BatchPlace]] = {}  # where the last reads have ended
         self._stored = b""
 
+    def check_invariants(self) -> None:
+        """Check what `batches` relies on when it looks for the corrupt ranges before and after an offset."""
+        starts = [(damage.segment.base_offset, damage.start) for damage in self.damages]
+        require(starts == sorted(starts), "the corrupt ranges are in order", self.log.folder, starts)
+        for damage in self.damages:
+            require(damage.segment in self.segments, "a corrupt range is in a segment of the log", damage)
+
     # what is known
 
     @property
     def unrepaired(self) -> list[Damage]:
-        """The damaged ranges that clients may want to read."""
+        """The corrupt ranges that clients may want to read."""
         return [damage for damage in self.damages if damage.end.offset > self.log.start_offset]
 
     def suspect(self, offset: int) -> None:
@@ -108,7 +116,7 @@ class Integrity:
             self.watch.suspected(self.log.folder)
 
     def note(self, segment: Segment, start: int, end: int, found: list[Damage]) -> None:
-        """A survey has looked at the positions from `start` to `end` of a segment."""
+        """Replace the known ranges between the positions `start` and `end` of a segment by those that a survey has `found` there."""
         whole = end >= segment.size  # missing batches at the end have no bytes
 
         def replaced(known: Damage) -> bool:
@@ -121,7 +129,7 @@ class Integrity:
             self._places.clear()
 
     def forget(self) -> None:
-        """Segments were truncated, replaced or removed."""
+        """Drop the ranges and cached positions that a truncation, a swap or a deletion has made invalid."""
         self._places.clear()
         known, self.damages = self.damages, []
         for damage in known:
@@ -133,7 +141,7 @@ class Integrity:
                 self.suspect(damage.start.offset)
 
     def load(self) -> None:
-        """Suspect the offsets that the last process has found damaged. Raises `StorageError`."""
+        """Suspect the offsets that the last process has found corrupt. Raises `StorageError`."""
         path = f"{self.log.folder}/{FILE}"
         if size := self.storage.size(path):
             self._stored = bytes(self.storage.read(path, 0, size))
@@ -142,7 +150,7 @@ class Integrity:
                 self.suspect(int(word) if word.isdigit() and len(word) < 20 else self.log.start_offset)
 
     def store(self) -> None:
-        """Write the file for `load`. If the disk refuses, the background check finds the damage again."""
+        """Write the file for `load`. If the disk refuses, the background check finds the corruption again."""
         path = f"{self.log.folder}/{FILE}"
         content = b"".join(
             b"%d %d\n" % (damage.start.offset, max(damage.end.offset - 1, 0)) for damage in self.unrepaired
@@ -171,7 +179,7 @@ class Integrity:
     # reading
 
     def read(self, offset: int, max_bytes: int, end_offset: int, *, at_least_one: bool) -> tuple[Buffer, int]:
-        """`SegmentReader.read`, and the offset after the result. The result ends before a damaged batch, unless that is the first one."""
+        """`SegmentReader.read`, and the offset after the result. The result ends before a corrupt batch, unless that is the first one."""
         if regular := self._read_regular(offset, max_bytes, end_offset):
             return regular
         parts: list[Buffer] = []
@@ -199,12 +207,12 @@ class Integrity:
             if ended is None:
                 break
             self._remember(segment, place_after(ended))
-            rest = memoryview(buffer)[first:last]
-            return (rest if len(rest) == size else b"".join([*parts, rest])), ended[1].next_offset
+            last_part = memoryview(buffer)[first:last]
+            return (last_part if len(last_part) == size else b"".join([*parts, last_part])), ended[1].next_offset
         return b"", offset
 
     def _read_regular(self, offset: int, max_bytes: int, end_offset: int) -> tuple[Buffer, int] | None:
-        """Continue an earlier read of small batches, several times faster than `walk`. None leaves the decision to it."""
+        """Continue an earlier read of small batches, several times faster than `walk`. Return None if `walk` must check them."""
         cached = self._places.get(offset)
         if cached is None or self.damages or self.may_have_gaps(offset):
             return None
@@ -291,7 +299,7 @@ class Integrity:
     def walk(self, segment: Segment, place: BatchPlace, end: int | None = None, piece: int = PIECE) -> Iterator[Found]:
         """Yield the batches from `place` to the position `end`, or to the end of the segment, which may grow meanwhile.
 
-        Raises `DamagedData` at the first bad one, if a second read gives no better result, and `StorageError` if the disk fails.
+        Raises `DamagedData` at the first corrupt batch, if a second read gives no better result, and `StorageError` if the disk fails.
         """
         position, offset, epoch = place
         again = False
@@ -319,7 +327,7 @@ class Integrity:
             raise DamagedData(segment, BatchPlace(position, offset, epoch), "the batches are missing")
 
     def _check_offset(self, segment: Segment, found: Found, lowest: int, limit: int) -> None:
-        """A gap before a batch is no damage by itself, because a follower copies the gaps of a compacted leader."""
+        """A gap before a batch is not corruption by itself, because a follower copies the gaps of a compacted leader."""
         position, batch, _ = found
         following = self._following(segment, found)
         if not lowest <= batch.base_offset < batch.next_offset <= limit:
@@ -328,7 +336,7 @@ class Integrity:
             raise RecordsError(f"offset {batch.base_offset} does not fit to the batch at {position + batch.size}")
 
     def _check_epoch(self, segment: Segment, found: Found) -> None:
-        """The file of the cache has no checksum either. So a batch that agrees with a neighbour is right."""
+        """Compare the epoch with the epoch cache. Its file has no checksum either, so a batch that agrees with a neighbour is right."""
         batch = found[1]
         expected = self.log.epochs.epoch_at(batch.last_offset)
         if expected not in {NO_EPOCH, batch.leader_epoch} and batch.last_offset >= self.log.start_offset:
@@ -367,7 +375,7 @@ class Integrity:
     def _begins_at(self, segment: Segment, found: Found, offset: int) -> bool:
         """Whether a batch of an unchecked walk is intact and begins at `offset`.
 
-        Damage may have given this offset to an earlier batch, whose checksum is still right. A cut there would remove committed records.
+        Corruption may have given this offset to an earlier batch, whose checksum is still right. Truncating there would remove committed records.
         """
         _, batch, chunk = found
         try:

@@ -19,6 +19,7 @@ from tautolog.common.steps import RECORD
 from tautolog.core.log.checkpoints.checkpoint import FILE as CHECKPOINT_FILE
 from tautolog.core.log.checkpoints.checkpoint import Checkpoint
 from tautolog.core.log.config import LogConfig
+from tautolog.core.log.corruption import aside
 from tautolog.core.log.segments.segment import (
     LOG,
     Report,
@@ -76,6 +77,15 @@ class LogFolder:
         else:
             self.storage.rename(self.file(offset, suffix), file_name(into, offset, suffix))
         self.names.pop(f"{offset:020d}{suffix}", None)
+
+    def new_aside_folder(self, first_offset: int, end_offset: int, reason: aside.Reason) -> str | None:
+        """Return a folder for files that leave the log but stay for an operator, or None if this log sets nothing aside."""
+        if not self.watch.sets_aside:
+            return None
+        into = aside.new_folder(self.storage, self.path, self.wall_ms)
+        aside.describe(self.storage, into, first_offset, end_offset, reason)
+        self.watch.set_aside(into)
+        return into
 
     def write_checkpoint(self, checkpoint: Checkpoint, *, needs_sync: bool = True) -> None:
         """Replace the checkpoint atomically."""

@@ -6,8 +6,11 @@ in its checkpoint, or with a marker file. Recovery reads the announcement, and d
 
 from __future__ import annotations
 
+from typing import Final
+
 from tautolog.core.errors import require
 from tautolog.core.log.compaction.swap import finish_swaps
+from tautolog.core.log.corruption import aside
 from tautolog.core.log.recovery import verdicts
 from tautolog.core.log.recovery.facts import LogFacts
 from tautolog.core.log.recovery.folder import INVALID, LogFolder
@@ -19,7 +22,10 @@ from tautolog.core.log.segments.segment import (
     TIMEINDEX,
 )
 from tautolog.core.log.truncation import marker
-from tautolog.core.log.truncation.full import finish_emptying
+
+_DISCARDED: Final = aside.Reason(
+    "their compacted log had to be copied again, and was interrupted while it gave them up"
+)
 
 
 def complete_swaps(folder: LogFolder) -> None:
@@ -31,15 +37,37 @@ def complete_swaps(folder: LogFolder) -> None:
 def complete_truncation(folder: LogFolder) -> None:
     """Sync a truncation that may not be durable, and finish the truncation of a whole log."""
     if marker.FILE in folder.names:
-        for name in folder.names:
-            folder.storage.mark_dirty(f"{folder.path}/{name}")
+        _mark_dirty(folder)
         folder.sync_once()
         folder.needs_sync = True  # later steps may remove files that this truncation has left
-    checkpoint = folder.checkpoint
-    if checkpoint.discarded_to:
-        folder.report("info", f"{folder.path}: its truncation to offset {checkpoint.start_offset} is completed")
-        folder.checkpoint = finish_emptying(folder.storage, folder.path, checkpoint, folder.watch, folder.wall_ms)
-        folder.refresh()
+    if folder.checkpoint.discarded_to:
+        _complete_full_truncation(folder)
+
+
+def _complete_full_truncation(folder: LogFolder) -> None:
+    """Remove all segments, and then the announcement `discarded_to`, each after a sync (`truncation/full.py`)."""
+    storage, checkpoint = folder.storage, folder.checkpoint
+    folder.report("info", f"{folder.path}: its truncation to offset {checkpoint.start_offset} is completed")
+    storage.append(f"{folder.path}/{marker.FILE}", b"")  # this process may be killed before its last sync, too
+    folder.refresh()
+    bases = folder.offsets(LOG)
+    # A new folder, because a file that a power cut has brought back must not replace one that is already set aside.
+    into = folder.new_aside_folder(checkpoint.start_offset, checkpoint.discarded_to, _DISCARDED) if bases else None
+    folder.refresh()
+    _mark_dirty(folder)
+    storage.sync_all()
+    for base in bases:
+        folder.remove(base, LOG, into if into and storage.size(folder.file(base)) else None)
+    storage.sync_all()
+    folder.write_checkpoint(checkpoint._replace(discarded_to=0), needs_sync=False)
+    storage.sync_all()
+    folder.refresh()
+
+
+def _mark_dirty(folder: LogFolder) -> None:
+    """Let the next sync cover what the last process has written."""
+    for name in folder.names:
+        folder.storage.mark_dirty(f"{folder.path}/{name}")
 
 
 def remove_obsolete_files(folder: LogFolder, facts: LogFacts, bases: list[int]) -> list[int]:

@@ -16,29 +16,24 @@ from __future__ import annotations
 
 from enum import Enum, auto
 from functools import partial
-from typing import Final
 
 import attrs
 
 from tautolog.core.errors import require
-from tautolog.core.log.checkpoints.checkpoint import FILE, Checkpoint
+from tautolog.core.log.checkpoints.checkpoint import Checkpoint
 from tautolog.core.log.checkpoints.manifest_entry import ManifestEntry
 from tautolog.core.log.checkpoints.writer import Checkpoints
-from tautolog.core.log.corruption import aside
 from tautolog.core.log.corruption.integrity import Integrity
 from tautolog.core.log.epochs import EpochCache
 from tautolog.core.log.producers.snapshots import Snapshots
 from tautolog.core.log.producers.states import ProducerStates
 from tautolog.core.log.retention.deletion import Deletions, StillThere
 from tautolog.core.log.segments.local import LocalLog
-from tautolog.core.log.segments.segment import LOG, Segment, file_name, offsets_of
+from tautolog.core.log.segments.segment import Segment
 from tautolog.core.log.truncation import marker
 from tautolog.core.log.truncation.tail import TailTruncation
-from tautolog.core.log.watch import Watch
-from tautolog.core.runtime.ports import Storage, StorageError
+from tautolog.core.runtime.ports import StorageError
 from tautolog.core.runtime.timers import Action
-
-_REASON: Final = aside.Reason("their compacted log had to be copied again, and was interrupted while it gave them up")
 
 
 class DiscardState(Enum):
@@ -212,28 +207,3 @@ class FullTruncation:
         require(bool(mark) == is_marked, "the checkpoint has the mark until the files are removed, and no longer", mark)
         is_empty = not local.segments and local.start_offset == local.end_offset
         require(discard is None or is_empty, "a log stays empty during its discard", local.end_offset)
-
-
-def finish_emptying(storage: Storage, folder: str, marked: Checkpoint, watch: Watch, wall_ms: int) -> Checkpoint:
-    """Complete a discard in a recovery, and return the checkpoint without the mark. This waits for the disk. Raises `StorageError`."""
-    storage.append(f"{folder}/{marker.FILE}", b"")  # this process may be killed before its last sync, too
-    bases = offsets_of(storage.list(folder), LOG)
-    # A new folder, because a file that a power cut has brought back must not replace one that is set aside.
-    into = aside.new_folder(storage, folder, wall_ms) if bases and watch.sets_aside else None
-    if into is not None:
-        aside.describe(storage, into, marked.start_offset, marked.discarded_to, _REASON)
-        watch.set_aside(into)
-    for name in storage.list(folder):
-        storage.mark_dirty(f"{folder}/{name}")
-    storage.sync_all()
-    for base in bases:
-        path = file_name(folder, base, LOG)
-        if into is not None and storage.size(path):
-            storage.rename(path, file_name(into, base, LOG))
-        else:
-            storage.remove(path)
-    storage.sync_all()
-    checkpoint = marked._replace(discarded_to=0)
-    storage.replace(f"{folder}/{FILE}", checkpoint.encode())
-    storage.sync_all()
-    return checkpoint

@@ -68,10 +68,7 @@ def _set_aside(folder: LogFolder, bases: list[int], suffix: str, reason: aside.R
         return
     files = folder.file(bases[0], suffix) + (f" and {len(bases) - 1} more files" if bases[1:] else "")
     folder.report("warning", f"{files}: no part of the log, perhaps from an older copy of the directory")
-    into = aside.new_folder(folder.storage, folder.path, folder.wall_ms) if folder.watch.sets_aside else None
-    if into is not None:
-        aside.describe(folder.storage, into, bases[0], aside.UNKNOWN_END, reason)
-        folder.watch.set_aside(into)
+    into = folder.new_aside_folder(bases[0], aside.UNKNOWN_END, reason)
     for base in bases:
         folder.storage.mark_dirty(folder.file(base, suffix))
     folder.storage.sync_all()
