@@ -96,7 +96,7 @@ class Broker(FakeRuntime):
         isr = [2] if case.twist == "out of sync" else replicas
         partition.update(PartitionImage(replicas, isr, 2, 8, 0, doubts=case.doubts), self.now, frozenset())
         partition.append_fetched(batches(case.log), self.now)
-        log.high_watermark, partition.truncating = case.committed, case.twist == "cutting"
+        log.local.high_watermark, partition.truncating = case.committed, case.twist == "cutting"
         log.retention.delete_before(case.start)
         self.folder = folder = aside.new_folder(self.storage, log.folder, 1)  # the name of its topic is shortened
         if case.twist != "no description":
