@@ -614,7 +614,7 @@ def test_log_loses_only_what_it_may(policy, draws):
     steps = {
         log.append: 16, log.commit: 3, log.sync: 3, log.checkpoint: 2, log.catch_up: 3, log.continue_work: 2,
         log.settle: 1, log.read: 5, log.search: 2, log.walk: 1, log.lead_without_records: 1, log.truncate: truncations,
-        log.full_truncation.restart_at: draws.pick([0, 0, 1]), log.delete: draws.pick([0, 1, 3]), log.retain: 2 * config.deletes,
+        log.restart_at: draws.pick([0, 0, 1]), log.delete: draws.pick([0, 1, 3]), log.retain: 2 * config.deletes,
         log.clean: 7 * config.compacts, log.power_cut: 1, log.kill: 1, log.reopen: 1, log.stop_cleanly: 1,
     }  # fmt: skip
     for step in draws.steps(50, steps):
