@@ -19,7 +19,7 @@ from tautolog.core.log.producers.snapshots import Snapshots
 from tautolog.core.log.producers.states import ProducerStates
 from tautolog.core.log.reads import LogReader
 from tautolog.core.log.recovery.loader import load_log
-from tautolog.core.log.retention.deletion import Deletions
+from tautolog.core.log.retention.deletion import SegmentDeletions
 from tautolog.core.log.retention.start_offset import Retention
 from tautolog.core.log.segments.local import LocalLog
 from tautolog.core.log.segments.segment import Report
@@ -67,7 +67,7 @@ class Log:
         self.manifest_entry = entry = ManifestEntry(folder, local, checkpoints)
         self.swaps = swaps = Swaps(local, integrity, checkpoints)
         self.compaction = compaction = Compactor(local, integrity, checkpoints, swaps)
-        deletions, marker = Deletions(local, work.start), TruncationMarker(local)
+        deletions, marker = SegmentDeletions(local, work.start), TruncationMarker(local)
         self.retention = Retention(local, integrity, checkpoints, compaction, deletions)
         self.tail_truncation = tail = TailTruncation(local, integrity, recent, checkpoints, entry, compaction, marker)
         self.full_truncation = FullTruncation(local, integrity, checkpoints, entry, deletions, marker, tail)

@@ -26,7 +26,7 @@ class StillThere(StorageError):  # noqa: N818  # it is a state of the disk
 
 
 @attrs.define(eq=False)
-class Deletions:
+class SegmentDeletions:
     """The deleted segments of one log whose files may still exist."""
 
     _local: LocalLog

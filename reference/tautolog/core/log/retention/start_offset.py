@@ -15,7 +15,7 @@ from tautolog.core.log.checkpoints.writer import Checkpoints
 from tautolog.core.log.compaction.compactor import Compactor
 from tautolog.core.log.config import LogConfig
 from tautolog.core.log.corruption.integrity import Integrity
-from tautolog.core.log.retention.deletion import Deletions
+from tautolog.core.log.retention.deletion import SegmentDeletions
 from tautolog.core.log.retention.expiry import FUTURE_MS, count_expired, loading_candidates, newest_ms
 from tautolog.core.log.segments.local import LocalLog
 from tautolog.core.log.segments.segment import MAX_OFFSET, Segment
@@ -32,7 +32,7 @@ class Retention:
     _integrity: Integrity
     _checkpoints: Checkpoints
     _compaction: Compactor
-    _deletions: Deletions
+    _deletions: SegmentDeletions
     _warned_about: int = -1
     """The base offset of the last segment that was reported for a timestamp in the future."""
 

@@ -27,7 +27,7 @@ from tautolog.core.log.corruption.integrity import Integrity
 from tautolog.core.log.epochs import EpochCache
 from tautolog.core.log.producers.snapshots import Snapshots
 from tautolog.core.log.producers.states import ProducerStates
-from tautolog.core.log.retention.deletion import Deletions, StillThere
+from tautolog.core.log.retention.deletion import SegmentDeletions, StillThere
 from tautolog.core.log.segments.local import LocalLog
 from tautolog.core.log.segments.segment import Segment
 from tautolog.core.log.truncation import marker
@@ -63,7 +63,7 @@ class FullTruncation:
     _integrity: Integrity
     _checkpoints: Checkpoints
     _manifest_entry: ManifestEntry
-    _deletions: Deletions
+    _deletions: SegmentDeletions
     _marker: marker.TruncationMarker
     _tail: TailTruncation
     _discard: Discard | None = None
