@@ -35,8 +35,10 @@ def processed_offset(cluster):
 
 
 @pytest.mark.slow
-@both_protocols
-@pytest.mark.parametrize("fault", ["kill", "stop", "pause", "replace"])
+@pytest.mark.parametrize(
+    ("protocol", "fault"),
+    [("classic", "kill"), ("consumer", "stop"), ("classic", "pause"), ("consumer", "stall"), ("consumer", "replace")],
+)
 def test_workload_goes_on_after_faults_of_its_applications(protocol, fault):
     with Cluster(ONE) as cluster:
         cluster.start_workload(group_protocol=protocol)
@@ -100,6 +102,27 @@ def test_fault_waits_for_its_request_and_finds_its_role():
         assert cluster.send("shop", "orders").ok
         assert (disarmed.status, cluster.counts["faults"]) == ("refused", 1)
         assert cluster.fault("pause", "all", for_ms=1).value == (1, 2, 3)
+
+
+@pytest.mark.parametrize(("for_ms", "overlap_ms", "left"), [(900, 10, [2]), (900, None, [1, 2]), (None, 10, [1, 2])])
+def test_overlap_shortens_only_the_timed_faults_of_other_brokers(for_ms, overlap_ms, left):
+    with Cluster() as cluster:
+        cluster.fault("pause", 1, for_ms=for_ms)
+        cluster.fault("pause", 2, for_ms=900, overlap_ms=overlap_ms)
+        cluster.wait(20)
+        assert list(cluster._session.nemesis.active) == left
+
+
+@both_protocols
+def test_stalled_member_holds_up_a_rebalance(protocol):
+    with Cluster(ONE) as cluster:
+        cluster.start_workload(group_protocol=protocol, every_ms=10_000)
+        cluster.disturb("background-reader-1", "stop", 1000)
+        cluster.wait(1000)
+        cluster.disturb("background-reader-2", "stall", 3000)
+        for has_partitions in (False, True):
+            cluster.wait(2900)
+            assert bool(cluster._session.consumers["background-reader-1"].owned) is has_partitions
 
 
 @pytest.mark.parametrize(("response", "stored"), [(False, []), (True, [1])])

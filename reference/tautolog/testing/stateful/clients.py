@@ -65,6 +65,8 @@ class RecordedClient:
     def __init__(self, around: Surroundings, name: str, kind: Callable[..., ClusterClient], **options: Any) -> None:
         self.name = name
         self.is_alive = True
+        self.is_stalled = False
+        """Whether its application hangs. The client still retries and sends heartbeats."""
         self._around = around
         self._model, self._history, self.prefix = around.model, around.history, around.transport.prefix
         common = {"bootstrap": around.transport.bootstrap, "client_id": name, "request_timeout_ms": REQUEST_MS}

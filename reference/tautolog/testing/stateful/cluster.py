@@ -456,9 +456,10 @@ class Cluster:
 
     @_step
     def disturb(self, application: str, fault: str, for_ms: int = 0) -> CallResult:
-        """Inject a fault into an application of the workload: `kill`, `stop`, `pause` or `replace`.
+        """Inject a fault into an application of the workload: `kill`, `stop`, `pause`, `stall` or `replace`.
 
-        With `stop`, it aborts and leaves its group. With `replace`, it is paused while a successor starts, and then tries to go on.
+        With `stop`, it aborts and leaves its group. With `stall`, it stops polling but still sends heartbeats, which holds up a rebalance.
+        With `replace`, it is paused while a successor starts, and then tries to go on.
         """
         require_among("application", application, self._work.applications if self._work else ())
         require_among("fault of an application", fault, workload.CLIENT_FAULTS)
@@ -482,6 +483,7 @@ class Cluster:
         broker: int | str,
         *,
         for_ms: int | None = None,
+        overlap_ms: int | None = None,
         after: str | None = None,
         delay_us: int = 0,
         timeout_ms: int = 0,
@@ -492,6 +494,7 @@ class Cluster:
         the fault waits for the next such request, for example `EndTxn`, and the call waits up to `timeout_ms` for that. The simulator
         also takes its other events, and `delay_us`. With a role or a moment, the value has the node ids.
 
+        If half of the brokers or more have a fault then, `overlap_ms` limits what is left of the `for_ms` of the other brokers.
         Real brokers can start only beside a majority. So the faults of other brokers end, too, if that is necessary.
         """
         session, fault = self._session, self._fault_name(fault)
@@ -500,13 +503,16 @@ class Cluster:
         if after is not None:
             if not (self._simulated and str(after) in aiming.SIMULATED_MOMENTS):
                 require_among("moment", after, aiming.OF_CLIENTS)
-            return self._await(session.nemesis.aim(fault, aiming.Aim(broker, after, delay_us), for_ms), timeout_ms)
+            moment = session.nemesis.aim(fault, aiming.Aim(broker, after, delay_us), for_ms, overlap_ms)
+            return self._await(moment, timeout_ms)
         require(
             broker != "receiver" and not delay_us and not timeout_ms, "receiver, delay_us and timeout_ms need after"
         )
         if isinstance(broker, str):
-            return session.outcome(session.nemesis.aim(fault, aiming.Aim(broker, None, 0), for_ms), REQUEST_MS)
-        session.nemesis.inject(fault, broker, for_ms)
+            return session.outcome(
+                session.nemesis.aim(fault, aiming.Aim(broker, None, 0), for_ms, overlap_ms), REQUEST_MS
+            )
+        session.nemesis.inject(fault, [broker], for_ms, overlap_ms)
         return CallResult("ok")
 
     @_step
@@ -578,8 +584,8 @@ class Cluster:
         """End the run, and raise `AssertionError` if the model or the checkers find a broken guarantee.
 
         First the faults end and open transactions are aborted. Then each group must process all records, a new consumer reads
-        everything, and each kind of work must succeed once more. A failure leaves its steps, its history and its picture in
-        `tautolog-simulation/`. So does an exception that the test is raising, as in the `teardown` of a state machine.
+        everything, each kind of work must succeed once more, and the followers are read, too. A failure leaves its steps, its history and
+        its picture in `tautolog-simulation/`. So does an exception that the test is raising, as in the `teardown` of a state machine.
         """
         __tracebackhide__ = True
         if self._ended:
@@ -607,7 +613,7 @@ class Cluster:
             under_hypothesis.warn_of_known_flaw(findings.known_flaw)
 
     def _report(self, findings: failures.Findings) -> str:
-        if (simulated := self._simulated) is None:
+        if (simulated := self._simulated) is None or under_hypothesis.will_run_again():
             return failures.report(findings, None)
         return failures.report(findings, lambda watch: Replay(simulated[0], findings.plan, watch).run())
 

@@ -3,21 +3,30 @@
 from __future__ import annotations
 
 from collections import Counter
-from collections.abc import Callable, Collection, Sequence
+from collections.abc import Callable, Collection, Mapping, Sequence
 from typing import Any, Final, NamedTuple
 
 from tautolog.core.runtime.ports import Instant
 from tautolog.protocol.errors import ErrorCode
+from tautolog.protocol.messages._base import ZERO_UUID
+from tautolog.protocol.messages.api_keys import OFFSET_COMMIT
 from tautolog.protocol.messages.fetch import PartitionData
+from tautolog.protocol.messages.offset_commit import (
+    OffsetCommitRequest,
+    OffsetCommitRequestPartition,
+    OffsetCommitRequestTopic,
+    OffsetCommitResponse,
+)
 from tautolog.protocol.records.batch import batches
 from tautolog.protocol.topic_partition import TopicPartition
 from tautolog.sim.clients import consumer as events
 from tautolog.sim.clients.consumer import Consumer
 from tautolog.sim.clients.fetching import Consumed
+from tautolog.sim.clients.link import Outcome
 from tautolog.testing.stateful.clients import POLL_MS, RETRY_MS, SESSION_MS, RecordedClient, Surroundings
 from tautolog.testing.stateful.contents import Content
 from tautolog.testing.stateful.history import Operation, key_of
-from tautolog.testing.stateful.model.groups import Commit, Owner
+from tautolog.testing.stateful.model.groups import Claim, Commit, Owner
 from tautolog.testing.stateful.model.violations import Violation
 from tautolog.testing.stateful.results import STATUS_OF, CallResult, NumberedRecord, Status, error_name
 
@@ -84,6 +93,15 @@ class RecordedConsumer(RecordedClient):
         self._node.fetcher.markers = {real: set() for real in real_places}
         self._act(lambda now: self._node.assign(now, real_places))
 
+    def fetch_from(self, followers: Mapping[TopicPartition, int]) -> None:
+        """Fetch assigned partitions from these brokers (KIP-392). The leader takes over when a follower refuses, or has no more records."""
+
+        def redirect(_: Instant) -> None:
+            for place, follower in followers.items():
+                self._node.positions[self._real(place)].replica = follower
+
+        self._act(redirect)
+
     @property
     def markers(self) -> dict[TopicPartition, list[int]]:
         """The offsets of the transaction markers that it has passed in the partitions of `assign`."""
@@ -93,7 +111,7 @@ class RecordedConsumer(RecordedClient):
         """Join the group. The member takes part in rebalances between its calls, too, as a running application does."""
 
         def stay() -> None:
-            if not self.in_transaction:
+            if not self.in_transaction and not self.is_stalled:
                 self._node.poll(self._node.now, 0)
             if not self.has_left:
                 self._node.after(POLL_MS, stay)
@@ -185,6 +203,25 @@ class RecordedConsumer(RecordedClient):
         self._act(commit)
         return result
 
+    def commit_as(self, outdated: Claim) -> None:
+        """Send one commit with the ids of a former owner, as if it had been delayed in the network. It must have no effect."""
+        (topic, index), membership = self._real(outdated.owner.place), self._node.membership
+        topics = [OffsetCommitRequestTopic(topic, ZERO_UUID, [OffsetCommitRequestPartition(index, 0)])]
+        body = OffsetCommitRequest(membership.group_id, outdated.generation, outdated.member_id, topics=topics)
+
+        def responded(outcome: Outcome) -> None:
+            if isinstance(outcome, OffsetCommitResponse) and not outcome.topics[0].partitions[0].error_code:
+                self._model.groups.accepted(outdated)
+
+        def send(now: Instant) -> None:
+            self._node.now = now
+            if membership.coordinator is not None:
+                # On the member's own connection, the request would wait behind a JoinGroup until the rebalance is over.
+                address = membership.coordinator._replace(lane="zombie")
+                self._node.call(address, OFFSET_COMMIT, lambda _: body, responded, highest=9)
+
+        self._act(send)
+
     def transaction_ended(self, status: Status) -> None:
         """After an abort, read the records of the transaction again. If the outcome is unknown, only the group knows where to go on."""
 
@@ -247,6 +284,12 @@ class RecordedConsumer(RecordedClient):
                     self._committed(event)
                 case events.Trouble():
                     self._troubled(self._place(event.partition), event)
+        if self.protocol == "consumer":
+            membership = self._node.membership
+            self._model.groups.has_epoch(self._began, membership.member_id, membership.assigned_generation)
+        self._note_positions()
+
+    def _note_positions(self) -> None:
         for real, position in self._node.positions.items():
             place = self._place(real)
             if position.resetting:
@@ -270,14 +313,14 @@ class RecordedConsumer(RecordedClient):
             self._next.pop(place, None)
             self._uncommitted.pop(place, None)
             if isinstance(event, events.Revoked):
-                del self.owned[place]
+                self.owned.pop(place).has_revoked = True
             else:
                 self.owned[place] = Owner(self.name, str(self.group), place, -1, self._began, self._model.moment())
         if isinstance(event, events.Assigned):
             self.started.status = "ok"
             fields |= self._generation(event.generation)
             for owner in self.owned.values():
-                self._model.groups.assigned(owner, event.generation)
+                self._model.groups.assigned(owner, self._node.membership.member_id, event.generation)
         self._history.whole(self.process, "assigned", [(self._place(real), None) for real in event.held], **fields)
 
     def _generation(self, generation: int) -> dict[str, int]:

@@ -126,6 +126,8 @@ def _finish(session: Session, work: BackgroundWork | None) -> CallResult:
     session.history.close()
     if not session.has_failed():
         _OnceMore(session, ends).run()
+    if not session.has_failed():
+        session.require(session.read_followers(ends))
     session.history.note("cluster", "quiet", {"converged": not session.unfinished, "waiting": session.unfinished})
     return last_read
 

@@ -17,6 +17,7 @@ from hypothesis.stateful import RuleBasedStateMachine, initialize, precondition,
 
 from tautolog.testing.fixtures.brokers import Kafka
 from tautolog.testing.stateful import strategies
+from tautolog.testing.stateful.clients import REQUEST_MS, SESSION_MS
 from tautolog.testing.stateful.cluster import Cluster
 from tautolog.testing.stateful.real.transport import faults_of
 from tautolog.testing.stateful.results import CallResult
@@ -37,13 +38,20 @@ TIMEOUTS_MS: Final = st.sampled_from([2000, 0, 1, 5])
 """The timeouts of requests. With a short timeout, the next rule runs while the request is in flight."""
 DURATIONS_MS: Final = st.sampled_from([100, 100, 400, 1000, 1000, 4000, 4000, 7000])
 """The last ones outlast the sessions of brokers and consumers. Most are short, because long faults pile up until nothing works."""
+OVERLAPS_MS: Final = st.sampled_from([100, 0, 100, 400, 1000, None])
+"""Without a majority, brokers and clients only retry. It is riskier when a lagging broker returns just as another one fails."""
 DELAYS_US: Final = (0, 300, 1500, 5000)
 """After a request: before its write is replicated, before it is synced, and around its response."""
 MOMENT_MS: Final = 1000
 """How long a rule waits for the moment of its fault."""
 FAILOVERS: Final = ("kill", "stop", "power-off", "isolate", "pause")
 REAL_EVERY_MS: Final = 200
-"""Real brokers cost time and not CPU, so the applications work more often there. They have no churn, which mostly waits."""
+"""Real brokers cost time and not CPU, so no example draws a low rate there. They get no churn either, which mostly waits."""
+LATE_PERCENTS: Final = (0, 0, 3, 10)
+REAL_LATE_PERCENTS: Final = (0, 5, 10, 20)
+"""A late request blocks its application for seconds. But a Kafka that has only an address offers few other faults."""
+REBALANCE_MS: Final = 1300
+"""How long a group of the workload needs to notice a change: a heartbeat interval, and a few polls."""
 SETUP_MS: Final = 30_000
 FIRST_TRANSACTIONAL: Final = "transactional-1"
 """The setup must not read the state of the machine, because the rule that starts the cluster may have changed it already."""
@@ -73,6 +81,11 @@ def _allowed(machine: KafkaMachine, faults: Sequence[str]) -> list[str]:
     return [fault for fault in kept if fault in _faults(machine.target)]
 
 
+def _keeps(machine: KafkaMachine, name: str) -> bool:
+    """Whether a subclass has neither removed nor replaced a rule."""
+    return getattr(type(machine), name) is getattr(KafkaMachine, name)
+
+
 def _method(machine: KafkaMachine, name: str) -> Callable[..., None]:
     """A rule as a part of another one, which must still work if a subclass has set it to None."""
     return getattr(machine, name) or partial(getattr(KafkaMachine, name), machine)
@@ -92,6 +105,10 @@ def _needs(feature: str) -> Callable[[_Rule], _Rule]:
 
 def _applications(machine: KafkaMachine) -> list[str]:
     return [name for name, kind in APPLICATIONS.items() if kind.needs not in _lacks(machine)]
+
+
+def _peers(machine: KafkaMachine) -> list[tuple[str, str]]:
+    return [peers for peers in strategies.PEERS if peers[0] in _applications(machine)]
 
 
 def _held_requests(machine: KafkaMachine) -> list[tuple[str, str]]:
@@ -118,17 +135,19 @@ def _workloads(machine: KafkaMachine) -> st.SearchStrategy[Workload | None]:
         chosen = attrs.evolve(chosen, every_ms=chosen.every_ms or REAL_EVERY_MS)
         if chosen.retention_ms is None:  # the clocks may differ, so a short retention would excuse any loss
             chosen = attrs.evolve(chosen, retention_ms=-1)
-    if type(machine).disturb_application is not KafkaMachine.disturb_application or not _is_simulated(machine):
+    if not _keeps(machine, "disturb_application") or not _is_simulated(machine):
         chosen = attrs.evolve(chosen, churn_percent=chosen.churn_percent or 0)
-    if type(machine).deliver_late is not KafkaMachine.deliver_late:
+    if not _keeps(machine, "deliver_late"):
         chosen = attrs.evolve(chosen, late_percent=chosen.late_percent or 0)
     owners = [machine, *(kind for kind in type(machine).__mro__ if kind is not KafkaMachine)]
     if any("group_protocol" in vars(owner) for owner in owners) or "consumer protocol" in _lacks(machine):
         chosen = attrs.evolve(chosen, group_protocol=chosen.group_protocol or machine.group_protocol)
-    if type(machine).set_min_insync_replicas is not KafkaMachine.set_min_insync_replicas:
+    if not _keeps(machine, "set_min_insync_replicas"):
         least = chosen.min_insync_replicas or min(2, chosen.replicas or brokers)
         chosen = attrs.evolve(chosen, min_insync_replicas=least)
-    return strategies.workloads(chosen, brokers, version)
+    return strategies.workloads(
+        chosen, brokers, version, LATE_PERCENTS if _is_simulated(machine) else REAL_LATE_PERCENTS
+    )
 
 
 BROKERS: Final = _one_of(_brokers)
@@ -142,19 +161,33 @@ def _fault_rule(fault: str) -> Callable[..., None]:
     """
 
     def inject(
-        self: KafkaMachine, broker: int | tuple[str, str], for_ms: int, to: tuple[str, int], delay_us: int = 0
+        self: KafkaMachine,
+        broker: int | tuple[str, str],
+        for_ms: int,
+        to: tuple[str, int],
+        delay_us: int = 0,
+        overlap_ms: int | None = None,
     ) -> None:
+        # A subclass without the stock rule `heal` may rely on the duration of its own faults.
+        begin = partial(
+            self.cluster.fault, fault, for_ms=for_ms, overlap_ms=overlap_ms if _keeps(self, "heal") else None
+        )
         self.cluster.send("idempotent", *to, key="a", timeout_ms=1)
         if isinstance(broker, int):
-            self.cluster.fault(fault, broker, for_ms=for_ms)
+            begin(broker)
         else:
-            self.cluster.fault(fault, broker[0], for_ms=for_ms, after=broker[1], delay_us=delay_us, timeout_ms=200)
-        self.cluster.send("idempotent", *to, key="b")
+            begin(broker[0], after=broker[1], delay_us=delay_us, timeout_ms=200)
+        self.cluster.send(
+            "idempotent", *to, key="b", timeout_ms=0 if self._deleted and to[0] == "events" else REQUEST_MS
+        )
+        self._end_if_failed()
 
     inject.__name__ = fault.replace("-", "_")
     inject.__dict__["fault"] = fault
-    as_rule = rule(broker=BROKERS | _one_of(_aims), for_ms=DURATIONS_MS, to=PARTITIONS, delay_us=DELAYS)(inject)
-    return precondition(lambda self: fault in _faults(self.target))(as_rule)
+    as_rule = rule(
+        broker=BROKERS | _one_of(_aims), for_ms=DURATIONS_MS, to=PARTITIONS, delay_us=DELAYS, overlap_ms=OVERLAPS_MS
+    )
+    return precondition(lambda self: fault in _faults(self.target))(as_rule(inject))
 
 
 class KafkaMachine(RuleBasedStateMachine):
@@ -232,6 +265,7 @@ class KafkaMachine(RuleBasedStateMachine):
         options = attrs.asdict(drawn, filter=attrs.filters.exclude("min_insync_replicas", "compacted", "retention_ms"))
         started = self.cluster.start_workload(config, seed=self._seed, **options)
         self.__require_created("the topics of the workload", started)
+        self.cluster.wait(REBALANCE_MS)  # otherwise the first faults would find no transaction and no offset
 
     def _set_up(self, cluster: Cluster) -> None:
         for topic, partitions in (("orders", 2), ("events", 1)):
@@ -299,10 +333,9 @@ class KafkaMachine(RuleBasedStateMachine):
         if self._cluster is not None:
             self._cluster.assert_holds()
 
-    def _inspect_or_end(self, after_ms: int) -> None:
+    def _end_if_failed(self) -> None:
         """After a violation, later rules would only make the example longer."""
         __tracebackhide__ = True
-        self.cluster.inspect(after_ms)
         if self.cluster._session.has_failed():  # noqa: SLF001  # not for users
             self.cluster.assert_holds()
 
@@ -445,7 +478,9 @@ class KafkaMachine(RuleBasedStateMachine):
     @rule()
     def heal(self) -> None:
         """End all faults, and wait until the cluster is whole."""
-        self.cluster.heal()
+        # Hypothesis pads its first examples with this rule, which is the simplest one.
+        if [step.call for step in self.cluster._steps[-1:]] != ["heal"]:  # noqa: SLF001  # not for users
+            self.cluster.heal()
 
     @precondition(lambda self: _is_busy(self) and self.heal is not None and bool(_allowed(self, FAILOVERS)))
     @rule(
@@ -456,14 +491,16 @@ class KafkaMachine(RuleBasedStateMachine):
     )
     def fail_over_and_inspect(self, fault: str, aim: tuple[str, str], delay_us: int, for_ms: int) -> None:
         """Inject a fault by role, and read everything before the background clients go on."""
-        if type(self).send_poll_and_commit is KafkaMachine.send_poll_and_commit and "groups" not in _lacks(self):
+        if _keeps(self, "send_poll_and_commit") and "groups" not in _lacks(self):
             # What was acknowledged last is lost first, and the background clients commit only in a later round.
             self.cluster.send("idempotent", "orders", key="a", timeout_ms=100)
             for consumer in ("member-1", "member-2"):
                 if self.cluster.poll(consumer, timeout_ms=10).value:
                     self.cluster.commit(consumer, timeout_ms=100)
-        self.cluster.fault(fault, aim[0], after=aim[1], delay_us=delay_us, timeout_ms=MOMENT_MS)
-        self._inspect_or_end(for_ms)
+        if not self.cluster.fault(fault, aim[0], after=aim[1], delay_us=delay_us, timeout_ms=MOMENT_MS).ok:
+            self.cluster.fault(fault, aim[0])  # an earlier fault blocks that request
+        self.cluster.inspect(for_ms)
+        self._end_if_failed()
 
     @precondition(lambda self: _is_busy(self) and bool(_allowed(self, FAILOVERS)))
     @rule(
@@ -490,9 +527,10 @@ class KafkaMachine(RuleBasedStateMachine):
     def deliver_late(self, held: tuple[str, str], for_ms: int, *, response: bool, inspect: bool) -> None:
         """Hold a request of the workload or its response, mostly until the sender has repeated it and gone on."""
         self.cluster.hold(*held, response=response, for_ms=for_ms, timeout_ms=MOMENT_MS)
-        if inspect and type(self).heal is KafkaMachine.heal:
+        if inspect and _keeps(self, "heal"):
             self.cluster.wait(for_ms)
-            self._inspect_or_end(0)
+            self.cluster.inspect()
+            self._end_if_failed()
 
     @precondition(_is_busy)
     @rule(
@@ -501,8 +539,26 @@ class KafkaMachine(RuleBasedStateMachine):
         for_ms=st.sampled_from(FAULT_DURATIONS_MS),
     )
     def disturb_application(self, application: str, fault: str, for_ms: int) -> None:
-        """Kill, stop, pause or replace an application of the workload."""
+        """Kill, stop, pause, stall or replace an application of the workload."""
         self.cluster.disturb(application, fault, for_ms)
+
+    @precondition(lambda self: _is_busy(self) and _keeps(self, "disturb_application") and bool(_peers(self)))
+    @rule(
+        peers=_one_of(_peers),
+        fault=_one_of(lambda machine: _allowed(machine, FAILOVERS) or [None]),
+        after_ms=st.sampled_from([REBALANCE_MS, REBALANCE_MS, 100]),
+        for_ms=st.sampled_from([100, 1000, 4000]),
+    )
+    def fail_over_in_rebalance(self, peers: tuple[str, str], fault: str | None, after_ms: int, for_ms: int) -> None:
+        """Restart a member while its peer stalls, which keeps their rebalance open, and inject a fault into the coordinator."""
+        self.cluster.disturb(peers[0], "stop", REBALANCE_MS)
+        self.cluster.wait(REBALANCE_MS)
+        self.cluster.disturb(peers[1], "stall", SESSION_MS - 500)  # it must remain a member
+        self.cluster.wait(after_ms)
+        if fault is not None:
+            is_classic = self._drawn_workload is not None and self._drawn_workload.group_protocol == "classic"
+            heartbeat = "Heartbeat" if is_classic else "ConsumerGroupHeartbeat"
+            self.cluster.fault(fault, "coordinator", for_ms=for_ms, after=heartbeat, timeout_ms=MOMENT_MS)
 
     stop = _fault_rule("stop")
     kill = _fault_rule("kill")

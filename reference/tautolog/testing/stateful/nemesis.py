@@ -57,8 +57,17 @@ class Nemesis:
             self.due.pop(0)()
         self._repair([broker for broker, end_ms in self._ends_ms.items() if end_ms <= self._now_ms()])
 
-    def inject(self, fault: str, broker: int, for_ms: int | None) -> None:
-        """Begin a fault. All faults of a broker end together, with the last one."""
+    def inject(self, fault: str, brokers: Sequence[int], for_ms: int | None, overlap_ms: int | None) -> None:
+        """Begin a fault. If no majority is left without one, the timed faults of the other brokers end within `overlap_ms`."""
+        for broker in brokers:
+            self._begin(fault, broker, for_ms)
+        if brokers and overlap_ms is not None and 2 * len(self.active) >= len(self._admin.brokers):
+            for other, end_ms in self._ends_ms.items():
+                if other not in brokers and end_ms < inf:
+                    self._ends_ms[other] = min(end_ms, self._now_ms() + overlap_ms)
+
+    def _begin(self, fault: str, broker: int, for_ms: int | None) -> None:
+        """All faults of a broker end together, with the last one."""
         self._unsettle(fault)
         faults = self.active.setdefault(broker, [])
         if fault not in faults:
@@ -89,14 +98,13 @@ class Nemesis:
                 for topic in records.topics if topics is None else topics:
                     records.may_lose(topic, in_order=in_order)
 
-    def aim(self, fault: str, aim: Aim, for_ms: int | None) -> CallResult:
+    def aim(self, fault: str, aim: Aim, for_ms: int | None, overlap_ms: int | None) -> CallResult:
         """Inject a fault at its moment, into the brokers that have a role then. The result gets their node ids."""
         result = CallResult()
 
         def inject(find_brokers: Callable[[], Sequence[int]]) -> None:
             brokers = tuple(find_brokers())
-            for broker in brokers:
-                self.inject(fault, broker, for_ms)
+            self.inject(fault, brokers, for_ms, overlap_ms)
             result.status, result.value = "ok" if brokers else "refused", brokers or None
             result.error = "" if brokers else f"no broker has the role {aim.role}"
 

@@ -275,8 +275,7 @@ class Session:
         ends = self.end_offsets(names, timeout_ms, seen)
         if ends is None:
             return CallResult(value=[], error="the end of a partition is not known")
-        reader = self._reader = RecordedConsumer(self.around, READER, max_wait_ms=POLL_MS)
-        reader.assign(list(ends))
+        reader = self._start_reader(list(ends))
         self._read, unread = self.drain([reader], ends, began_ms + timeout_ms - self.now_ms())
         if not unread and (model.healthy_since < asked or last):
             model.read(seen, self._read, ends)
@@ -300,6 +299,43 @@ class Session:
         if not unread:
             self.model.records.read(seen, [*self._read, *records], ends)
         return unread
+
+    def read_followers(self, ends: Mapping[TopicPartition, int]) -> str:
+        """Read each follower up to the `ends`. Return the problem, if there is one.
+
+        Otherwise a replica that has diverged would show only if a later fault happened to make it the leader.
+        """
+        model, topics = self.model, self.admin.topics(self.admin.any_broker, self.partitions) or {}
+        followers = {
+            (name, partition.partition_index): [node for node in partition.isr_nodes if node != partition.leader_id]
+            for name, topic in topics.items()
+            for partition in topic.partitions
+            if ends.get((name, partition.partition_index))
+        }
+        seen = model.records.seen_records(topics)
+        for rank in range(max(map(len, followers.values()), default=0)):
+            chosen = {place: nodes[rank] for place, nodes in followers.items() if rank < len(nodes)}
+            wanted, known = {place: ends[place] for place in chosen}, len(model.violations)
+            reader = self._start_reader(list(chosen))
+            reader.fetch_from(chosen)
+            records, unread = self.drain([reader], wanted, RECOVERY_MS)
+            if unread:
+                return f"on a follower, {unread}"
+            model.records.require_found(
+                [sent for sent in seen if (sent.offset or 0) < wanted.get(sent.place, 0)], records, wanted
+            )
+            for index, violation in enumerate(model.violations[known:], known):
+                if violation.place in chosen:
+                    text = f"{violation.text} (on broker {chosen[violation.place]}, a follower)"
+                    model.violations[index] = violation._replace(text=text)
+        return ""
+
+    def _start_reader(self, places: Sequence[TopicPartition]) -> RecordedConsumer:
+        if self._reader is not None:
+            self._reader.kill()
+        self._reader = RecordedConsumer(self.around, READER, max_wait_ms=POLL_MS)
+        self._reader.assign(places)
+        return self._reader
 
     def end_offsets(
         self, names: Sequence[str], timeout_ms: int, seen: Sequence[Sent] = ()

@@ -77,9 +77,10 @@ SETTINGS: Final = {
     "log.index.interval.bytes": "500",
     "metadata.log.max.record.bytes.between.snapshots": "8192",
     "replica.fetch.max.bytes": "4096",
+    "replica.fetch.wait.max.ms": "1500",
 }
 """A run lasts about a minute. With Kafka's defaults, it would see no expired session, no retention, no compaction, no checkpoint and no
-snapshot, and each follower would catch up with one fetch."""
+snapshot, and each follower would catch up with one fetch. A third of the requests of an idle cluster would be empty fetches of followers."""
 
 
 @attrs.define(eq=False)

@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+from collections.abc import Sequence
 from typing import Any, Final
 
 import attrs
@@ -37,7 +38,9 @@ class Workload:
 
 
 @st.composite
-def workloads(draw: st.DrawFn, chosen: Workload, brokers: int, highest_version: int) -> Workload:
+def workloads(
+    draw: st.DrawFn, chosen: Workload, brokers: int, highest_version: int, late_percents: Sequence[int]
+) -> Workload:
     """Fill in what the user has left open."""
 
     def either(value: Any, *options: Any) -> Any:
@@ -53,10 +56,10 @@ def workloads(draw: st.DrawFn, chosen: Workload, brokers: int, highest_version: 
         group_protocol=either(chosen.group_protocol, "classic", "consumer"),
         library=library,
         transaction_version=either(chosen.transaction_version, *[highest_version] * 3 * (library == "java"), 1),
-        late_percent=either(chosen.late_percent, 0, 5, 10, 20),
-        churn_percent=either(chosen.churn_percent, 0, 10, 30, 60),
+        late_percent=either(chosen.late_percent, *late_percents),
+        churn_percent=either(chosen.churn_percent, 0, 5, 10, 20),
         retention_ms=either(chosen.retention_ms, -1, -1, -1, 6000),
-        every_ms=either(chosen.every_ms, 1000, 1000, 400),
+        every_ms=either(chosen.every_ms, 200, 400, 200),
     )
 
 
@@ -86,6 +89,8 @@ AFTER_EVENTS: Final = (
     ("receiver", "swap"),
 )
 """Those that only the simulator can see."""
+PEERS: Final = tuple((f"{PREFIX}{kind}-1", f"{PREFIX}{kind}-2") for kind in ("reader", "processor"))
+"""The members of each group of the workload."""
 HELD_OF_CLIENTS: Final = (
     ("EndTxn", f"{PREFIX}transactor-1"),
     ("Produce", f"{PREFIX}transactor-1"),

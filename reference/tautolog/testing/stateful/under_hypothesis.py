@@ -29,6 +29,14 @@ def deadline_problem() -> str:
     return "these settings have Hypothesis's deadline, which is too short for a cluster: add deadline=None to settings(...)"
 
 
+def will_run_again() -> bool:
+    """Whether Hypothesis will shrink a failure of this example, and report only its last run."""
+    hypothesis = _running_hypothesis()
+    if hypothesis is None or hypothesis.Phase.shrink not in hypothesis.settings().phases:
+        return False
+    return not hypothesis.control.current_build_context().is_final
+
+
 def ending_the_search(error: UnusableKafkaError) -> UnusableKafkaError:
     """The error without the frames of the event loop. Under Hypothesis it is also a failed health check, which is not shrunk."""
     if (hypothesis := _running_hypothesis()) is None or isinstance(error, hypothesis.errors.FailedHealthCheck):

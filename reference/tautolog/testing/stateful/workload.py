@@ -31,20 +31,21 @@ PARTITIONS: Final = {INPUT: 2, OUTPUT: 1}
 READERS, PROCESSORS = PREFIX + "readers", PREFIX + "processors"
 FIRST_NUMBER: Final = 1_000_001
 """So the records of the test's own calls keep the numbers 1, 2, 3."""
-CLIENT_FAULTS: Final = ("kill", "stop", "pause", "replace")
+CLIENT_FAULTS: Final = ("kill", "stop", "pause", "stall", "replace")
 _CHURN: Final = (*CLIENT_FAULTS, "pause", "stop")
-"""The other two leave a dead member, which blocks its group for a whole session."""
+"""`kill` and `replace` are rarer, because they leave a dead member, which blocks its group for a whole session."""
 FETCH_BYTES: Final = 4096
 """Small, so that a few records are a backlog that needs several fetches."""
 TRANSACTION_MS: Final = 5000
 """Shorter than a long fault, so that transactions also time out."""
 _PLACES: Final = [(topic, index) for topic, partitions in PARTITIONS.items() for index in range(partitions)]
-FAULT_DURATIONS_MS: Final = (100, 1000, 3000, 8000)
+FAULT_DURATIONS_MS: Final = (100, 100, 400, 1000, 3000, 8000)
 """The longest fault of an application outlasts its session and its transaction."""
-_ROUND_MS: Final = 3
+_ROUND_MS: Final = 2
 _HURRIED_MS: Final = 200
 _MOST_IN_FLIGHT: Final = 20
 _RECORDS_FOR_A_KEY: Final = 4
+_RECENT_CLAIMS: Final = 4
 
 
 class Style(NamedTuple):
@@ -155,7 +156,7 @@ class _Writer(_Application):
 
     def work(self) -> None:
         place = self.chance.pick(_PLACES)
-        records, padding = (self.chance.between(6, 12), 900) if self._one_in(8) else (self.chance.between(1, 3), 0)
+        records, padding = (self.chance.between(6, 12), 900) if self._one_in(16) else (self.chance.between(1, 2), 0)
         for _ in range(min(records, _MOST_IN_FLIGHT - self._producer.in_flight)):
             self._send(self._producer, place, padding)
 
@@ -197,6 +198,15 @@ class _Subscriber(_Application):
             self._consumer.commit()
         if self._consumer.has_records:
             self._consumer.poll(self.chance.pick((500, 500, 2)))
+        if self._one_in(2 if self._consumer.waits_to_join else 8):
+            self._commit_as_zombie()
+
+    def _commit_as_zombie(self) -> None:
+        """A pause makes a zombie only after a whole session, and that zombie seldom wakes up during a rebalance."""
+        if self._session.nemesis.accepted_losses:  # the coordinator may rightly return to an earlier generation
+            return
+        if claims := self._session.model.groups.outdated_claims(READERS):
+            self._consumer.commit_as(self.chance.pick(claims[-_RECENT_CLAIMS:]))
 
 
 class _Processor(_Application):
@@ -323,7 +333,10 @@ class BackgroundWork:
         else:
             application.state = "paused"
             for client in application.clients:
-                client.host.pause()
+                if fault == "stall":
+                    client.is_stalled = True
+                else:
+                    client.host.pause()
             recovery = partial(self._resume, application)
         if fault == "replace":
             spare = f"{name}-spare" if application.name == name else name
@@ -347,6 +360,7 @@ class BackgroundWork:
         application.state = "running"
         application.work()
         for client in application.clients:
+            client.is_stalled = False
             client.host.resume()
         if application not in self.applications.values():
             application.work()

@@ -9,6 +9,7 @@ from __future__ import annotations
 from collections import defaultdict
 from collections.abc import Callable
 from math import inf
+from typing import NamedTuple
 
 import attrs
 
@@ -31,6 +32,15 @@ class Owner:
     started: int
     """When the process of the member started."""
     assigned: int
+    has_revoked: bool = False
+
+
+class Claim(NamedTuple):
+    """An ownership in one generation, with the ids that a commit carries."""
+
+    owner: Owner
+    member_id: str
+    generation: int
 
 
 @attrs.define(eq=False)
@@ -79,6 +89,12 @@ class GroupsModel:
         self.renumbered: set[str] = set()
         """The groups whose generations may have started again: an empty group can be deleted, or replaced by one of the other protocol."""
         self._protocols: dict[str, str] = {}
+        self._claims: dict[str, dict[tuple[str, int], list[Claim]]] = defaultdict(lambda: defaultdict(list))
+        """By group, and by member id and generation."""
+        self._epochs: dict[str, int] = {}
+        """By member id."""
+        self._overtaken: dict[int, list[tuple[Owner, Claim]]] = defaultdict(list)
+        """By the start of a member: what it had not revoked yet when another member got it in a higher generation."""
         self._violations, self._moment, self._records = violations, moment, records
 
     # members
@@ -88,15 +104,60 @@ class GroupsModel:
         if self._protocols.setdefault(group, protocol) != protocol:
             self.renumbered.add(group)
 
-    def assigned(self, owner: Owner, generation: int) -> None:
+    def assigned(self, owner: Owner, member_id: str, generation: int) -> None:
         """A member has got a partition, or keeps it in a new generation."""
         progress, owner.generation = self.progress[owner.group, owner.place], generation
+        self._claims[owner.group][member_id, generation].append(claim := Claim(owner, member_id, generation))
         if owner not in progress.owners:
+            for earlier in progress.owners:
+                if not earlier.has_revoked and earlier.generation < generation:
+                    self._overtaken[earlier.started].append((earlier, claim))
             progress.owners.append(owner)
         other = progress.by_generation.setdefault(generation, owner)
         if other.started != owner.started and owner.group not in self.renumbered:
             text = f"{other.client} and {owner.client} both own {key_of(owner.place)} in generation {generation}"
             self._violated("two-owners", text, owner.place)
+
+    def has_epoch(self, started: int, member_id: str, epoch: int) -> None:
+        """A member with the consumer protocol has this epoch now, or -1 while it is outside of its group.
+
+        A coordinator may hand over an unrevoked partition only by removing its owner. An owner that reaches the epoch of its successor
+        without joining again was never removed. A mere successful heartbeat proves nothing, because a deposed coordinator may respond.
+        """
+        self._epochs[member_id] = epoch
+        for owner, successor in self._overtaken.pop(started, ()):
+            if 0 <= epoch < successor.generation:
+                self._overtaken[started].append((owner, successor))
+            elif epoch >= 0 and owner.group not in self.renumbered:
+                text = f"{successor.owner.client} got {key_of(owner.place)} before the member {owner.client} had revoked it"
+                self._violated("early-handover", text, owner.place)
+
+    def outdated_claims(self, group: str) -> list[Claim]:
+        """The claims whose commits the coordinator must refuse, because another member has had the partition since.
+
+        A member keeps its epoch while it revokes any partition, and Apache Kafka accepts each commit with the current epoch. So the member
+        must have a higher epoch, or all its partitions must have been assigned again.
+        """
+
+        def later_owners(claim: Claim) -> list[Owner]:
+            owners = self.progress[group, claim.owner.place].by_generation
+            return [owner for generation, owner in owners.items() if generation > claim.generation]
+
+        if group in self.renumbered:
+            return []
+        return [
+            claim
+            for (member_id, generation), claims in self._claims[group].items()
+            if self._epochs.get(member_id, -1) > generation or all(map(later_owners, claims))
+            for claim in claims
+            if any(owner.started != claim.owner.started for owner in later_owners(claim))
+        ]
+
+    def accepted(self, outdated: Claim) -> None:
+        """The coordinator has accepted a commit with one of the `outdated_claims`."""
+        owner = outdated.owner
+        text = f"a commit of {key_of(owner.place)} by {owner.client} in generation {outdated.generation}"
+        self._violated("zombie-commit", f"{text} was accepted after another member got that partition", owner.place)
 
     def _has_replaced(self, other: Owner, owner: Owner) -> bool:
         """A member can hear late of an old assignment, so the order of the responses alone proves nothing."""

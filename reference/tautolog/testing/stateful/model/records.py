@@ -291,14 +291,7 @@ class RecordsModel:
 
     def read(self, seen: Iterable[Sent], records: Sequence[NumberedRecord], ends: Mapping[TopicPartition, int]) -> None:
         """Without a fault, a new consumer has got `records` up to the `ends`. Clients had `seen` records before it began."""
-        found = {record.number for record in records}
-        for sent in seen:
-            if sent.is_durable and sent.number not in found:
-                if (end := ends.get(sent.place, 0)) <= (sent.offset or 0):  # neither retention nor compaction lowers it
-                    self._violated("lost-record", sent, f"was at offset {sent.offset}, but the partition ends at {end}")
-                elif not self.may_be_removed(sent):
-                    text = f"was at offset {sent.offset}, but a new consumer did not find it"
-                    self._missing("lost-record", sent, text)
+        self.require_found(seen, records, ends)
         for place, end in ends.items():
             partition = self._partition(place)
             if end < partition.listed_end and not self.topics[place[0]].reuses_offsets:
@@ -307,6 +300,19 @@ class RecordsModel:
             partition.listed_end = end
         for record in records:
             self._track_survivor(record)
+
+    def require_found(
+        self, seen: Iterable[Sent], records: Sequence[NumberedRecord], ends: Mapping[TopicPartition, int]
+    ) -> None:
+        """A read up to the `ends` must have found each durable record among the `seen` ones."""
+        found = {record.number for record in records}
+        for sent in seen:
+            if sent.is_durable and sent.number not in found:
+                if (end := ends.get(sent.place, 0)) <= (sent.offset or 0):  # neither retention nor compaction lowers it
+                    self._violated("lost-record", sent, f"was at offset {sent.offset}, but the partition ends at {end}")
+                elif not self.may_be_removed(sent):
+                    text = f"was at offset {sent.offset}, but a new consumer did not find it"
+                    self._missing("lost-record", sent, text)
 
     def _track_survivor(self, record: NumberedRecord) -> None:
         """A record that is still there after an accepted loss must stay."""

@@ -20,6 +20,7 @@ GUARANTEES: Final = {
     "unstable-offset": "a group gets no offset while an open transaction has a newer one",
     "commit-beyond-end": "a group that resumes from its committed offset skips no later record",
     "two-owners": "in one generation of a group, a partition has one owner",
+    "early-handover": "a member gets a partition only after its owner has revoked it, or has left the group",
     "zombie-commit": "a member must not commit a partition that another member has taken over",
     "not-exactly-once": "a loop that commits its offsets with its outputs writes one output for each input",
 }
