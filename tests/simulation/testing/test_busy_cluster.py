@@ -1,10 +1,13 @@
 """`Cluster` with background work, aimed faults, late requests, exactly-once loops and accepted losses."""
 
 import re
+import sys
 
 import pytest
 from benchmarks.bugs import edits
 from benchmarks.bugs.sets import bugs_of
+from hypothesis import Phase, given, settings
+from hypothesis import strategies as st
 
 from support.command import command
 from tautolog.core.metadata.names import TRANSACTIONS_TOPIC
@@ -70,6 +73,44 @@ def test_report_has_only_the_background_calls_that_matter_and_replays_exactly(mo
     assert len(steps.splitlines()) < 15 < cluster.counts["sends"]
     code, text = command("replay", steps.split()[-1])
     assert (code, text.splitlines()[-1]) == (1, "this is the same run as before")
+
+
+@pytest.mark.slow
+def test_last_report_under_hypothesis_has_only_the_calls_that_the_failure_needs(monkeypatch):
+    monkeypatch.setattr("tautolog.testing.stateful.inspection.ONCE_MORE_MS", 1000)
+
+    @settings(deadline=None, database=None, phases=[Phase.generate, Phase.shrink])
+    @given(st.none())
+    def run(_):
+        with Cluster(ONE) as cluster:
+            cluster.accept_loss()
+            cluster.create_topic("orders", config={"max.message.bytes": 1})
+            cluster.start_workload()
+            cluster.wait(1)
+
+    with pytest.raises(AssertionError, match="takes no record") as caught:
+        run()
+    assert re.findall(r" s  (\w+)\(", str(caught.value)) == ["accept_loss", "create_topic"]
+
+
+def test_hypothesis_does_not_trace_the_brokers_while_it_shrinks():
+    def is_traced():
+        if sys.version_info >= (3, 12):
+            return sys.monitoring.get_tool(3) == "scrutineer" and bool(sys.monitoring.get_events(3))
+        return "hypothesis" in repr(sys.gettrace())
+
+    traced = []
+
+    @settings(deadline=None, database=None, phases=list(Phase))
+    @given(st.booleans())
+    def run(holds):
+        Cluster(ONE)._close()
+        traced.append(is_traced())
+        assert holds
+
+    with pytest.raises(AssertionError):
+        run()
+    assert {*traced} == {False}
 
 
 @pytest.mark.parametrize("inspects", [True, False])

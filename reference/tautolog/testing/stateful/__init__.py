@@ -9,7 +9,7 @@ Read the modules in this order:
 * `workload`: the clients that work in the background. `nemesis` injects the faults, and `aiming` finds their roles and moments.
 * `inspection`: reads everything after a failover, and ends a run.
 * `targets`: where the brokers are. Only `simulator` and `real` know how bytes and time move.
-* `failures`: the message and the files of a failure.
+* `failures`: the message and the files of a failure. `shrinking` removes the steps that it does not need.
 
 Only `machine` and its `strategies` import Hypothesis, so `tautolog replay` works without it.
 """

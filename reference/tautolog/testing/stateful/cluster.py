@@ -18,7 +18,7 @@ from tautolog.drawing.watching import Watch
 from tautolog.sim.choices import Seeded
 from tautolog.sim.plan import Plan, PlanError
 from tautolog.testing.fixtures.brokers import Kafka
-from tautolog.testing.stateful import admin, aiming, failures, inspection, under_hypothesis, workload
+from tautolog.testing.stateful import admin, aiming, failures, inspection, shrinking, under_hypothesis, workload
 from tautolog.testing.stateful.arguments import (
     ArgumentError,
     header_pairs,
@@ -116,6 +116,7 @@ class Cluster:
         __tracebackhide__ = True
         if problem := under_hypothesis.deadline_problem():
             under_hypothesis.warn_without_failing(problem)
+        under_hypothesis.stop_tracing()
         self._fail_on_known_flaws = fail_on_known_flaws
         try:
             self._begin(SimulatedKafka() if target is None else target, seed, None)
@@ -615,6 +616,8 @@ class Cluster:
     def _report(self, findings: failures.Findings) -> str:
         if (simulated := self._simulated) is None or under_hypothesis.will_run_again():
             return failures.report(findings, None)
+        if findings.is_violated and self._work is not None and under_hypothesis.shrinks():
+            findings = shrinking.fewer_steps(findings, lambda plan: Replay(simulated[0], plan, None).run())
         return failures.report(findings, lambda watch: Replay(simulated[0], findings.plan, watch).run())
 
     def _finish(self, own_failure: str | None) -> failures.Findings:

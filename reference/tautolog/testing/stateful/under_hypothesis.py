@@ -29,12 +29,28 @@ def deadline_problem() -> str:
     return "these settings have Hypothesis's deadline, which is too short for a cluster: add deadline=None to settings(...)"
 
 
+def shrinks() -> bool:
+    """Whether the running test wants its failures shrunk."""
+    hypothesis = _running_hypothesis()
+    return hypothesis is not None and hypothesis.Phase.shrink in hypothesis.settings().phases
+
+
 def will_run_again() -> bool:
     """Whether Hypothesis will shrink a failure of this example, and report only its last run."""
-    hypothesis = _running_hypothesis()
-    if hypothesis is None or hypothesis.Phase.shrink not in hypothesis.settings().phases:
-        return False
-    return not hypothesis.control.current_build_context().is_final
+    return shrinks() and not _running_hypothesis().control.current_build_context().is_final
+
+
+def stop_tracing() -> None:
+    """End the line tracing of `Phase.explain` for this example, because it makes each attempt to shrink several times slower.
+
+    Debuggers and coverage tools keep their tracers.
+    """
+    if (getattr(sys.gettrace(), "__module__", None) or "").startswith("hypothesis."):
+        sys.settrace(None)
+    if monitoring := getattr(sys, "monitoring", None):  # since Python 3.12
+        for tool in range(monitoring.OPTIMIZER_ID):
+            if monitoring.get_tool(tool) == "scrutineer":
+                monitoring.set_events(tool, monitoring.events.NO_EVENTS)
 
 
 def ending_the_search(error: UnusableKafkaError) -> UnusableKafkaError:
