@@ -153,7 +153,7 @@ def read_entry(storage: Storage, folder: str) -> SetAsideRecords | None:
         reason = Reason(str(fields["why"]), bool(fields["acknowledged"]), bool(fields.get("differs", True)))
     except (ValueError, KeyError, TypeError, OverflowError):
         offsets, reason = (first_offset(storage, folder) or 0, UNKNOWN_END), Reason("their description is lost")
-    return SetAsideRecords(folder, *named, *offsets, *reason)
+    return SetAsideRecords(folder, *named, *offsets, reason.why, reason.acknowledged, reason.differs)
 
 
 def entries(storage: Storage) -> list[SetAsideRecords]:
