@@ -72,6 +72,7 @@ _GROUP = """
 
 Set them on a group with `--entity-type groups` in Kafka's tools. For most of them, the broker config
 with the prefix `group.` changes the default. [Use a topic as a job queue](../how-to/use-a-topic-as-a-queue.md) explains the share group configs.
+The following configs work.
 """
 
 _CLIENT_METRICS = """

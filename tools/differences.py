@@ -189,7 +189,7 @@ OTHERS: dict[str, list[Other]] = {
             Why.SECURITY,
         ),
         Other(
-            "A peer without ClusterAction on the inter-node listener",
+            "A peer without ClusterAction on the controller listener",
             "closes the connection",
             "checks each request",
             Why.SECURITY,

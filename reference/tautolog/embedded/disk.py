@@ -14,7 +14,7 @@ _OWNER: Final = "embedded-node"
 
 
 class MemoryDisk(Disk, Protocol):
-    """A `Disk` that can simulate a power failure."""
+    """A `Disk` that can simulate a power cut."""
 
     def power_cut(self) -> None:
         """Kill the node that runs on this disk, and lose some of the unsynced writes."""
@@ -35,7 +35,7 @@ class _MemoryDisk(SimDisk):
 
 
 def memory_disk(seed: int = 0) -> MemoryDisk:
-    """An empty in-memory disk. The seed determines which writes a power failure loses."""
+    """An empty in-memory disk. The seed determines which writes a power cut loses."""
     return _MemoryDisk(Seeded(seed).stream("disk"))
 
 

@@ -52,7 +52,7 @@ _MOST = 2**63 - 1
 @click.option(
     "--fsync",
     type=click.Choice(["always", "interval", "never"]),
-    help="When the broker syncs data to its disk. Without 'always', only some profiles inject power failures.  [default: "
+    help="When the broker syncs data to its disk. Without 'always', only some profiles inject power cuts.  [default: "
     "always; in swarm, each seed chooses]",
 )
 @click.option(

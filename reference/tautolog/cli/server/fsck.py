@@ -22,7 +22,7 @@ def fsck(directory: Path, *, as_json: bool) -> int:
 
     The command is read-only. It also accepts the directory of `tautolog serve --brokers`.
 
-    Exit codes: 0 no corruption, 1 corruption found.
+    Exit codes: 0 no damage, 1 damage (corrupt data, lost records, or a file that needs repair).
     """
     from tautolog.net.disk.directory import MARKER
 

@@ -35,6 +35,6 @@ class OtherTopicConfigs:
     remote_log_delete_on_disable: Annotated[bool, Spec()] = False
     """Confirms that the topic's remote segments may be deleted; without it, `remote.storage.enable` cannot be turned off."""
     errors_deadletterqueue_group_enable: Annotated[bool, Spec()] = False
-    """Whether share groups may use the topic as their dead-letter queue."""
+    """Whether share groups may use the topic as their dead-letter topic."""
     internal_segment_bytes: Annotated[int | None, Spec(internal=True)] = None
     """Overrides `segment.bytes` without its lower limit, for tests."""

@@ -39,7 +39,7 @@ class Network(Protocol):
 
 
 class Disk(Storage, SyncedStorage, Protocol):
-    """The files of one node. `tautolog.core.runtime.ports.Storage` defines reads and writes, and what a power failure may undo.
+    """The files of one node. `tautolog.core.runtime.ports.Storage` defines reads and writes, and what a power cut may undo.
 
     `tautolog.net.server.durability.SyncedStorage` defines syncs.
     """
