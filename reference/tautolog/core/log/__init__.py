@@ -10,10 +10,13 @@ watermark. No method waits for the disk, except a recovery. Where the order of t
 **How a record becomes durable**
 
 1. `Log.append` writes its batch to the active segment. It is now in the page cache, and survives a kill of the process.
-2. The node syncs all files that were written (`net/server/durability.py`). Now the record survives a power cut. With `--fsync always`,
-   a leader holds its response until then, and a follower its next fetch. The log itself does not ask for this sync.
+2. The node syncs all files that were written (`net/server/durability.py`). Now the record survives a power cut. By default this
+   happens once a second, and the producer does not wait for it, so a power cut of all replicas can lose acknowledged records. With
+   `--fsync always`, a leader holds its response until the sync, and a follower its next fetch. Transactions and `flush.messages` wait
+   for a sync, too (`core/partition/produce/flushes.py`). The log itself does not ask for this sync.
 3. When all in-sync replicas have the record, the owner moves the high watermark past it: it is committed. This may come before step 2.
-4. Soon after both, the node's *manifest* notes the new end. If the disk loses the record from now on, a recovery reports that.
+4. Soon after the record is both synced and committed, the node's *manifest* moves the log's *synced end* past it. If the disk loses the
+   record from now on, a recovery reports the loss.
 5. Later, a *checkpoint* moves the *recovery point* past the record, so that a recovery no longer has to read it.
 
 Only steps 1 and 2 make the record durable. A start after a power cut scans the batches after the recovery point, and truncates the log
@@ -36,9 +39,10 @@ were created before it, and none knows `Log`. Read them in this order:
 
 `config.py` declares the configs of a topic, and `watch.py` has what the logs of a node share.
 
-A method whose name ends in -ing is a generator that yields the cost of its work, so that the node can run it in slices
-(`core/runtime/slices.py`). Anything may change at a `yield`. `require` states what the code relies on, and `check_invariants` what holds
-between two steps of the node.
+A function that returns `Work` or `Steps` is a generator that yields the cost of its work, so that the node can run it in slices
+(`core/runtime/slices.py`). Its name usually ends in -ing: `opening` is `open` in slices. Anything may change at a `yield`. `require` states
+what the code relies on, and `check_invariants` what holds between two steps of the node.
 
-The files have Kafka's names. The name of the folder contains the topic's id, so a topic can be deleted and created again without a sync.
+Segments, indexes, producer snapshots and leader epochs have Kafka's file names. Unlike in Kafka, each log has its own checkpoint file,
+and the name of its folder contains the topic's id, so a topic can be deleted and created again without a sync.
 """

@@ -144,7 +144,7 @@ class Log:
             self.manifest_entry.grown()
 
     def append(self, data: Buffer, batches: list[Batch], now: Instant) -> None:
-        """Write batches to the active segment (`LocalLog.append`), and tell the parts that follow the end of the log.
+        """Write batches to the active segment (`LocalLog.append`), and schedule their manifest note and their checkpoint.
 
         The batches now survive a kill of the process. They survive a power cut only after the next sync.
         """
@@ -152,14 +152,14 @@ class Log:
         if local.active is None:
             self.full_truncation.check_finished()
         local.append(data, batches, now)
-        if self.recent.period != local.watch.period:
+        if self.recent.period != local.watch.period:  # fetches skip the checksums of recent appends
             self.recent.begin_period(batches[0].base_offset)
         if not self.manifest_entry.grows:
             self.manifest_entry.grown()
         scan_cost = len(data) + BATCH_COST * len(batches)
         self.checkpoints.unscanned += scan_cost
         work.added += scan_cost
-        if work.added > LIMIT:
+        if work.added > LIMIT:  # checkpoints bound the scan after a crash
             work.exceeded()
 
     def truncate(self, offset: int, then: Action | None = None, *, into: str | None = None) -> None:

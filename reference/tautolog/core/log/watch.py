@@ -8,7 +8,7 @@ from tautolog.core.log.checkpoints.manifest import Manifest
 
 
 class Watch:
-    """The defaults suit a log that stands alone, as in a tool or a test."""
+    """The node as its logs see it. The defaults suit a log that stands alone, as in a tool or a test."""
 
     def __init__(self) -> None:
         self.period = 0
@@ -22,10 +22,10 @@ class Watch:
         self.sets_aside = False
         """Whether a recovery keeps the intact batches that it truncates."""
         self.kept_data = False
-        """Whether it is certain that the power was not cut between the node's last process and the current process."""
+        """Whether it is certain that there was no power cut between the node's last process and the current process."""
         self.manifest = Manifest()
         self.syncs_always = False
-        """Whether each response waits for a sync. Then a power cut takes no record that this node has confirmed."""
+        """Whether each response waits for a sync. Then a power cut loses no record that this node has acknowledged."""
         self.set_aside: Callable[[str], None] = lambda _folder: None
         """Called when a log may have moved truncated records to this folder (`corruption/aside.py`)."""
 

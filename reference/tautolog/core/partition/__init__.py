@@ -14,8 +14,9 @@ This is the life of a record:
     5. that offset acknowledges the batch, and the high watermark moves  `Followers.fetch`, `Partition.advance_high_watermark`
     6. the producer and the waiting consumers get their responses        `Purgatory.committed`, `Purgatory.wake_fetches`
 
-A sole replica commits in step 1. None of these steps waits for the disk: the server holds back each response and each fetch until
-the earlier writes are as durable as `--fsync` demands (`net/server/durability.py`).
+A sole replica commits in step 1. Committed does not mean durable: by default, only transactions and a few other batches wait for
+a sync (`produce/flushes.py`). With `--fsync always`, the server holds back each response and each fetch until the earlier writes
+are durable (`net/server/durability.py`).
 
 Read in this order:
 

@@ -1,6 +1,6 @@
 """The checkpoint of a log: a small file that lists its segments, and says where the scan of the log starts after a crash.
 
-It is written when all data below its recovery point is durable. It is a text with one name and its numbers in each line.
+It is written when all data below its recovery point is durable. It is a text file with one field in each line.
 The last line has a checksum. If the file is missing or corrupt, the whole log is scanned.
 """
 

@@ -3,8 +3,8 @@
 A checkpoint writes several files for one log, so it lags by a minute. A note costs one small append for all logs, and lags by less than a
 second (`partition/losses/manifest_writer.py`). The manifest is outside of the logs' folders, so it outlives their loss.
 
-Each line has a checksum and a JSON object, and the last note about a folder counts. Each process begins a new file, because the last one may
-end in a torn line, and so does a file that has grown too long. Its first line has all notes. The older files go when it is durable.
+Each line has a checksum and a JSON object, and the last note about a folder counts. A new file begins when the last one has grown too long,
+and in each process, because the last one may end in a torn line. Its first line has all notes. Once it is durable, older files are deleted.
 
 A line may be lost or corrupt. An older synced end then counts, which is still true. But an older note of a leader's commits would make
 committed records seem uncommitted, so any doubt drops those notes. A loss is written in two lines, because no other file may know of it.
@@ -42,7 +42,7 @@ class Note(NamedTuple):
 
     led_epoch: int = NO_EPOCH
     led_end: int = 0
-    """The last epoch in which this replica has led others, and the offset up to which it has committed then."""
+    """The last epoch in which this replica was a leader with followers, and its high watermark in that epoch."""
     synced_end: int = 0
     """The records below it were committed, and a sync has made them durable here."""
     shortenings: int = 0
@@ -51,7 +51,7 @@ class Note(NamedTuple):
     """The log has lost records below this offset. The note stays until the log has the records again, or its replica is
     in sync without them."""
     set_aside_to: int = 0
-    """An opening has set aside records below this offset that may have been acknowledged. The note stays as long as
+    """A recovery has set aside records below this offset that may have been acknowledged. The note stays as long as
     `lost_end` would, and `cluster health` names these records as an error."""
     may_be_torn: bool = False
     """Whether the log has not been recovered since the last power cut. This outlives a process that failed to open the log."""
@@ -174,7 +174,7 @@ class Manifest:
             )
 
     def note_loss_from(self, folder: str, offset: int) -> None:
-        """`note_loss` for the record at `offset`. More may be lost behind it, but nothing shows how many."""
+        """`note_loss` for the record at `offset`. More may be lost after it, but nothing shows how many."""
         self.note_loss(folder, offset + 1)
 
     def note_durably(self, folder: str, **fields: Any) -> None:

@@ -8,7 +8,7 @@ number of a producer, or with the last offset of a rewritten segment, stays with
 
 Records of aborted transactions are removed at once. The marker at the end of a transaction stays while the log has a batch of this
 transaction, and then for `delete.retention.ms`: a consumer that has read some of the records must find the marker, too. The last marker
-of a producer stays if only this one has the producer's epoch.
+of a producer stays if no other batch has the producer's epoch.
 
 Tombstones and markers also stay while any replica is not in sync, for however long. Such a replica has the old value, or the records of
 the transaction. If it missed their end, it would bring a deleted key back as the leader, or commit an aborted transaction with the next one.

@@ -1,4 +1,4 @@
-"""Reads the intact batches of a segment for a replay, which must go on behind a corrupt batch."""
+"""Reads the intact batches of a segment for a replay, which must continue after a corrupt batch."""
 
 from __future__ import annotations
 

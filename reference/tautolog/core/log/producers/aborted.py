@@ -1,4 +1,4 @@
-"""Finds aborted transactions without a scan of all of them: those in a part of the log, and the one of a batch."""
+"""Finds aborted transactions without a scan of all of them: those in a part of the log, and the one that contains a batch."""
 
 from __future__ import annotations
 
@@ -22,7 +22,7 @@ LAST_OFFSET: Final = attrgetter("last_offset")
 class AbortedIndex:
     """Aborted transactions, which are added in the order of their markers.
 
-    A transaction with records before some offset can end far behind it, so a search by markers does not know where to stop. Therefore
+    A transaction with records before some offset can end long after it, so a search by markers does not know where to stop. Therefore
     the transactions are grouped by their length: in a group of short ones the search stops early, and few long ones overlap.
     """
 

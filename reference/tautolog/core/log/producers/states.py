@@ -1,11 +1,11 @@
-"""The states of the idempotent and transactional producers of a log (KIP-98). They show gaps and repeated batches.
+"""The states of the idempotent and transactional producers of a log (KIP-98). They detect sequence gaps and duplicates.
 
 A state has the epoch, the last five batches and the open transaction of a producer id. It is built from the batch
 headers. The aborted transactions of the log are here, too, because consumers with `read_committed` skip their records.
 
 A snapshot file has Kafka's format (`ProducerSnapshot` version 1), which contains only the last batch. The four batches
-before it and the aborted transactions follow after the part that Kafka reads. So a repetition of these batches is
-recognised after a restart, too. Kafka responds with OUT_OF_ORDER_SEQUENCE_NUMBER.
+before it and the aborted transactions follow after the part that Kafka reads. So a retry of these batches is
+recognised after a restart, too, where Kafka responds with OUT_OF_ORDER_SEQUENCE_NUMBER.
 """
 
 from __future__ import annotations
@@ -33,7 +33,7 @@ from tautolog.protocol.records.errors import RecordsError
 from tautolog.protocol.records.record import batch_records
 
 BATCHES_KEPT: Final = 5
-"""A producer may have this number of requests in flight. An older repeated batch counts as a gap."""
+"""A producer may have this number of requests in flight. A retry of an older batch counts as a gap."""
 
 NO_OFFSET: Final = -1
 
@@ -113,9 +113,8 @@ class ProducerStates:
     def check(self, batch: Batch) -> ErrorCode | ProducerBatch:
         """Check a batch of a client. Return NONE, an error, or the batch in the log that it repeats."""
         known = self.producers.get(batch.producer_id)
-        if (
-            known is None
-        ):  # its state may have expired, so any sequence number can be right (see `partition/produce/refused.py`)
+        if known is None:
+            # Its state may have expired, so any sequence number can be right (see `partition/produce/refused.py`).
             return ErrorCode.INVALID_PRODUCER_EPOCH if batch.producer_epoch < -1 else ErrorCode.NONE
         first, last = batch.base_sequence, batch.last_sequence
         if batch.producer_epoch == known.epoch:

@@ -7,6 +7,8 @@ and an arbitrary part of the later writes. Two files say how much of a log must 
          |---- trusted, not read ----|---- must be valid ----|---- may be torn ----|
                               (the checkpoint)        (the manifest)
 
+Both offsets cover only records that are synced and committed. The synced end is usually ahead, because it is written more often.
+
 The batches after the recovery point are the *tail*. Recovery scans the tail, and truncates the log at the first invalid batch. Beyond
 the synced end, that is normally a *torn write*: an append that the crash or the power cut has interrupted. The invariant is:
 
@@ -27,10 +29,10 @@ keeps their writes in memory. Read the modules in this order:
 6. `scanner`, then `tail`: find the end of the log, and truncate it there.
 7. `producers`, `epochs`: the state that is derived from the batches.
 
-That covers a healthy disk. Skip the calls into these two folders at first:
+That covers a healthy disk. Skip the calls of these modules at first:
 
-* `corrupt/`: bit rot, and files that were durable but are missing.
-* `restored/`: directories that somebody has copied, so that they mix files of different ages.
+* `headers`, `salvage`, `lost_segments` and `lost_checkpoint` in `corrupt/`: bit rot, and files that were durable but are missing.
+* `foreign` in `restored/`: directories that somebody has copied, so that they mix files of different ages.
 
 `docs/decisions/0021-a-node-knows-what-it-has-stored.md` gives the reasons for this design, and its limits.
 """

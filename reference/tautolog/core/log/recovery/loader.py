@@ -70,7 +70,7 @@ def load_log(
     """Recover the log in the folder `path`. This may wait for the disk. After a `StorageError`, it can be called again.
 
     `LogFacts` explains `restorable`. With `leader_epoch`, the partition's epoch in the metadata, a batch with an implausible epoch is
-    invalid, because it could win an election. An only replica passes None, and keeps such a batch.
+    invalid, because it could win an election. A sole replica passes None, and keeps such a batch.
     """
     watch.manifest.require()
     folder = LogFolder(storage, path, config, report, now.wall_ms, watch)
@@ -82,7 +82,7 @@ def load_log(
     interrupted.complete_truncation(folder)
     facts = _read_facts(folder, leader_epoch, restorable=restorable, has_checkpoint=has_checkpoint)
 
-    # 2. Find the segments.
+    # 2. Find the segments. They differ from the checkpoint's list only if files were lost, or restored from a copy.
     differences = yield from foreign.set_unlisted_aside(folder)
     facts, segments = yield from _load_segments(folder, facts, differences.missing)
 

@@ -1,6 +1,6 @@
 """Truncates a log after its last valid batch.
 
-Usually the truncated bytes are one half-written batch. No client could read it, so it is only copied to a `.log.invalid` file for
+Usually the truncated bytes are one half-written batch. Its records cannot be recovered, so it is only copied to a `.log.invalid` file for
 inspection. But if intact batches follow the invalid one, they may be the last copy of acknowledged records. Then everything that is
 truncated moves to a folder from which an operator can save the records (`corrupt/salvage.py`).
 

@@ -68,7 +68,7 @@ def first_needed_offset(facts: LogFacts, scan_base: int, bases: list[int]) -> in
 def segments_before_restart(facts: LogFacts, checkpoint: Checkpoint, bases: list[int]) -> list[int]:
     """Return the old segments of a log that has deleted everything, and starts again with a segment that has no file.
 
-    That segment has got no record yet, or was never synced. Without this rule, the last old segment would seem to contain the start offset.
+    That segment has no record yet, or was never synced. Without this rule, the last old segment would seem to contain the start offset.
     """
     has_restarted = checkpoint.segment <= facts.start_offset and not checkpoint.position
     return bases[: bisect_left(bases, checkpoint.segment)] if has_restarted and checkpoint.segment not in bases else []

@@ -2,7 +2,7 @@
 
 A segment is deleted if it is below the start offset, if the log has `retention.bytes` without it, or if its newest
 record is older than `retention.ms`. The last segment can be deleted, too. The log is then empty, and the next record
-gets the next offset. A segment without timestamps is as old as its last append.
+gets the next offset. A segment without timestamps is as old as its last append, or as the opening of its log if that is later.
 """
 
 from __future__ import annotations

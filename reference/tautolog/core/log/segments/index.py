@@ -29,7 +29,7 @@ _SWAP: Final = sys.byteorder == "little"
 class OffsetIndex:
     """Finds positions by offset.
 
-    It has two arrays with 8 bytes for each entry. The file has the first `written` entries.
+    The entries are in two parallel arrays, which take 8 bytes for each entry together. The file has the first `written` entries.
     """
 
     __slots__ = ("_offsets", "_positions", "written")
@@ -58,10 +58,10 @@ class OffsetIndex:
         self._positions.append(position)
 
     def around(self, relative_offset: int) -> tuple[int, int, int]:
-        """Find the two positions between which a scan finds the offset.
+        """Return `(lower, upper, lower_offset)`: the batch with the offset begins between the positions `lower` and `upper`.
 
-        The third number is the last relative offset of the batch at the first position, or -1 at the start of the file.
-        The second position is -1 if there is no entry at or above the offset.
+        `upper` is -1 if there is no entry at or above the offset. `lower_offset` is the offset in the entry for `lower`, with which
+        the caller can verify that entry, or -1 at the start of the file.
         """
         index = bisect_left(self._offsets, relative_offset)
         upper = self._positions[index] if index < len(self._positions) else -1
@@ -72,9 +72,7 @@ class OffsetIndex:
     def position_before(self, position: int, relative_end: int) -> tuple[int, int]:
         """Find the last entry at or below `position` whose batch ends below `relative_end`.
 
-        Return its position and its offset.
-
-        The result is (0, -1) if there is none.
+        Return its position and its offset, or (0, -1) if there is none.
         """
         index = min(bisect_right(self._positions, position), bisect_left(self._offsets, relative_end))
         return (self._positions[index - 1], self._offsets[index - 1]) if index else (0, -1)

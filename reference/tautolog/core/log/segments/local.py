@@ -32,7 +32,7 @@ from tautolog.protocol.records.batch import Batch
 
 
 class LocalLog:
-    """The segments in `folder`. It makes each change at once. The later parts know in which order changes are safe against a power cut.
+    """The segments in `folder`. No method here waits for a sync: the callers order their changes so that a power cut is safe.
 
     `report(level, text)` writes a line to the broker's own log. `when_durable(action)` runs the action in a later step, after a sync of
     all that was written until now.
@@ -90,7 +90,7 @@ class LocalLog:
             self._activate(segment)
         position, epoch = start, self.epochs.latest
         for batch in batches:
-            if batch.leader_epoch != epoch:  # it is older if this broker has led without an append
+            if batch.leader_epoch != epoch:  # may be lower, if this broker led the latest epoch but appended nothing
                 epoch = batch.leader_epoch
                 self.epochs.assign(epoch, batch.base_offset)
             segment.note(batch, position)

@@ -15,7 +15,7 @@ _MAX_TIMESTAMP: Final[Callable[[Batch], int]] = attrgetter("max_timestamp")
 
 
 def must_roll(segment: Segment, config: LogConfig, size: int, batches: list[Batch], wall_ms: int) -> bool:
-    """Whether `batches`, which have `size` bytes, belong into a new segment after this one."""
+    """Whether `batches`, which have `size` bytes, belong in a new segment after this one."""
     last = batches[-1]
     if (
         segment.size + size > config.segment_bytes

@@ -1,6 +1,6 @@
 """One segment of a log: a file with batches, and its two indexes.
 
-The name of the file is the first offset of the segment.
+The file is named after the segment's base offset. In a compacted log, the first record may have a higher offset.
 
 `note` is called for each batch, after an append or during a recovery, and updates the indexes. The indexes of older
 segments are read when they are used, and freed when they are no longer used. Missing or corrupt indexes are rebuilt.
@@ -251,7 +251,7 @@ class Segment:
         return True
 
     def skip_to(self, position: int, largest: tuple[int, int]) -> None:
-        """Continue behind corrupt bytes, which get no index entries."""
+        """Continue after corrupt bytes, which get no index entries."""
         self.size, self.lacks_entries = position, True
         self._max_timestamp, self._max_offset = largest
 
@@ -349,7 +349,7 @@ class Segment:
                     yield cost + RECORD + bytes_cost(batch.size)
         except RecordsError as error:  # the batches before the damage stay readable
             damage = f"{self.log_path} is damaged at position {new.size}: {error}"
-            if self._loaded:  # the old entries still find the batches behind the damage
+            if self._loaded:  # the old entries still find the batches after the damage
                 raise StorageError(damage) from None
         self.report("warning" if why == "damaged" else "info", f"{self.log_path}: index {why}, built again")
         self._files_in_doubt, self._has_files = True, False

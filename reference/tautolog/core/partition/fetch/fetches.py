@@ -4,7 +4,7 @@ A fetch waits until `min_bytes` are available, a partition changes its leader or
 all its partitions are read again. A fetch with an error does not wait.
 
 `min_bytes` applies only to a consumer that has caught up. A read can stop earlier: at a size limit, at the end of a segment, or
-before records that are not in the page cache. No append would announce the records behind that point, so such a fetch returns
+before records that are not in the page cache. No append would announce the records after that point, so such a fetch returns
 with fewer bytes.
 
 Records from the object store end the wait when they arrive, as in Kafka. A fetch that has no other records waits for them for at

@@ -64,7 +64,7 @@ RETRY_MS: Final = 20
 class Fetcher:
     """Replicates partitions from one leader. `follow` and `leave` change the set of partitions.
 
-    `restart` and `backpressure` serve tiered storage. `restart` lets a log continue behind the remote segments, if the leader no
+    `restart` and `backpressure` serve tiered storage. `restart` lets a log continue after the remote segments, if the leader no
     longer has its next records on disk.
     """
 
@@ -329,13 +329,12 @@ class Fetcher:
         if (behind or moved) and self._guard.intercepts_restart(partition, self._next_fetch(partition)):
             return
         if out_of_range and not behind and 0 < log.start_offset == log.end_offset:
-            partition.restart_at(0, self._next_fetch(partition))  # this empty log begins behind the end of the leader's
+            partition.restart_at(0, self._next_fetch(partition))  # this empty log begins after the end of the leader's
             return
         if behind:
             self._runtime.reached.add(Situation.BEHIND_LOG_START)
-            partition.log.full_truncation.restart_at(
-                data.log_start_offset
-            )  # the leader has deleted everything that is missing here
+            # The leader has deleted everything that is missing here.
+            partition.log.full_truncation.restart_at(data.log_start_offset)
             self._session.changed[partition.topic_id, partition.index] = None
             return
         reason = f"{error.name} for {partition.log.folder} at offset {partition.log.end_offset}"

@@ -171,7 +171,7 @@ class IsrChanges:
     def _accepted(self, partition: Partition, data: AlterPartitionResponsePartitionData) -> None:
         """The controller has accepted a proposal. Use a larger ISR before it arrives in the metadata.
 
-        A smaller one must come with the metadata, behind each config that the controller has used for it. If that has raised
+        A smaller one must come with the metadata, after each config that the controller has used for it. If that has raised
         `min.insync.replicas`, the former member is eligible, and a commit by the old value would leave it behind.
         """
         if any(node not in data.isr for node in partition.isr):

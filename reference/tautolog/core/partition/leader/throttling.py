@@ -1,6 +1,6 @@
 """The leader's side of a replication throttle: it withholds records from followers that are catching up (`throttles.py` has the rate).
 
-A follower that commits wait for is never throttled, because that would throttle the producers.
+An in-sync follower is never throttled: commits wait for it, so that would throttle the producers.
 """
 
 from __future__ import annotations

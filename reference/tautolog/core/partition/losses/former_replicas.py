@@ -69,7 +69,7 @@ class _LogSummary:
     in_sync: bool
     compacted: bool
     shared_to: int
-    """The leader lacks the records from this offset on. The next question is about the epoch before it."""
+    """The leader lacks the records from this offset on. The next request is about the epoch before it."""
     unsynced_in: int = -1
     """The broker epoch of a leader that has these records, but is of an older release and cannot say that they are
     synced. It is not asked again in this epoch."""
@@ -134,9 +134,8 @@ class FormerReplicas:
     def returned_log(self, log: Log, state: PartitionImage) -> ReturnedLog | None:
         """Describe a newly opened log for the `TruncationGuard`, if a reassignment has brought it back with records."""
         joins_sole_replica = self._node_id in state.adding and len(state.replicas) - len(state.adding) == 1
-        joins_sole_replica = (
-            joins_sole_replica and state.leader not in state.adding
-        )  # else the reassignment has had a failover
+        # An added replica leads only if the reassignment has had a failover.
+        joins_sole_replica = joins_sole_replica and state.leader not in state.adding
         lacked_from = self._lacked.pop(log.folder, log.end_offset)
         lacked = lacked_from < log.end_offset
         if (lacked or self._node_id in state.adding) and log.start_offset < log.end_offset:

@@ -136,9 +136,8 @@ class LogReports:
     def permitted(self, partition: Partition, state: PartitionImage) -> PartitionImage:
         """Return `state`, but without a leader if this replica would assign the offsets of lost records again. It then reports its log."""
         is_barred = self._has_unhandled_loss(partition, state) and state.leader == self._node_id
-        if is_barred or would_repeat_offsets(
-            partition.log, state
-        ):  # the latter even if the controller takes no reports
+        # Offsets must not repeat even if the controller takes no reports.
+        if is_barred or would_repeat_offsets(partition.log, state):
             return attrs.evolve(state, leader=NO_LEADER, isr=[])
         return state
 

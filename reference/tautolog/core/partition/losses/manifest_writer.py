@@ -3,7 +3,7 @@
 A start compares each log with its *synced end* to notice a loss. That offset is written after the sync that it describes, so no
 response waits for a second sync, and no sync of records is added.
 
-The *committed end* explains a divergence. Suppose that a leader crashes, misses the next election, and returns with records that
+A leader's high watermark (`Note.led_end`) explains a divergence. Suppose that a leader crashes, misses the next election, and returns with records that
 the new leader lacks. Either no follower had fetched them, or the new leader was restored from a backup. The records are set aside
 in both cases, but only the second needs an operator. `may_be_acknowledged` tells the cases apart.
 """

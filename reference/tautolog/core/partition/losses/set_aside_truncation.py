@@ -61,9 +61,8 @@ class _SetAsideTruncation:
         end_offset = max(end_offset, log.start_offset)
         target_offset = log.full_truncation.target_offset(end_offset)
         self._segment, self._position, self._offset = log.integrity.find_end(target_offset)
-        self._first_offset = (
-            end_offset if target_offset < end_offset else self._offset
-        )  # the leader has the earlier ones
+        # A compacted log may give up the records below `end_offset`, too, but the leader has those.
+        self._first_offset = end_offset if target_offset < end_offset else self._offset
         self._folder = aside.new_folder(runtime.storage, log.folder, runtime.now.wall_ms)
         self._path = file_name(self._folder, self._offset, LOG)
         self._copies = self._offset > log.start_offset and self._position < self._segment.size

@@ -6,7 +6,7 @@ it, and adds two cases:
 
 * A reassignment has brought a replica back with its old log. The partition may have had a sole replica meanwhile, and the
   metadata shows neither that nor what it has lost. So the records that the leader lacks are always set aside.
-* The leader's log starts behind the end of the follower's, so the logs cannot be compared (`intercepts_restart`).
+* The leader's log starts after the end of the follower's, so the logs cannot be compared (`intercepts_restart`).
 
 Set-aside records make the cluster unhealthy, unless they are only the uncommitted last writes of a crashed leader
 (`may_be_acknowledged`).
@@ -114,7 +114,7 @@ class TruncationGuard:
         return None if why is None else f"leader {partition.leader} {why}"
 
     def intercepts_restart(self, partition: Partition, fetch_again: Action) -> bool:
-        """The whole log is about to be truncated, because the leader's starts behind it. False allows that.
+        """The whole log is about to be truncated, because the leader's starts after its end. False allows that.
 
         Records that the leader once had were deleted on purpose. Records that it is known to have lacked are set aside first.
         """

@@ -1,7 +1,7 @@
 """Keeps the order of the first batches of an idempotent producer (KAFKA-15591).
 
 A log accepts any sequence number from a producer that it does not know, because the state of the producer may have expired. Suppose that
-the broker refuses the first batch with a temporary error, and accepts the second one. Then the producer can never repeat the first one.
+the broker refuses the first batch with a temporary error, and accepts the second one. Then the producer can never retry the first one.
 librdkafka even reports it as delivered. So the broker remembers a refused batch, and refuses the later ones until it comes again.
 """
 
@@ -40,7 +40,7 @@ class RefusedBatches:
         self.first: OrderedDict[_Key, tuple[int, int]] = OrderedDict()
 
     def add(self, topic: TopicProduceData, data: PartitionProduceData, error: ErrorCode, now_ms: int) -> None:
-        """Remember a refused batch if its producer will repeat it."""
+        """Remember a refused batch if its producer will retry it."""
         found = _identify(topic, data) if error in _TEMPORARY else None
         if found is None:
             return

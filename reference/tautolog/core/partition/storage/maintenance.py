@@ -3,7 +3,7 @@
 This module decides when; `tautolog.core.log` decides what to delete or compact. Each task is one job of `slices` that takes the partitions
 one after another. So its cost in a step, and the memory of the cleaner, do not grow with their number.
 
-A round of retention or compaction first notes what is due in all logs, and removes it when one confirmation has come (`permits`).
+A round of retention or compaction first notes what is due in all logs, and removes it once the configs are confirmed to be current (`permits`).
 
 If a task raises an exception, the log is opened again from its files and goes on to serve clients, but this
 task skips it, because it would fail in the same way. A change of the topic's configs or a restart ends this. An error of the disk is only
