@@ -46,7 +46,7 @@ from tautolog.protocol.records.batch import NO_PRODUCER_ID, Batch, assign, batch
 from tautolog.protocol.records.control import EndMarker, build_end_marker
 from tautolog.protocol.records.errors import RecordsError
 from tautolog.protocol.records.record import Pair, build
-from tautolog.protocol.records.timestamps import mend
+from tautolog.protocol.records.timestamps import correct_max_timestamp
 
 
 class ReplicaFollower(Protocol):
@@ -485,7 +485,7 @@ class Partition:
         for batch in headers:
             if not check(records, batch.position, batch):
                 raise RecordsError(f"the batch at offset {batch.base_offset} is damaged")
-            mend(records, batch)  # an earlier release may have stored a wrong max timestamp
+            correct_max_timestamp(records, batch)  # an earlier release may have stored a wrong max timestamp
         if headers[0].base_offset < self.log.local.end_offset:
             raise RecordsError(f"a batch at offset {headers[0].base_offset} comes after {self.log.local.end_offset}")
         size = headers[-1].position + headers[-1].size

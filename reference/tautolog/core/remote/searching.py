@@ -25,7 +25,7 @@ from tautolog.protocol.errors import ErrorCode
 from tautolog.protocol.messages._base import Buffer
 from tautolog.protocol.records.batch import batches
 from tautolog.protocol.records.errors import RecordsError
-from tautolog.protocol.records.timestamps import mend
+from tautolog.protocol.records.timestamps import correct_max_timestamp
 
 TIMEOUT: Final = "remote.list.offsets.request.timeout.ms"
 AT_ONCE: Final = 8
@@ -180,7 +180,7 @@ def _search(data: Buffer, start_offset: int, least: int, *, first: bool) -> Step
     """Return the `first` record of a chunk with at least this timestamp, or else the newest one of them."""
     best = None
     for batch in batches(data):
-        yield RECORD + mend(data, batch)
+        yield RECORD + correct_max_timestamp(data, batch)
         if batch.max_timestamp >= least and batch.next_offset > start_offset:
             found = yield from search_batch(batch, data, start_offset, least, first=first)
             if found is not None:

@@ -34,7 +34,7 @@ from tautolog.core.runtime.timers import Action
 from tautolog.protocol.messages._base import Buffer
 from tautolog.protocol.records.batch import batches
 from tautolog.protocol.records.crc32c import crc32c
-from tautolog.protocol.records.timestamps import mend
+from tautolog.protocol.records.timestamps import correct_max_timestamp
 
 CHUNK_BYTES: Final = 1 << 20
 PART_BYTES: Final = 8 << 20
@@ -159,7 +159,7 @@ class Upload:
     def _adding(self, records: Buffer, end_offset: int) -> Work:
         epochs, newest = self._epochs, -1
         for batch in batches(records):
-            cost = mend(records, batch)
+            cost = correct_max_timestamp(records, batch)
             newest = max(newest, batch.max_timestamp)
             if not epochs or epochs[-1].epoch != batch.leader_epoch:
                 epochs.append(EpochStart(batch.leader_epoch, batch.base_offset if epochs else self._name.base_offset))

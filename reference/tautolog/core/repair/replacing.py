@@ -23,7 +23,7 @@ from tautolog.protocol.messages._base import Buffer
 from tautolog.protocol.records.batch import HEADER_SIZE, NO_PRODUCER_ID, NO_SEQUENCE, assign, parse
 from tautolog.protocol.records.control import ControlType, EndMarker, build_end_marker
 from tautolog.protocol.records.record import seal
-from tautolog.protocol.records.timestamps import mend
+from tautolog.protocol.records.timestamps import correct_max_timestamp
 
 _PIECE: Final = 1 << 18
 
@@ -72,7 +72,7 @@ class NewSegment:
 
     def _append(self, data: Buffer) -> int:
         batch = parse(data)
-        cost = mend(data, batch)
+        cost = correct_max_timestamp(data, batch)
         self.segment.note(batch, self.segment.size)
         self._next_offset = batch.next_offset
         self._out += data

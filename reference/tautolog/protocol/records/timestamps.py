@@ -107,7 +107,7 @@ def ends_as_stated(records: Buffer, batch: Batch) -> bool:
     return at > 0 and tail.endswith(length, 0, at)
 
 
-def doubtful(batch: Batch) -> bool:
+def has_doubtful_timestamp(batch: Batch) -> bool:
     """Whether the max timestamp of a stored batch is before its first record, or more than a day after it.
 
     Earlier versions have stored the header of a client unchecked. A batch that the cleaner or the broker has stamped is right.
@@ -119,13 +119,13 @@ def doubtful(batch: Batch) -> bool:
     )
 
 
-def mend(buffer: Buffer, batch: Batch) -> int:
+def correct_max_timestamp(buffer: Buffer, batch: Batch) -> int:
     """Correct a doubtful max timestamp in the parsed header, and return the cost.
 
     The bytes stay, because all replicas must have the same. If the records cannot be read at a cost that fits their size, the
     timestamp of the first one counts.
     """
-    if not doubtful(batch):
+    if not has_doubtful_timestamp(batch):
         return 0
     batch.max_timestamp = batch.base_timestamp
     limit = _MOST_EXPANSION * batch.size

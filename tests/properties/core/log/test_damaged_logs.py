@@ -23,7 +23,7 @@ from tautolog.core.log.segments.segment import INDEX
 from tautolog.core.log.watch import Watch
 from tautolog.core.runtime.ports import Instant, StorageError
 from tautolog.protocol.records.batch import HEADER_SIZE
-from tautolog.protocol.records.timestamps import mend
+from tautolog.protocol.records.timestamps import correct_max_timestamp
 
 FOLDER = f"events-0@{'A' * 22}"
 NOW = Instant(0, 1_000_000)
@@ -69,7 +69,7 @@ class StoppedLog:
         while len(log.segments) < segments or log.segments[-1].size < 250:
             epoch = max(log.epochs.latest, 0) + (noise.below(6) == 0)
             entry = history.write(noise, noise.pick([-1, 0, 1]), offset=history.end, epoch=epoch, now_ms=NOW.wall_ms)
-            mend(entry.data, entry.batch)
+            correct_max_timestamp(entry.data, entry.batch)
             log.append(entry.data, [entry.batch], NOW)
             self.places[entry] = log.segments[-1].log_path, log.segments[-1].size - len(entry.data)
         self.disk.sync_all()

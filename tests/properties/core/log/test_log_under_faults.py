@@ -29,7 +29,7 @@ from tautolog.core.runtime.ports import Instant
 from tautolog.invariants.logs import Entries, Entry
 from tautolog.net.disk.directory import sync_folder
 from tautolog.protocol.records.batch import batches
-from tautolog.protocol.records.timestamps import mend
+from tautolog.protocol.records.timestamps import correct_max_timestamp
 from tautolog.sim.disk import ROOT
 
 FOLDER = "events"
@@ -165,7 +165,7 @@ class OwnedLog:
         data = b"".join(entry.data for entry in entries)
         found = list(batches(data))
         for batch in found:
-            mend(data, batch)
+            correct_max_timestamp(data, batch)
         self.truncating_from = 0
         with self.disk.attempt("append"):
             log.append(data, found, self.now)

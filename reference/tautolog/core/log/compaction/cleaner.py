@@ -44,7 +44,7 @@ from tautolog.protocol.records.batch import HEADER_SIZE, MAX_TIMESTAMP, Batch, p
 from tautolog.protocol.records.codecs import Codec, packing, unpacked
 from tautolog.protocol.records.errors import RecordsError
 from tautolog.protocol.records.record import Span, spans
-from tautolog.protocol.records.timestamps import mend
+from tautolog.protocol.records.timestamps import correct_max_timestamp
 
 MAX_KEY_BYTES: Final = 128 << 20
 """The size of all keys in one round. The next round processes the others."""
@@ -205,7 +205,7 @@ class Cleaner:
             return cleaned, True
         if cleaned:
             return memoryview(chunk)[batch.position : batch.position + batch.size], False
-        yield mend(chunk, batch)
+        yield correct_max_timestamp(chunk, batch)
         return (emptied(batch), batch.record_count > 0) if self._producers.is_last(batch) else (None, True)
 
     def _cleaned_marker(self, batch: Batch, chunk: Buffer) -> tuple[Buffer | None, bool]:
@@ -247,7 +247,7 @@ class Cleaner:
                     header = parse(cleaned)
                     if header.delete_horizon_ms is not None and not self._has_passed(batch):
                         self.purged_to = min(self.purged_to, batch.base_offset)
-                    yield mend(cleaned, header)
+                    yield correct_max_timestamp(cleaned, header)
                     target.note(header, target.size)
                     out += cleaned
                 if len(out) >= self._local.limits.cleaner_write_bytes:

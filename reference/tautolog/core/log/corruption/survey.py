@@ -20,7 +20,7 @@ from tautolog.core.runtime.disk_reads import DiskIterator, awaiting_disk
 from tautolog.core.runtime.ports import StorageError
 from tautolog.protocol.messages._base import Buffer
 from tautolog.protocol.records.batch import HEADER, HEADER_SIZE, Batch
-from tautolog.protocol.records.timestamps import mend
+from tautolog.protocol.records.timestamps import correct_max_timestamp
 
 BATCH_START: Final = re.compile(rb"(?=\x00.{7}[\x00-\x07].{7}\x02.{4}\x00)", re.DOTALL)
 """Bytes that may begin a batch: a base offset, a length below 128 MB, an epoch, the magic byte, a checksum, attributes."""
@@ -65,7 +65,7 @@ def surveying(integrity: Integrity, offset: int, max_bytes: int) -> Steps[Survey
         try:
             while walked := (yield from batches.next()):
                 (position, batch, chunk), place = walked, place_after(walked)
-                cost = mend(chunk, batch)
+                cost = correct_max_timestamp(chunk, batch)
                 seen[batch.last_offset - segment.base_offset] = position, batch.max_timestamp
                 yield cost + check_cost(batch.size)
                 if place.position < segment.size and is_enough():

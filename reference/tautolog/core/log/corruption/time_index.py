@@ -15,7 +15,7 @@ from tautolog.core.log.segments.segment import MAX_RELATIVE_OFFSET, Segment
 from tautolog.core.runtime.disk_reads import awaiting_disk
 from tautolog.core.runtime.slices import Work
 from tautolog.protocol.records.batch import HEADER_SIZE, Batch, check
-from tautolog.protocol.records.timestamps import DAY_MS, doubtful, mend
+from tautolog.protocol.records.timestamps import DAY_MS, correct_max_timestamp, has_doubtful_timestamp
 
 _SAMPLES: Final = 4
 _SAMPLE_BYTES: Final = 4096 + HEADER_SIZE
@@ -34,7 +34,7 @@ def loading_times(segment: Segment) -> Work:
 def _has_wrong_times(segment: Segment) -> bool:
     if segment.largest[0] > segment.modified_ms + DAY_MS:
         for _, batch, chunk in islice(segment.walk(segment.largest[1]), 1):
-            mend(chunk, batch)
+            correct_max_timestamp(chunk, batch)
             if batch.max_timestamp < segment.largest[0]:
                 return True
     max_timestamp = segment.largest[0]
@@ -43,7 +43,7 @@ def _has_wrong_times(segment: Segment) -> bool:
     ]
     for position in dict.fromkeys(places):
         for batch in segment.headers(position, _SAMPLE_BYTES):
-            if doubtful(batch):
+            if has_doubtful_timestamp(batch):
                 older = segment.base_offset + segment.times.before(batch.base_timestamp)
                 if batch.base_timestamp > max_timestamp or batch.last_offset <= older:
                     return True

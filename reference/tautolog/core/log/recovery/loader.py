@@ -182,7 +182,7 @@ def _load_segments(folder: LogFolder, facts: LogFacts, missing: list[int]) -> St
             folder.sync_once()
             segment.remove()
         else:
-            segment.found(folder.storage.size(segment.log_path), indexed=base in indexed)
+            segment.use_file(folder.storage.size(segment.log_path), indexed=base in indexed)
             segments.append(segment)
         yield 2 * RECORD
     lost_segments.compare_sizes(folder, facts, segments)

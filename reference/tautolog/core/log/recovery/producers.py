@@ -22,7 +22,7 @@ from tautolog.core.log.segments.segment import (
     offsets_of,
 )
 from tautolog.core.runtime.ports import Storage
-from tautolog.protocol.records.timestamps import mend
+from tautolog.protocol.records.timestamps import correct_max_timestamp
 
 
 def read_producers(folder: LogFolder, facts: LogFacts) -> Steps[ProducerStates | None]:
@@ -95,7 +95,7 @@ def replay_producers(
                 break
             # A snapshot at the start of the log may be inside a batch, and lacks it.
             if batch.last_offset >= from_offset:
-                mend(chunk, batch)
+                correct_max_timestamp(chunk, batch)
                 states.observe(batch, chunk)
             yield RECORD + bytes_cost(batch.size)
             if batch.next_offset == end_offset:  # a truncation may be about to remove a corrupt batch

@@ -27,7 +27,7 @@ from tautolog.core.log.segments.segment import (
 )
 from tautolog.core.runtime.ports import READ_ATTEMPTS
 from tautolog.protocol.records.errors import RecordsError
-from tautolog.protocol.records.timestamps import mend
+from tautolog.protocol.records.timestamps import correct_max_timestamp
 
 
 class TailScanner:
@@ -68,7 +68,7 @@ class TailScanner:
                 return InvalidTail(self.end_offset, why, self._bases_from(index))
             segment.finish()
             segment = segments[index]
-            segment.restart()
+            segment.begin_scan()
         return InvalidTail(self.end_offset, why, self._bases_from(index + 1), file, segment.size)
 
     def _file(self, index: int) -> SegmentFile:
@@ -84,13 +84,15 @@ class TailScanner:
         folder, checkpoint = self._folder, self._folder.checkpoint
         if segment.base_offset == checkpoint.segment and segment.size >= checkpoint.position > 0:
             largest = checkpoint.max_timestamp, checkpoint.max_offset
-            resumed = segment.resume(checkpoint.position, checkpoint.index_entries, checkpoint.time_entries, largest)
+            resumed = segment.resume_scan(
+                checkpoint.position, checkpoint.index_entries, checkpoint.time_entries, largest
+            )
             if resumed or (yield from lost_segments.skip_corrupt_batches(folder, segment)):
                 return checkpoint.recovery_point
         elif checkpoint.recovery_point > segment.base_offset:
             missing = f"synced data up to offset {checkpoint.recovery_point} is missing"
             folder.report("error", f"{segment.log_path}: {missing}: scanned again")
-        segment.restart()
+        segment.begin_scan()
         return segment.base_offset
 
     def _scan_segment(self, segment: Segment, file: SegmentFile, headers: HeaderCheck) -> Steps[str]:
@@ -112,7 +114,7 @@ class TailScanner:
         try:
             for position, batch, chunk in scan(self._folder.storage, file.path, segment.size, file.size, verify=True):
                 headers.check(file, position, batch, self.end_offset)
-                mend(chunk, batch)
+                correct_max_timestamp(chunk, batch)
                 if batch.leader_epoch != epochs.latest:  # lower, if the epochs' file is from before a truncation
                     epochs.assign(batch.leader_epoch, batch.base_offset)
                 if producers is not None and batch.producer_id >= 0 and batch.last_offset >= self._facts.producers_end:

@@ -16,7 +16,7 @@ from tautolog.protocol.messages._base import Buffer
 from tautolog.protocol.records.batch import Batch, wrapped
 from tautolog.protocol.records.codecs import unpacked
 from tautolog.protocol.records.record import spans
-from tautolog.protocol.records.timestamps import mend
+from tautolog.protocol.records.timestamps import correct_max_timestamp
 
 
 class TimestampOffset(NamedTuple):
@@ -47,7 +47,7 @@ def first_at(
         batches = segment.walking(max(start_offset, segment.base_offset + older))
         while walked := (yield from batches.next()):
             _, batch, chunk = walked
-            yield RECORD + bytes_cost(batch.size) + mend(chunk, batch)
+            yield RECORD + bytes_cost(batch.size) + correct_max_timestamp(chunk, batch)
             if batch.max_timestamp >= timestamp:
                 found = yield from search_batch(batch, chunk, start_offset, timestamp, first=True)
                 if found is not None:
@@ -76,7 +76,7 @@ def newest(segments: Sequence[Segment], start_offset: int) -> Steps[TimestampOff
             walked = yield from others.next()
         while walked is not None:
             _, batch, chunk = walked
-            yield RECORD + bytes_cost(batch.size) + mend(chunk, batch)
+            yield RECORD + bytes_cost(batch.size) + correct_max_timestamp(chunk, batch)
             least = 0 if best is None else best.timestamp + (batch.base_offset > best.offset)
             if batch.max_timestamp >= least:
                 best = (yield from search_batch(batch, chunk, start_offset, least, first=False)) or best

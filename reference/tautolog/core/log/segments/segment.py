@@ -24,7 +24,7 @@ from tautolog.core.runtime.slices import Work
 from tautolog.protocol.messages._base import Buffer
 from tautolog.protocol.records.batch import HEADER, HEADER_SIZE, MAGIC, Batch
 from tautolog.protocol.records.errors import RecordsError
-from tautolog.protocol.records.timestamps import doubtful, mend
+from tautolog.protocol.records.timestamps import correct_max_timestamp, has_doubtful_timestamp
 
 Report: TypeAlias = Callable[[str, str], None]
 Found: TypeAlias = tuple[int, Batch, Buffer]
@@ -65,7 +65,7 @@ class LostBoundary(StorageError):  # noqa: N818  # it is a state of the disk
 
 @attrs.define(eq=False, repr=False)
 class Segment:
-    """One segment. It begins empty; `found` gives it an existing file."""
+    """One segment. It begins empty; `use_file` gives it an existing file."""
 
     storage: Storage
     report: Report
@@ -111,7 +111,7 @@ class Segment:
     def __attrs_post_init__(self) -> None:
         self.log_path, self.modified_ms, self._max_offset = self.path(LOG), self.created_ms, self.base_offset
 
-    def found(self, size: int, *, indexed: bool) -> None:
+    def use_file(self, size: int, *, indexed: bool) -> None:
         """Use an existing, complete file of `size` bytes.
 
         Its first batch and its indexes are read when they are needed.
@@ -168,7 +168,7 @@ class Segment:
         if self._first_timestamp is None:
             first = next(self.headers(0, HEADER_SIZE), None)
             self._first_timestamp = (
-                -1 if first is None else first.base_timestamp if doubtful(first) else first.max_timestamp
+                -1 if first is None else first.base_timestamp if has_doubtful_timestamp(first) else first.max_timestamp
             )
         return self._first_timestamp
 
@@ -232,18 +232,18 @@ class Segment:
         self._has_files = False
         self.save()
 
-    def resume(self, position: int, index_count: int, time_count: int, largest: tuple[int, int]) -> bool:
+    def resume_scan(self, position: int, index_count: int, time_count: int, largest: tuple[int, int]) -> bool:
         """Read the indexes as they were when the segment had `position` bytes.
 
         Return False if the files do not have all entries.
 
         Later entries are removed from the files, because they were not synced.
         """
-        self.restart(keep=(index_count, time_count))
+        self.begin_scan(keep=(index_count, time_count))
         index = self._read(INDEX, index_count * OFFSET_ENTRY)
         times = self._read(TIMEINDEX, time_count * TIME_ENTRY)
         if index is None or times is None or not self.index.load(index, position) or not self.times.load(times):
-            self.restart()
+            self.begin_scan()
             return False
         self._last_indexed = self.index.last_position
         self._max_timestamp, self._max_offset = largest
@@ -255,7 +255,7 @@ class Segment:
         self.size, self.lacks_entries = position, True
         self._max_timestamp, self._max_offset = largest
 
-    def restart(self, keep: tuple[int, int] = (0, 0)) -> None:
+    def begin_scan(self, keep: tuple[int, int] = (0, 0)) -> None:
         """Start with empty indexes, which `note` fills. The index files keep `keep` entries."""
         self.index, self.times = OffsetIndex(), TimeIndex()
         self._last_indexed, self._max_timestamp, self._max_offset = 0, -1, self.base_offset
@@ -344,7 +344,7 @@ class Segment:
                     position, batch, chunk = found
                     if not lowest <= batch.base_offset <= batch.last_offset <= self.base_offset + MAX_RELATIVE_OFFSET:
                         raise RecordsError(f"offset {batch.base_offset} follows {lowest - 1}")  # noqa: TRY301  # as `scan` does
-                    cost, lowest = mend(chunk, batch), batch.next_offset
+                    cost, lowest = correct_max_timestamp(chunk, batch), batch.next_offset
                     new.note(batch, position)
                     yield cost + RECORD + bytes_cost(batch.size)
         except RecordsError as error:  # the batches before the damage stay readable
@@ -420,7 +420,7 @@ class Segment:
         offset = self.base_offset + relative
         try:
             for _, batch, chunk in scan(self.storage, self.log_path, start, position, verify=False):
-                mend(chunk, batch)
+                correct_max_timestamp(chunk, batch)
                 if batch.max_timestamp > timestamp:
                     timestamp, offset = batch.max_timestamp, batch.last_offset
         except RecordsError as error:

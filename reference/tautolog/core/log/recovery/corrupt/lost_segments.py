@@ -22,7 +22,7 @@ from tautolog.core.log.segments.segment import (
     Segment,
 )
 from tautolog.protocol.records.errors import RecordsError
-from tautolog.protocol.records.timestamps import mend
+from tautolog.protocol.records.timestamps import correct_max_timestamp
 
 
 def add_placeholders(folder: LogFolder, facts: LogFacts, missing: list[int]) -> list[int]:
@@ -78,7 +78,7 @@ def skip_corrupt_batches(folder: LogFolder, segment: Segment) -> Steps[bool]:
                 break
             if not epoch <= batch.leader_epoch <= (checkpoint.last_epoch or inf):  # older checkpoints have no epoch
                 break
-            mend(chunk, batch)
+            correct_max_timestamp(chunk, batch)
             segment.note(batch, position)
             end_offset, epoch = batch.next_offset, batch.leader_epoch
             yield batch_cost(batch)
