@@ -7,6 +7,7 @@ from tautolog.core.metadata.records import (
     ClientQuotaRecord,
     ConfigRecord,
     Endpoint,
+    PartitionChangeRecord,
     QuotaPart,
     RegisterBrokerRecord,
     RemoveTopicRecord,
@@ -61,6 +62,10 @@ class WrittenMetadata:
         state = PartitionImage([node], [node], node, 0, 0)
         added = range(len(topic.partitions), partitions)
         self._commit(*(partition_record(index, topic.topic_id, state) for index in added))
+
+    def elect(self, name, leader):
+        """Give the first partition this leader, or none for -1."""
+        self._commit(PartitionChangeRecord(0, self.topics[name].topic_id, leader=leader))
 
     def change(self, name, **settings):
         self._commit(*_configs(name, settings))

@@ -35,7 +35,7 @@ from tautolog.protocol.messages._base import Buffer
 from tautolog.protocol.records.batch import Batch
 
 _LONG_SCAN: Final = 1 << 20
-"""If a recovery has scanned more than this, the log gets a checkpoint at once, so that the next one need not repeat the scan."""
+"""If a recovery has scanned more than this, the log begins a checkpoint at once, so that the next start need not repeat the scan."""
 
 
 class Log:

@@ -173,6 +173,9 @@ class Replicas:
             if partition.leads and before != (partition.leader_epoch, len(partition.replicas)):
                 self.logs.manifest_writer.commits(partition)
                 self.synced_ends.leads(partition)
+                if partition.in_sync is None and partition.log.checkpoints.awaits_commit:
+                    # A sole replica has just committed all that it recovered.
+                    self.maintenance.complete_checkpoint(partition)
 
     def _state_of(self, partition: Partition) -> image.PartitionImage | None:
         topic = self._metadata.image.by_id.get(partition.topic_id)

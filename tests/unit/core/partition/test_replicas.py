@@ -314,6 +314,21 @@ class TestMaintenance:
             0,
         ]
 
+    def test_sole_replica_gets_the_checkpoint_of_a_long_recovery_when_it_leads(self):
+        """Otherwise a broker that crashes within each minute scans the same batches at each start."""
+        broker = SmallBroker()
+        topic = broker.controller.add("orders")
+        for _ in range(200):
+            broker.produce("orders", batch())
+        broker.controller.elect("orders", -1)
+        again = restarted(broker, broker.controller.by_id[topic.topic_id])
+        again.wait(50)
+        checkpoints = again.replicas.get("orders", 0).log.checkpoints
+        assert (checkpoints.awaits_commit, checkpoints.recovery_point) == (True, 0)
+        again.controller.elect("orders", again.node_id)
+        again.wait(50)
+        assert checkpoints.recovery_point == 200
+
     def test_maintenance_continues_after_disk_errors(self, monkeypatch):
         broker = SmallBroker(settings={"log.cleaner.backoff.ms": "1000"})
         broker.controller.add("orders", retention_ms=1000, segment_bytes=len(batch()))

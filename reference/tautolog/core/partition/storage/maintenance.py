@@ -13,7 +13,7 @@ reported, and the next run tries again.
 from __future__ import annotations
 
 from collections import deque
-from collections.abc import Callable, Mapping
+from collections.abc import Callable, Iterable, Mapping
 from functools import partial
 from typing import Final
 
@@ -84,6 +84,10 @@ class Maintenance:
         """Run retention in all logs."""
         self._begin(RETENTION, self._retention)
 
+    def complete_checkpoint(self, partition: Partition) -> None:
+        """Write a checkpoint that has waited for its commit now, and not at the next interval."""
+        self._runtime.slices.start(CHECKPOINT, self._completing([partition]))
+
     def _every(self, interval: str, work: Action, first: int | None = None) -> None:
         """Repeat `work`. The broker config `interval` has the time between two runs."""
         delay_ms = max(1, self._config.get_int(interval))  # with 0, the timer would be due again in the same step
@@ -147,12 +151,13 @@ class Maintenance:
             if led and not partition.leads:
                 return  # the clock of the new leader decides now
 
+    def _completing(self, partitions: Iterable[Partition]) -> Work:
+        for partition in [partition for partition in partitions if partition.log.checkpoints.awaits_commit]:
+            yield from self._guarded(CHECKPOINT, partition, lambda log: log.checkpoints.completing())
+
     def _checkpoints(self) -> Work:
         # First, or these logs would be chosen again for data that their checkpoints already cover.
-        for partition in [
-            partition for partition in self._partitions.values() if partition.log.checkpoints.awaits_commit
-        ]:
-            yield from self._guarded(CHECKPOINT, partition, lambda log: log.checkpoints.completing())
+        yield from self._completing(self._partitions.values())
         logs = dict.fromkeys(self._work.most_unscanned())
         partitions = [partition for partition in self._partitions.values() if partition.log.checkpoints in logs]
         yield ENTRY * len(self._partitions)
