@@ -268,6 +268,16 @@ class TestLostSyncedData:
         assert tried.log.producers.producers[7].last_sequence == 2
         assert tried.log.epochs.entries == [(0, 0)]
 
+    @pytest.mark.parametrize("segment_bytes", [350, 10_000])
+    def test_records_appended_after_the_loss_survive_the_next_start(self, segment_bytes):
+        tried = grown(checkpoint=10, segment_bytes=segment_bytes)
+        last = tried.log.segments[-1]
+        tried.disk.truncate(last.log_path, last.size // 2)
+        tried.reopen()
+        tried.fill(12, size=133, epoch=2)
+        before = state(tried.log)
+        assert state(tried.reopen()) == before
+
     def test_all_segments(self):
         tried = grown(checkpoint=10)
         tried.disk.remove(tried.path(0))

@@ -255,8 +255,9 @@ class Checkpoints:
         return self.written.scanning_from(base_offset, snapshot=snapshot)
 
     def check_invariants(self) -> None:
-        """No new checkpoint promises records that the log does not have. The written one may, after the disk has lost synced data."""
+        """No checkpoint promises records that the log does not have."""
+        require(self.recovery_point <= self._local.end_offset, "the recovery point is inside the log", self.written)
         require(self.unscanned >= 0, "checkpoints cover each append once", self.unscanned)
-        if self.in_flight and self._next.recovery_point != self.recovery_point:
+        if self.in_flight:
             point, end = self._next.recovery_point, self._local.end_offset
             require(point <= end, "a truncation cancels the checkpoint in flight", point, end)
