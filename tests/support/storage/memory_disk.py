@@ -55,7 +55,8 @@ class MemoryDisk:
         return len(self.files.get(path, b""))
 
     def truncate(self, path, length):
-
+        if path not in self.files:
+            raise StorageError(f"{path} does not exist")
         self.files[path] = self.files[path][:length]
 
     def remove(self, path):

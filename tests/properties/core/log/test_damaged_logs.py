@@ -3,6 +3,7 @@
 * Below the recovery point, the log keeps its offsets. A survey names the damaged batches and no others, and the others stay readable.
 * Above it, the log ends at the damage, and the intact batches behind that are set aside.
 * The loss of a synced end is remembered, also after another start.
+* Records that are appended after any of this survive the next crash.
 """
 
 from contextlib import suppress
@@ -74,6 +75,21 @@ class StoppedLog:
             self.places[entry] = log.segments[-1].log_path, log.segments[-1].size - len(entry.data)
         self.disk.sync_all()
 
+    def append_and_crash(self):
+        """New batches of other sizes take the place of any lost ones, and the process ends without a checkpoint."""
+        log, noise, first = self.log, self.draws.noise, self.log.end_offset
+        history, epoch = History(first, first), log.epochs.latest + 1
+        for _ in range(self.draws.choose("batches before the next crash", [12, 4, 1])):
+            entry = history.write(noise, noise.pick([-1, 2]), offset=history.end, epoch=epoch, now_ms=NOW.wall_ms)
+            correct_max_timestamp(entry.data, entry.batch)
+            log.append(entry.data, [entry.batch], NOW)
+        self.open()
+        found, expected = (
+            (each.end_offset, each.size_bytes, each.epochs.epoch_at(first), sorted(each.producers.producers))
+            for each in (self.log, log)
+        )
+        assert found == expected, "the end, the size, the epoch and the producers after another crash"
+
     def check(self, damaged):
         self.open()
         log = self.log
@@ -86,6 +102,7 @@ class StoppedLog:
         self.open()
         remembered = damaged[0].base in self.log.integrity.suspicions
         assert remembered, "whether a start remembers damage"
+        self.append_and_crash()
 
     def survey(self, damaged):
         log, bases, ends = self.log, {entry.base for entry in damaged}, {entry.end for entry in damaged}
@@ -181,6 +198,7 @@ def test_truncation_beside_damage_is_exact(draws):
         found = stored.log.end_offset, stored.log.size_bytes, len(stored.log.integrity.unrepaired)
         size = sum(len(entry.data) for entry in stored.history.between(0, end))
         assert found == (end, size, count), "the end, the size and the damage after a truncation"
+    stored.append_and_crash()
 
 
 @drawn(size(10, 1000))
@@ -209,6 +227,7 @@ def test_batches_behind_damage_above_the_recovery_point_are_set_aside(draws):
         assert len(list(aside.batches(stored.disk, inside))) == 1, "the number of batches aside from the last offset on"
         kept = [batch.base_offset for batch, _ in aside.batches(stored.disk, set_aside[0])]
         assert kept == [entry.base for entry in entries[number + 1 :]], "the batches aside"
+    stored.append_and_crash()
 
 
 @drawn(size(10, 1000))
@@ -228,6 +247,27 @@ def test_loss_of_synced_segments_is_remembered_until_the_records_are_back(draws)
         stored.log.append(entry.data, [entry.batch], NOW)
     stored.open()
     assert stored.log.manifest_entry.note.lost_end == 0, "the lost end, after the records are back"
+
+
+@drawn(size(20, 1000))
+def test_log_continues_after_the_loss_of_its_checkpointed_end(draws):
+    stored = StoppedLog(draws)
+    entry = draws.pick(list(stored.places)[::-1])
+    path, position = stored.places[entry]
+    stored.disk.truncate(path, position + draws.choose("bytes that stay of the batch", [0, 30]))
+    for segment in stored.log.segments:
+        if segment.base_offset > entry.base:
+            stored.disk.remove(segment.log_path)
+    stored.disk.sync_all()
+    stored.disk.fails_in = draws.choose("the write of the start that fails (0: none)", range(9))
+    with suppress(StorageError):
+        stored.open()
+    stored.disk.fails_in = 0
+    stored.disk.power_cut()
+    stored.open()
+    found = stored.log.end_offset, stored.log.manifest_entry.note.lost_end
+    assert found == (entry.base, stored.history.end), "the end and the lost end"
+    stored.append_and_crash()
 
 
 @drawn(size(15, 1000))

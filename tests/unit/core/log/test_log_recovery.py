@@ -278,6 +278,32 @@ class TestLostSyncedData:
         before = state(tried.log)
         assert state(tried.reopen()) == before
 
+    @pytest.mark.parametrize("size", [1, 133])
+    def test_stale_recovery_point_that_release_0_6_has_left(self, size):
+        """That release lowered only the high watermark. Small batches pass the offset of the recovery point, but not its position."""
+        tried = TryLog()
+        tried.fill(10)
+        tried.checkpoint()
+        stale = tried.log.checkpoints.written._replace(high_watermark=5)
+        tried.disk.truncate(tried.path(0), tried.log.size_bytes // 2)
+        tried.reopen()
+        tried.disk.replace(f"{FOLDER}/{FILE}", stale.encode())
+        tried.append(b"once", producer_id=8, producer_epoch=0, base_sequence=0)
+        for end_offset in (12, 18, 24):
+            tried.fill(6, size=size)
+            log = tried.reopen()
+            assert (log.end_offset, list(log.producers.producers)) == (end_offset, [8])
+
+    def test_empty_last_segment_is_not_mistaken_for_a_restart(self):
+        tried = grown()
+        tried.log.local.roll(tried.now)
+        tried.checkpoint()
+        tried.disk.remove(tried.path(10))
+        tried.reopen()
+        tried.fill(3, epoch=2)
+        tried.delete_before(11)
+        assert [record.offset for _, _, record in everything(tried.reopen())] == [11, 12]
+
     def test_all_segments(self):
         tried = grown(checkpoint=10)
         tried.disk.remove(tried.path(0))

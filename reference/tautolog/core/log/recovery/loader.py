@@ -103,11 +103,12 @@ def load_log(
     require(not segments or not segments[-1].complete, "the last segment accepts appends", path)
 
     # 5. Let no other state refer to a record that the log does not have.
-    producers = yield from producers_at_end(folder, facts, segments, producers, end_offset)
+    if segments and (scanner.missed_recovery_point or end_offset < facts.recovery_point):
+        producers = yield from lost_segments.move_recovery_point_back(folder, facts, segments, end_offset)
+    else:
+        producers = yield from producers_at_end(folder, facts, segments, producers, end_offset)
     epochs.truncate_from_end(end_offset)
     epochs.truncate_from_start(start_offset)
-    if segments and folder.checkpoint.recovery_point > end_offset:
-        _move_recovery_point_back(folder, segments[-1], producers, end_offset)
     _update_checkpoint(folder, segments, end_offset, has_new_segment=differences.lacks_merged_file)
 
     # 6. Make the changes durable before the first append.
@@ -189,17 +190,6 @@ def _load_segments(folder: LogFolder, facts: LogFacts, missing: list[int]) -> St
         yield 2 * RECORD
     lost_segments.compare_sizes(folder, facts, segments)
     return facts, segments
-
-
-def _move_recovery_point_back(folder: LogFolder, last: Segment, producers: ProducerStates, end_offset: int) -> None:
-    """After a loss, new batches take the place of the lost ones. The next start must not trust them, or resume inside one of them."""
-    snapshot = end_offset if producers.producers or producers.aborted else -1
-    if snapshot >= 0:
-        folder.storage.replace(folder.file(snapshot, SNAPSHOT), producers.encode())
-        folder.refresh()
-    folder.storage.sync_all()
-    base_offset = min(last.base_offset, folder.checkpoint.segment)
-    folder.write_checkpoint(folder.checkpoint.scanning_from(base_offset, snapshot=snapshot))
 
 
 def _update_checkpoint(folder: LogFolder, segments: list[Segment], end_offset: int, *, has_new_segment: bool) -> None:

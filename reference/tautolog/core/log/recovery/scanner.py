@@ -39,6 +39,8 @@ class TailScanner:
         self.end_offset = 0
         """The offset after the last valid batch."""
         self.epochs = EpochCache()
+        self.missed_recovery_point = False
+        """Whether the files do not have the position that the checkpoint names."""
         self.cost = 0
         self._folder = folder
         self._facts = facts
@@ -82,7 +84,9 @@ class TailScanner:
     def _seek_recovery_point(self, segment: Segment) -> Steps[int]:
         """Return the first offset to scan: the recovery point, or the start of its segment if the files do not match the checkpoint."""
         folder, checkpoint = self._folder, self._folder.checkpoint
-        if segment.base_offset == checkpoint.segment and segment.size >= checkpoint.position > 0:
+        # After a loss, releases up to 0.6 lowered only the high watermark. Other batches may be at the position now.
+        is_current = checkpoint.recovery_point <= max(checkpoint.high_watermark, checkpoint.start_offset)
+        if is_current and segment.base_offset == checkpoint.segment and segment.size >= checkpoint.position > 0:
             largest = checkpoint.max_timestamp, checkpoint.max_offset
             resumed = segment.resume_scan(
                 checkpoint.position, checkpoint.index_entries, checkpoint.time_entries, largest
@@ -92,6 +96,7 @@ class TailScanner:
         elif checkpoint.recovery_point > segment.base_offset:
             missing = f"synced data up to offset {checkpoint.recovery_point} is missing"
             folder.report("error", f"{segment.log_path}: {missing}: scanned again")
+            self.missed_recovery_point = True
         segment.begin_scan()
         return segment.base_offset
 

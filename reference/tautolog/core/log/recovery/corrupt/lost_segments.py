@@ -1,7 +1,9 @@
 """Keeps the offsets of lost data below the recovery point in the log, so that a repair can fill them.
 
 All records there were committed. Truncating the log would give up the intact ones after the loss, and skipping the lost offsets would hide
-it. So each function adds an offset to `LogFolder.suspicions`, where the open log then looks for the corrupt range.
+it. So recovery adds an offset to `LogFolder.suspicions`, where the open log then looks for the corrupt range.
+
+Only a log that has lost its end becomes shorter, and then its recovery point must move back.
 """
 
 from __future__ import annotations
@@ -12,12 +14,15 @@ from itertools import pairwise
 from math import inf
 
 from tautolog.common.steps import Steps
+from tautolog.core.log.producers.states import ProducerStates
 from tautolog.core.log.recovery.facts import LogFacts
-from tautolog.core.log.recovery.folder import LogFolder, batch_cost
+from tautolog.core.log.recovery.folder import LogFolder, batch_cost, containing
+from tautolog.core.log.recovery.producers import producers_at_end
 from tautolog.core.log.segments.scan import scan
 from tautolog.core.log.segments.segment import (
     INDEX,
     LOG,
+    SNAPSHOT,
     TIMEINDEX,
     Segment,
 )
@@ -88,3 +93,21 @@ def skip_corrupt_batches(folder: LogFolder, segment: Segment) -> Steps[bool]:
     folder.suspicions.append(end_offset)
     segment.skip_to(checkpoint.position, (checkpoint.max_timestamp, checkpoint.max_offset))
     return True
+
+
+def move_recovery_point_back(
+    folder: LogFolder, facts: LogFacts, segments: list[Segment], end_offset: int
+) -> Steps[ProducerStates]:
+    """Let the next scan begin where this one has begun, and return the producer states. A loss must be in the manifest already.
+
+    New batches will take the place of the lost ones. With the old checkpoint, the next start would resume inside one of them, and truncate.
+    """
+    base = containing([segment.base_offset for segment in segments], folder.checkpoint.segment)
+    checkpoint = folder.checkpoint = folder.checkpoint.scanning_from(base, snapshot=folder.checkpoint.snapshot)
+    producers = yield from producers_at_end(folder, facts, segments, None, end_offset)
+    if checkpoint.snapshot > end_offset:
+        folder.storage.replace(folder.file(end_offset, SNAPSHOT), producers.encode())
+        folder.refresh()
+    folder.storage.sync_all()
+    folder.write_checkpoint(checkpoint._replace(snapshot=min(checkpoint.snapshot, end_offset)))
+    return producers
