@@ -8,9 +8,10 @@ from __future__ import annotations
 
 from collections.abc import Callable
 from operator import attrgetter
-from typing import Final, Protocol
+from typing import Final
 
 from tautolog.common.steps import finish
+from tautolog.core.log.checkpoints.writer import Checkpoints
 from tautolog.core.runtime.limits import SHIPPED, NodeLimits
 from tautolog.core.runtime.slices import Work
 
@@ -28,15 +29,6 @@ WORTH_A_CHECKPOINT: Final = 512 << 10
 """A checkpoint writes and syncs several files. That takes longer than a scan of less data than this."""
 
 
-class Recoverable(Protocol):
-    """The `Checkpoints` of a log. `unscanned` is the data that its recovery would have to scan."""
-
-    unscanned: int
-
-    def begin(self) -> None:
-        """Begin a checkpoint, which reduces `unscanned`."""
-
-
 class RecoveryWork:
     """The logs of a node. Each has its own count, `unscanned`. `added` is the increase since the last checkpoints."""
 
@@ -44,14 +36,14 @@ class RecoveryWork:
 
     def __init__(self, limits: NodeLimits = SHIPPED) -> None:
         self.limits = limits
-        self.logs: dict[Recoverable, None] = {}
+        self.logs: dict[Checkpoints, None] = {}
         self.added = 0
         self.exceeded: Callable[[], None] = self._reduce
         """Called when `added` is above the limit. It begins the checkpoints of `most_unscanned`."""
         self.start: Callable[[str, Work], object] = lambda _, work: finish(work)
         """Runs long work of a log. A broker does this in slices."""
 
-    def most_unscanned(self) -> list[Recoverable]:
+    def most_unscanned(self) -> list[Checkpoints]:
         """Return the logs that need a checkpoint most, and count from 0 again."""
         self.added = 0
         logs = sorted((log for log in self.logs if log.unscanned), key=attrgetter("unscanned"), reverse=True)

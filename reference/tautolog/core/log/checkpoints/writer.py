@@ -36,8 +36,6 @@ class CheckpointState(Enum):
     IDLE = auto()
     SYNCING = auto()
     UNCOMMITTED = auto()
-    OBSOLETE = auto()
-    """It was cancelled while it waited for its commit. `completing` drops it."""
 
 
 class SwapState(NamedTuple):
@@ -76,12 +74,12 @@ class Checkpoints:
     @property
     def in_flight(self) -> bool:
         """Whether a checkpoint has begun, and is neither written nor cancelled."""
-        return self._state in (CheckpointState.SYNCING, CheckpointState.UNCOMMITTED)
+        return self._state is not CheckpointState.IDLE
 
     @property
     def awaits_commit(self) -> bool:
         """Whether the owner of the log must call `completing`, because no sync will continue this checkpoint."""
-        return self._state in (CheckpointState.UNCOMMITTED, CheckpointState.OBSOLETE)
+        return self._state is CheckpointState.UNCOMMITTED
 
     # moving the recovery point forward
 
@@ -154,8 +152,6 @@ class Checkpoints:
         """Write the checkpoint that waits for its commit, if its records are committed now."""
         if self.awaits_commit:
             before = self.written
-            if self._state is CheckpointState.OBSOLETE:
-                self._state = CheckpointState.IDLE
             self._complete(self._next)
             yield steps.ENTRY if self.written is before else 2 * steps.FILE
 
@@ -181,7 +177,7 @@ class Checkpoints:
 
     def cancel(self) -> None:
         """Give up the checkpoint in flight, because data to which it refers is about to be removed."""
-        self._state = CheckpointState.OBSOLETE if self.awaits_commit else CheckpointState.IDLE
+        self._state = CheckpointState.IDLE
 
     def prepare_last(self) -> None:
         """`begin` for a clean shutdown, in which the caller syncs and then calls `complete_last`."""

@@ -6,6 +6,7 @@ power cut during this deletion can make it forget the producer.
 
 from __future__ import annotations
 
+from bisect import insort
 from collections.abc import Container, Iterable
 
 from tautolog.core.log.producers.states import ProducerStates, without_aborted
@@ -28,7 +29,7 @@ class Snapshots:
         producers.changed = False
         self.newest = offset
         if offset not in self.offsets:
-            self.offsets.append(offset)
+            insort(self.offsets, offset)
 
     def remove_old(self, end_offset: int, needed: int, others: Container[int] = ()) -> None:
         """Delete all snapshots but the last two, `others`, and `needed`, which belongs to a checkpoint that a power cut may bring back.
@@ -36,26 +37,23 @@ class Snapshots:
         `needed` can be older than the last two, because a cancelled checkpoint leaves its snapshot behind.
         """
         valid = sorted(offset for offset in self.offsets if offset <= end_offset)
-        kept = [offset for offset in valid if offset == needed or offset in others or offset in valid[-2:]]
-        staying = set(kept)
-        self.remove(offset for offset in self.offsets if offset not in staying)
-        self.offsets = kept
+        kept = {offset for offset in valid if offset == needed or offset in others or offset in valid[-2:]}
+        self.remove(offset for offset in self.offsets if offset not in kept)
 
     def remove_below(self, first_offset: int) -> None:
         """Delete the snapshots that the log cannot continue, because its first segment begins later."""
         self.remove(offset for offset in self.offsets if offset < first_offset)
-        self.offsets = [offset for offset in self.offsets if offset >= first_offset]
 
     def remove_above(self, end_offset: int) -> None:
         """Delete the snapshots of batches that a truncation will remove."""
-        for offset in [offset for offset in self.offsets if offset > end_offset]:
-            self._storage.remove(self._path(offset))
-            self.offsets.remove(offset)
+        self.remove(offset for offset in self.offsets if offset > end_offset)
 
     def remove(self, offsets: Iterable[int]) -> None:
         """Delete the files of these offsets."""
-        for offset in offsets:
+        for offset in list(offsets):
             self._storage.remove(self._path(offset))
+            if offset in self.offsets:
+                self.offsets.remove(offset)
 
     def forget_aborted(self, markers: set[int]) -> None:
         """Remove aborted transactions with these markers from all snapshots."""

@@ -53,7 +53,6 @@ def _complete_full_truncation(folder: LogFolder) -> None:
     bases = folder.offsets(LOG)
     # A new folder, because a file that a power cut has brought back must not replace one that is already set aside.
     into = folder.new_aside_folder(checkpoint.start_offset, checkpoint.discarded_to, _DISCARDED) if bases else None
-    folder.refresh()
     _mark_dirty(folder)
     storage.sync_all()
     for base in bases:
@@ -61,7 +60,6 @@ def _complete_full_truncation(folder: LogFolder) -> None:
     storage.sync_all()
     folder.write_checkpoint(checkpoint._replace(discarded_to=0), needs_sync=False)
     storage.sync_all()
-    folder.refresh()
 
 
 def _mark_dirty(folder: LogFolder) -> None:

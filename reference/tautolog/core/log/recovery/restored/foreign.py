@@ -38,7 +38,6 @@ def remove_unannounced_swaps(folder: LogFolder) -> None:
         for base in unannounced:
             folder.remove(base, SWAP)
         folder.needs_sync = True
-        folder.refresh()
 
 
 def set_unlisted_aside(folder: LogFolder) -> Steps[listing.Differences]:
