@@ -13,9 +13,12 @@ import attrs
 from tautolog.core.errors import require
 from tautolog.core.partition.follower.session import FetchState, SessionChanges
 from tautolog.core.partition.throttles import Throttle
+from tautolog.core.runtime.reloading import Part
 from tautolog.core.runtime.runtime import Runtime
 from tautolog.core.runtime.timers import Action, Timer, is_set
 from tautolog.protocol.topic_partition import TopicIdPartition
+
+CHANGES = Part.REPLICATION
 
 
 @attrs.define(eq=False)
