@@ -26,7 +26,7 @@ from tautolog_checkers.history.problems import DEPTH, LOOK, PIECE, Problems, sho
 from tautolog_checkers.history.values import is_steps, real
 
 TOKEN = re.compile(
-    r'"[^"\\]*+(?:\\.[^"\\]*+)*+"|#_|##-?\w+|#\{|[\[\](){}]|;[^\n]*|\\.[^\s,\[\](){}";]*|[^\s,\[\](){}";]+|"', re.DOTALL
+    r'"[^"\\]*+(?>\\.[^"\\]*+)*+"|#_|##-?\w+|#\{|[\[\](){}]|;[^\n]*|\\.[^\s,\[\](){}";]*|[^\s,\[\](){}";]+|"', re.DOTALL
 )
 CLOSES = {"]": "[", ")": "(", "}": "{"}
 NUMBER = re.compile(r"[+-]?\d+N?\Z")
@@ -203,7 +203,7 @@ def _tag(current: list[Any], tag: str) -> None:
         current[-1] = Tagged(tag, current[-1])
 
 
-_CR = re.compile(rb'("[^"\\]*+(?:\\.[^"\\]*+)*+"|;[^\r\n]*+|\\[^\r])|\r\n?', re.DOTALL)
+_CR = re.compile(rb'("[^"\\]*+(?>\\.[^"\\]*+)*+"|;[^\r\n]*+|\\[^\r])|\r\n?', re.DOTALL)
 
 
 def with_line_feeds(data: bytes) -> bytes:
@@ -309,14 +309,15 @@ def _maps(line: str, opened: str, parser: Parser) -> tuple[list[Any] | None, boo
     return None, False
 
 
+# Each group with a possessive quantifier is atomic, because Python 3.11.2 matches the other ones wrongly.
 _NUMBER = r"(?:-?[0-9]++|nil)"
 _RECORD = rf"\[{_NUMBER} {_NUMBER}\]"
-_POLLED = rf"{_NUMBER} \[(?:{_RECORD} ?+)*+\]"
-_STEP = rf"\[:(?:send {_NUMBER} (?:{_NUMBER}|{_RECORD})|poll(?: \{{(?:{_POLLED}(?:, | )?+)*+\}})?+)\]"
+_POLLED = rf"{_NUMBER} \[(?>{_RECORD} ?+)*+\]"
+_STEP = rf"\[:(?:send {_NUMBER} (?:{_NUMBER}|{_RECORD})|poll(?> \{{(?>{_POLLED}(?>, | )?+)*+\}})?+)\]"
 _SHAPES = {
     "type": r":(?P<type>invoke|ok|fail|info)",
     "f": r":(?P<f>[\w-]+)",
-    "value": rf'(?P<value>\[(?:{_STEP} ?+)++\](?P<steps>)|[^"#;\\]*?)',
+    "value": rf'(?P<value>\[(?>{_STEP} ?+)++\](?P<steps>)|[^"#;\\]*?)',
     "process": r"(?P<process>[0-9]{1,18}|:[\w-]+)",
     "time": r"(?P<time>[0-9]{1,18})",
     "index": r"(?P<index>[0-9]{1,18})",

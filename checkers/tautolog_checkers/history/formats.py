@@ -32,8 +32,8 @@ READERS: dict[str, Callable[[bytes, Problems], History]] = {
 NAME = re.compile(r'"(?:[^"\\]|\\.)*"\s*:')
 """The beginning of a JSON object. A map of EDN can also begin with a string, but has no colon after it."""
 
-_PREAMBLE = re.compile(rb"(?:\xef\xbb\xbf)?(?:[\s,]++|;.*+|#(?![ \t]*@)(?=[\s#]).*+)*+")
-"""Blank lines and comments."""
+_PREAMBLE = re.compile(rb"(?:\xef\xbb\xbf)?(?>[\s,]++|;.*+|#(?![ \t]*@)(?=[\s#]).*+)*+")
+"""Blank lines and comments. The group is atomic, because in Python 3.11.2 `(?:…)*+` keeps what its failed last repetition has consumed."""
 _POLYLIN = re.compile(r"#\s*@|\[\s*\d+\s*\]\s*(?:call|return)")
 
 WRITERS = {".jsonl": write_jsonl, ".edn": write_edn, ".packed": write_packed}

@@ -20,7 +20,7 @@ from tautolog.registry.errors import Code, Refused
 
 FORMATS: Final = ("JSON", "PROTOBUF", "AVRO")
 _PRIMITIVES: Final = ("null", "boolean", "int", "long", "float", "double", "bytes", "string")
-_STRING_OR_COMMENT: Final = re.compile(r'"(?:[^"\\]|\\.)*+"?|(//[^\n]*|/\*.*?\*/)|/\*.*', re.DOTALL)
+_STRING_OR_COMMENT: Final = re.compile(r'"(?>[^"\\]|\\.)*+"?|(//[^\n]*|/\*.*?\*/)|/\*.*', re.DOTALL)
 """It also matches those without an end, so that the search takes linear time."""
 
 
