@@ -9,7 +9,8 @@ from tautolog.sim.disk import SimDisk
 def test_only_the_unsynced_index_of_an_old_segment_may_be_torn():
     disk = SimDisk()
     segments = [SimpleNamespace(log_path=f"t/{offset}.log", base_offset=offset) for offset in (0, 5, 9)]
-    rebuilt = RebuiltIndexes(disk, lambda: [SimpleNamespace(folder="t", segments=segments, recovery_point=5)])
+    log = SimpleNamespace(folder="t", segments=segments, checkpoints=SimpleNamespace(recovery_point=5))
+    rebuilt = RebuiltIndexes(disk, lambda: [log])
     for offset in (0, 5):
         disk.append(f"t/{offset}.index", b"entries")
     old, recent = (f"t/{offset}.log: index damaged, built again" for offset in (0, 5))

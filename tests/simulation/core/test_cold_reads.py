@@ -102,7 +102,7 @@ class ColdCluster(Lab):
         return (process or self.leader).node.replicas.get("orders", 0).log
 
     def roll(self):
-        self.leader.loop.call_soon(self.leader.server.driver.step, self.log().roll)
+        self.leader.loop.call_soon(self.leader.server.driver.step, self.log().local.roll)
         self.run(1)
 
 

@@ -6,6 +6,7 @@ from support.clusters.interval_cluster import IntervalCluster
 from tautolog.core.groups.offset_limits import LATE_MS, WAIT_MS
 from tautolog.core.metadata.image import MOST_UNCLEAN_EPOCHS
 from tautolog.core.metadata.names import OFFSETS_TOPIC
+from tautolog.core.partition.tiered_epochs import end_offset_for_epoch
 from tautolog.protocol.errors import ErrorCode
 from tautolog.protocol.messages.offset_fetch import OffsetFetchRequest, OffsetFetchRequestTopic
 from tautolog.sim import requests
@@ -131,7 +132,7 @@ def test_an_offset_that_no_leader_has_checked_has_an_epoch_for_the_client_to_val
     assert unchecked.committed_offset == 20
     world.restart()
     world.append("orders", 100, b"new")
-    assert world.partition("orders").end_offset_for_epoch(unchecked.committed_leader_epoch)[1] == 10
+    assert end_offset_for_epoch(world.partition("orders"), unchecked.committed_leader_epoch)[1] == 10
 
 
 def test_an_idle_group_is_limited_after_more_power_cuts_than_the_metadata_remembers():

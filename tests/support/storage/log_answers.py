@@ -15,7 +15,7 @@ IN_FLIGHT = 5
 
 
 class Read(NamedTuple):
-    """The arguments of `Log.read`."""
+    """The arguments of `LogReader.read`."""
 
     offset: int
     max_bytes: int

@@ -101,7 +101,8 @@ class Broker(TieredBroker):
     def write_transactions(self):
         sequences, now_ms = Counter(), self.now.wall_ms
         for segment in TRANSACTIONS:
-            self.log.local.roll(self.now)
+            if self.log.segments:
+                self.log.local.roll(self.now)
             for producer, _, outcome in (word.partition(":") for word in segment.split()):
                 if outcome:
                     marker = EndMarker(ControlType[outcome.upper()], 0)

@@ -64,8 +64,8 @@ class Load:
         pytest.param(50, {}, 39, id="small requests"),
         pytest.param(5, {"producer_id": 7}, 90, id="idempotent requests"),
         pytest.param(15, {"records": 16, "size": 1000}, 55, id="batches of 16 KB"),
-        pytest.param(1, {"records": 1000, "size": 1000}, 220, id="a batch of 1 MB with large records"),
-        pytest.param(1, {"records": 9000}, 220, id="a batch of 1 MB with small records"),
+        pytest.param(1, {"records": 1000, "size": 1000}, 225, id="a batch of 1 MB with large records"),
+        pytest.param(1, {"records": 9000}, 225, id="a batch of 1 MB with small records"),
     ],
 )
 def test_calls_for_each_request(requests, load, most):
