@@ -294,6 +294,13 @@ class TestLostSyncedData:
             log = tried.reopen()
             assert (log.end_offset, list(log.producers.producers)) == (end_offset, [8])
 
+    def test_high_watermark_that_lags_is_not_reported_as_a_loss(self):
+        """Release 0.1 wrote such a checkpoint before retention or compaction."""
+        tried = grown(checkpoint=10)
+        tried.disk.replace(f"{FOLDER}/{FILE}", tried.log.checkpoints.written._replace(high_watermark=5).encode())
+        assert len(everything(tried.reopen())) == 10
+        assert [level for level, _ in tried.reports] == ["warning"]
+
     def test_empty_last_segment_is_not_mistaken_for_a_restart(self):
         tried = grown()
         tried.log.local.roll(tried.now)

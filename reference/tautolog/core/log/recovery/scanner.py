@@ -95,7 +95,9 @@ class TailScanner:
                 return checkpoint.recovery_point
         elif checkpoint.recovery_point > segment.base_offset:
             missing = f"synced data up to offset {checkpoint.recovery_point} is missing"
-            folder.report("error", f"{segment.log_path}: {missing}: scanned again")
+            # A high watermark that lags proves no loss, because release 0.1 also left one in an intact log.
+            level, why = ("error", missing) if is_current else ("warning", "its checkpoint may be stale")
+            folder.report(level, f"{segment.log_path}: {why}: scanned again")
             self.missed_recovery_point = True
         segment.begin_scan()
         return segment.base_offset

@@ -69,7 +69,7 @@ class _SetAsideTruncation:
 
     def begin(self) -> None:
         self._partition.truncating = True
-        self._runtime.slices.start(f"the cut of {self._log.folder}", self._copying(), self._give_up)
+        self._runtime.slices.start(f"the truncation of {self._log.folder}", self._copying(), self._give_up)
 
     def _is_current(self) -> bool:
         """Whether the leader and the log are still the same. A log that was abandoned has another version."""
@@ -131,7 +131,9 @@ class _SetAsideTruncation:
         if error is None:
             self._end()
         else:
-            self._runtime.report("error", f"{log.folder} is not cut, because its records cannot be set aside: {error}")
+            self._runtime.report(
+                "error", f"{log.folder} is not truncated, because its records cannot be set aside: {error}"
+            )
             self._runtime.after(AGAIN_MS, self._end)
 
     def _end(self) -> None:
