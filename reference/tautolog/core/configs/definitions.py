@@ -13,8 +13,8 @@ from functools import cache, lru_cache
 from ipaddress import ip_address
 from typing import Final
 
+from tautolog.core.config_declaration import declared
 from tautolog.core.configs import tables
-from tautolog.core.configs.declaration import declared
 from tautolog.core.configs.other_topic_configs import OtherTopicConfigs
 from tautolog.core.log.config import LogConfig
 

@@ -8,11 +8,11 @@ from __future__ import annotations
 
 from typing import Annotated
 
-from tautolog.core.configs.declaration import Long, Spec, Strings
+from tautolog.core.config_declaration import Long, Spec, Strings
 
 
 class OtherTopicConfigs:
-    """Only declarations (`tautolog.core.configs.declaration`): no instance holds the values of a topic."""
+    """Only declarations (`tautolog.core.config_declaration`): no instance holds the values of a topic."""
 
     file_delete_delay_ms: Annotated[
         Long, Spec("0..", "log.segment.delete.delay.ms", effect="unused", after="max.compaction.lag.ms")

@@ -1,7 +1,7 @@
 """The topic configs that a log uses. Each is declared here, and only here.
 
 To add one, add an attribute to `LogConfig`: its type, `Spec(valid values, broker configs that supply its default)`, its default, and a
-docstring of one sentence (`tautolog.core.configs.declaration`). Validation, DescribeConfigs and the reference page (`python -m tools`)
+docstring of one sentence (`tautolog.core.config_declaration`). Validation, DescribeConfigs and the reference page (`python -m tools`)
 derive from that, and a log finds the current value in `log.config`. `docs/ARCHITECTURE.md` names the tests that a new config needs.
 """
 
@@ -10,7 +10,7 @@ from __future__ import annotations
 from functools import lru_cache
 from typing import Annotated, NamedTuple
 
-from tautolog.core.configs.declaration import Long, Spec, Strings
+from tautolog.core.config_declaration import Long, Spec, Strings
 from tautolog.protocol.records.codecs import Codec
 
 _DAY_MS = 24 * 60 * 60 * 1000
