@@ -17,7 +17,7 @@ from __future__ import annotations
 
 import json
 from collections import Counter, defaultdict
-from collections.abc import Iterator
+from collections.abc import Callable, Iterator
 from typing import Any, Final
 
 from tautolog.campaign import sharing
@@ -28,7 +28,7 @@ from tautolog.invariants.logs import Entry
 from tautolog.invariants.observer import Observer, Replica, Rule
 from tautolog.invariants.refinement.share import ShareTrace
 from tautolog.protocol.topic_partition import TopicPartition
-from tautolog.sim.faults import Fault, apply
+from tautolog.sim.faults import Fault
 from tautolog.sim.guarantees import CheckFailed, Guarantee
 from tautolog.sim.losses import Cause, Loss
 
@@ -50,9 +50,10 @@ _MOST_DOWN_MS: Final = 2500
 class Blackouts(Rule):
     """Notes what the cluster of one run loses. Call `broken` after the last read."""
 
-    def __init__(self, observer: Observer, participants: Participants) -> None:
+    def __init__(self, observer: Observer, participants: Participants, inject: Callable[[Fault], None]) -> None:
         super().__init__(observer)
         self._participants = participants
+        self._inject = inject
         self._shared = participants.shared
         self._world = participants.world
         self._lost_values: set[int] = set()
@@ -71,7 +72,7 @@ class Blackouts(Rule):
                     self._shared.recorder.note(
                         "nemesis", fault.kind, {"target": [process.name], "for_ms": fault.for_ms}
                     )
-                    apply(self._world, fault)
+                    self._inject(fault)
 
     def losing(self, replica: Replica, entry: Entry) -> None:
         """A power cut has taken the batch. A leader that never had it may be elected only because the others have lost it."""

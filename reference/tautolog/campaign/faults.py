@@ -133,6 +133,10 @@ class Nemesis:
         value = fault.as_json()
         del value["at_ms"], value["kind"]
         self.recorder.note("nemesis", fault.kind, value)
+        self.inject(fault)
+
+    def inject(self, fault: Fault) -> None:
+        """Begin a fault, which need not be in the plan. `heal` ends it, so that it restarts no client that the last phase has stopped."""
         self._ends.append((fault, apply(self.world, fault)))
 
     def heal(self, *, lasting: bool = False) -> None:

@@ -257,9 +257,12 @@ class Run:
         if self.mix is None:  # such a run is many times longer, and would spend most of its time in loads
             loads = [Seldom(check, max(self.profile.seconds // 5, 1)) for check in loads]
         servers = Connections(self.participants.brokers)
-        more = [partial(Blackouts, participants=self.participants)] if self._has_blackouts else []
+        more = [partial(Blackouts, participants=self.participants, inject=self._inject)] if self._has_blackouts else []
         self._observer = steps.observer(self.fsync, self.world, Interruptions, *more)
         return [self._observer, *loads, RemoteObjects(self.world.store), servers]
+
+    def _inject(self, fault: Fault) -> None:
+        self.nemesis.inject(fault)  # the checks are created before the nemesis that has the plan
 
     def _watched(self, make_broker: Callable[..., Broker], disk: SimDisk, *arguments: Any, **options: Any) -> Broker:
         broker = make_broker(disk, *arguments, **options)

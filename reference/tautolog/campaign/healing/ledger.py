@@ -72,6 +72,8 @@ class Ledger(Rule):
         self._unheard: set[Kept] = set()
         self._unnoted: defaultdict[SimDisk, set[Kept]] = defaultdict(set)
         """The batches that damage has taken from a log, beyond the end that its disk had noted as synced."""
+        self._after_a_copy: set[Kept] = set()
+        """The batches beyond the end of a restored log. A `Loss` does not name those that retention had deleted by then."""
         self._ends: dict[Replica, int] = {}
         self._first_at: dict[tuple[bytes, int, int], Kept] = {}
         self.reused: list[Kept] = []
@@ -113,7 +115,9 @@ class Ledger(Rule):
         return set().union(*(self.on(disk, batches) for disk in self._torn))
 
     def was_taken(self, batch: Kept, causes: Cause) -> bool:
-        """Whether such a fault has taken a batch from any log."""
+        """Whether such a fault has taken a batch from any log, or has brought back a log from before the batch."""
+        if Cause.OLDER_COPY in causes and batch in self._after_a_copy:
+            return True
         return any(loss.takes(batch.place) for disk in self._torn for loss in disk.losses.ever(causes, batch.folder))
 
     def looks_torn(self, disk: SimDisk, batch: Kept) -> bool:
@@ -214,6 +218,11 @@ class Ledger(Rule):
             if loss.cause is Cause.POWER_CUT:
                 self._tear(disk, taken)
                 continue
+            if loss.cause is Cause.OLDER_COPY:
+                end = max((batch.end for batch in self.on(disk, own, aside=False)), default=0)
+                self._after_a_copy.update(
+                    batch for batch in own if batch.offset >= end and batch.expires_ms <= self._agreed_ms
+                )
             # an old disk or a copy may have returned
             self._taken -= self.on(disk, (batch for batch in own if batch.place in loss.appeared))
             self._strike(disk, taken - self.on(disk, taken))
