@@ -70,14 +70,14 @@ def test_no_assignment_bypasses_the_check_of_the_high_watermark():
         if re.search(r"\.high_watermark\b.* [-+]?= ", source := path.read_text("utf-8"))
         for node in ast.walk(ast.parse(source))
         if isinstance(node, ast.Attribute) and isinstance(node.ctx, ast.Store) and node.attr == "high_watermark"
-        if path == core / "log" / "log.py" or ast.unparse(node.value).endswith("log")
+        if path.is_relative_to(core / "log") or ast.unparse(node.value).endswith(("log", "local"))
     ]
-    assert found == ["log.py: self.high_watermark"] * 2, "the constructor, and `set_high_watermark`"
+    assert found == ["local.py: self.high_watermark"] * 2, "the constructor, and `set_high_watermark`"
 
 
 def test_partition_is_opened_again_after_an_illegal_change(cluster, broker, contained):
     old = broker.replicas.get("orders", 0).log
-    broker.after(0, lambda: old.set_high_watermark(0))
+    broker.after(0, lambda: old.local.set_high_watermark(0))
     cluster.run(2000)
     assert type(contained.pop()) is IllegalChange
     assert broker.replicas.get("orders", 0).log is not old

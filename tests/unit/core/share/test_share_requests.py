@@ -353,7 +353,7 @@ def test_very_long_duration_does_not_stop_the_broker(shares, digits, error):
 def test_unreadable_batch_at_the_start_time_does_not_stop_the_broker(shares, monkeypatch):
     begin_before(shares, "PT1H")
     log = shares.world.broker.replicas.get("orders", 0).log
-    monkeypatch.setattr(type(log), "searching", Mock(side_effect=RecordsError("damaged")))
+    monkeypatch.setattr(type(log.reader), "searching", Mock(side_effect=RecordsError("damaged")))
     answer = shares.world.ask(ShareMember(shares, "m1").request(), 2)
     assert answer.responses[0].partitions[0].error_code == ErrorCode.UNKNOWN_SERVER_ERROR
     assert "no start offset in orders-0: damaged" in shares.world.reports[-1]

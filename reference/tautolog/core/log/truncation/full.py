@@ -109,7 +109,8 @@ class FullTruncation:
         """Write the checkpoint of an empty log at `offset`, and then set the offsets in memory."""
         local, entry = self._local, self._manifest_entry
         entry.announce_truncation(offset, checkpoint, start_offset=offset, high_watermark=offset, cleaned_to=cleaned_to)
-        local.start_offset = local.high_watermark = local.end_offset = offset
+        local.start_offset = local.end_offset = offset
+        local.set_high_watermark(offset, may_fall=True)
         local.cleaned_to, self._checkpoints.unscanned = cleaned_to, 0
 
     # discarding a compacted log
