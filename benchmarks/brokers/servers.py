@@ -7,7 +7,7 @@ import io
 import os
 import signal
 import subprocess
-import tarfile
+import zipfile
 from abc import ABC, abstractmethod
 from collections.abc import Iterator, Mapping
 from contextlib import AbstractContextManager, contextmanager, suppress
@@ -59,8 +59,8 @@ def export(revision: str, folder: Path) -> Source:
     present = _git("ls-tree", "--name-only", commit, *PACKAGES).decode().split()
     if "reference" not in present:
         raise OSError("this commit has no broker")
-    with tarfile.open(fileobj=io.BytesIO(_git("archive", commit, *present))) as archive:
-        archive.extractall(folder, filter="data")
+    with zipfile.ZipFile(io.BytesIO(_git("archive", "--format=zip", commit, *present))) as archive:
+        archive.extractall(folder)
     return Source(folder, commit)
 
 

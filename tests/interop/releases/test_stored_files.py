@@ -24,7 +24,8 @@ def each(name):
 
 def unpack(file, folder):
     with tarfile.open(file) as archive:
-        archive.extractall(folder, filter="data")
+        archive.extraction_filter = getattr(tarfile, "data_filter", None)  # Debian 12 has Python 3.11.2, which lacks it
+        archive.extractall(folder)
 
 
 def document(*arguments):
