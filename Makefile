@@ -13,26 +13,21 @@ export PYTHONDONTWRITEBYTECODE :=
 
 MINUTES ?= 60
 
-.PHONY: run test test-slow test-all test-installs test-newest drivers check nightly nightly-bugs nightly-lowest nightly-kafka bench docs format update clean
+.PHONY: run test test-slow test-installs test-newest drivers check nightly nightly-bugs nightly-lowest nightly-kafka bench docs format update clean
 
 run: $(READY)
 	@$(BIN)/tautolog demo
 
 # ARGS="..." gives more options to pytest, for example --junitxml=FILE for the duration of each test.
 PYTEST := $(BIN)/python -m pytest -rfER --rerun-show-tracebacks --failures-at-once --durations=30 $(ARGS)
-# Four processes suit two cores, because tests with real brokers wait much of the time.
-PARALLEL := -n4 --dist=worksteal
 
 # These tests hardly wait, and each process needs many seconds to collect them. So there is only one for each core.
 test: $(READY)
 	@$(PYTEST) -nlogical --maxprocesses=4 --dist=worksteal -m "not slow and not apache_kafka"
 
+# Four processes suit two cores, because tests with real brokers wait much of the time.
 test-slow: $(SLOW_READY)
-	@$(PYTEST) $(PARALLEL) -m "slow and not apache_kafka"
-
-# The tests of both targets. One run is faster than two, because it collects the tests and starts shared brokers once.
-test-all: $(SLOW_READY)
-	@$(PYTEST) $(PARALLEL) -m "not apache_kafka"
+	@$(PYTEST) -n4 --dist=worksteal -m "slow and not apache_kafka"
 
 # The tests have all extras, so they cannot show what a user's installation lacks. The README's extras are added to one without any.
 USERS := build/users-venv
