@@ -129,7 +129,7 @@ def _arrivals(consumer: Consumer, size: int, count: int) -> list[float]:
 
 
 class Sender(Connection):
-    """One of many connections. It has one request with one record under way."""
+    """One of many connections. It has one request with one record in flight."""
 
     def fileno(self) -> int:
         return self._socket.fileno()

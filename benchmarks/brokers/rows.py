@@ -74,7 +74,7 @@ def _defaults(settings: dict[str, str] | None = None, **more) -> Load:
 def rows(scale: float = 1.0) -> list[Row]:
     """`scale` shrinks the data that a load prepares, for a short run."""
     requests, records = ("requests/s",), ("records/s",)
-    single, delay = "one record of 100 B in a request, 100 under way", "producer to consumer, 1,000 records/s of 1 KB"
+    single, delay = "one record of 100 B in a request, 100 in flight", "producer to consumer, 1,000 records/s of 1 KB"
     pause = "longest time without an acknowledgement after"
     many = "40 producers, 10 groups, 12 partitions, 500 records/s of 300 B"
     stored = max(1000, int(400_000 * scale))
@@ -102,7 +102,7 @@ def rows(scale: float = 1.0) -> list[Row]:
         Row(
             "connections",
             ONE,
-            "1,000 connections, a request under way on each",
+            "1,000 connections, a request in flight on each",
             loads.connections(1000),
             requests,
             overhead_s=1.2,
