@@ -291,7 +291,7 @@ def test_spaces_in_the_variable_for_topics(typed, meant):
     assert topics.read(topics.of_variables({topics.VARIABLE: typed})) == topics.read(meant)
 
 
-@pytest.mark.parametrize("typed", ["a 3 1", "a:1:1 compact", "a:1:1,retention.ms=5", "a:1:1:compact:delete"])
+@pytest.mark.parametrize("typed", ["a:1:1 retention.ms=5", "a:1:1,retention.ms=5", "a:1:1:compact:delete"])
 def test_mistyped_topic_does_not_become_other_topics(typed):
     with pytest.raises(Usage):
         topics.read(topics.of_variables({topics.VARIABLE: typed}))
@@ -331,6 +331,8 @@ def test_typed_list_loses_no_topic(text, names):
     [
         ("a:3:1,a:retention.ms=5", "replaces a:3:1"),
         ("a,2024", "named 2024"),
+        ("a 2024", "named 2024"),
+        ("a:1:1 compact", "named compact"),
         ("a:3,1", "named 1"),
         ("a:1:1,compact", "named compact"),
         ("a:1:1 --if-not-exists", "named --if-not-exists"),

@@ -48,18 +48,15 @@ def of_variables(variables: Mapping[str, str]) -> list[str]:
 
 
 def _split_at_spaces(entry: str) -> list[str]:
-    """A space separates two topics, unless it is beside a colon, or the next word is clearly a part of the same topic.
+    """A space separates two topics, unless it is beside a colon, or between a number and its unit.
 
-    >>> _split_at_spaces("a: 3 :1 b:1:1:retention.ms = 7 days c"), _split_at_spaces("a 3 1")
-    (['a:3:1', 'b:1:1:retention.ms=7 days', 'c'], ['a 3 1'])
+    >>> _split_at_spaces("a: 3 :1 b:1:1:retention.ms = 7 days c")
+    ['a:3:1', 'b:1:1:retention.ms=7 days', 'c']
     """
     texts: list[str] = []
     entry = re.sub(r"\s+(?=[:=])|(?<=[:=]) +(?=\d|-1|compact\b|delete\b|[\w.]+ *=)|(?<==) +", "", entry)
     for word in entry.split():
-        if texts and (
-            _continues(texts[-1], word)
-            or (re.search(r"=.*\d$", texts[-1]) and values.is_unit(re.sub(r":\D.*", "", word)))
-        ):
+        if texts and re.search(r"=.*\d$", texts[-1]) and values.is_unit(re.sub(r":\D.*", "", word)):
             texts[-1] += f" {word}"
         else:
             texts.append(word)
@@ -67,10 +64,10 @@ def _split_at_spaces(entry: str) -> list[str]:
 
 
 def _continues(topic: str, word: str) -> bool:
-    """Whether a word is a number, a policy or a config of the topic before it, as in `a:3 1` or `a:1:1 compact`."""
+    """Whether a name is probably meant as a number or a policy of the topic before it, as in `a:3 1` or `a:1:1 compact`."""
     if word.isdecimal():
         return not re.fullmatch(r"[^:]+:\d+:\d+", topic)  # after both numbers, it is a name such as 2024
-    return "=" in word.partition(":")[0] or (word in _POLICIES and ":" in topic)
+    return word in _POLICIES and ":" in topic
 
 
 def readable(texts: Iterable[str], warn: Callable[[str], None]) -> list[str]:
