@@ -1,6 +1,6 @@
 """The same conversation with Apache Kafka and with Tautolog must give the same notes.
 
-`make test` compares Tautolog with the recorded answers of Apache Kafka 4.4.0. `make nightly-kafka` compares these with a live one.
+`make test-slow` compares Tautolog with the recorded answers of Apache Kafka 4.4.0. `make nightly-kafka` compares these with a live one.
 """
 
 from __future__ import annotations
@@ -24,6 +24,7 @@ def live_kafka(tmp_path_factory):
         yield running.bootstrap
 
 
+@pytest.mark.slow
 @pytest.mark.xdist_group("conformance")
 @pytest.mark.parametrize("name", CONVERSATIONS)
 def test_answers_equal_those_of_kafka(name, ours):

@@ -7,6 +7,7 @@ import pytest
 from support.draws import drawn
 
 
+@pytest.mark.slow
 def test_failure_lists_only_the_steps_that_it_needs():
     @drawn(100)
     def lamp(draws):

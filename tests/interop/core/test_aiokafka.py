@@ -10,6 +10,8 @@ from aiokafka.admin import AIOKafkaAdminClient, NewTopic
 
 from support.served import TIMEOUT_S
 
+pytestmark = pytest.mark.slow
+
 
 async def make_topic(broker, name, partitions=1):
     admin = AIOKafkaAdminClient(bootstrap_servers=broker.bootstrap)

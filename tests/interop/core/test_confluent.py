@@ -10,6 +10,8 @@ from confluent_kafka.admin import AdminClient, ConfigResource, NewPartitions, Ne
 
 from support.served import TIMEOUT_S
 
+pytestmark = pytest.mark.slow
+
 QUIET = {"log_level": 0}
 
 

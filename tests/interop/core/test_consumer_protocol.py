@@ -13,6 +13,8 @@ from confluent_kafka.admin import AdminClient, NewTopic
 
 from support.served import TIMEOUT_S
 
+pytestmark = pytest.mark.slow
+
 FAST = {
     "group.consumer.min.heartbeat.interval.ms": "100",
     "group.consumer.heartbeat.interval.ms": "100",
@@ -115,7 +117,6 @@ def join_cluster(kafka_cluster):
     yield from joining(kafka_cluster.bootstrap)
 
 
-@pytest.mark.slow
 def test_only_moved_partitions_stop(bootstrap, join):
     topic = topic_with_records(bootstrap, "cp-moves")
     first = join(topic)
@@ -165,7 +166,6 @@ def test_regular_expression(bootstrap, join):
     assert member.consumer.assignment()[0].topic == topic
 
 
-@pytest.mark.slow
 @pytest.mark.parametrize("strategy", ["range", "cooperative-sticky"])
 def test_group_changes_its_protocol_while_it_runs(bootstrap, join, strategy):
     topic = topic_with_records(bootstrap, f"cp-change-{strategy}")
@@ -200,7 +200,6 @@ while True:
 """
 
 
-@pytest.mark.slow
 def test_partitions_of_a_killed_member_move(bootstrap, join):
     topic = topic_with_records(bootstrap, "cp-killed")
     with subprocess.Popen([sys.executable, "-c", KILLED, bootstrap, topic], stdout=subprocess.PIPE) as other:
@@ -212,7 +211,6 @@ def test_partitions_of_a_killed_member_move(bootstrap, join):
     assert member.owned() == [0, 1, 2, 3]
 
 
-@pytest.mark.slow
 @pytest.mark.kafka(partitions=4, config=FAST)
 def test_members_continue_when_their_coordinator_is_killed(kafka_cluster, join_cluster):
     topic = kafka_cluster.topic("cp-coordinator")

@@ -20,6 +20,8 @@ from kafka.structs import OffsetAndMetadata
 
 from support.served import TIMEOUT_S
 
+pytestmark = pytest.mark.slow
+
 
 @pytest.fixture
 def admin(broker):
@@ -119,7 +121,6 @@ def test_commit_and_resume(broker, admin):
     assert [r.offset for r in read(broker, topic, 6, group_id="kp-resume")] == [4, 5, 6, 7, 8, 9]
 
 
-@pytest.mark.slow
 @pytest.mark.parametrize("members", [2, 3])
 def test_members_share_the_partitions(broker, admin, members):
     topic = make_topic(admin, f"kp-members-{members}", 6)
@@ -214,7 +215,6 @@ def test_producing_creates_the_topic(broker):
     assert fill(broker, "kp-auto", 3) == [0, 1, 2]
 
 
-@pytest.mark.slow
 def test_killed_broker_keeps_acknowledged_records(serve):
     running = serve(settings={"group.initial.rebalance.delay.ms": "0"})
     producer = KafkaProducer(bootstrap_servers=running.bootstrap, reconnect_backoff_max_ms=200, linger_ms=2)

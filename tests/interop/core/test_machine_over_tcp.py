@@ -14,6 +14,8 @@ from support.served import wait_for
 from support.sizes import size
 from tautolog.testing import Cluster, ExternalKafka, Kafka, KafkaMachine
 
+pytestmark = pytest.mark.slow
+
 QUICK = {"log.retention.check.interval.ms": 1000, "log.cleaner.backoff.ms": 1000, "log.initial.task.delay.ms": 0}
 
 
@@ -34,7 +36,6 @@ def test_brokers_of_the_fixtures_keep_the_guarantees_of_the_model(brokers):
         run_state_machine_as_test(lambda: KafkaMachine(brokers), settings=options)
 
 
-@pytest.mark.slow
 def test_each_fault_of_the_fixtures_ends_and_loses_nothing(brokers):
     with Cluster(brokers) as cluster:
         cluster.create_topic("orders")
@@ -48,7 +49,6 @@ def test_each_fault_of_the_fixtures_ends_and_loses_nothing(brokers):
         assert cluster.send("shop", "orders", timeout_ms=60_000).value.number == len(cluster.faults) + 1
 
 
-@pytest.mark.slow
 def test_external_kafka_is_struck_through_the_functions_of_the_user_and_keeps_what_is_not_ours(brokers):
     theirs = brokers.topic("orders", exact=True)
     consumer = KafkaConsumer(bootstrap_servers=brokers.bootstrap, group_id="billing", enable_auto_commit=False)

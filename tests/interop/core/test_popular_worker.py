@@ -13,6 +13,8 @@ from redis.asyncio import Redis
 from support.servers import redis_server
 from support.workers import Environment, running, until
 
+pytestmark = pytest.mark.slow
+
 EXAMPLES = Path(__file__).parents[3] / "examples"
 
 

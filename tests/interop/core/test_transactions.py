@@ -8,6 +8,8 @@ from confluent_kafka import Consumer, KafkaException, Producer
 
 from tautolog.testing import Kafka
 
+pytestmark = pytest.mark.slow
+
 INPUTS = [b"%d" % number for number in range(60)]
 STEP = 10
 WAIT_S = 60.0
@@ -43,7 +45,6 @@ def outputs(cluster, topic):
     return found
 
 
-@pytest.mark.slow
 def test_librdkafka_processes_each_input_once_while_leaders_are_killed(cluster):
     source, target = cluster.topic("source"), cluster.topic("target")
     write_inputs(cluster, source)
@@ -110,7 +111,6 @@ def test_aiokafka_commits_and_aborts(cluster):
     assert sorted(outputs(cluster, topic)) == [b"0", b"0", b"2", b"2"]
 
 
-@pytest.mark.slow
 def test_two_brokers_are_enough_for_transactions(tmp_path):
     with Kafka(2, config={"transaction.state.log.num.partitions": 1}, folder=tmp_path) as kafka:
         Producer({"bootstrap.servers": kafka.bootstrap, "transactional.id": "two"}).init_transactions(WAIT_S)

@@ -2,6 +2,7 @@
 
 import json
 
+import pytest
 from hypothesis import example, given
 from hypothesis import strategies as st
 
@@ -11,6 +12,8 @@ from tautolog_checkers.history.events import as_history, distinct
 from tautolog_checkers.history.jsonl import read_lines
 from tautolog_checkers.history.porcupine import read_etcd, read_key_value
 from tautolog_checkers.history.problems import HistoryError, Problems
+
+pytestmark = pytest.mark.slow
 
 REFUSED = "refused"
 STEPS = [

@@ -16,6 +16,8 @@ from tautolog_checkers.graph.cycles import shortest_cycle, shortest_path
 from tautolog_checkers.kafka import checker
 from tautolog_checkers.kafka.checks import final_read, run_events, share_groups
 
+pytestmark = pytest.mark.slow
+
 ALLOWED = {"fractured-read", "G-single", "G2", "unseen", "int-send-skip"}
 """Classes that occur in correct histories, because readers lag and transactions interleave."""
 
@@ -55,19 +57,16 @@ def different(got, wanted):
     }  # fmt: skip
 
 
-@pytest.mark.slow
 def test_anomaly_counts_equal_the_oracle():
     for seed in seeds(1000, 10_000):
         assert disagreement(seed) == {}, seed
 
 
-@pytest.mark.slow
 def test_worker_and_group_anomalies_equal_the_oracle():
     for seed in seeds(1000, 10_000):
         assert worker_disagreement(seed) == {}, seed
 
 
-@pytest.mark.slow
 def test_random_histories_contain_every_class():
     seen = Counter()
     for seed in range(800):
@@ -134,7 +133,6 @@ OPERATION_CHECKS = [check for check in checker.CHECKS if check not in {final_rea
 """These histories have no events of a run or of share groups. `test_share_against_oracle.py` has those of share groups."""
 
 
-@pytest.mark.slow
 @pytest.mark.parametrize("check", OPERATION_CHECKS, ids=lambda check: check.__name__.rsplit(".", 1)[1])
 def test_missing_check_is_found(check, known, monkeypatch):
     monkeypatch.setattr(checker, "CHECKS", tuple(other for other in checker.CHECKS if other is not check))
@@ -179,13 +177,11 @@ IGNORED_PARTS = {
 }
 
 
-@pytest.mark.slow
 @pytest.mark.parametrize("name", IGNORED_PARTS)
 def test_checker_that_ignores_events_is_found(name, known):
     assert caught(known, IGNORED_PARTS[name])
 
 
-@pytest.mark.slow
 def test_correct_checker_agrees_with_the_oracle(known):
     assert not caught(known)
 

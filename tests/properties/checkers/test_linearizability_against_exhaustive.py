@@ -143,6 +143,7 @@ def test_queue_can_be_empty_between_two_adjacent_times(late):
     assert (answer is None) is linearizable(load_model("queue"), ops) is not late
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize("name", MODELS)
 def test_linearizable_history_gets_a_confirmed_order(name):
     model = load_model(name)

@@ -11,6 +11,8 @@ from tautolog.client.admin import placement
 from tautolog.core.free_space import FreeSpace
 from tautolog.protocol.messages import describe_log_dirs as dirs
 
+pytestmark = pytest.mark.slow
+
 
 @st.composite
 def clusters(draw, most_partitions=30, *, with_racks=True):
@@ -74,7 +76,6 @@ def test_balance_keeps_the_factors_spreads_over_the_racks_and_is_then_done(clust
     assert placement.balance(result, racks, racks) == []
 
 
-@pytest.mark.slow
 @given(clusters(6))
 def test_no_placement_is_more_even_than_that_of_balance(cluster):
     assignment, racks = cluster

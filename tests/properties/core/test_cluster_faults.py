@@ -7,6 +7,8 @@ import pytest
 from support.clusters.cluster_world import ClusterWorld
 from support.sizes import seeds
 
+pytestmark = pytest.mark.slow
+
 
 def disturb(world):
     """Begin or end one fault at a random broker."""
@@ -57,7 +59,6 @@ def test_no_acknowledged_record_is_lost(seed):
     assert play(seed) > 0
 
 
-@pytest.mark.slow
 def test_no_acknowledged_record_is_lost_in_many_runs():
     runs = seeds(2, 50)
     assert sum(play(seed) for seed in runs) > 10 * len(runs)

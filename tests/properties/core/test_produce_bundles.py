@@ -27,6 +27,8 @@ from tautolog.protocol.records.batch import MAX_SEQUENCE, parse
 from tautolog.protocol.records.codecs import Codec, packed
 from tautolog.protocol.records.record import Record, build
 
+pytestmark = pytest.mark.slow
+
 TOPICS = ("orders", "others")
 CONFIGS = [
     {},

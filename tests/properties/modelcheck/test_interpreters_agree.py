@@ -223,6 +223,7 @@ def test_symmetry_reduction_counts_the_classes():
         assert explore(text, sizes, symmetric=True).distinct == orbits(text, sizes)
 
 
+@pytest.mark.slow
 @given(actions(), actions(), formulas(depth=2))
 @settings(max_examples=30)
 def test_the_explorer_finds_fair_cycles(first, second, goal):

@@ -6,6 +6,8 @@
 
 from contextlib import suppress
 
+import pytest
+
 from support.draws import drawn
 from support.sizes import size
 from tautolog.core.runtime.node import METADATA_FOLDER
@@ -31,6 +33,7 @@ SHARES = {
 """How many halves of the reserve each file may use."""
 
 
+@pytest.mark.slow
 @drawn(size(10, 1000))
 def test_write_takes_only_its_share_of_the_reserve(draws):
 

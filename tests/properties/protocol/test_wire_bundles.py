@@ -1,5 +1,6 @@
 """A bundle has exactly the requests that the whole decoder finds, and its answers have the bytes of the whole encoder."""
 
+import pytest
 from hypothesis import example, given
 from hypothesis import strategies as st
 
@@ -17,6 +18,8 @@ from tautolog.protocol.messages.produce import (
     TopicProduceData,
     TopicProduceResponse,
 )
+
+pytestmark = pytest.mark.slow
 
 TOPIC = "orders", bytes(range(16))
 LIMIT = 1 << 22

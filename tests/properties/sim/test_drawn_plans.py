@@ -14,15 +14,15 @@ from tautolog.sim.faults import Fault
 from tautolog.sim.plan import read
 from tautolog.testing import Scenario, assert_plan_holds, plans
 
+pytestmark = pytest.mark.slow
 
-@pytest.mark.slow
+
 @settings(max_examples=settings().max_examples // 20, phases=[Phase.generate, Phase.shrink])
 @given(plan=plans("cluster"))
 def test_three_brokers_keep_their_guarantees(plan):
     assert_plan_holds(plan)
 
 
-@pytest.mark.slow
 def test_failing_plan_is_saved_and_fails_again(tmp_path, monkeypatch):
     monkeypatch.chdir(tmp_path)
 
@@ -39,7 +39,6 @@ def test_failing_plan_is_saved_and_fails_again(tmp_path, monkeypatch):
     assert again.output.endswith("this is the same run as before\n")
 
 
-@pytest.mark.slow
 @pytest.mark.parametrize("profile", ["calm", "transactions", "share-groups"])
 def test_plan_has_only_clients_of_its_profile(profile):
     @settings(max_examples=2, phases=[Phase.generate], database=None)
@@ -68,7 +67,6 @@ def test_unknown_profile_is_refused():
         check()
 
 
-@pytest.mark.slow
 def test_scenario_without_a_protection_goes_on_until_a_client_has_lost_a_record(tmp_path, monkeypatch):
     def kill_three_leaders(**options):
         scenario = Scenario(brokers=5, **options)
@@ -86,7 +84,6 @@ def test_scenario_without_a_protection_goes_on_until_a_client_has_lost_a_record(
     assert run_plan(plan).digest == plan.digest
 
 
-@pytest.mark.slow
 def test_loss_in_a_scenario_drops_only_its_share_of_the_segments(monkeypatch):
     results = []
     monkeypatch.setattr(inspect.getmodule(Scenario), "assert_plan_holds", lambda plan: results.append(run_plan(plan)))

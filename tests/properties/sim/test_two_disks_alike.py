@@ -3,6 +3,7 @@
 import tempfile
 from pathlib import Path
 
+import pytest
 from hypothesis import settings
 from hypothesis import strategies as st
 from hypothesis.stateful import RuleBasedStateMachine, invariant, precondition, rule
@@ -10,6 +11,8 @@ from hypothesis.stateful import RuleBasedStateMachine, invariant, precondition, 
 from tautolog.core.runtime.ports import StorageError
 from tautolog.net.disk.storage import FileStorage
 from tautolog.sim.disk import SimDisk
+
+pytestmark = pytest.mark.slow
 
 PATHS = st.sampled_from(["top", "a/x", "a/y", "a/z", "b/x", "b/y"])
 REPLACED = st.sampled_from(["mark", "a/mark", "b/mark"])

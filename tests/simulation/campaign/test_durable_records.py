@@ -17,6 +17,8 @@ from tautolog.protocol.records.record import build
 from tautolog.sim import requests
 from tautolog.sim.guarantees import CheckFailed
 
+pytestmark = pytest.mark.slow
+
 LOST = "t-0: the committed record at offset {} was durable, but this step removes its last durable copy"
 
 

@@ -55,6 +55,7 @@ def test_checks_change_nothing_in_a_run(monkeypatch):
     assert checked.digest == run().digest
 
 
+@pytest.mark.slow
 def test_stop_on_a_full_disk_need_not_write_a_checkpoint(monkeypatch):
     workload = {"profile": "swarm", "brokers": 1, "seconds": 5, "clients": ["operator-sharers"], "focus": "groups"}
     settings = {"fsync": "always", "constant": ["network", "disk", "cuts", "character"]}

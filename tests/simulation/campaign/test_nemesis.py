@@ -11,6 +11,8 @@ from tautolog.sim.faults import Fault
 from tautolog.sim.process import State
 from tautolog.sim.world import World
 
+pytestmark = pytest.mark.slow
+
 SETTINGS = {"default.replication.factor": "3", "min.insync.replicas": "2"}
 
 

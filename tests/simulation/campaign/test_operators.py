@@ -27,6 +27,8 @@ from tautolog.sim.choices import Seeded
 from tautolog.sim.clients.link import Failure
 from tautolog.sim.guarantees import Guarantee
 
+pytestmark = pytest.mark.slow
+
 KINDS = {kind.name: kind for kind, *_ in choice.KINDS}
 
 
@@ -37,7 +39,6 @@ def run(monkeypatch, names, seed=1, *features, rounds=30):
     return Run(Seeded(seed), PROFILES["swarm"], None, seed=seed, mix=mix, plan=[], clients=clients).execute()
 
 
-@pytest.mark.slow
 def test_all_operators_accept_a_correct_broker_and_repeat_their_run(monkeypatch):
     first, second = (run(monkeypatch, KINDS, 1, Feature.LOGINS, Feature.QUOTAS, rounds=8) for _ in range(2))
     assert not first.outcome, first.verdict.reason

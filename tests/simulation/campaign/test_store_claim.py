@@ -14,6 +14,8 @@ from tautolog.core.runtime.store_calls import Delete, Get, ListObjects, Put, Swa
 from tautolog.sim import requests
 from tautolog.sim.object_store import Objects, StoreTrouble
 
+pytestmark = pytest.mark.slow
+
 WATCH_MS = WATCHED_INTERVALS * INTERVAL_MS
 NOT_SHARED = "remote-storage-not-shared"
 
@@ -231,7 +233,6 @@ def test_crash_around_a_renewal_needs_no_operator_and_nothing_goes_before_the_ne
     assert isinstance(sent[0], Swap)
 
 
-@pytest.mark.slow
 def test_brokers_with_their_own_stores_say_so_and_keep_their_segments(sites):
     site = sites.add(3).start()
     site.world.store.elsewhere = {process.host: Objects() for process in site.cluster.brokers}

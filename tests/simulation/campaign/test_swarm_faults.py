@@ -25,6 +25,8 @@ from tautolog.sim.roles import ROLES
 from tautolog.sim.work import charge_work
 from tautolog.sim.world import World
 
+pytestmark = pytest.mark.slow
+
 SETTINGS = {"default.replication.factor": "3", "min.insync.replicas": "2", "broker.session.timeout.ms": "1000"}
 
 
@@ -49,7 +51,6 @@ def struck(cluster, faults, fsync=Fsync.ALWAYS, run_ms=20, **settings):
     return [fault.kind for fault in nemesis.struck]
 
 
-@pytest.mark.slow
 def test_seeds_draw_valid_plans_with_every_kind_of_fault():
     kinds = set()
     for seed in range(300):

@@ -19,6 +19,8 @@ from tautolog.sim.clients.scripts import Ask, ScriptClient
 from tautolog.sim.cluster import PORT
 from tautolog.sim.scheduler import MILLISECOND
 
+pytestmark = pytest.mark.slow
+
 NOTE_MS = 3000
 """After this time, a node has stored how far the new metadata is committed."""
 NO_RESERVE = {"disk.reserve.bytes": "0"}
@@ -68,7 +70,6 @@ def segments(broker):
     return [name for folder in folders for name in broker.disk.list(folder) if name.endswith(".log")]
 
 
-@pytest.mark.slow
 @pytest.mark.parametrize(
     ("fault", "role", "settings", "fsync"),
     [
@@ -195,7 +196,6 @@ def test_each_relapse_doubles_the_wait():
         assert [wait - waits[0] for wait in waits] == [0, 3, 9]
 
 
-@pytest.mark.slow
 def test_broker_without_a_reserve_follows_a_new_controller_and_its_snapshots(monkeypatch):
     settings = NO_RESERVE | {"metadata.log.max.record.bytes.between.snapshots": "1"}
     monkeypatch.setattr(reader, "PAUSE_MS", 500)  # the leader drops its records meanwhile

@@ -8,6 +8,8 @@ from tautolog.core.runtime.ports import Instant
 from tautolog.core.runtime.protections import Protection
 from tautolog.sim.clients.transactions import TransactionalProducer
 
+pytestmark = pytest.mark.slow
+
 MONTH_MS = 30 * DAY_MS
 OFTEN = {
     "log.retention.check.interval.ms": "500",
@@ -83,7 +85,6 @@ def test_wrong_clock_is_reported_until_it_is_set_right(count):
         assert lab.until(lambda: lab.is_healthy() and lab.starts() == [5] * count, 5000)
 
 
-@pytest.mark.slow
 def test_leader_with_a_wrong_clock_deletes_nothing_while_the_others_are_down():
     with Lab(3, OFTEN) as lab:
         lab.write(5)
@@ -212,7 +213,6 @@ def have_tombstone(lab):
     return [any(record.value is None for record in log.reader.records(0)) for log in logs]
 
 
-@pytest.mark.slow
 @pytest.mark.parametrize(
     ("role", "without", "removed"),
     [

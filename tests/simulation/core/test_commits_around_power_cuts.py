@@ -11,6 +11,8 @@ from tautolog.protocol.errors import ErrorCode
 from tautolog.protocol.messages.offset_fetch import OffsetFetchRequest, OffsetFetchRequestTopic
 from tautolog.sim import requests
 
+pytestmark = pytest.mark.slow
+
 
 class Orders(IntervalCluster):
     """The topic `orders` has 10 durable records on its sole replica. With several brokers, another one coordinates the group."""

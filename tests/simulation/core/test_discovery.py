@@ -13,6 +13,8 @@ from tautolog.sim.choices import Seeded
 from tautolog.sim.cluster import NODE_PORT, PORT
 from tautolog.sim.world import World
 
+pytestmark = pytest.mark.slow
+
 HOSTS = ("a", "b", "c")
 
 

@@ -17,6 +17,8 @@ from tautolog.net.monitor.health import why_not_ready
 from tautolog.sim import directories
 from tautolog.sim.disk import ROOT
 
+pytestmark = pytest.mark.slow
+
 LOGS = "*/*.log"
 
 
@@ -33,7 +35,6 @@ def create(lab, *names):
 # foundings
 
 
-@pytest.mark.slow
 @pytest.mark.parametrize("discovery", [False, True])
 @pytest.mark.parametrize("mounted", [1, 2])
 def test_nodes_of_two_foundings_refuse_each_other(mounted, discovery):
@@ -57,7 +58,6 @@ def test_nodes_of_two_foundings_refuse_each_other(mounted, discovery):
         assert (foundings(lab), len(lab.read_all())) == (first, 5)
 
 
-@pytest.mark.slow
 @pytest.mark.parametrize("without", [[], [Protection.FOUNDING_IDENTITY]])
 def test_node_of_another_founding_changes_no_file(without):
     with Lab(3, without=without) as lab:
@@ -172,7 +172,6 @@ def test_cluster_of_an_older_release_gets_an_id_in_a_rolling_restart(monkeypatch
         assert not any(lab.said(one, "another founding") for one in lab.brokers)
 
 
-@pytest.mark.slow
 @pytest.mark.parametrize(("snapshot_bytes", "kind"), [(20 << 20, "metadata-conflict"), (1, "other-founding")])
 def test_disk_of_an_older_release_does_not_join_a_second_founding(snapshot_bytes, kind, monkeypatch):
     settings = {"metadata.log.max.record.bytes.between.snapshots": str(snapshot_bytes)}
@@ -202,7 +201,6 @@ def test_damaged_file_of_the_founding_is_written_again():
 # two processes with one id
 
 
-@pytest.mark.slow
 @pytest.mark.parametrize("copied", [0, 1])
 @pytest.mark.parametrize(
     "options", [{}, {"discovery": True}, {"controller": "controller"}], ids=["voters", "discovery", "no-vote"]
@@ -258,7 +256,6 @@ def restore_two_voters(lab):
     restart_with(copies)
 
 
-@pytest.mark.slow
 @pytest.mark.parametrize("seed", range(4))
 def test_running_voter_with_the_newest_metadata_leads_the_restored_ones(seed):
     with Lab(3, seed=seed) as lab:
@@ -274,7 +271,6 @@ def give_up_metadata(process, adviser):
     process.start()
 
 
-@pytest.mark.slow
 @pytest.mark.parametrize(("kept", "discovery"), [("older", False), ("older", True), ("newer", False)])
 def test_advice_for_a_conflict_keeps_the_records(kept, discovery):
     """One voter is restored, and another one is only behind. The third has the last copy of five records."""
@@ -298,7 +294,6 @@ def test_advice_for_a_conflict_keeps_the_records(kept, discovery):
         assert len(lab.read_all()) == 10
 
 
-@pytest.mark.slow
 @pytest.mark.parametrize("advice", ["newest disks", "no metadata"])
 @pytest.mark.parametrize("snapshot_bytes", [20 << 20, 1])
 def test_voter_keeps_committed_metadata_that_a_restored_majority_lacks(advice, snapshot_bytes):
@@ -323,7 +318,6 @@ def test_voter_keeps_committed_metadata_that_a_restored_majority_lacks(advice, s
         assert ("newer-19" in third.node.image.topics) == (advice == "newest disks")
 
 
-@pytest.mark.slow
 @pytest.mark.parametrize("snapshot_bytes", [20 << 20, 1])
 @pytest.mark.parametrize("new_epoch", [False, True])
 def test_restored_majority_is_refused_also_when_its_log_has_become_longer(new_epoch, snapshot_bytes, monkeypatch):
@@ -348,7 +342,6 @@ def test_restored_majority_is_refused_also_when_its_log_has_become_longer(new_ep
         assert (kinds(third), files(third, LOGS)) == ({"metadata-conflict"}, before)
 
 
-@pytest.mark.slow
 @pytest.mark.parametrize("longer", ["own log", "log of the others"])
 def test_registration_with_a_restored_majority_opens_no_partition_and_is_repeated(longer, monkeypatch):
     """The answer to the registration comes before the fetch that shows the conflict. Its offset is one of another history."""
@@ -386,7 +379,6 @@ def test_running_broker_keeps_its_topics_when_its_only_controller_is_restored():
         assert lab.until(lab.is_healthy)
 
 
-@pytest.mark.slow
 def test_restored_voters_say_why_they_elect_nobody():
     with Lab(3) as lab:
         third = lab.brokers[2]

@@ -20,6 +20,8 @@ from tautolog.protocol.records.batch import HEADER_SIZE, batches
 from tautolog.protocol.records.record import build
 from tautolog.sim import requests
 
+pytestmark = pytest.mark.slow
+
 SEGMENT = f"{METADATA_FOLDER}/{0:020d}.log"
 COMMAND = "tautolog recover '/my data' --accept-data-loss"
 FIRST, SECOND = {"max.message.bytes": "2000000"}, {"retention.ms": "-1"}
@@ -141,7 +143,7 @@ def test_only_voter_refuses_to_start_until_an_operator_accepts_the_loss(end):
 
 
 @pytest.mark.parametrize("is_corrected", [True, False])
-@pytest.mark.parametrize("brokers", [1, pytest.param(3, marks=pytest.mark.slow)])
+@pytest.mark.parametrize("brokers", [1, 3])
 def test_removals_wait_until_an_operator_has_checked_the_configs(brokers, is_corrected):
     world = Ledger(brokers)
     world.set_paused("false", broker="1")
@@ -312,7 +314,6 @@ def test_voter_with_a_loss_finds_a_leader_that_has_known_it_before():
     assert world.serves_with(FIRST | SECOND)
 
 
-@pytest.mark.slow
 def test_cluster_without_an_intact_voter_removes_nothing_and_goes_on_after_one_command():
     world = Ledger(3)
     for node_id in world.processes:
@@ -558,7 +559,6 @@ def test_recovery_replaces_a_damaged_snapshot_by_the_segments_that_are_still_the
     assert world.serves_with(FIRST | SECOND, "removals-paused")
 
 
-@pytest.mark.slow
 def test_recovery_uses_the_other_batches_of_a_damaged_snapshot():
     world = Ledger(1)
     path, process = world.write_snapshot(1, keeps_log=False, batch_records=1), world.processes[1]

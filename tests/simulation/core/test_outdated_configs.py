@@ -12,6 +12,8 @@ from tautolog.protocol.records.record import build
 from tautolog.sim import requests
 from tautolog.sim.object_store import URL
 
+pytestmark = pytest.mark.slow
+
 LIMIT_MS = 8000
 TIERED = {"remote.storage.enable": "true", "segment.ms": "500"}
 CHANGES = {

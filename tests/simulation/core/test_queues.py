@@ -24,6 +24,8 @@ from tautolog.sim import requests
 from tautolog.sim.cluster import PORT
 from tautolog.sim.work import charge_work
 
+pytestmark = pytest.mark.slow
+
 RECORDS = 10
 BATCH = build([(None, Random(number).randbytes(7000)) for number in range(RECORDS)], timestamp=NOW)
 """A smaller request would be appended at once."""

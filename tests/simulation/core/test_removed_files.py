@@ -8,6 +8,8 @@ from tautolog.sim import directories
 from tautolog.sim.clients.admin import Admin
 from tautolog.sim.disk import ROOT
 
+pytestmark = pytest.mark.slow
+
 
 def stop(lab, process):
     process.stop()

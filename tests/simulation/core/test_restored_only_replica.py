@@ -12,6 +12,8 @@ from tautolog.sim import directories
 from tautolog.sim.clients.admin import Admin
 from tautolog.sim.disk import ROOT
 
+pytestmark = pytest.mark.slow
+
 INTERVAL_MS = 3000
 SETTINGS = {"default.replication.factor": "1", "log.flush.offset.checkpoint.interval.ms": str(INTERVAL_MS)}
 

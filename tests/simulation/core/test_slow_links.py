@@ -19,6 +19,8 @@ from tautolog.protocol.records.record import build
 from tautolog.sim import requests
 from tautolog.sim.cluster import PORT
 
+pytestmark = pytest.mark.slow
+
 MB, MIB = 1_000_000, 1 << 20
 QUICK_MS = 100
 """A quick client needs a few milliseconds, and a slow one many seconds."""

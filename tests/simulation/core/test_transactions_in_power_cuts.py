@@ -81,6 +81,7 @@ class Bank(IntervalCluster):
 CUTS = list(product(range(1, WRITES + 1), LOGS[1:]))
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize(
     ("brokers", "writes", "losing"), [*((1, *cut) for cut in every(2, CUTS)), *((3, *cut) for cut in every(10, CUTS))]
 )

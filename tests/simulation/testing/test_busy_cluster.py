@@ -13,6 +13,8 @@ from support.command import command
 from tautolog.core.metadata.names import TRANSACTIONS_TOPIC
 from tautolog.testing import Cluster, SimulatedKafka
 
+pytestmark = pytest.mark.slow
+
 ONE = SimulatedKafka(1)
 both_protocols = pytest.mark.parametrize("protocol", ["classic", "consumer"])
 
@@ -37,7 +39,6 @@ def processed_offset(cluster):
     return cluster.committed("background-processors", "background-input", timeout_ms=20_000).value or 0
 
 
-@pytest.mark.slow
 @pytest.mark.parametrize(
     ("protocol", "fault"),
     [("classic", "kill"), ("consumer", "stop"), ("classic", "pause"), ("consumer", "stall"), ("consumer", "replace")],
@@ -56,7 +57,6 @@ def test_workload_goes_on_after_faults_of_its_applications(protocol, fault):
         assert processed_offset(cluster) > processed
 
 
-@pytest.mark.slow
 def test_report_has_only_the_background_calls_that_matter_and_replays_exactly(monkeypatch):
     edits.inject(bugs_of("histories")["accepts_every_producer_sequence"], monkeypatch.setattr)
     cluster = Cluster(ONE)
@@ -75,7 +75,6 @@ def test_report_has_only_the_background_calls_that_matter_and_replays_exactly(mo
     assert (code, text.splitlines()[-1]) == (1, "this is the same run as before")
 
 
-@pytest.mark.slow
 def test_last_report_under_hypothesis_has_only_the_calls_that_the_failure_needs(monkeypatch):
     monkeypatch.setattr("tautolog.testing.stateful.inspection.ONCE_MORE_MS", 1000)
 

@@ -21,6 +21,7 @@ from tautolog.testing.stateful.simulator import EFFECTS
 SPELLINGS = ["cut-off", "cut_off"]
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize("tool", [chaos.NAMES, names.NAMES, faults.NAMES, ", ".join(EFFECTS)])
 def test_each_tool_offers_the_common_faults_under_the_same_names(tool):
     assert {"kill", "pause", "cut-off"} <= set(str(tool).split(", "))

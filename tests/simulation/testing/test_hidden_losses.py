@@ -9,6 +9,8 @@ from tautolog.protocol.records.batch import batches
 from tautolog.sim.clients.link import ClientNode, Failure
 from tautolog.testing import Cluster, SimulatedKafka
 
+pytestmark = pytest.mark.slow
+
 AN_HOUR = {"retention.ms": 3_600_000}
 """No record expires, but only the model checks such a topic."""
 

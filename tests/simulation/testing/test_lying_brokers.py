@@ -13,6 +13,8 @@ from tautolog.testing import Cluster, SimulatedKafka
 from tautolog.testing.stateful.failures import RULES
 from tautolog_checkers.kafka.rules import named_rules
 
+pytestmark = pytest.mark.slow
+
 both_protocols = pytest.mark.parametrize("protocol", ["classic", "consumer"])
 
 
@@ -233,7 +235,6 @@ def test_story_holds_without_a_lie(protocol):
     assert story(protocol) == "holds"
 
 
-@pytest.mark.slow
 @pytest.mark.parametrize(("protocol", "config"), [("classic", None), ("consumer", {"cleanup.policy": "compact"})])
 @pytest.mark.parametrize("name", LIES)
 def test_lie_is_found_also_in_a_topic_that_the_checkers_do_not_get(name, protocol, config, lie):
@@ -433,7 +434,6 @@ def test_partition_that_is_handed_over_before_its_revocation_is_found(without, e
     assert finding(cluster).startswith(expected)
 
 
-@pytest.mark.slow
 @pytest.mark.parametrize(
     ("protocol", "fence"), [("classic", "GROUP_GENERATION_FENCE"), ("consumer", "MEMBER_EPOCH_FENCE")]
 )

@@ -14,6 +14,8 @@ from tautolog.protocol.messages.update_features import FeatureUpdateKey, UpdateF
 from tautolog.testing import Cluster, ExternalKafka, KafkaMachine, SimulatedKafka
 from tautolog.testing.stateful.simulator import EFFECTS
 
+pytestmark = pytest.mark.slow
+
 ONE = SimulatedKafka(1)
 
 
@@ -228,7 +230,6 @@ def test_compaction_removes_records_without_a_key():
         assert numbers(cluster.read("orders")) == [2]
 
 
-@pytest.mark.slow
 def test_marker_that_a_new_coordinator_writes_again_is_no_unexplained_hole():
     """Before KIP-890, a leader cannot recognise the second copy."""
     cluster = started(SimulatedKafka())
@@ -257,7 +258,6 @@ def test_brokers_that_take_no_record_do_not_hold():
         started(config={"max.message.bytes": 1}).assert_holds()
 
 
-@pytest.mark.slow
 def test_failure_of_an_own_rule_is_shrunk_and_replayed_without_the_test():
     class Mine(RuleBasedStateMachine):
         def __init__(self):

@@ -57,6 +57,7 @@ class Simulated:
             return await client.lrange(f"{self.prefix}effects", 0, -1)
 
 
+@pytest.mark.slow
 def test_each_pair_is_run_or_refused():
     run = {pair for case in (*SIMULATED, *REAL) for pair in case.pairs()}
     assert run == pairs_of(CHOICES) - REFUSED.keys()

@@ -13,6 +13,8 @@ from click.testing import CliRunner
 from tautolog.cli.testing.check import check
 from tautolog.cli.testing.convert import convert
 
+pytestmark = pytest.mark.slow
+
 
 def line(index, process, kind, f, value, **extra):
     return json.dumps({"index": index, "process": process, "type": kind, "f": f, "value": value, **extra})
@@ -93,7 +95,6 @@ def test_a_certificate_is_an_order_of_invocations(call):
     assert json.loads(text)["files"][0]["certificate"] == [0, 2]
 
 
-@pytest.mark.slow
 def test_folder_checks_all_its_histories(call):
     folder = call.folder / "folder"
     folder.mkdir()
@@ -450,7 +451,6 @@ def test_closed_output_pipe_of_convert_gives_exit_code_2(call, closed):
     assert (ended.returncode, ended.stderr) == (2, "")
 
 
-@pytest.mark.slow
 @pytest.mark.skipif(not Path("/dev/full").exists(), reason="no /dev/full on this system")
 def test_full_disk_error_names_the_file(call):
     good, full = call.folder / "good.jsonl", call.folder / "full.edn"
@@ -470,7 +470,6 @@ def test_full_disk_error_names_the_file(call):
     assert (ended.returncode, ended.stderr) == (74, "tautolog: /dev/full: No space left on device\n")
 
 
-@pytest.mark.slow
 def test_unusual_characters_in_a_history_can_be_printed(call):
     odd = call.folder / "odd.jsonl"
     odd.write_text(history(("put", "[/red] \ud800", "[/red] \ud800"), ("get", None, "\U0001f600"), key="\ud800"))

@@ -27,6 +27,7 @@ A = "1"  # why
 """
 
 
+@pytest.mark.slow
 def test_lines_of_the_user_stay_and_new_ones_are_in_no_table():
     text = edited(USERS, [Proposal("Seen.", {"topic": "orders"}), SAMPLE])
     assert tomllib.loads(text) == tomllib.loads(USERS) | {"topic": "orders"}

@@ -11,6 +11,7 @@ from tautolog.cli.testing.application.passwords import Passwords
 GREEN = '<testsuites><testsuite tests="1" errors="0" failures="0"/></testsuites>'
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize(
     "text",
     [

@@ -9,6 +9,8 @@ from click.testing import CliRunner
 from tautolog.cli.testing.demo import demo
 from tautolog.demo import run as demo_run
 
+pytestmark = pytest.mark.slow
+
 SENT = [["send", "orders-0", [0, 7]]]
 READ = [["poll", {"orders-0": [[0, 7]]}]]
 

@@ -34,6 +34,7 @@ def below(folder):
     return {"node.id": "3", "audit.log": "/var/log/audit"} | paths, []
 
 
+@pytest.mark.slow
 def test_copied_directory_uses_its_own_data_and_store(tmp_path):
     shutil.copytree(".", tmp_path / "copy")
     assert str(tmp_path) not in Path("cluster/3/node.toml").read_text("utf-8")

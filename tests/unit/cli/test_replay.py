@@ -102,6 +102,7 @@ def test_plan_of_a_replay_has_new_checksums(violated):
     assert run_plan(attrs.evolve(violated, seed=6)).plan.edited() == []
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize(
     ("change", "problem"),
     [

@@ -10,6 +10,8 @@ from tautolog.cli import printing
 from tautolog.client.remote_restore import description
 from tautolog.core.remote.claims import READ_ONLY
 
+pytestmark = pytest.mark.slow
+
 
 @pytest.fixture
 def sites(monkeypatch):

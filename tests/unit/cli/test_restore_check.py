@@ -12,6 +12,8 @@ from tautolog.client.remote_restore import description
 from tautolog.core.remote.objects import decode_published, decode_state, encode_published, encode_state
 from tautolog.sim import requests
 
+pytestmark = pytest.mark.slow
+
 
 @pytest.fixture(scope="module")
 def objects():

@@ -76,6 +76,7 @@ def run(tmp_path, monkeypatch):
     return command
 
 
+@pytest.mark.slow
 def test_run_that_holds_saves_no_files(tmp_path, run):
     assert run(result(lost=False))[0] == 0
     assert list(tmp_path.iterdir()) == []

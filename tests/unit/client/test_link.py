@@ -59,6 +59,7 @@ def topic_deleted(code):
     return delete_topics.DeleteTopicsResponse(responses=[delete_topics.DeletableTopicResult("orders", error_code=code)])
 
 
+@pytest.mark.slow
 def test_change_follows_the_controller():
     cluster = TwoBrokers(topic_deleted(ErrorCode.NOT_CONTROLLER), topic_deleted(0))
     assert (topics.delete_topics(Link(cluster, 1000), ["orders"]), cluster.asked) == ((["orders"], []), [1, 2])

@@ -32,6 +32,8 @@ from tautolog.protocol.messages.write_txn_markers import (
 )
 from tautolog.protocol.records.record import build
 
+pytestmark = pytest.mark.slow
+
 WIDE = 300
 
 
@@ -144,7 +146,6 @@ def test_a_broker_that_is_fenced_during_the_preparation_leads_no_new_partition(w
     assert not any(gone.node_id in state.isr for state in active.broker.image.topics["wide"].partitions)
 
 
-@pytest.mark.slow
 def test_the_next_controller_creates_a_topic_if_this_one_resigns_during_the_preparation(world):
     active, results = drafting(world)
     active.step(lambda _: active.broker.quorum.end_epoch())
@@ -236,7 +237,6 @@ def fetching_offsets(world, version):
     return process, answers
 
 
-@pytest.mark.slow
 @pytest.mark.parametrize("version", [7, 9])
 @pytest.mark.parametrize("reloads", [False, True])
 def test_offsets_do_not_look_uncommitted_if_their_group_is_loaded_again_meanwhile(world, version, reloads):

@@ -61,6 +61,7 @@ def backup():
     return [json.loads(line) for line in gzip.decompress(file.getvalue()).splitlines()], [sent] * 2
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize("way", WAYS)
 def test_history(saved, way):
     for name, text in STALE_READS.items():

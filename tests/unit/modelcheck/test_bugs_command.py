@@ -18,6 +18,8 @@ from tautolog_spec.bugs import BUGS, Bug, Fix
 from tautolog_spec.language import TRUE, Liveness
 from tautolog_spec.language.models import LanguageError
 
+pytestmark = pytest.mark.slow
+
 KIP_101 = "KIP_101_TRUNCATE_BY_EPOCH"
 
 
@@ -98,7 +100,6 @@ def test_one_bug_with_its_trace(tmp_path):
     assert page.read_text(encoding="utf-8").count('<g class="') == one.steps
 
 
-@pytest.mark.slow
 def test_bug_with_the_options_that_its_plan_needs():
     assert "with session_timeout_ms=1800000 at group-1-member-1\n" in run("bugs", "REBALANCE_TIMEOUT")[1]
     assert "with offsets.retention.check.interval.ms=1000\n" in run("bugs", "KIP_211_ACTIVE_GROUP_OFFSETS")[1]

@@ -12,6 +12,8 @@ from tautolog_spec.models.delivery.actions import PROTECTIONS
 from tautolog_spec.models.delivery.designs import BOUNDS, DESIGNS
 from tautolog_spec.models.delivery.invariants import GUARANTEES
 
+pytestmark = pytest.mark.slow
+
 TABLE = {
     "key before": ("5 steps", "proved", "proved", "proved", "6 steps"),
     "key after": ("proved", "6 steps", "6 steps", "6 steps", "proved"),
@@ -22,7 +24,6 @@ TABLE = {
 }
 
 
-@pytest.mark.slow
 def test_the_page_has_the_result_of_each_design():
     text = delivery_page(DESIGNS, BUGS)
     for name, cells in TABLE.items():
@@ -35,12 +36,10 @@ def test_each_design_lacks_one_protection_more():
 
 
 @pytest.mark.parametrize("design", every(3, DESIGNS), ids=lambda one: one.name)
-@pytest.mark.slow
 def test_proved_guarantees_hold_in_the_explored_instance(design):
     assert explore(design.model(), BOUNDS).verdict == "holds"
 
 
-@pytest.mark.slow
 def test_a_design_that_declares_too_much_is_refused():
     sink = DESIGNS[-2]
     wrong = attrs.evolve(sink, breaks={})
@@ -55,7 +54,6 @@ def test_a_design_that_declares_too_little_is_refused():
 
 
 @pytest.mark.parametrize("first", every(3, range(len(PROTECTIONS))))
-@pytest.mark.slow
 def test_without_a_protection_the_later_ones_change_nothing(first):
     one, without_later = MODEL.without(PROTECTIONS[first]), MODEL.without(*PROTECTIONS[first:])
     counts = [explore(attrs.evolve(model, invariants=()), BOUNDS).distinct for model in (one, without_later)]

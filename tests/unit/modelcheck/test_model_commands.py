@@ -14,6 +14,8 @@ from tautolog_spec import models
 from tautolog_spec.bugs import find_bug
 from tautolog_spec.models import MODULES, load
 
+pytestmark = pytest.mark.slow
+
 SMALL = {"Replica": 2, "Epoch": 2, "Offset": 1}
 
 
@@ -63,7 +65,6 @@ def test_prove_writes_smtlib(token, tmp_path):
     assert all(f"(set-info :status {'sat' if 'vacuity' in one.name else 'unsat'})" in one.read_text() for one in files)
 
 
-@pytest.mark.slow
 def test_the_smtlib_file_of_a_failed_obligation_has_the_real_answer(tmp_path):
     fix = "COMMIT_AFTER_PROCESSING"
     assert run("prove", "delivery", "delivery", "--without", fix, "--smtlib", tmp_path, "--json")[0] == 1
@@ -72,7 +73,6 @@ def test_the_smtlib_file_of_a_failed_obligation_has_the_real_answer(tmp_path):
     assert wrong == [failing]
 
 
-@pytest.mark.slow
 def test_explore_uses_the_bounds_of_the_bug_catalogue_if_the_default_bounds_are_too_small():
     code, output = run("explore", "kip-320", "--without", "KIP_279_EPOCH_LOOKUP")
     assert code == 1
@@ -114,7 +114,6 @@ def test_prove_returns_two_if_the_solver_has_no_answer(token, monkeypatch):
     assert "consecution grant exclusive: unknown" in output
 
 
-@pytest.mark.slow
 def test_explore_accepts_several_bounds_after_one_option():
     arguments = ("--bound", "Replica=3", "LogSize=2", "MaxRecords=2", "MaxLeaderEpoch=1")
     code, output = run("explore", "kip-320", *arguments, "--json")

@@ -13,6 +13,8 @@ from tautolog_modelcheck.traces import trace_lines
 from tautolog_spec.language import Reachable, forall
 from tautolog_spec.models import MODULES, load
 
+pytestmark = pytest.mark.slow
+
 KIP_320 = {"Replica": 3, "LogSize": 2, "MaxRecords": 2, "MaxLeaderEpoch": 1}
 
 EACH = [(name, one) for name in MODULES for one in load(name).configurations]
@@ -21,7 +23,6 @@ MEDIUM = [case for case in EACH if not case[1].nightly]
 CONFIGURATIONS = size(SMALL, MEDIUM + one_of(case for case in EACH if case[1].nightly))
 
 
-@pytest.mark.slow
 @needs_minutes(10)
 def test_the_published_count():
     """TLC counts these distinct states and depths for the published specification of KIP-320."""
@@ -30,7 +31,6 @@ def test_the_published_count():
     assert (found.verdict, found.distinct, found.depth) == ("holds", distinct, depth)
 
 
-@pytest.mark.slow
 @pytest.mark.parametrize(("name", "configuration"), CONFIGURATIONS, ids=lambda one: getattr(one, "bounds", one))
 @needs_minutes(30)
 def test_every_configuration_has_the_stated_counts(name, configuration):
@@ -59,7 +59,6 @@ OTHER_MODELS = [
 """Bugs that the catalogue shows in another model."""
 
 
-@pytest.mark.slow
 @pytest.mark.parametrize(("name", "fix", "bounds", "length", "last"), every(4, OTHER_MODELS))
 def test_other_models_show_the_bug_too(name, fix, bounds, length, last):
     found = explore(load(name).without(fix), bounds)

@@ -21,6 +21,8 @@ from tautolog_spec.language import Configuration, Reachable, Step, action, exist
 from tautolog_spec.models import MODULES, load
 from tautolog_spec.models.requests import REQUESTS
 
+pytestmark = pytest.mark.slow
+
 STALE = "the models changed: run python -m tools.models"
 EVERY = 25
 """One mutant of this many is checked again."""
@@ -51,14 +53,12 @@ def test_the_table_of_requests_names_existing_actions():
     assert "| `leave` | LeaveGroup |" in model_page(load("groups"))
 
 
-@pytest.mark.slow
 def test_the_site_gets_a_page_for_each_model():
     pages = {Path(name).stem: text for name, text in details().items()}
     assert pages.keys() == {*MODULES, "mutations"}
     assert [name for name in MODULES if load(name).title not in pages[name]] == []
 
 
-@pytest.mark.slow
 @pytest.mark.parametrize("name", MODULES)
 def test_every_part_of_a_model_is_explained(name):
     model, analysis = load(name), stored_analyses()[name]
@@ -70,7 +70,6 @@ def test_every_part_of_a_model_is_explained(name):
     assert [part for part in model.redundant if results.get(part) not in {"", "implied", "count"}] == []
 
 
-@pytest.mark.slow
 @pytest.mark.parametrize("name", size([SMALL], one_of(PROVED)))
 def test_stored_mutants_still_fail_the_proof(name):
     tester, analysis = MutationTester(load(name), timeout_ms=PATIENT_MS), stored_analyses()[name]
@@ -80,7 +79,6 @@ def test_stored_mutants_still_fail_the_proof(name):
         assert tester.refutes(mutant, results[mutant.part].what.split()[-1])
 
 
-@pytest.mark.slow
 @pytest.mark.parametrize("name", size([SMALL], one_of(MODULES)))
 @needs_minutes(30)
 def test_the_stored_mutation_results_are_right(name):
@@ -90,7 +88,6 @@ def test_the_stored_mutation_results_are_right(name):
     assert [(one.part, one.by) for one in found] == [(one.part, one.by) for one in analysis.mutants[::every]]
 
 
-@pytest.mark.slow
 @pytest.mark.parametrize("name", size([SMALL], one_of(PROVED)))
 def test_the_stored_dependencies_are_sufficient(name):
     prover, dependencies = Prover(load(name)), stored_analyses()[name].dependencies
@@ -167,7 +164,6 @@ def test_implied_parts_of_an_explored_model(swapping):
     assert results["ask requires ¬waiting(node)"] == ("", "", {})
 
 
-@pytest.mark.slow
 def test_the_bug_catalogue_explains_a_part():
     model = load("groups")
     tester, entry = MutationTester(model), find_bug("STICKY_ASSIGNMENT")

@@ -18,10 +18,11 @@ from tautolog_modelcheck.traces import Trace
 from tautolog_spec.language import FALSE, Configuration, Step, action, auxiliary, forall, lemma
 from tautolog_spec.models import MODULES, load
 
+pytestmark = pytest.mark.slow
+
 PROVED = [name for name in MODULES if load(name).proved]
 
 
-@pytest.mark.slow
 @pytest.mark.timeout(1200)
 @pytest.mark.parametrize("name", PROVED)
 def test_every_obligation_is_proved(name):
@@ -44,7 +45,6 @@ WRONG_ACTIONS = [
 ]
 
 
-@pytest.mark.slow
 @pytest.mark.parametrize(("name", "fix", "at"), size(WRONG_ACTIONS[3:4], WRONG_ACTIONS))
 def test_without_a_fix_the_proof_fails_at_the_right_action(name, fix, at):
     broken = load(name).without(fix)
@@ -66,7 +66,6 @@ def test_the_counterexample_is_small():
     assert any(line.startswith("after:  holder: +node") for line in lines)
 
 
-@pytest.mark.slow
 def test_the_counterexample_does_not_depend_on_earlier_queries():
     broken = load("share").without("SHARE_ACKNOWLEDGED_BY_HOLDER")
     failing = Obligation("consecution", "reject", "late_acknowledgement_is_refused")
@@ -159,7 +158,6 @@ def test_the_bounded_check_finds_the_shortest_trace():
     assert shortest_violation(TOKEN, TOKEN.invariants[0], 4) == "unsat"
 
 
-@pytest.mark.slow
 def test_another_solver_process_can_check_the_smtlib_files(tmp_path):
     prover = Prover(TOKEN)
     text = smtlib(prover, Obligation("consecution", "grant", "exclusive"))

@@ -12,6 +12,8 @@ from tautolog_modelcheck.prove.obligations import prove, prove_in_parallel
 from tautolog_spec import models
 from tautolog_spec.language import auxiliary, exists, forall
 
+pytestmark = pytest.mark.slow
+
 
 def run(*arguments):
     result = CliRunner().invoke(tautolog, [str(one) for one in arguments], standalone_mode=False)
@@ -26,7 +28,6 @@ def token(monkeypatch):
 
 
 @pytest.mark.parametrize("fixes", [(), ("ONE_HOLDER",)])
-@pytest.mark.slow
 def test_several_processes_give_the_same_results_as_one(fixes):
     seen = []
     one = prove(TOKEN.without(*fixes))

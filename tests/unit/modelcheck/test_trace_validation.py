@@ -39,6 +39,7 @@ def test_random_traces_conform(seed):
         assert (found.verdict, found.events, found.states) == ("holds", len(walk), 1)
 
 
+@pytest.mark.slow
 def test_the_trace_of_a_bug_conforms_only_without_the_fix():
     broken = load("replication").without("KIP_101_TRUNCATE_BY_EPOCH")
     bounds = {"Replica": 2, "Epoch": 2, "Offset": 1}

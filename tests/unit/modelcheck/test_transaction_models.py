@@ -11,6 +11,8 @@ from tautolog_modelcheck.prove.obligations import Prover, obligations
 from tautolog_spec.language.lint import cycles
 from tautolog_spec.models import load
 
+pytestmark = pytest.mark.slow
+
 VERSION_1 = ("KIP_890_EPOCH_BUMP", "KIP_890_VERIFICATION")
 VERIFIED_1 = ("KIP_890_EPOCH_BUMP",)
 BOUNDS = {"Producer": 1, "Transaction": 2, "Partition": 1, "Epoch": 3, "Offset": 2}
@@ -42,7 +44,6 @@ def test_the_table_has_every_guarantee():
     assert [name for name, *_ in TABLE] == guarantees
 
 
-@pytest.mark.slow
 @pytest.mark.parametrize(
     ("guarantee", "bounds", "plain", "verified"),
     [pytest.param(*row, id=row[0]) for row in TABLE if row[1] is BOUNDS or size(False, True)],
@@ -57,7 +58,6 @@ def test_the_other_guarantees_of_version_1_are_proved():
     assert [one.name for one in load("transactions-1").invariants if one.is_safety] == kept
 
 
-@pytest.mark.slow
 def test_a_hanging_transaction_never_ends():
     """Liveness is violated one step after safety: the coordinator has completed the transaction and does nothing more."""
     broken = load("transactions-1").without("KIP_890_VERIFICATION")
@@ -67,7 +67,6 @@ def test_a_hanging_transaction_never_ends():
     assert [event.action for event, _ in found.lasso.path.steps][-2:] == ["append", "complete_transaction"]
 
 
-@pytest.mark.slow
 def test_version_2_needs_verification_too():
     """A partition can forget the epoch of a producer. Then only the coordinator knows that a batch is late."""
     broken = load("transactions").without("KIP_890_VERIFICATION")

@@ -12,6 +12,8 @@ from tautolog.protocol.messages.join_group import JoinGroupResponse, JoinGroupRe
 from tautolog.protocol.messages.metadata import MetadataRequest, MetadataRequestTopic
 from tautolog.protocol.primitives import MOST_ELEMENTS, write_varint
 
+pytestmark = pytest.mark.slow
+
 
 def names(count):
     return struct.pack(">hhihi", 3, 4, 1, -1, count) + bytes(2 * count) + b"\0"

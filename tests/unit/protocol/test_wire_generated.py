@@ -94,6 +94,7 @@ def test_names_and_versions_match_kafka():
     assert found == {entry.strip() for entry in VERSIONS.split(",")}
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize("name", schema.names())
 def test_default_messages_survive_a_round_trip_in_every_version(name):
     module = import_module(f"tautolog.protocol.messages.{name}")

@@ -8,6 +8,8 @@ from tautolog.sim.plan import Plan
 from tautolog.testing import simulated
 from tautolog.testing.simulation import decorator, sim_options
 
+pytestmark = pytest.mark.slow
+
 
 @pytest.fixture(autouse=True)
 def _in_this_process(monkeypatch, tmp_path):
@@ -53,7 +55,6 @@ def test_wrong_plan_is_a_usage_error(tmp_path, text, problem):
         sim_options.test_of("plan.json")
 
 
-@pytest.mark.slow
 def test_range_names_the_seeds():
     @simulated(seeds=range(7, 9), faults=())
     async def test(world):

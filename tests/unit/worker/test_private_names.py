@@ -14,6 +14,8 @@ from pathlib import Path
 
 import pytest
 
+pytestmark = pytest.mark.slow
+
 ROOT = Path(__file__).parents[3]
 NAMES = {
     # Each attempt has a connection object of its own around one of libpq: tests/interop/worker/test_postgresql_store.py

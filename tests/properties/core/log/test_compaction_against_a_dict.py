@@ -13,6 +13,8 @@ from support.sizes import size
 from support.storage.logs import Seeded, TryLog, at, compressed, everything
 from tautolog.protocol.records.record import batch_records
 
+pytestmark = pytest.mark.slow
+
 KEYS = st.sampled_from([b"a", b"b", b"c", b"d"])
 HOUR = 3_600_000
 
@@ -150,7 +152,6 @@ TestCompactionAgainstADict.settings = settings(
 )
 
 
-@pytest.mark.slow
 @settings(max_examples=size(75, 1200))
 @given(st.lists(KEYS, min_size=12, max_size=40), st.integers(0, 40), st.integers(0, 2**16), st.integers(1, 2))
 def test_power_cut_during_a_round(keys, calls, seed, rounds):

@@ -8,6 +8,8 @@
 
 from contextlib import suppress
 
+import pytest
+
 from support.draws import drawn
 from support.sizes import size
 from support.storage.log_history import History
@@ -25,6 +27,8 @@ from tautolog.core.log.watch import Watch
 from tautolog.core.runtime.ports import Instant, StorageError
 from tautolog.protocol.records.batch import HEADER_SIZE
 from tautolog.protocol.records.timestamps import correct_max_timestamp
+
+pytestmark = pytest.mark.slow
 
 FOLDER = f"events-0@{'A' * 22}"
 NOW = Instant(0, 1_000_000)

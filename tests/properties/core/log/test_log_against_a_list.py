@@ -3,6 +3,7 @@
 After a power cut, the log is a prefix of the list with at least all synced records.
 """
 
+import pytest
 from hypothesis import settings
 from hypothesis import strategies as st
 from hypothesis.stateful import RuleBasedStateMachine, invariant, rule
@@ -10,6 +11,8 @@ from hypothesis.stateful import RuleBasedStateMachine, invariant, rule
 from support.storage.logs import Seeded, TryLog, everything, offsets
 from tautolog.core.runtime.ports import StorageError
 from tautolog.protocol.records.record import Record
+
+pytestmark = pytest.mark.slow
 
 SEEDS = st.integers(0, 2**20)
 BATCHES = st.tuples(

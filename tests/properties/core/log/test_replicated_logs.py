@@ -5,6 +5,7 @@ and then appends. Two invariants are checked. If two logs have a record with the
 it are the same. Only an unclean election can lose a committed record.
 """
 
+import pytest
 from hypothesis import settings
 from hypothesis import strategies as st
 from hypothesis.stateful import RuleBasedStateMachine, invariant, precondition, rule
@@ -13,6 +14,8 @@ from support.sizes import size
 from support.storage.logs import Seeded, TryLog, everything
 from tautolog.protocol.records.batch import batches
 from tautolog.protocol.records.record import batch_records
+
+pytestmark = pytest.mark.slow
 
 REPLICAS = st.integers(0, 2)
 COUNTS = st.lists(st.integers(1, 3), min_size=1, max_size=4)

@@ -1,11 +1,14 @@
 """Compares the lookup by timestamp with a search through all records, for any batches and segments."""
 
+import pytest
 from hypothesis import given
 from hypothesis import strategies as st
 
 from support.storage.logs import TryLog, compressed, everything
 from tautolog.common.steps import finish
 from tautolog.protocol.records.record import Record
+
+pytestmark = pytest.mark.slow
 
 TIMES = st.integers(-1, 30)
 BATCHES = st.lists(st.tuples(st.integers(0, 60), st.lists(TIMES, min_size=1, max_size=4)), max_size=12)

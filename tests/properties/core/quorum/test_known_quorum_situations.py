@@ -14,6 +14,8 @@ from tautolog.protocol.messages.remove_raft_voter import RemoveRaftVoterRequest
 from tautolog.sim.cluster import NODE_PORT
 from tautolog.sim.stepped.cluster import directory_id, host_of
 
+pytestmark = pytest.mark.slow
+
 
 def addition(node_id, host, port):
     return AddRaftVoterRequest("cluster", 3000, node_id, directory_id(node_id), [Listener(CONTROLLERS, host, port)])

@@ -12,6 +12,8 @@ from tautolog.core.runtime.runtime import Runtime
 from tautolog.protocol.messages.create_topics import CreatableReplicaAssignment
 from tautolog.sim import requests
 
+pytestmark = pytest.mark.slow
+
 
 def cluster(brokers=3, **settings):
     world = ClusterWorld(0, brokers, **settings)

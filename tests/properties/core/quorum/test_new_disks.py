@@ -13,6 +13,8 @@ from tautolog.protocol.errors import ErrorCode
 from tautolog.sim.cluster import NODE_PORT
 from tautolog.sim.stepped.cluster import host_of
 
+pytestmark = pytest.mark.slow
+
 
 def cluster(seed=0, brokers=3, **settings):
     """The configs name no disks, as `controller.quorum.voters`."""
@@ -46,7 +48,6 @@ def remove(world, node_id):
     leader.step(lambda _: remove_voter(leader.broker.quorum, None, node_id, directory_id))
 
 
-@pytest.mark.slow
 @pytest.mark.parametrize("snapshots", [False, True])
 def test_each_disk_is_replaced_in_turn(snapshots):
     world = cluster(metadata_log_max_record_bytes_between_snapshots=300 if snapshots else 1 << 20)

@@ -14,6 +14,8 @@ from tautolog.protocol.messages.remove_raft_voter import RemoveRaftVoterRequest
 from tautolog.sim.cluster import NODE_PORT
 from tautolog.sim.stepped.cluster import host_of
 
+pytestmark = pytest.mark.slow
+
 
 def disturb(world, member):
     """Begin or end one fault."""
@@ -66,7 +68,6 @@ def test_committed_values_are_equal_on_all_nodes_and_never_lost(seed):
     assert play(seed) > 0
 
 
-@pytest.mark.slow
 @pytest.mark.parametrize("members", [1, 3, 5])
 def test_committed_values_are_never_lost_in_random_runs(members):
     runs = seeds(3, 100)

@@ -60,6 +60,7 @@ class Topic:
             broker.run(100)
 
 
+@pytest.mark.slow
 @drawn(size(15, 1000))
 def test_outage_of_the_store_fills_no_disk_and_the_producer_goes_on_with_the_uploads(draws):
     broker, disk_bytes = Broker(), draws.choose("bytes of the disk", [80_000, 200_000])

@@ -13,6 +13,8 @@ from tautolog.protocol.records.errors import RecordsError
 from tautolog.protocol.records.record import Record, batch_records, build, records, spans
 from tautolog.protocol.records.varint import read_compact_bytes, read_compact_string, read_unsigned, read_varint
 
+pytestmark = pytest.mark.slow
+
 MODEL = build([Record(0, at, b"key", b"value" * at, [("h", b"x"), ("n", None)]) for at in range(4)])
 LENGTHS = [
     at for span in spans(MODEL, parse(MODEL)) for at in (span.start, span.tail, span.key_end, span.headers_at - 1)

@@ -14,6 +14,8 @@ from tautolog.core.broker import Broker
 from tautolog.core.runtime.protections import Protection
 from tautolog.invariants.refinement.traces import Traces
 
+pytestmark = pytest.mark.slow
+
 PLACE = ("orders", 0)
 
 
@@ -97,7 +99,6 @@ def test_group_without_a_protection_is_rejected_at_the_wrong_step(monkeypatch, p
     assert condition in found.reason
 
 
-@pytest.mark.slow
 def test_trace_goes_on_after_a_static_member_has_missed_a_rebalance(monkeypatch):
     group = Group(monkeypatch, frozenset())
     timeouts = {"session_timeout_ms": 30_000, "max_poll_interval_ms": 1000}
@@ -114,7 +115,6 @@ def test_trace_goes_on_after_a_static_member_has_missed_a_rebalance(monkeypatch)
     assert (group.validated().verdict, group.validated().reason) == ("holds", "")
 
 
-@pytest.mark.slow
 def test_groups_of_one_broker_conform_in_random_runs():
     """`test_cluster.py` does the same with three brokers."""
     runs = {seed: run_seed(seed, PROFILES["default"], traced=True) for seed in seeds(1, 30)}

@@ -24,6 +24,8 @@ from tautolog.invariants.refinement.traces import documents_of
 from tautolog.sim import requests
 from unit.core.controller.test_elections_by_logs import OTHER, World
 
+pytestmark = pytest.mark.slow
+
 HEALING, DISKS = "replication-healing", "replication-disks"
 
 
@@ -165,13 +167,11 @@ def test_older_copy_without_a_protection_is_rejected_at_the_wrong_step(traces, p
     assert ("aside(replica, offset)" in rejected.get(DISKS, "")) == (action == "truncate(")
 
 
-@pytest.mark.slow
 @pytest.mark.parametrize("seed", seeds(1, 20))
 def test_seed_with_mistakes_of_operators_conforms(seed):
     assert failures(PROFILES["healing"], [seed], traced=True) == []
 
 
-@pytest.mark.slow
 def test_traces_do_not_change_a_run():
     plain, traced = (run_seed(1, PROFILES["healing"], traced=traced) for traced in (False, True))
     assert (plain.digest, plain.traces.keys(), traced.traces.keys()) == (traced.digest, set(), {HEALING, DISKS})

@@ -102,6 +102,7 @@ WRONG_STEPS = {
 }
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize("protection", WRONG_STEPS, ids=str)
 def test_transaction_without_a_protection_is_rejected_at_the_wrong_step(monkeypatch, protection):
     play, action = WRONG_STEPS[protection]

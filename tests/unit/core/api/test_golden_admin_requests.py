@@ -61,6 +61,7 @@ def topics_before(key, request, answer):
                 yield result.resource_name, None, 1
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize("pair", PAIRS, ids=repr)
 def test_error_codes_equal_those_of_kafka(pair):
     _, theirs = codec.decode_response(pair.key, pair.answered, pair.response)

@@ -153,6 +153,7 @@ ELSEWHERE = {f"topic:{name}": test for name, test in OF_THE_LOG.items()} | {
 SYNONYMS = [(name, synonym) for name in OF_THE_LOG for synonym in definitions.topic()[name].synonyms]
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize("test", sorted(set(ELSEWHERE.values())))
 def test_named_test_exists_and_mentions_its_configs(test):
     path, _, function = test.partition("::")

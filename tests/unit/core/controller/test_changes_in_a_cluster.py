@@ -19,6 +19,8 @@ from tautolog.protocol.messages.vote import VoteRequest, VoteRequestPartitionDat
 from tautolog.sim import requests
 from tautolog.sim.stepped.cluster import ReplyTo
 
+pytestmark = pytest.mark.slow
+
 TOPIC = 2
 
 

@@ -36,6 +36,8 @@ from tautolog.protocol.records.record import records
 from tautolog.sim import requests
 from tautolog.sim.stepped.cluster import SteppedProcess
 
+pytestmark = pytest.mark.slow
+
 SESSION_MS = 3000
 OTHER = 4
 """The only voter. It has no replica, so the metadata stays whatever happens to the other nodes."""
@@ -460,7 +462,6 @@ def test_next_controller_gets_the_first_partitions_first(monkeypatch):
     assert heard[max(heard)][1:4] == heard[epoch][:3]
 
 
-@pytest.mark.slow
 def test_many_partitions_are_reported_in_several_requests():
     world = World(partitions=450)
     world.run(1000)
@@ -633,7 +634,6 @@ def with_shorter_only_replica(end, change):
     return world, put_back
 
 
-@pytest.mark.slow
 @pytest.mark.parametrize(("end", "change"), [one[:2] for one in LOSSES])
 def test_only_replica_waits_for_the_records_that_it_has_lost(end, change):
     world, put_back = with_shorter_only_replica(end, change)
@@ -642,7 +642,6 @@ def test_only_replica_waits_for_the_records_that_it_has_lost(end, change):
     assert (world.state.leader, world.values(1), world.problems(1)) == (1, numbers(4), [])
 
 
-@pytest.mark.slow
 @pytest.mark.parametrize(("end", "change", "left"), [*LOSSES, (World.stop, remove_and_damage_checkpoint, 0)])
 def test_operator_gives_up_the_end_of_the_only_replica(end, change, left):
     world, _ = with_shorter_only_replica(end, change)
@@ -1090,7 +1089,6 @@ def problems_of_all(world):
     return [kind for node_id in (1, 2, 3) for kind in world.problems(node_id)]
 
 
-@pytest.mark.slow
 @pytest.mark.parametrize(
     ("change", "kind"), [(None, "records-maybe-lost"), (shorten, "records-lost"), (remove, "records-lost")]
 )

@@ -17,6 +17,8 @@ from tautolog.protocol.messages.alter_replica_log_dirs import (
 from tautolog.protocol.messages.broker_registration import BrokerRegistrationRequest, Feature, Listener
 from tautolog.sim.stepped.cluster import directory_id
 
+pytestmark = pytest.mark.slow
+
 
 def cluster(replicas=(2, 3, 4), brokers=4, **settings):
     world = OperatedCluster(brokers, **settings)

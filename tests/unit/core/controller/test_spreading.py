@@ -10,6 +10,8 @@ from tautolog.core.metadata import displaced
 from tautolog.protocol.messages.create_topics import CreatableReplicaAssignment, CreatableTopic, CreateTopicsRequest
 from tautolog.sim import requests
 
+pytestmark = pytest.mark.slow
+
 AWAY = 3
 LONG_MS = 6000
 

@@ -20,6 +20,8 @@ from tautolog.protocol.messages.join_group import JoinGroupRequest, JoinGroupReq
 from tautolog.protocol.messages.sync_group import SyncGroupRequest, SyncGroupRequestAssignment
 from tautolog.protocol.records.errors import RecordsError
 
+pytestmark = pytest.mark.slow
+
 SETTINGS = {
     "offsets.topic.num.partitions": "1",
     "group.consumer.assignment.interval.ms": "0",

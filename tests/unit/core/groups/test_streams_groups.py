@@ -52,6 +52,7 @@ def commit(one, index):
     return requests.commit_offset("g", "t", 7, index, generation_id_or_member_epoch=one.epoch, member_id=one.name)
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize("seed", range(8))
 def test_no_task_runs_twice_with_lost_answers_restarts_and_a_full_disk(seed):
     random, world = Random(seed), coordinator(standbys=1)

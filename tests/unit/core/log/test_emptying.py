@@ -11,6 +11,8 @@ from tautolog.core.log.log import Log
 from tautolog.core.log.watch import Watch
 from tautolog.core.runtime.ports import StorageError
 
+pytestmark = pytest.mark.slow
+
 SETTINGS = {"cleanup_policy": ("compact",), "segment_bytes": 100}
 
 

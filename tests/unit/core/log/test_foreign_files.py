@@ -21,6 +21,8 @@ from tautolog.protocol.records.batch import parse
 from tautolog.protocol.records.crc32c import crc32c
 from tautolog.sim.disk import SimDisk
 
+pytestmark = pytest.mark.slow
+
 ENTRY = "orders-0@" + "A" * 22
 
 

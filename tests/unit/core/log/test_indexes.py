@@ -54,6 +54,7 @@ class TestFormats:
 
 
 class TestDamage:
+    @pytest.mark.slow
     @pytest.mark.parametrize("suffix", [".index", ".timeindex"])
     @pytest.mark.parametrize("base", [0, 20, 30])
     @pytest.mark.parametrize(

@@ -483,6 +483,7 @@ class TestRounds:
 class TestCrash:
     """After a crash at any time, the log has at least the last record of each key."""
 
+    @pytest.mark.slow
     @pytest.mark.parametrize("operation", ["append", "rename", "remove", "replace"])
     @pytest.mark.parametrize("after", range(10))
     @pytest.mark.parametrize("cut", [False, True])
@@ -508,6 +509,7 @@ class TestCrash:
         assert {record.key: record for _, _, record in everything(tried.log)} == values
         assert not any(name.endswith((".cleaned", ".swap")) for name in tried.names())
 
+    @pytest.mark.slow
     @pytest.mark.parametrize("seed", range(8))
     def test_committed_records_of_transactions(self, seed):
         """A consumer sees the last committed value of each key after every round. Some rounds are cut short by a power cut."""

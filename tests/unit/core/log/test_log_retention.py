@@ -126,6 +126,7 @@ def test_idle_producers_are_removed():
 class TestCrash:
     """After a power cut at any time, the log has its old or its new start offset, and no other record is lost."""
 
+    @pytest.mark.slow
     @pytest.mark.parametrize("operation", ["append", "replace", "remove"])
     @pytest.mark.parametrize("after", range(6))
     @pytest.mark.parametrize(

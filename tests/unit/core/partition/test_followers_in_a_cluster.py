@@ -22,6 +22,8 @@ from tautolog.protocol.records.record import build
 from tautolog.sim import requests
 from tautolog.sim.stepped.cluster import ReplyTo
 
+pytestmark = pytest.mark.slow
+
 
 def test_followers_of_an_idle_partition_stay_in_sync():
     world = ClusterWorld(1, replica_lag_time_max_ms=2000).start()
@@ -32,7 +34,6 @@ def test_followers_of_an_idle_partition_stay_in_sync():
     assert world.processes[leader].broker.image.partition("orders", 0).partition_epoch == 0
 
 
-@pytest.mark.slow
 def test_busy_partition_does_not_delay_the_high_watermark_of_others():
     world = ClusterWorld(1).start()
     world.create("busy")

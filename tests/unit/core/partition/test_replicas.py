@@ -329,6 +329,7 @@ class TestMaintenance:
         again.wait(50)
         assert checkpoints.recovery_point == 200
 
+    @pytest.mark.slow
     def test_maintenance_continues_after_disk_errors(self, monkeypatch):
         broker = SmallBroker(settings={"log.cleaner.backoff.ms": "1000"})
         broker.controller.add("orders", retention_ms=1000, segment_bytes=len(batch()))

@@ -20,6 +20,8 @@ from tautolog.protocol.messages.read_set_aside import ReadSetAsideRequest
 from tautolog.protocol.records.batch import batches
 from tautolog.sim import requests
 
+pytestmark = pytest.mark.slow
+
 REASON = Reason("a test says so")
 
 

@@ -11,6 +11,8 @@ from tautolog.protocol.messages.create_topics import CreatableReplicaAssignment,
 from tautolog.protocol.messages.describe_configs import DescribeConfigsRequest, DescribeConfigsResource
 from tautolog.sim import requests
 
+pytestmark = pytest.mark.slow
+
 BOTH_SIDES = pytest.mark.parametrize("side", ["leader", "follower"])
 
 

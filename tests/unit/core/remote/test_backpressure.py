@@ -10,6 +10,8 @@ from tautolog.protocol.errors import ErrorCode
 from tautolog.protocol.records.record import build
 from tautolog.sim import requests
 
+pytestmark = pytest.mark.slow
+
 BATCH = bytes(build([(None, value_of(0))], timestamp=WALL_MS))
 RATE = 2000
 SLOW = {"remote_log_manager_copy_max_bytes_per_second": RATE, "remote_log_manager_copy_quota_window_num": 1}
@@ -50,7 +52,6 @@ def with_disk(world, size):
     return free
 
 
-@pytest.mark.slow
 def test_producers_are_throttled_to_the_rate_of_the_uploads():
     world = TieredCluster(remote_upload_backlog_bytes=5000, **SLOW).create_tiered()
     world.create("plain")
@@ -103,7 +104,6 @@ def test_outage_fills_most_of_the_disk_and_then_only_tiered_topics_are_refused()
     assert send(world) == (0, 0)
 
 
-@pytest.mark.slow
 def test_outage_does_not_fill_the_smaller_disk_of_a_follower():
     world = TieredCluster(3, replica_lag_time_max_ms=2000).create_tiered()
     world.create("plain")
@@ -136,7 +136,6 @@ def test_outage_does_not_throttle_while_the_disk_has_room():
     assert backlogs(world) == [("remote-backlog", [(TOPIC, 0)])]
 
 
-@pytest.mark.slow
 @pytest.mark.parametrize("tiered_later", [False, True])
 def test_short_disk_only_throttles_while_the_uploads_move(tiered_later):
     world = TieredCluster(**SLOW).create_tiered({"remote.storage.enable": str(not tiered_later)})

@@ -10,6 +10,8 @@ from tautolog.core.runtime.store_calls import Get
 from tautolog.protocol.errors import ErrorCode
 from tautolog.protocol.records.record import records
 
+pytestmark = pytest.mark.slow
+
 
 def with_history(count=13, brokers=1, **settings):
     world = TieredCluster(brokers, **settings).create_tiered()
@@ -208,7 +210,6 @@ def test_store_that_is_down_fails_only_old_reads():
     assert world.consume() == list(range(13))
 
 
-@pytest.mark.slow
 @pytest.mark.parametrize("size", [1, 30_000])
 def test_many_readers_advance_with_a_small_cache(size):
     """Each reader is away while its range arrives, and the store is slower than its fetches."""

@@ -11,6 +11,8 @@ from tautolog.core.remote.segments import EpochStart, RemoteLog, RemoteSegment
 from tautolog.core.remote.sweeps import is_garbage
 from tautolog.core.runtime.store_calls import Delete, Put
 
+pytestmark = pytest.mark.slow
+
 SWITCH_OFF = {"remote.storage.enable": "false", "remote.log.delete.on.disable": "true"}
 
 

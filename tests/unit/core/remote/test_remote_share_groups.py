@@ -3,12 +3,16 @@
 from functools import partial
 from types import SimpleNamespace
 
+import pytest
+
 from support.broker.stepper import WALL_MS
 from support.groups.share_members import GROUP, ShareMember, ShareWorld
 from support.tiered.tiered_cluster import TIERED, TieredCluster, value_of
 from tautolog.core.configs.definitions import Resource
 from tautolog.core.share.in_flight import AcknowledgeType
 from tautolog.protocol.messages.find_coordinator import FindCoordinatorRequest
+
+pytestmark = pytest.mark.slow
 
 
 def new_world():

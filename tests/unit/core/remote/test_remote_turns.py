@@ -12,6 +12,8 @@ from tautolog.protocol.messages.produce import PartitionProduceData, ProduceRequ
 from tautolog.protocol.records.record import build
 from tautolog.sim import requests
 
+pytestmark = pytest.mark.slow
+
 PARTITIONS = 24
 BATCH = bytes(build([(None, bytes(4000))], timestamp=WALL_MS))
 CHUNK = 2 * len(BATCH)

@@ -12,6 +12,8 @@ from tautolog.protocol.messages.elect_leaders import ElectLeadersRequest
 from tautolog.protocol.records.record import records
 from tautolog.sim import requests
 
+pytestmark = pytest.mark.slow
+
 IDEMPOTENT, ABORTING, COMMITTING = 1, 2, 3
 UNCLEAN = {"unclean.leader.election.enable": "true"}
 
@@ -70,7 +72,6 @@ def test_reassignment_moves_only_the_tail():
     leads_correctly(world, other, kept)
 
 
-@pytest.mark.slow
 def test_follower_waits_for_the_store():
     world, leader, follower = new_world()
     world.stop(follower)
@@ -101,7 +102,6 @@ def diverge(world, leader, follower, count):
     world.run(1000)
 
 
-@pytest.mark.slow
 @pytest.mark.parametrize("count", [2, 9, 14])
 def test_follower_with_another_history_gives_it_up(count):
     """Its log ends before the remote end, at it, or after it."""
@@ -113,7 +113,6 @@ def test_follower_with_another_history_gives_it_up(count):
     leads_correctly(world, leader, kept)
 
 
-@pytest.mark.slow
 @pytest.mark.parametrize("count", [0, 9, 14])
 def test_unclean_leader_continues_at_the_remote_end_and_ends_its_transactions(count):
     world, leader, follower = new_world(UNCLEAN)
@@ -197,7 +196,6 @@ def test_unclean_leader_uses_no_deleted_offset_again():
     assert world.append([(None, b"x")]).base_offset == 7
 
 
-@pytest.mark.slow
 @pytest.mark.parametrize("seed", size([1], seeds(4)))
 @pytest.mark.parametrize("delay_ms", range(0, 12, 2))
 @pytest.mark.parametrize("leads", [False, True])

@@ -8,6 +8,8 @@ from tautolog.core.remote import ages
 from tautolog.protocol.records.record import build
 from tautolog.sim import requests
 
+pytestmark = pytest.mark.slow
+
 FUTURE = WALL_MS + 50 * 60_000
 LARGE = {"internal.segment.bytes": str(1 << 20)}
 

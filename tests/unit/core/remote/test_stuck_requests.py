@@ -11,6 +11,8 @@ from tautolog.core.runtime.store_calls import Delete, ListObjects, Put
 from tautolog.protocol.messages.delete_topics import DeleteTopicsRequest, DeleteTopicState
 from tautolog.sim import requests
 
+pytestmark = pytest.mark.slow
+
 
 def paths(request):
     return request.keys if isinstance(request, Delete) else [request[0]]
@@ -53,7 +55,6 @@ def outages(world):
     return [one for one in world.processes[1].broker.problems.now() if one.kind == "remote-storage-down"]
 
 
-@pytest.mark.slow
 @pytest.mark.parametrize("trouble", [refuse, swallow])
 def test_one_prefix_does_not_hold_back_other_topics(trouble):
     world = TieredCluster()
@@ -106,7 +107,6 @@ def test_failed_part_is_sent_again_with_the_same_bytes():
     assert {len(set(contents)) for contents in sent.values()} == {1}
 
 
-@pytest.mark.slow
 def test_many_refused_uploads_try_again_seldom():
     world, puts = TieredCluster(), []
     add_topic(world, TOPIC, 100)

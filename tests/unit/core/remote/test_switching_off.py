@@ -1,6 +1,10 @@
 """After tiered storage is switched off, each in-sync replica has all that clients can still read."""
 
+import pytest
+
 from support.tiered.tiered_cluster import TOPIC, TieredCluster
+
+pytestmark = pytest.mark.slow
 
 SWITCH_OFF = {"remote.storage.enable": "false", "remote.log.delete.on.disable": "true"}
 

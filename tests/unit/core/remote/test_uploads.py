@@ -16,6 +16,8 @@ from tautolog.core.runtime.store_calls import Put
 from tautolog.protocol.errors import ErrorCode
 from tautolog.protocol.records.control import ControlType, EndMarker
 
+pytestmark = pytest.mark.slow
+
 
 def test_all_replicas_keep_only_the_tail():
     world = TieredCluster(3).create_tiered({"remote.storage.enable": "true", "local.retention.bytes": "1"})

@@ -4,6 +4,8 @@ import pytest
 
 from support.clusters.damaged_cluster import DamagedCluster
 
+pytestmark = pytest.mark.slow
+
 
 def restart_without_first_segment(world, node_id, *, damaged=(), removed=()):
     disk, folder = world.processes[node_id].disk, world.log(node_id).folder

@@ -12,6 +12,8 @@ from tautolog.core.repair.repairs import Repairs
 from tautolog.protocol.records.control import ControlType, EndMarker
 from tautolog.protocol.records.record import batch_records
 
+pytestmark = pytest.mark.slow
+
 COMPACTED = {
     "log_cleanup_policy": "compact",
     "log_cleaner_enable": "false",  # each test says who cleans

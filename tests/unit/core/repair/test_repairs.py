@@ -9,6 +9,8 @@ from tautolog.core.runtime.ports import StorageError
 from tautolog.protocol.errors import ErrorCode
 from tautolog.protocol.records.record import build
 
+pytestmark = pytest.mark.slow
+
 REFUSED = ErrorCode.KAFKA_STORAGE_ERROR, []
 SCRUB = {"log_scrub_bytes_per_second": 1 << 30, "log_scrub_interval_ms": 500}
 

@@ -20,6 +20,7 @@ class LateMetadata(Transcript):
             super().carry(sender, call)
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize("late", ["metadata", "slice of the configs"])
 @pytest.mark.parametrize(("kind", "name"), [(Resource.TOPIC, TOPIC), (Resource.BROKER, "")], ids=["topic", "cluster"])
 def test_leader_does_not_commit_by_the_old_value(late, kind, name):

@@ -122,6 +122,7 @@ def late_markers(world):
     world.settle()
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize(("state", "epoch"), ANSWERS)
 def test_answers_when_no_marker_is_missing(state, epoch):
     """KAFKA-20785: a commit that comes after the timeout is fenced. INVALID_TXN_STATE would end a Kafka Streams thread."""

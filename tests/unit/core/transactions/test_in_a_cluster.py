@@ -19,6 +19,8 @@ from tautolog.protocol.messages.produce import PartitionProduceData, ProduceRequ
 from tautolog.protocol.records.record import build
 from tautolog.sim import requests
 
+pytestmark = pytest.mark.slow
+
 
 class Producer:
     """It has transaction version 2, and writes one partition."""
