@@ -1,7 +1,9 @@
 """What a node loads again after an exception follows from what its modules declare, and not from their names."""
 
 import pkgutil
+import re
 from importlib import import_module
+from inspect import getsource
 
 import pytest
 
@@ -17,6 +19,12 @@ def raised_in(name, **constants):
     return caught.value
 
 
+def modules_of(package):
+    name = f"tautolog.core.{package}"
+    found = pkgutil.walk_packages(import_module(name).__path__, f"{name}.")
+    return [import_module(module.name) for module in found if not module.ispkg]
+
+
 def test_module_keeps_its_part_wherever_it_is():
     assert interrupted(raised_in("tautolog.core.elsewhere", CHANGES=Part.GROUPS)).parts == {Part.GROUPS}
     assert interrupted(raised_in("tautolog.core.quorum.log")).parts == set()
@@ -26,10 +34,17 @@ def test_module_keeps_its_part_wherever_it_is():
 
 @pytest.mark.parametrize("package", ["groups", "share", "transactions", "controller", "quorum"])
 def test_each_module_of_a_package_with_loaded_state_declares_its_part(package):
-    found = import_module(f"tautolog.core.{package}")
-    names = [one.name for one in pkgutil.walk_packages(found.__path__, f"{found.__name__}.") if not one.ispkg]
-    assert names
-    assert [name for name in names if not isinstance(getattr(import_module(name), "CHANGES", None), Part)] == []
+    modules = modules_of(package)
+    assert modules
+    assert [module for module in modules if not isinstance(getattr(module, "CHANGES", None), Part)] == []
+
+
+def test_each_module_of_the_follower_that_schedules_a_callback_declares_the_replication():
+    """The fetcher is not on the stack of such a callback, so an exception there would otherwise stall its partitions."""
+    schedules = re.compile(r"runtime\.(after|call|slices|sync_folder|timers|when_\w+)\b")
+    modules = [module for module in modules_of("partition.follower") if schedules.search(getsource(module))]
+    assert modules
+    assert [module for module in modules if getattr(module, "CHANGES", None) is not Part.REPLICATION] == []
 
 
 @pytest.mark.parametrize("name", ["log", "election", "state"])
