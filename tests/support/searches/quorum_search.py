@@ -12,6 +12,7 @@ from support.broker.stepper import NoDelays
 from support.clusters.quorum_world import Machine, QuorumNode
 from support.searches.core_parts import Process, Search
 from support.searches.core_search import Behaviour, event, fingerprint
+from tautolog.core.log.checkpoints.manifest_entry import ManifestEntry
 from tautolog.core.log.log import Log
 from tautolog.core.quorum import state as quorum_state
 from tautolog.core.quorum.leader import MemberProgress
@@ -31,6 +32,7 @@ DESCRIBED = {
     Timer: lambda timer: timer.action is not None,
     SimDisk: quorum_state.load,
     Log: lambda log: [log.epochs.epoch_at(offset) for offset in range(log.end_offset)],
+    ManifestEntry: lambda entry: entry.folder,  # a part of the log, to which the manifest refers
     VoterHistory: lambda voters: voters.latest_offset,
     MemberProgress: lambda progress: (progress.end_offset, progress.high_watermark),
     Machine: lambda machine: machine.leads,
