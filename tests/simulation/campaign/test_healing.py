@@ -104,6 +104,7 @@ def test_records_that_a_healthy_cluster_does_not_serve_are_a_failure(monkeypatch
     monkeypatch.setattr(Log, "opening", hide_at_the_second_start)
     monkeypatch.setattr(SyncedEnds, "leads", lambda *_: None)  # else the metadata shows the loss
     monkeypatch.setattr(Manifest, "grown", lambda *_: None)  # and so does the manifest
+    monkeypatch.setattr(ManifestEntry, "check_invariants", lambda _: None)  # it would notice the previous patch
     monkeypatch.setattr(LogCopy, "intact_end", lambda _: 0)  # the check of the recovery would fail first
     monkeypatch.setattr(DurableRecords, "due", lambda *_: ())  # it would name the hidden folder first
     result = run(faults)
