@@ -59,7 +59,8 @@ class Ledger(Rule):
     def __init__(self, observer: Observer, world: World) -> None:
         super().__init__(observer)
         self._world = world
-        self._written: set[bytes] = set()
+        self._written: dict[bytes, set[tuple[SimDisk, int]]] = {}
+        """For each batch, the machines that have appended it, each with the number of its disk."""
         self._committed: dict[Kept, None] = {}
         self._data: set[bytes] = set()
         self._taken: set[Kept] = set()
@@ -73,7 +74,8 @@ class Ledger(Rule):
         self._unnoted: defaultdict[SimDisk, set[Kept]] = defaultdict(set)
         """The batches that damage has taken from a log, beyond the end that its disk had noted as synced."""
         self._after_a_copy: set[Kept] = set()
-        """The batches beyond the end of a restored log. A `Loss` does not name those that retention had deleted by then."""
+        """The batches that a disk once had beyond the end of its restored log. The `Loss` of the restore does not name those that were
+        gone by then, because of retention or with a replaced disk."""
         self._ends: dict[Replica, int] = {}
         self._first_at: dict[tuple[bytes, int, int], Kept] = {}
         self.reused: list[Kept] = []
@@ -168,8 +170,8 @@ class Ledger(Rule):
         self._taken -= found
         self._unheard -= found
 
-    def appending(self, replica: Replica, entry: Entry) -> None:  # noqa: ARG002  # the bytes are enough
-        self._written.add(entry.data)
+    def appending(self, replica: Replica, entry: Entry) -> None:
+        self._written.setdefault(entry.data, set()).add((replica.disk, replica.disk.number))
 
     def leading(self, replica: Replica) -> None:
         """A new leader shows all below its high watermark."""
@@ -218,11 +220,10 @@ class Ledger(Rule):
             if loss.cause is Cause.POWER_CUT:
                 self._tear(disk, taken)
                 continue
-            if loss.cause is Cause.OLDER_COPY:
+            if loss.cause is Cause.OLDER_COPY or (loss.cause is Cause.OTHER_DIRECTORY and loss.appeared):
                 end = max((batch.end for batch in self.on(disk, own, aside=False)), default=0)
-                self._after_a_copy.update(
-                    batch for batch in own if batch.offset >= end and batch.expires_ms <= self._agreed_ms
-                )
+                later = (batch for batch in own if batch.offset >= end)
+                self._after_a_copy.update(batch for batch in later if (disk, loss.disk) in self._written[batch.data])
             # an old disk or a copy may have returned
             self._taken -= self.on(disk, (batch for batch in own if batch.place in loss.appeared))
             self._strike(disk, taken - self.on(disk, taken))
