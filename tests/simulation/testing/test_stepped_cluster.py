@@ -355,3 +355,21 @@ def test_replay_refuses_a_wrong_step(step, problem):
     Path("plan.json").write_text(json.dumps(plan), "utf-8")
     code, text = command("replay", "plan.json")
     assert (code, problem in text) == (64, True)
+
+
+def test_member_that_is_rejoining_sends_its_offsets_with_its_last_generation():
+    """A cooperative member keeps its partitions meanwhile. With generation -1, an empty group would accept a zombie's offsets."""
+    with started() as cluster:
+        cluster.send("shop", "orders")
+        start = cluster._session.start_consumer
+        member = start("first", "billing", ["orders"], "classic", assignors=["cooperative-sticky"])
+        assert numbers(cluster.poll("first", timeout_ms=10_000)) == [1]
+        before = member.polled()
+        start("second", "billing", ["orders"], "classic", assignors=["cooperative-sticky"])
+        cluster.wait(2000)
+        cluster.pause_consumer("second")
+        start("third", "billing", ["orders"], "classic", assignors=["cooperative-sticky"])
+        cluster.wait(2000)
+        assert member._node.membership.assigned_generation == -1
+        assert member.polled().offsets == before.offsets
+        assert member.polled().generation >= before.generation

@@ -189,7 +189,10 @@ class RecordedConsumer(RecordedClient):
         """The positions in the partitions with uncommitted records, or in those of `places` that it owns."""
         wanted = [place for place in self.owned if place in (self._uncommitted if places is None else places)]
         offsets = {self.owned[place]: offset for place in wanted if (offset := self._next.get(place)) is not None}
-        return Polled(offsets, self._node.membership.assigned_generation, self._node.membership.member_id)
+        membership = self._node.membership
+        # A cooperative member keeps its partitions while it rejoins. It must not send generation -1, which any empty group accepts.
+        generation = max([membership.assigned_generation, *(owner.generation for owner in offsets)])
+        return Polled(offsets, generation, membership.member_id)
 
     def commit(self, places: Collection[TopicPartition] | None = None) -> CallResult:
         """Commit the offsets after the polled records, or the positions in `places`."""
