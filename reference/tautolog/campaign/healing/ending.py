@@ -5,7 +5,7 @@ Only the replication throttles of the workload are removed (`swarm/obstacles.py`
 * Each batch that the ledger asks for is on some disk.
 * It is readable, or set aside, or its partition waits for an operator, or its broker refuses to run.
 * The cluster is healthy only if each of them is readable, from each replica that may lead. There is one exception: a file that is lost or
-  cut short during a power cut looks like a torn write, and so does damage beyond the synced end of an only replica. The batches behind it are set aside with only a warning.
+  cut short during a power cut looks like a torn write, and so does corruption beyond the synced end of the last copy. The batches behind it are set aside with only a warning.
 * An offset is not given out twice in silence, unless a fault has taken the first batch and left no evidence of it, or no client can have heard of it.
 * After outages alone, each partition has a leader again. The cluster is healthy, too, unless a power cut has taken the records that are set
   aside from another replica, or a broker cannot know that its tail was uncommitted (`swarm/interruptions.py`).
@@ -212,9 +212,12 @@ class HealingEnding:
         return found
 
     def _looks_torn(self, process: ServerProcess, batch: Kept) -> bool:
-        """If a partition has other replicas, damage on one disk is no reason to be without its records."""
+        """If another replica has kept a batch, corruption on one disk is no reason to be without it."""
         partition = process.node.replicas.get(batch.topic, batch.partition)
-        if partition is not None and len(partition.replicas) == 1 and self._ledger.looks_torn(process.disk, batch):
+        is_sole = partition is not None and len(partition.replicas) == 1
+        if self._ledger.looks_torn(process.disk, batch) and (
+            is_sole or self._ledger.had_last_copy(process.disk, batch)
+        ):
             return True
         return process.disk.losses.took(Cause.CHANGED_FILE, batch.folder, batch.place)
 

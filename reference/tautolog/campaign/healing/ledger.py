@@ -122,6 +122,13 @@ class Ledger(Rule):
             return True
         return any(loss.takes(batch.place) for disk in self._torn for loss in disk.losses.ever(causes, batch.folder))
 
+    def had_last_copy(self, disk: SimDisk, batch: Kept) -> bool:
+        """Whether faults have taken a batch from each other machine that has appended it."""
+        others = (other for other, _ in self._written[batch.data] if other is not disk)
+        return all(
+            any(loss.takes(batch.place) for loss in other.losses.ever(Cause.ANY, batch.folder)) for other in others
+        )
+
     def looks_torn(self, disk: SimDisk, batch: Kept) -> bool:
         """Whether damage has taken a batch from a log, and no start could tell that from a write that a power cut has torn."""
         return batch in self._unnoted[disk]
