@@ -61,6 +61,8 @@ class Ledger(Rule):
         self._world = world
         self._written: dict[bytes, set[tuple[SimDisk, int]]] = {}
         """For each batch, the machines that have appended it, each with the number of its disk."""
+        self._holders: defaultdict[bytes, set[SimDisk]] = defaultdict(set)
+        """For each batch, the machines that still have it unless their own broker has removed it."""
         self._committed: dict[Kept, None] = {}
         self._data: set[bytes] = set()
         self._taken: set[Kept] = set()
@@ -123,11 +125,8 @@ class Ledger(Rule):
         return any(loss.takes(batch.place) for disk in self._torn for loss in disk.losses.ever(causes, batch.folder))
 
     def had_last_copy(self, disk: SimDisk, batch: Kept) -> bool:
-        """Whether faults have taken a batch from each other machine that has appended it."""
-        others = (other for other, _ in self._written[batch.data] if other is not disk)
-        return all(
-            any(loss.takes(batch.place) for loss in other.losses.ever(Cause.ANY, batch.folder)) for other in others
-        )
+        """Whether faults have taken a batch from each other machine since that one last appended it."""
+        return self._holders[batch.data] <= {disk}
 
     def looks_torn(self, disk: SimDisk, batch: Kept) -> bool:
         """Whether damage has taken a batch from a log, and no start could tell that from a write that a power cut has torn."""
@@ -179,6 +178,7 @@ class Ledger(Rule):
 
     def appending(self, replica: Replica, entry: Entry) -> None:
         self._written.setdefault(entry.data, set()).add((replica.disk, replica.disk.number))
+        self._holders[entry.data].add(replica.disk)
 
     def leading(self, replica: Replica) -> None:
         """A new leader shows all below its high watermark."""
@@ -224,13 +224,16 @@ class Ledger(Rule):
         for loss in losses:
             own = [batch for batch in self._committed if loss.folder.startswith(batch.folder)]
             taken = {batch for batch in own if loss.takes(batch.place)}
+            for batch in own:
+                if batch in taken:
+                    self._holders[batch.data].discard(disk)
+                elif batch.place in loss.appeared:
+                    self._holders[batch.data].add(disk)
             if loss.cause is Cause.POWER_CUT:
                 self._tear(disk, taken)
                 continue
             if loss.cause is Cause.OLDER_COPY or (loss.cause is Cause.OTHER_DIRECTORY and loss.appeared):
-                end = max((batch.end for batch in self.on(disk, own, aside=False)), default=0)
-                later = (batch for batch in own if batch.offset >= end)
-                self._after_a_copy.update(batch for batch in later if (disk, loss.disk) in self._written[batch.data])
+                self._restore(disk, own)
             # an old disk or a copy may have returned
             self._taken -= self.on(disk, (batch for batch in own if batch.place in loss.appeared))
             self._strike(disk, taken - self.on(disk, taken))
@@ -239,6 +242,16 @@ class Ledger(Rule):
                     self._unnoted[disk] |= taken
                 else:
                     self._unnoted[disk] -= taken
+
+    def _restore(self, disk: SimDisk, batches: list[Kept]) -> None:
+        """A log with these batches may be an older copy now. That does not excuse one that its broker had removed before it expired."""
+        end = max((batch.end for batch in self.on(disk, batches, aside=False)), default=0)
+        self._after_a_copy.update(
+            batch
+            for batch in batches
+            if batch.offset >= end and (disk, disk.number) in self._written[batch.data]
+            if disk not in self._holders[batch.data] or batch.expires_ms <= self._agreed_ms
+        )
 
     def _tear(self, disk: SimDisk, batches: set[Kept]) -> None:
         """An unsynced batch can survive behind one that is lost. A recovery cannot tell it from any other torn write."""
