@@ -100,11 +100,10 @@ class Replica(LogCopy):
         """Observe `Log.append`."""
         self.update()
         append(data, batches, now)
-        rules = self.node.observer.hooks["appending"]
+        rules = self.node.observer.hooks["appending" if self.leads else "replicating"]
         for entry in self.appended(data, batches):
-            if self.leads:
-                for rule in rules:
-                    rule(self, entry)
+            for rule in rules:
+                rule(self, entry)
 
     def update(self) -> Replica:
         """Tell the rules what has changed since the last call."""
@@ -360,6 +359,9 @@ class Rule:
 
     def appending(self, replica: Replica, entry: Entry) -> None:
         """A leader has appended a batch. The copy does not have it yet."""
+
+    def replicating(self, replica: Replica, entry: Entry) -> None:
+        """The same for a follower."""
 
     def removing(self, replica: Replica) -> None:
         """A log has a new start, or was truncated. The copy still has the old batches."""

@@ -176,3 +176,18 @@ def test_damage_does_not_excuse_the_silent_reuse_of_other_offsets(monkeypatch):
         [Fault(2500, "power-off", ("broker-1",), 10), damage], brokers=3, log_flush_offset_checkpoint_interval_ms=60_000
     )
     assert "another record has got the offset" in result.verdict.reason
+
+
+def test_copy_is_not_the_last_one_after_the_other_replica_has_fetched_it_again(monkeypatch):
+    def look(ending, problems):
+        ledger = ending._ledger
+        disks = [ledger._world.machine(name).disk for name in ("broker-2", "broker-3")]
+        batches = [batch for batch in ledger.owed() if batch.folder.startswith("pairs-1")]
+        last.extend(ledger.had_last_copy(disk, batch) for disk in disks for batch in batches)
+        return silent_reuse(ending, problems)
+
+    last, silent_reuse = [], HealingEnding._silent_reuse
+    monkeypatch.setattr(HealingEnding, "_silent_reuse", look)
+    result = run([Fault(2500, "wipe", ("broker-2",), 10)], brokers=3, clients=("producer-1", "founder", "writer"))
+    assert not result.outcome, result.verdict.reason
+    assert set(last) == {False}

@@ -180,6 +180,10 @@ class Ledger(Rule):
         self._written.setdefault(entry.data, set()).add((replica.disk, replica.disk.number))
         self._holders[entry.data].add(replica.disk)
 
+    def replicating(self, replica: Replica, entry: Entry) -> None:
+        if entry.data in self._written:
+            self.appending(replica, entry)
+
     def leading(self, replica: Replica) -> None:
         """A new leader shows all below its high watermark."""
         self._ends.pop(replica, None)
