@@ -15,9 +15,9 @@ from typing import Any, NamedTuple
 from benchmarks.growth_scenarios.meter import Meter
 from support.broker.stepper import WALL_MS
 from support.clusters.cluster_world import ClusterWorld, LateProcess
+from support.storage.cached_files import cached_files
 from tautolog.core.runtime.node import METADATA_FOLDER, Answer, Call, Contained, Effect, Peer, Reply, Request
 from tautolog.core.runtime.ports import Instant
-from tautolog.net.disk.storage import FileStorage
 from tautolog.net.server.durability import RunningSync, Series
 from tautolog.protocol import codec
 from tautolog.protocol.errors import ErrorCode
@@ -89,7 +89,7 @@ class MeteredProcess(LateProcess):
         self.folder.mkdir()
 
     def start(self) -> None:
-        self.disk = FileStorage(self.folder, descriptors=2000)
+        self.disk = cached_files(self.folder, descriptors=2000)
         self.cluster.meter.step("start", super().start, serving=False)
 
     def step(self, act: Callable[..., None], *arguments: Any) -> None:

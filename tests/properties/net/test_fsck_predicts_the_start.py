@@ -14,11 +14,11 @@ from hypothesis import strategies as st
 from support.broker.stepper import WALL_MS
 from support.broker.whole_broker import WholeBroker
 from support.command import command
+from support.storage.cached_files import cached_files
 from support.wire.raw_client import produce_request
 from tautolog.core.log.checkpoints.manifest import Manifest
 from tautolog.core.runtime.ports import StorageError
 from tautolog.net.disk.directory import CLEAN, LAST_RUN, claim
-from tautolog.net.disk.storage import FileStorage
 from tautolog.protocol.records.record import build
 
 BATCHES = 12
@@ -40,7 +40,7 @@ def killed(tmp_path_factory):
     """
     root = tmp_path_factory.mktemp("killed")
     os.close(claim(root)[1])
-    with closing(FileStorage(root)) as storage:
+    with closing(cached_files(root)) as storage:
         broker = WholeBroker(storage)
         for topic, batches in (("closed", BATCHES), ("open", BATCHES // 2)):
             broker.controller.create_topic(topic, 1, {"segment.ms": "1000", "index.interval.bytes": "1"})
@@ -112,7 +112,7 @@ def test_prediction_equals_the_real_start(killed, damages):
             files = sorted(root.glob(f"*/{pattern}"))
             damage(files[number % len(files)], how, where)
         result = fsck(root)
-        with closing(FileStorage(root)) as storage:
+        with closing(cached_files(root)) as storage:
             if texts(result, "fatal"):
                 with pytest.raises(StorageError) as refusal:
                     WholeBroker(storage)
@@ -162,7 +162,7 @@ def test_damage_is_named(root, file, how, kind, words):
 
 
 def note(root, folder, **fields):
-    with closing(FileStorage(root)) as storage:
+    with closing(cached_files(root)) as storage:
         manifest = Manifest(storage)
         manifest.note(folder, **fields)
         manifest.write()
@@ -178,7 +178,7 @@ def test_prediction_says_whether_an_only_replica_waits(root, segment, where, wai
     damage(path, "flip", where)
     note(root, path.parent.name, synced_end=2 * BATCHES)
     result = fsck(root)
-    with closing(FileStorage(root)) as storage:
+    with closing(cached_files(root)) as storage:
         assert (WholeBroker(storage).broker.replicas.get("open", 0).leader < 0) == waits
     assert predicts_a_wait(result) == waits
     assert any("sets these aside" in text for text in texts(result, "lost")) != waits

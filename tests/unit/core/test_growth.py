@@ -3,6 +3,8 @@
 The sizes and the budget of a step are a twentieth of the real ones. So the same work needs about the same number of slices.
 """
 
+import os
+
 import pytest
 from benchmarks.growth_scenarios import SCENARIOS, run
 
@@ -29,3 +31,12 @@ def test_work_grows_linearly_and_no_step_is_long(name, monkeypatch):
     assert max(growth.values()) <= MOST_GROWTH, growth
     limits = {phase: LONGER_STEPS.get((name, phase), LONGEST_STEP) for phase in large}
     assert {phase: cost for phase, cost in large.items() if cost.longest > limits[phase]} == {}
+
+
+@pytest.mark.slow
+def test_scenario_runs_to_its_end_if_the_kernel_evicts_the_logs(monkeypatch):
+    def evicted(*_):
+        raise BlockingIOError
+
+    monkeypatch.setattr(os, "preadv", evicted, raising=False)
+    assert "delete" in run(SCENARIOS["topics"], 5, CallCounter())

@@ -9,7 +9,7 @@ from pathlib import Path
 import pytest
 
 from support.broker.whole_broker import WholeBroker
-from tautolog.net.disk.storage import FileStorage
+from support.storage.cached_files import cached_files
 from tautolog.protocol.messages.offset_fetch import OffsetFetchRequest, OffsetFetchRequestTopic
 from tautolog.protocol.records.batch import parse
 from tautolog.protocol.records.record import build
@@ -20,7 +20,7 @@ FIXTURE = Path(__file__).parents[2] / "fixtures" / "first-format"
 @pytest.fixture
 def storage(tmp_path):
     shutil.copytree(FIXTURE, tmp_path / "data")
-    made = FileStorage(tmp_path / "data")
+    made = cached_files(tmp_path / "data")
     yield made
     made.close()
 
