@@ -21,12 +21,19 @@ PAGES = [Path(__file__).parents[1] / "docs/explanation/benchmarks.md"]
 MARKED = re.compile(r"(<!-- generated: (\S+) -->\n).*?(<!-- end -->)", re.DOTALL)
 
 
+def _is_conclusive(result: Result | None) -> bool:
+    """A system that was not warm yet may be better than its figure, so such a row says nothing about the others."""
+    return (
+        result is not None and result.complete and all(series.steady is not False for series in result.series.values())
+    )
+
+
 def render(page: str, published: Mapping[str, Result]) -> str:
     """Return the text of a page with new tables between its marks."""
-    every = rows()
-    parts = {"conditions": tables.conditions(every, published)}
+    shown = [row for row in rows() if _is_conclusive(published.get(row.name))]
+    parts = {"conditions": tables.conditions(shown, published)}
     for table in (ONE, THREE, QUEUES):
-        parts[table] = tables.figures([row for row in every if row.table == table], published)
+        parts[table] = tables.figures([row for row in shown if row.table == table], published)
     return MARKED.sub(lambda mark: f"{mark[1]}\n{parts[mark[2]]}\n\n{mark[3]}", page)
 
 
@@ -65,8 +72,8 @@ def main() -> None:
     for page in PAGES:
         page.write_text(render(page.read_text("utf-8"), published), "utf-8")
         print(f"wrote {page}")
-    if lacking := [row.name for row in rows() if row.name not in published or not published[row.name].complete]:
-        print(f"not measured or failed: {' '.join(lacking)}")
+    if lacking := [row.name for row in rows() if not _is_conclusive(published.get(row.name))]:
+        print(f"left out, because not measured, failed or not warm: {' '.join(lacking)}")
 
 
 if __name__ == "__main__":

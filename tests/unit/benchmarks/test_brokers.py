@@ -78,6 +78,12 @@ def test_publishing_writes_the_tables_between_the_marks(tmp_path, monkeypatch):
     assert text.endswith("<!-- end -->\nafter\n")
 
 
+def test_page_leaves_out_the_rows_that_compare_nothing():
+    published = {"defaults": result(series(7), series(7)), "tls": result(series(1), series(2, steady=False))}
+    text = publish.render("<!-- generated: one-broker -->\n<!-- end -->", published)
+    assert [row.name for row in rows() if f"`{row.name}`" in text] == ["defaults"]
+
+
 def test_details_have_the_costs_and_the_warm_up_of_the_published_rows(tmp_path, monkeypatch, capsys):
     published = tmp_path / "published.json"
     results.save(published, {"tls": result(series(3), series(4, steady=True, warm_up=series(1).turns))})
