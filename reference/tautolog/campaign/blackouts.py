@@ -39,7 +39,13 @@ _OF_RECORDS: Final = (
 )  # fmt: skip
 """The classes of anomalies by which a history shows that a topic of the workload has lost records."""
 _OF_COORDINATORS: Final = {
-    OFFSETS_TOPIC: ("committed-offset-regression", "nonmonotonic-poll", "two-owners", "zombie-commit"),
+    OFFSETS_TOPIC: (
+        "committed-offset-regression",
+        "consumed-twice",
+        "nonmonotonic-poll",
+        "two-owners",
+        "zombie-commit",
+    ),
     SHARE_STATE_TOPIC: ("redelivered", "beyond-delivery-limit"),
 }
 """The same for internal topics. No loss in the log of the transactions may show."""
