@@ -21,7 +21,7 @@ PAGES = [Path(__file__).parents[1] / "docs/explanation/benchmarks.md"]
 MARKED = re.compile(r"(<!-- generated: (\S+) -->\n).*?(<!-- end -->)", re.DOTALL)
 
 
-def _is_conclusive(result: Result | None) -> bool:
+def _is_comparable(result: Result | None) -> bool:
     """A system that was not warm yet may be better than its figure, so such a row says nothing about the others."""
     return (
         result is not None and result.complete and all(series.steady is not False for series in result.series.values())
@@ -30,7 +30,7 @@ def _is_conclusive(result: Result | None) -> bool:
 
 def render(page: str, published: Mapping[str, Result]) -> str:
     """Return the text of a page with new tables between its marks."""
-    shown = [row for row in rows() if _is_conclusive(published.get(row.name))]
+    shown = [row for row in rows() if _is_comparable(published.get(row.name))]
     parts = {"conditions": tables.conditions(shown, published)}
     for table in (ONE, THREE, QUEUES):
         parts[table] = tables.figures([row for row in shown if row.table == table], published)
@@ -72,7 +72,7 @@ def main() -> None:
     for page in PAGES:
         page.write_text(render(page.read_text("utf-8"), published), "utf-8")
         print(f"wrote {page}")
-    if lacking := [row.name for row in rows() if not _is_conclusive(published.get(row.name))]:
+    if lacking := [row.name for row in rows() if not _is_comparable(published.get(row.name))]:
         print(f"left out, because not measured, failed or not warm: {' '.join(lacking)}")
 
 

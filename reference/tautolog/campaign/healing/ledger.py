@@ -237,7 +237,7 @@ class Ledger(Rule):
                 self._tear(disk, taken)
                 continue
             if loss.cause is Cause.OLDER_COPY or (loss.cause is Cause.OTHER_DIRECTORY and loss.appeared):
-                self._restore(disk, own)
+                self._note_restored_log(disk, own)
             # an old disk or a copy may have returned
             self._taken -= self.on(disk, (batch for batch in own if batch.place in loss.appeared))
             self._strike(disk, taken - self.on(disk, taken))
@@ -247,7 +247,7 @@ class Ledger(Rule):
                 else:
                     self._unnoted[disk] -= taken
 
-    def _restore(self, disk: SimDisk, batches: list[Kept]) -> None:
+    def _note_restored_log(self, disk: SimDisk, batches: list[Kept]) -> None:
         """A log with these batches may be an older copy now. That does not excuse one that its broker had removed before it expired."""
         end = max((batch.end for batch in self.on(disk, batches, aside=False)), default=0)
         self._after_a_copy.update(
