@@ -1,5 +1,6 @@
 """The reports of `tautolog test` have no passwords, and no old one survives a failed start."""
 
+from unittest.mock import Mock
 from xml.etree import ElementTree as ET
 
 import pytest
@@ -93,3 +94,16 @@ def test_report_fails_while_the_test_runs(tmp_path, monkeypatch):
     monkeypatch.setattr(application, "_test", run)
     assert command("test", "--results", "done", "--junit-xml", report, "true")[0] == 0
     assert (seen, ET.parse(report).find("testsuite").get("errors")) == (["1"], "0")
+
+
+def test_announcements_go_to_standard_error_at_once_and_without_passwords(capsys):
+    def assert_survives(*_, **__):
+        say = program.report_to.call_args.args[-1]
+        say("about 2 minutes")
+        say("violated: s3cret\n  is lost")
+        assert capsys.readouterr() == ("", "about 2 minutes\nviolated: ***\n  is lost\n")
+        return {}
+
+    program = Mock(assert_survives=assert_survives)
+    options = application.test.make_context("test", ["--json", "--env", "PASSWORD=s3cret", "true"]).params
+    assert application._run(program, Mock(), 1, options, list).code == 0

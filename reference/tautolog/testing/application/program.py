@@ -28,6 +28,8 @@ if TYPE_CHECKING:
     from tautolog.testing.application.checks import Topics
     from tautolog.testing.application.load import Part
 
+_log = logging.getLogger("tautolog.testing")
+
 Words = str | Sequence[str | os.PathLike[str]]
 """A line for the shell, or a list of words."""
 Command = Words | Mapping[str, Words]
@@ -81,7 +83,7 @@ def _logging() -> Callable[[str], None]:
         nonlocal due
         if time.monotonic() >= due:
             due = time.monotonic() + PROGRESS_S
-            logging.getLogger("tautolog.testing").info(text)
+            _log.info(text)
 
     return show
 
@@ -276,7 +278,7 @@ class Program:
             last_value=last_value,
             ignore=ignore,
         )
-        limit = Deadline(deadline, self._progress or _logging())
+        limit = Deadline(deadline, self._progress or _logging(), self._say or _log.info)
         setting = checks.Setting(
             self._kafka, self._ask, self._control, self._shell, self._registry, arguments, limit, Reader(self._ask)
         )
@@ -314,8 +316,13 @@ class Program:
         repeat: Callable[[int], str],
         failed: Callable[[int, int, int], None] = lambda *_: None,
         progress: Callable[[str], None] | None = None,
+        say: Callable[[str], None] | None = None,
     ) -> None:
-        """`passed` or `failed` gets each seed, and the records and faults until then. `repeat` says how to run one again."""
+        """`passed` or `failed` gets each seed, and the records and faults until then. `repeat` says how to run one again.
+
+        `progress` gets a status line, and `say` gets text that the user must see at once. By default, both are logged.
+        """
+        self._say = say
         self._passed, self._repeat, self._failed, self._progress = passed, repeat, failed, progress
 
     @property

@@ -28,9 +28,18 @@ IDLE: Final = 2
 
 
 class Deadline:
-    """Ends a run that takes too long although it moves, and shows how far it is."""
+    """Ends a run that takes too long although it moves, and shows how far it is.
 
-    def __init__(self, seconds: float = math.inf, show: Callable[[str], None] = lambda _: None) -> None:
+    `show` gets the progress, which may be throttled or overwritten. `say` gets text that must reach the user at once, and stay.
+    """
+
+    def __init__(
+        self,
+        seconds: float = math.inf,
+        show: Callable[[str], None] = lambda _: None,
+        say: Callable[[str], None] = lambda _: None,
+    ) -> None:
+        self.say = say
         self._seconds = seconds
         self._show = show
         self._name = "the start"

@@ -26,6 +26,7 @@ from tautolog.cli.testing.application import option_file
 from tautolog.cli.testing.application.passwords import Passwords
 from tautolog.cli.testing.application.reports import Verdict, write_without_verdict
 from tautolog.cli.testing.application.schemas import PLACEHOLDER, with_schema_registry
+from tautolog.common.text import escaped
 from tautolog.local.programs.names import ALL_MOMENTS, NAMES
 from tautolog_files import expand
 
@@ -498,7 +499,7 @@ def _run(
     try:
         with warnings.catch_warnings(record=True) as caught, printing.status() as progress:
             warnings.simplefilter("always", UserWarning)
-            program.report_to(passed, _repeat, ended, progress)
+            program.report_to(passed, _repeat, ended, progress, partial(_say, _passwords(options)))
             struck = program.assert_survives(
                 options["topics"],
                 _results(options, shell),
@@ -524,6 +525,12 @@ def _run(
     verdict.warnings = [str(one.message) for one in caught]
     verdict.not_tried, verdict.output, verdict.total_s = program.not_tried, program.output, time.monotonic() - began
     return verdict
+
+
+def _say(passwords: Passwords, text: str) -> None:
+    """The status line of a terminal replaces `sys.stderr` to stay below such text, and click's own stream would bypass it."""
+    for line in passwords.hide(text).split("\n"):
+        click.echo(escaped(line), file=sys.stderr)
 
 
 def _repeat(seed: int) -> str:
