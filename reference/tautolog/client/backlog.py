@@ -80,6 +80,11 @@ class Backlog:
         self._positions.pop(actor, None)
         self._delivered.pop(actor, None)
 
+    def hand_over(self, actor: str, successor: str) -> None:
+        """What an actor has fetched counts for its successor from now on."""
+        for offsets in (self._positions, self._delivered):
+            offsets[successor] = offsets.pop(actor, {})
+
     def places(self, topics: Collection[str], is_own: Callable[[str], bool]) -> list[Place]:
         """Return the partitions that the own actors must finish: those of their groups and of `topics`, or else all that they read."""
         assigned = {place for actor, places in self._assigned.items() if is_own(actor) for place in places}

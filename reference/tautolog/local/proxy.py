@@ -11,6 +11,7 @@ from __future__ import annotations
 
 import asyncio
 import contextlib
+import errno
 import socket
 import struct
 import threading
@@ -78,12 +79,13 @@ class Proxy:
     ) -> None:
         self._address_of = address_of
         self._tap = tap
+        self._has_fixed_ports = first_port is not None
         with ExitStack() as stack:
             self._ports = reserve(brokers, stack, first_port)
-            self._sockets = [stack.enter_context(listen(port)) for port in self._ports]
+            self._sockets = [list(map(stack.enter_context, self._listen(port))) for port in self._ports]
             self._stack = stack.pop_all()
         self.addresses = [f"127.0.0.1:{port}" for port in self._ports]
-        self._servers: dict[int, asyncio.Server] = {}
+        self._servers: dict[int, list[asyncio.Server]] = {}
         self._links: dict[tuple[str | None, int], Link] = {}
         self._stopping = asyncio.Event()
         self._serving = threading.Event()
@@ -121,25 +123,33 @@ class Proxy:
         self._loop = asyncio.get_running_loop()
         with self._stack:
             try:
-                for broker, listener in enumerate(self._sockets, 1):
-                    await self._accept(broker, listener)
+                for broker, listeners in enumerate(self._sockets, 1):
+                    await self._accept(broker, listeners)
                 self._serving.set()
                 await self._stopping.wait()
             finally:
-                for server in self._servers.values():
-                    server.close()
+                for broker in self._servers:
+                    self.refuse(broker)
 
     def refuse(self, broker: int) -> None:
         """Refuse new connections, as the system does after the end of a broker. Call it in the loop of `serve`."""
-        self._servers[broker].close()
+        for server in self._servers[broker]:
+            server.close()
 
     async def accept(self, broker: int) -> None:
         """Accept connections again. Call it in the loop of `serve`."""
-        if not self._servers[broker].is_serving():
-            await self._accept(broker, listen(self._ports[broker - 1]))
+        if not self._servers[broker][0].is_serving():
+            await self._accept(broker, self._listen(self._ports[broker - 1]))
 
-    async def _accept(self, broker: int, listener: socket.socket) -> None:
-        self._servers[broker] = await asyncio.start_server(partial(self._connected, broker), sock=listener, limit=CHUNK)
+    def _listen(self, port: int) -> list[socket.socket]:
+        if self._has_fixed_ports:
+            with contextlib.suppress(OSError):  # the advertised address is enough for most clients
+                return listen_on_localhost(port)
+        return [listen(port)]
+
+    async def _accept(self, broker: int, listeners: list[socket.socket]) -> None:
+        connected = partial(self._connected, broker)
+        self._servers[broker] = [await asyncio.start_server(connected, sock=sock, limit=CHUNK) for sock in listeners]
 
     async def _connected(self, broker: int, reader: asyncio.StreamReader, writer: asyncio.StreamWriter) -> None:
         """Serve one connection until one side closes it."""
@@ -191,3 +201,15 @@ async def forward(
 def listen(port: int) -> socket.socket:
     """Listen for clients. Until the proxy serves them, they wait."""
     return socket.create_server(("127.0.0.1", port), backlog=1024)
+
+
+def listen_on_localhost(port: int) -> list[socket.socket]:
+    """Listen on ::1 too, if the machine has IPv6, because a config file may say `localhost`, and some clients try only that address."""
+    first = listen(port)
+    try:
+        return [first, socket.create_server(("::1", port), family=socket.AF_INET6, backlog=1024)]
+    except OSError as error:
+        if error.errno != errno.EADDRINUSE:
+            return [first]
+        first.close()
+        raise

@@ -1,12 +1,17 @@
 """`tautolog test --init`."""
 
+import json
 import os
+import re
 import socket
+import socketserver
 import subprocess
 import sys
+import threading
 import tomllib
 from contextlib import suppress
 from pathlib import Path
+from xml.etree import ElementTree as ET
 
 import pytest
 
@@ -18,6 +23,9 @@ pytestmark = pytest.mark.slow
 SERVICES = Path(__file__).parents[2] / "support" / "services"
 PICKY = ["--", sys.executable, "-P", str(SERVICES / "picky_program.py")]
 ORDER = ["--topic", "orders", "--value", '{"id": "{uuid}"}']
+HOOKED = [*ORDER, "--id", "id", "--results", "got", "--dead-letters", "none", "--reset", ": > got"]
+RESET = ["--faults", "reset", "--moments", "before_request", "--seeds", "1"]
+traces = pytest.mark.skipif(sys.platform != "linux", reason="only Linux shows short connections")
 QUICK = ["--faults", "kill", "--moments", "after_commit", "--seeds", "1"]
 
 
@@ -66,6 +74,59 @@ def test_service_with_replicas_and_a_server_gets_from_its_command_to_a_verdict(t
     (tmp_path / "tautolog.toml").write_text(text.replace("dependency.", "# ").replace(', "server"', ""))
     code, said, warned = tautolog_test(*QUICK)
     assert (code, warned.count("asks for 3 replicas and gets 1")) == (0, 1), said + warned
+
+
+@pytest.fixture
+def hook(tmp_path):
+    """The address of a server that appends the line of each connection to the file `got`."""
+
+    class Handler(socketserver.StreamRequestHandler):
+        def handle(self):
+            with (tmp_path / "got").open("ab") as got:
+                got.write(self.rfile.readline())
+
+    with socketserver.TCPServer(("127.0.0.1", 0), Handler) as server:
+        threading.Thread(target=server.serve_forever, args=[0.05]).start()
+        yield f"127.0.0.1:{server.server_address[1]}"
+        server.shutdown()
+
+
+@traces
+def test_server_with_short_connections_gets_faults_without_being_asked_for(tautolog_test, tmp_path, hook):
+    code, said, warned = tautolog_test("--init", *HOOKED, "--env", f"HOOK=http://{hook}/", *PICKY, "hook", "idle")
+    assert (code, "It exits when it is idle" in said) == (0, True), said + warned
+    assert list(options(tmp_path)["dependency"].values()) == [hook]
+    code, said, warned = tautolog_test(*RESET)
+    assert (code, "is lost" in said) == (1, True), said + warned
+
+
+@traces
+def test_verdict_names_a_server_from_a_config_file_and_its_advice_finds_the_loss(tautolog_test, tmp_path, hook):
+    (tmp_path / "hook.conf").write_text(f"http://{hook}/")
+    code, said, warned = tautolog_test(*HOOKED, *QUICK, "--junit-xml", "report.xml", *PICKY, "hook", "idle")
+    advice = re.search(
+        rf"(?m)^holds.*; but (no faults were injected at {hook}.* add --dependency (\S+), .* to (\S+) .*)", said
+    )
+    assert (code, bool(advice)) == (0, True), said + warned
+    assert [case.get("message") for case in ET.parse(tmp_path / "report.xml").iter("skipped")] == [advice[1]]
+    (tmp_path / "hook.conf").write_text(f"http://{advice[3]}/")
+    code, said, warned = tautolog_test(*HOOKED, *RESET, "--json", "--dependency", advice[2], *PICKY, "hook")
+    assert (code, json.loads(said)["servers_without_faults"]) == (1, []), said + warned
+
+
+def test_internal_topics_are_known_by_what_the_sample_does_there(tautolog_test, tmp_path):
+    given = [
+        "--create",
+        "orders,keyed,leader",
+        "--value",
+        '{"id": {n}}',
+        "--results-topic",
+        "invoices",
+        "--timeout",
+        "9",
+    ]
+    code, said, warned = tautolog_test("--init", *given, *PICKY, "stages")
+    assert (code, options(tmp_path).get("topic")) == (0, "orders"), said + warned
 
 
 def test_fields_that_vary_are_ignored_and_only_a_written_reset_runs(tautolog_test, tmp_path):
@@ -119,6 +180,7 @@ def test_login_is_offered_with_its_user_and_then_accepted(tautolog_test, tmp_pat
             "picky_program ends with exit code 1 with the sample",
             "TypeError",
         ),
+        (["true"], "true ends with exit code 0 at its start, again and again", "write 127.0.0.1:PORT"),
         (["--start-timeout", "1", "sh", "-c", "echo waiting; sleep 600"], "the program has not connected", "  waiting"),
     ],
 )

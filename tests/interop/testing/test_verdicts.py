@@ -50,6 +50,12 @@ def test_last_value_of_a_key_does_not_hide_the_loss_of_an_earlier_one(sales):
         sales("copy!", last_value="sold", moments="after_commit", records=14, **SHORT)
 
 
+@pytest.mark.parametrize("check", [{"allow": ["duplicates", "reordering"]}, {"compare": True, "records": 6}])
+def test_restarts_of_a_program_that_exits_when_idle_do_not_hide_a_loss(sales, check):
+    with pytest.raises((Lost, Different), match="Evidence: only the time"):
+        sales("idle!", moments="after_commit", deadline=60, **SHORT, **check)
+
+
 def test_delivery_report_that_nobody_reads_is_not_repaired_by_the_next_record(sales):
     with pytest.raises(Lost, match=r"(?s)rejected for good.*which is past it"):
         sales("unread", faults="reject_produce", dead_letters="none", **SHORT)

@@ -7,6 +7,9 @@ It reads orders with an `id`, and sends an invoice for each. `CONFIG` is one of 
 * `gives-up`: it listens at a port, and reads nothing if its topic is not there at once.
 * `repartition`: it asks for a topic of its own, but creates it only if its input exists.
 * `server`: it asks the server at $SERVER for each order.
+* `hook`: it sends each id to the URL in $HOOK or in the file `hook.conf`, on a new connection, and only logs an error.
+* `stages`: it passes each order through the topic `keyed`, and also subscribes to `leader`, whose records it ignores.
+* `idle`: it exits after half a second without an order.
 """
 
 import json
@@ -15,6 +18,7 @@ import socket
 import sys
 import time
 from pathlib import Path
+from urllib.parse import urlsplit
 
 from confluent_kafka import Consumer, Producer
 from confluent_kafka.admin import AdminClient, NewTopic
@@ -45,13 +49,26 @@ if "repartition" in habits:
         sys.exit("the input is missing")
     admin.create_topics([NewTopic("orders-repartition", 3, 1)])["orders-repartition"].result()
 consumer = Consumer({"group.id": "billing", "enable.auto.commit": False, "auto.offset.reset": "earliest"} | kafka)
-consumer.subscribe(["orders"])
-while True:
+consumer.subscribe(["orders", *["keyed", "leader"] * ("stages" in habits)])
+empty_polls = 0
+while empty_polls < 10 or "idle" not in habits:
     record = consumer.poll(0.05)
+    empty_polls = empty_polls + 1 if record is None and consumer.assignment() else 0
     if record is None or record.error():
         continue
     order = json.loads(record.value())["id"]
-    if "timed" in habits:
+    if "hook" in habits:
+        url = urlsplit(os.environ.get("HOOK") or Path("hook.conf").read_text(encoding="utf-8"))
+        try:
+            with socket.create_connection((url.hostname, url.port)) as hook:
+                hook.sendall(f"{order}\n".encode())
+                hook.recv(1)
+        except OSError as error:
+            sys.stderr.write(f"{error}\n")
+    elif "stages" in habits and record.topic() != "keyed":
+        if record.topic() == "orders":
+            producer.produce("keyed", record.value(), record.key())
+    elif "timed" in habits:
         for line in (1, 2):
             producer.produce("invoices", json.dumps({"order": order, "line": line, "at": time.time()}), record.key())
         with Path("service.log").open("a", encoding="utf-8") as log:

@@ -9,6 +9,7 @@ These read `orders`, and write to the topic `sold`. Their bug is a commit before
 * `rejects`: a dead letter for each order.
 * `unread`: a copy whose delivery report it never reads. A timer commits.
 * `batch`: twenty lines in `sold.txt` at once.
+* `idle`: a copy. It exits after half a second without an order.
 
 And `relay` sends the files of the folder `outbox` to `orders`. It claims each one with a lease of $LEASE seconds.
 """
@@ -60,9 +61,10 @@ if mode == "unread":
     own |= {"enable.auto.commit": True, "enable.auto.offset.store": False, "auto.commit.interval.ms": 1500}
 consumer = Consumer(kafka | own | dict(pair.split("=") for pair in sys.argv[2:]))
 consumer.subscribe(["orders", *["changelog"] * (mode in {"changelog", "recovers"})], on_assign=assigned)
-batch = []
-while True:
+batch, empty_polls = [], 0
+while empty_polls < 10 or mode != "idle":
     order = consumer.poll(0.05)
+    empty_polls = empty_polls + 1 if order is None and consumer.assignment() else 0
     if order is None or order.error() or order.topic() != "orders":
         continue
     if mode == "recovers":

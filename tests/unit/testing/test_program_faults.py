@@ -44,6 +44,8 @@ def test_each_command_gets_the_faults_of_its_own_moments():
         (lambda: choose(["kill", "fail_commit"], "after_fetch"), "fail-commit needs one of the moments before_commit"),
         (lambda: choose("reset", None, has_dependencies=False), "the program has none"),
         (lambda: choose([], None), "at least one"),
+        (lambda: read_dependencies({"db": "0:localhost:1"}), "fixed port"),
+        (lambda: read_dependencies({"db": "1:localhost:1"}), "the server's own port"),
         (lambda: read_dependencies({"db": "5432"}), "HOST:PORT"),
         (lambda: read_dependencies({"db": "localhost:65536"}), "HOST:PORT"),
         (lambda: read_dependencies({"db": "localhost:1", "DB": "localhost:2"}), "of its own"),

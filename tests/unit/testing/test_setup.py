@@ -1,19 +1,19 @@
 """What `tautolog test --init` concludes from its runs, and the broker of a test."""
 
 import json
-from types import SimpleNamespace
 
 import pytest
 
 from support.broker.whole_broker import WholeBroker
+from tautolog.local.programs.addresses import redirect
 from tautolog.local.programs.contacts import Contacts
-from tautolog.local.programs.dependencies import redirect
+from tautolog.local.programs.faults import Route
 from tautolog.protocol.records.record import build
 from tautolog.sim import requests
 from tautolog.testing.application.load import Load
 from tautolog.testing.application.setup import diagnosis
 from tautolog.testing.application.setup.findings import Ids, id_field, varying
-from tautolog.testing.application.setup.proposals import proposals
+from tautolog.testing.application.setup.proposals import after_restart, proposals
 from tautolog.testing.application.setup.sampling import FILE, Output, Sample, Sampled
 from tautolog.testing.application.setup.service import Service
 from tautolog.testing.application.setup.survey import Survey, proposed_input
@@ -52,7 +52,7 @@ def test_server_is_a_dependency_only_if_a_proxy_can_take_its_place():
         (new.is_question, new.options["dependency"]) for new in proposals(survey, {}) if "dependency" in new.options
     ]
     assert found == [
-        (True, {"server63": "127.0.0.1:63"}),
+        (True, {"server63": "10063:127.0.0.1:63"}),
         (True, {"server64": "192.0.2.1:64"}),
         (False, {"redis": "127.0.0.1:61", "shopdb": "127.0.0.1:62"}),
     ]
@@ -62,15 +62,65 @@ def test_server_whose_host_and_port_are_apart_gets_a_proxy():
     env = {"PGHOST": "localhost", "PGPORT": "61", "DSN": "dbname=shop host=127.0.0.1 port=61", "COUNT": "61"}
     far = {"FAR": "host=192.0.2.1 port=61", "FAR_HOST": "192.0.2.1", "FAR_PORT": "61"}
     commands = [["shop", "--db-host", "localhost", "--db-port=61"], ["shop", "Host=localhost;Port=61;Size=61"]]
-    proxy = SimpleNamespace(name="db", target=("127.0.0.1", 61), port=99)
-    assert [redirect(words, {}, [proxy])[0] for words in commands] == [
+    proxy = {"db": Route("127.0.0.1", 61, 99)}
+    assert [redirect(words, {}, proxy)[0] for words in commands] == [
         ["shop", "--db-host", "127.0.0.1", "--db-port=99"],
         ["shop", "Host=127.0.0.1;Port=99;Size=61"],
     ]
     moved = {"PGHOST": "127.0.0.1", "PGPORT": "99", "DSN": "dbname=shop host=127.0.0.1 port=99", "COUNT": "61"}
-    assert redirect([], env | far, [proxy])[1].items() >= (moved | far).items()
+    assert redirect([], env | far, proxy)[1].items() >= (moved | far).items()
     survey = Survey(Service(commands={}, env={"DSN": env["DSN"]}), SAMPLE, servers=["127.0.0.1:61"])
     assert [new.is_question for new in proposals(survey, {}) if "dependency" in new.options] == [False]
+
+
+def dependencies(survey):
+    return [
+        (new.is_question, *new.options["dependency"].values())
+        for new in proposals(survey, {})
+        if "dependency" in new.options
+    ]
+
+
+@pytest.mark.parametrize(
+    ("setting", "port", "redirected"),
+    [
+        ("postgresql+psycopg://shop:1234@localhost/shop", 5432, "postgresql+psycopg://shop:1234@127.0.0.1:99/shop"),
+        ("-Durl=jdbc:sqlserver://localhost;user=sa", 1433, "-Durl=jdbc:sqlserver://127.0.0.1:99;user=sa"),
+        ("jdbc:oracle:thin:@localhost:1521:shop", 1521, "jdbc:oracle:thin:@127.0.0.1:99:shop"),
+        ("shop:1234@tcp(localhost:3306)/shop", 3306, "shop:1234@tcp(127.0.0.1:99)/shop"),
+        ("port=61 host=localhost", 61, "port=99 host=127.0.0.1"),
+    ],
+)
+def test_address_in_a_setting_is_a_question_until_its_use_is_known(setting, port, redirected, monkeypatch):
+    monkeypatch.setenv("INHERITED", "redis://localhost:62")
+    service = Service(commands={"shop": [setting, "--listen=127.0.0.1:63", "localhost:9092"]})
+    survey = Survey(service, SAMPLE, ports=[63], runs=[Sampled(SENT, lines([1]), [])])
+    assert dependencies(survey) == [(True, f"localhost:{port}")]
+    survey.is_traced = True
+    assert dependencies(survey) == []
+    survey.servers = [f"127.0.0.1:{port}", f"[::1]:{port}"]
+    assert dependencies(survey) == [(False, f"127.0.0.1:{port}")]
+    assert redirect([setting], {}, {"db": Route("127.0.0.1", port, 99)})[0] == [redirected]
+
+
+def test_web_proxy_of_the_shell_becomes_no_dependency_by_itself(monkeypatch):
+    monkeypatch.setenv("https_proxy", "http://127.0.0.1:61")
+    [(is_question, _)] = dependencies(Survey(Service(commands={}), SAMPLE, servers=["127.0.0.1:61"]))
+    assert is_question
+
+
+@pytest.mark.parametrize(("has_group", "has_committed"), [(False, False), (True, False), (True, True)])
+def test_late_start_is_offered_only_to_a_program_that_commits(has_group, has_committed):
+    survey = Survey(Service(commands={}), SAMPLE, reads=["orders"], runs=[Sampled(SENT, lines([1]), [])])
+    assert "at the beginning" in after_restart(survey)
+    survey.starts_at_end, survey.has_group, survey.has_committed = True, has_group, has_committed
+    assert "at the end" in after_restart(survey)
+    assert ("late-start" in str(proposals(survey, {}))) == has_committed
+
+
+def test_behaviour_outweighs_the_name_of_a_topic():
+    assert proposed_input(["shop-orders", "leader"], ["shop"], ["leader"]) == ["shop-orders"]
+    assert proposed_input(["orders-in", "orders"], [], ["orders-in", "orders"], ["orders"]) == ["orders-in"]
 
 
 def test_what_only_the_user_knows_is_never_set():

@@ -55,10 +55,14 @@ class Contacts:
     """The SASL mechanism of the last attempt to log in."""
     is_logged_in: bool = False
     groups: list[str] = attrs.field(factory=list)
+    asks_for_offsets: bool = False
+    """Whether a client has asked for committed offsets, which it can do without joining the group."""
     unknown_topics: list[str] = attrs.field(factory=list)
     """The topics that did not exist when a client asked for them."""
     created: list[str] = attrs.field(factory=list)
     """The topics that a client has tried to create."""
+    compacted: list[str] = attrs.field(factory=list)
+    """Those of them that it wants compacted."""
     refusals: list[str] = attrs.field(factory=list)
     """The different errors of the broker, each with its request and its reason."""
 
@@ -123,6 +127,13 @@ class ContactTap(Tap):
             _add(self._contacts.groups, request.group_id)
         elif key == api_keys.CREATE_TOPICS:
             _add(self._contacts.created, *(topic.name for topic in request.topics))
+            for topic in request.topics:
+                if any(
+                    config.name == "cleanup.policy" and "compact" in (config.value or "") for config in topic.configs
+                ):
+                    _add(self._contacts.compacted, topic.name)
+        elif key == api_keys.OFFSET_FETCH:
+            self._contacts.asks_for_offsets = True
 
     def _answered(self, key: int, response: Any) -> None:
         contacts = self._contacts

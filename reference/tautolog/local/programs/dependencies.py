@@ -7,24 +7,20 @@ So a pipeline of commands is one request, and each step of a handshake is one.
 from __future__ import annotations
 
 import asyncio
-import re
 import socket
 import struct
-from collections.abc import Callable, Iterable
+from collections.abc import Callable
 from contextlib import closing, suppress
-from functools import partial
 from typing import TYPE_CHECKING, Final
 
-from tautolog.core.runtime.node import Address
-from tautolog.local.programs.faults import variable_of
-from tautolog.local.proxy import CHUNK, listen
+from tautolog.local.programs.faults import Route
+from tautolog.local.proxy import CHUNK, listen, listen_on_localhost
 from tautolog.net.addresses import join
 
 if TYPE_CHECKING:
     from tautolog.local.programs.injector import FaultInjector
     from tautolog.local.programs.run import Run
 
-LOOPBACK: Final = ["127.0.0.1", "localhost", "::1"]
 NO_LINGER: Final = struct.pack("ii", 1, 0)
 """With this option, closing a socket resets its connection."""
 
@@ -81,14 +77,14 @@ class DependencyConnection:
 
 
 class Dependency:
-    """Listens on a free port for the server at `target`, from now on. `serve` begins to accept the connections."""
+    """Listens for a server from now on, or raises `OSError`. It connects to the server only when a client has connected."""
 
-    def __init__(self, name: str, target: Address) -> None:
+    def __init__(self, name: str, route: Route) -> None:
         self.name = name
-        self.target = target
-        self._listener = listen(0)
-        self.port: int = self._listener.getsockname()[1]
-        self._serving: asyncio.Server | None = None
+        self.target = route.host, route.port
+        self._listeners = listen_on_localhost(route.proxy_port) if route.proxy_port else [listen(0)]
+        self.port: int = self._listeners[0].getsockname()[1]
+        self._serving: list[asyncio.Server] = []
         self._tasks: set[asyncio.Task[None]] = set()
 
     async def serve(
@@ -101,11 +97,12 @@ class Dependency:
             self._tasks.add(task)
             task.add_done_callback(self._tasks.discard)
 
-        self._serving = await asyncio.start_server(connected, sock=self._listener, limit=CHUNK)
+        self._serving = [await asyncio.start_server(connected, sock=sock, limit=CHUNK) for sock in self._listeners]
 
     async def close(self) -> None:
         """End all connections, and free the port."""
-        (self._serving or self._listener).close()
+        for listener in self._serving or self._listeners:
+            listener.close()
         for task in self._tasks:
             task.cancel()
         await asyncio.gather(*self._tasks, return_exceptions=True)
@@ -126,52 +123,3 @@ class Dependency:
                 return
             with closing(server):
                 await DependencyConnection(self.name, injector, run, client, server).carry(requests, responses)
-
-
-def redirect_apart(
-    command: list[str], environment: dict[str, str], target: Address, proxy_port: int
-) -> tuple[list[str], dict[str, str]]:
-    """Replace a host and a port that are two settings, such as `host=… port=…`, `--db-host … --db-port …`, or PGHOST and PGPORT.
-
-    Their names must begin alike, because another server may have the same port.
-    """
-    host, port = target
-    hosts = LOOPBACK if host in LOOPBACK else [host]
-    start, between, end = r"(?i)(?<![\w.-])", r"(?:=|: ?|[ \0])", r"(?![\w.:-])"
-    named_host = rf"{between})(?:{'|'.join(map(re.escape, hosts))}){end}"
-
-    def replace(text: str) -> str:
-        for _, prefix in re.findall(rf"{start}(([\w.-]*)host{named_host}", text):
-            name = rf"{start}({re.escape(prefix)}"
-            text, found = re.subn(rf"{name}port{between}){port}{end}", rf"\g<1>{proxy_port}", text)
-            if found:
-                text = re.sub(f"{name}host{named_host}", r"\g<1>127.0.0.1", text)
-        return text
-
-    variables = {name: replace(value) for name, value in environment.items()}
-    for name, value in environment.items():
-        prefix = name.removesuffix("HOST")
-        if name != prefix and value in hosts and environment.get(f"{prefix}PORT") == str(port):
-            variables |= {name: "127.0.0.1", f"{prefix}PORT": str(proxy_port)}
-    has_nul = any("\0" in word for word in command)  # such a command is refused at its start
-    return replace("\0".join(command)).split("\0") if command and not has_nul else command, variables
-
-
-def redirect(
-    command: list[str], environment: dict[str, str], dependencies: Iterable[Dependency]
-) -> tuple[list[str], dict[str, str]]:
-    """Return the command and the environment with the addresses of the proxies, also where they had those of the servers."""
-    addresses: dict[str, str] = {}
-    variables: dict[str, str] = {}
-    for one in dependencies:
-        host, port = one.target
-        hosts = LOOPBACK if host in LOOPBACK else [host]
-        command, environment = redirect_apart(command, environment, one.target, one.port)
-        address, name = f"127.0.0.1:{one.port}", variable_of(one.name)
-        addresses |= dict.fromkeys([f"{{{one.name}}}", *(join(each, port) for each in hosts)], address)
-        variables |= {f"{name}_ADDRESS": address, f"{name}_HOST": "127.0.0.1", f"{name}_PORT": str(one.port)}
-    if not addresses:
-        return command, environment
-    texts = (re.escape(text) if text[0] == "{" else rf"(?<![\w.-]){re.escape(text)}(?!\d)" for text in addresses)
-    replace = partial(re.compile("|".join(texts)).sub, lambda found: addresses[found[0]])
-    return list(map(replace, command)), {name: replace(value) for name, value in environment.items()} | variables

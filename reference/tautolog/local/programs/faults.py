@@ -17,6 +17,7 @@ from tautolog.local.programs.names import (
 
 DEPENDENCY: Final = r"[A-Za-z][A-Za-z0-9_-]*"
 """The name of a dependency, or of one of several commands."""
+LOOPBACK: Final = ("127.0.0.1", "localhost", "::1")
 _TEXT: Final = re.compile(
     rf"(\w+)@(\w+)(?::({DEPENDENCY}))?(?:#([1-9]\d*))?(?:~(0\.\d+))?(?:>([\w.-]+))?(?: of ({DEPENDENCY}))?( alone)?"
 )
@@ -135,24 +136,45 @@ def choose(
     named = [*(kinds if faults is not None else ()), *(times if moments is not None else ())]
     for one in named:
         if not has_dependencies and one in {"reset", *DEPENDENCY_MOMENTS}:
-            raise ValueError(f"{one} strikes at a dependency, but the program has none")
+            raise ValueError(f"{one} is injected at a dependency, but the program has none")
     return kinds, times
 
 
-def read_dependencies(given: Mapping[str, str]) -> dict[str, tuple[str, int]]:
-    """Return the host and the port of each dependency, or raise `ValueError`.
+class Route(NamedTuple):
+    """Where a dependency listens, and the fixed port of its proxy, or 0 for a free one."""
 
-    >>> read_dependencies({"db": "[::1]:5432"})
-    {'db': ('::1', 5432)}
+    host: str
+    port: int
+    proxy_port: int = 0
+
+
+def read_dependencies(given: Mapping[str, str]) -> dict[str, Route]:
+    """Read each `[LOCAL_PORT:]HOST:PORT`, or raise `ValueError`.
+
+    >>> read_dependencies({"db": "15432:[::1]:5432"})
+    {'db': Route(host='::1', port=5432, proxy_port=15432)}
     """
     found = {}
     for name, address in given.items():
-        parts = re.fullmatch(r"(?:\[([\w:.]+)\]|([\w.-]+)):(\d{1,5})", str(address))
-        if not re.fullmatch(DEPENDENCY, name) or parts is None or not 0 < int(parts[3]) < 1 << 16:
-            raise ValueError(f"dependency {name}={address}: write a name and HOST:PORT, such as db=127.0.0.1:5432")
-        found[name] = parts[1] or parts[2], int(parts[3])
-    if len({variable_of(name) for name in found}) < len(found) or len(set(found.values())) < len(found):
+        parts = re.fullmatch(r"(?:(\d{1,5}):)?(?:\[([\w:.]+)\]|([\w.-]+)):(\d{1,5})", str(address))
+        if not (
+            re.fullmatch(DEPENDENCY, name)
+            and parts
+            and all(0 < int(port) < 1 << 16 for port in parts.group(1, 4) if port)
+        ):
+            raise ValueError(
+                f"dependency {name}={address}: write a name and HOST:PORT, such as db=127.0.0.1:5432, "
+                "or db=15432:127.0.0.1:5432 for a proxy at the fixed port 15432"
+            )
+        found[name] = Route(parts[2] or parts[3], int(parts[4]), int(parts[1] or 0))
+    if len(set(map(variable_of, found))) < len(found) or len({route[:2] for route in found.values()}) < len(found):
         raise ValueError(f"dependencies {', '.join(found)}: each needs a name and an address of its own")
+    for name, route in found.items():
+        if any(server.host in LOOPBACK and server.port == route.proxy_port for server in found.values()):
+            raise ValueError(
+                f"dependency {name}: port {route.proxy_port} is the server's own port. Choose another one for the proxy, "
+                "and put that in the program's settings"
+            )
     return found
 
 

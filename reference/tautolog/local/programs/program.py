@@ -4,14 +4,19 @@ from __future__ import annotations
 
 import asyncio
 from collections.abc import Callable, Collection, Coroutine, Mapping
+from functools import partial
 from pathlib import Path
 from typing import IO, Any, Final
 
+import psutil
+
+from tautolog.client.traffic import Traffic
 from tautolog.local.programs import elsewhere
 from tautolog.local.programs.dependencies import Dependency
 from tautolog.local.programs.faults import Fault
 from tautolog.local.programs.injector import FaultInjector
 from tautolog.local.programs.names import NAMES
+from tautolog.local.programs.peers import Peers
 from tautolog.local.programs.process_tree import POLL_S
 from tautolog.local.programs.run import Run
 from tautolog.local.programs.state import CommandState, ProgramState
@@ -32,6 +37,8 @@ class Program:
         instances: int,
         log: Path,
         dependencies: Mapping[str, Dependency],
+        peers: Peers,
+        traffic: Traffic,
     ) -> None:
         self.runs: dict[Instance, Run] = {}
         """The last run of each instance."""
@@ -44,10 +51,16 @@ class Program:
         self._tasks: set[asyncio.Task[None]] = set()
         self._failures = {(command, number): 0 for command in commands for number in range(1, instances + 1)}
         """How often each instance has ended by itself since it committed, or since a fault."""
+        self._idle: set[Instance] = set()
+        """The instances whose previous run has exited because it had nothing to do."""
+        self._disturbed: set[Run] = set()
+        """The runs into which a fault was injected, which may be why they exit."""
         self._unused: dict[str, int] = {}
         """The lowest number of instances that had no connection at one time, for each command that has had any."""
         self._proxies = {one.port for one in dependencies.values()}
         """The ports of the proxies that the program uses."""
+        self._peers, self._traffic = peers, traffic
+        peers.own |= self._proxies
 
     async def begin(self) -> None:
         """Start the instances. Raises `OSError`."""
@@ -95,7 +108,9 @@ class Program:
             uncommitted=activity.uncommitted(),
             has_fetched=bool(activity.readers),
             starts_at_end=activity.starts_at_end,
-            is_starting=not any(run.is_up() for run in self._runs_of(command)),
+            is_starting=not any(
+                run.is_up() or instance in self._idle for instance, run in self.runs.items() if run.command == command
+            ),
             failures=min(count for (name, _), count in self._failures.items() if name == command),
             unused=self._unused.get(command, 0),
         )
@@ -103,12 +118,16 @@ class Program:
     def _runs_of(self, command: str) -> list[Run]:
         return [run for run in self.runs.values() if run.command == command]
 
+    def processes(self) -> list[psutil.Process]:
+        """Return the processes of all instances."""
+        return [process for run in self.runs.values() if not run.has_ended for process in run.tree.members()]
+
     def other_places(self) -> list[str]:
         """Return the files that have changed since the first error, and the servers that the program uses without a proxy."""
         since, trees = self.injector.first_error_at, [run.tree for run in self.runs.values()]
         if since is None:
             return []
-        processes = [process for tree in trees for process in tree.members()]
+        processes = self.processes()
         words = {word for tree in trees for word in tree.words}
         files = elsewhere.files(processes, trees[0].folder, words, since, self._folder)
         return sorted(files) + sorted(elsewhere.servers(processes, self._proxies))
@@ -143,21 +162,50 @@ class Program:
         self._log.write(f"--- {text}\n".encode())
 
     def _start_run(self, instance: Instance) -> None:
-        self.runs[instance] = self._start(*instance, self._log)
+        start = partial(self._start, *instance, self._log)
+        self.runs[instance] = self._peers.follow(instance[0], start, self.processes)
 
     async def _keep_running(self, instance: Instance) -> None:
         while True:
             run = self.runs[instance]
-            if not run.has_ended:
-                self._say(f"{run.name} has ended ({await run.until_ended()})")
-            if run.fault not in {"kill", "stop"}:
-                self._failures[instance] += 1
-                await asyncio.sleep(min(RESTART_S[0] * self._failures[instance], RESTART_S[1]))
-            try:
-                self._start_run(instance)
-            except OSError as error:
-                self._say(f"it cannot start again: {error}")
-                run.fault = None
+            while run.tree.code is None and run.fault != "stop":  # noqa: ASYNC110  # the end of a process is polled anyway
+                await asyncio.sleep(POLL_S)
+            if run.tree.code == 0 and run not in self._disturbed and self.injector.activities[run.command].readers:
+                self._idle.add(instance)
+                await self._restart_idle(instance)
+            else:
+                self._idle.discard(instance)
+                await self._restart(instance)
+
+    async def _restart_idle(self, instance: Instance) -> None:
+        """A consumer that exits whenever it is idle counts as running throughout.
+
+        Each start would otherwise reset the timeout of the test, so a missing result would never count as lost.
+        """
+        backlog, name = self._traffic.backlog, self.runs[instance].name
+        stand_in = f"{name} (idle)"
+        backlog.hand_over(name, stand_in)
+        try:
+            await self._restart(instance)
+            backlog.hand_over(stand_in, self.runs[instance].name)
+        finally:
+            backlog.ended(stand_in)
+
+    async def _restart(self, instance: Instance) -> None:
+        run, has_worked = self.runs[instance], False
+        if not run.has_ended:
+            self._say(f"{run.name} has ended ({await run.until_ended()})")
+            has_worked = run.tree.code == 0 and run in self.injector.activities[run.command].readers.values()
+        if run.fault not in {"kill", "stop"}:
+            if run.tree.code:
+                self._peers.note_crash(run.command)
+            self._failures[instance] = 0 if has_worked else self._failures[instance] + 1
+            await asyncio.sleep(min(RESTART_S[0] * max(1, self._failures[instance]), RESTART_S[1]))
+        try:
+            self._start_run(instance)
+        except OSError as error:
+            self._say(f"it cannot start again: {error}")
+            run.fault = None
 
     # faults
 
@@ -174,11 +222,13 @@ class Program:
 
     def strike(self, run: Run, fault: str, when: str = "") -> None:
         """Begin a fault of the processes. `when` is for the story."""
+        self._disturbed.add(run)
         run.strike(fault, when)
         self._say(f"{NAMES.name(fault)}: {run.name} {when}".strip())
 
     def tell(self, run: Run, error: Fault) -> None:
         """Write an error into the story and into the output."""
+        self._disturbed.add(run)
         run.note("fault", error.words)
         self._say(f"{NAMES.name(error.kind)}: {run.name} {error.words}")
 

@@ -44,15 +44,16 @@ def owner_test(local: End, remote: End) -> Callable[[psutil.Process], bool]:
 
 
 def inode_of(local: End, remote: End) -> int | None:
-    """Return the inode of a socket of IPv4, or None if the system does not say it."""
+    """Return the inode of a socket, or None if the system does not say it. The remote port 0 finds a listener."""
+    family = socket.AF_INET6 if ":" in local[0] else socket.AF_INET
     if sys.platform == "linux":
         with (
             suppress(OSError, struct.error),
             socket.socket(socket.AF_NETLINK, socket.SOCK_DGRAM, NETLINK_SOCK_DIAG) as kernel,
         ):
-            header = _REQUEST.size, SOCK_DIAG_BY_FAMILY, NLM_F_REQUEST, socket.AF_INET, socket.IPPROTO_TCP, ANY
+            header = _REQUEST.size, SOCK_DIAG_BY_FAMILY, NLM_F_REQUEST, family, socket.IPPROTO_TCP, ANY
             ports = (end[1].to_bytes(2, "big") for end in (local, remote))
-            hosts = (socket.inet_aton(end[0]) for end in (local, remote))
+            hosts = (socket.inet_pton(family, end[0]) for end in (local, remote))
             kernel.send(_REQUEST.pack(*header, *ports, *hosts, ANY, ANY))
             kind, inode = _RESPONSE.unpack_from(kernel.recv(1024, socket.MSG_DONTWAIT))
             return int(inode) if kind == SOCK_DIAG_BY_FAMILY else None

@@ -40,7 +40,7 @@ class CommandState:
     is_starting: bool = False
     """Whether none of its instances has shown that it is up."""
     failures: int = 0
-    """How often each instance has at least ended by itself, since the last commit or fault."""
+    """How often each instance has at least ended by itself, since the last commit, fault, or clean exit after a fetch."""
     unused: int = 0
     """How many instances have never had a connection to Kafka beside the others."""
 

@@ -7,9 +7,10 @@ client id of its own. Other clients are followed too, under their client ids, bu
 from __future__ import annotations
 
 import asyncio
+import os
 import time
 from collections import Counter
-from contextlib import suppress
+from contextlib import ExitStack, suppress
 from itertools import count
 from pathlib import Path
 from typing import IO, TYPE_CHECKING, Any, Final
@@ -19,20 +20,24 @@ import attrs
 from tautolog.client.traffic import COMMITS, HEARTBEATS, Conversation, Exchange, Frames, Traffic
 from tautolog.history.consumption import actor_prefix
 from tautolog.local.broker_process import BrokerError
-from tautolog.local.programs.dependencies import Dependency, redirect
-from tautolog.local.programs.faults import Fault
+from tautolog.local.ports import reserve
+from tautolog.local.programs.addresses import redirect
+from tautolog.local.programs.dependencies import Dependency
+from tautolog.local.programs.faults import Fault, Route
 from tautolog.local.programs.refusals import Refusals
 from tautolog.local.programs.sessions import Sessions, Tell
 from tautolog.local.proxy import CHUNK, Tap
 from tautolog.protocol.messages import api_keys
 
 if TYPE_CHECKING:
+    from tautolog.local.programs.peers import Peers
     from tautolog.local.programs.program import Program
     from tautolog.local.programs.run import Run
 
 AWAITED: Final = COMMITS | HEARTBEATS | {api_keys.JOIN_GROUP, api_keys.PRODUCE}
 """The answers that matter after the end of a run: they say whether its commit or produce counts, and under which id it is a member."""
 LAST_ANSWER_S: Final = 60.0
+TRACE: Final = "TAUTOLOG_TRACE_CONNECTS"
 
 
 class ClientTap(Tap):
@@ -118,6 +123,10 @@ class Programs:
         self.traffic = Traffic(time.monotonic)
         self._tell = tell
         self._programs: dict[str, Program] = {}
+        self._peers: dict[str, Peers] = {}
+        """They outlast a program's `close`, because a comparison starts it again for each run."""
+        self._fixed_ports: dict[int, ExitStack] = {}
+        """Reservations, so that no outgoing connection gets the port of a proxy between two runs."""
         self._owners: dict[str, Sessions] = {}
         self._marks = count(1)
         self._runs: Counter[str] = Counter()
@@ -143,15 +152,18 @@ class Programs:
         environment: dict[str, str],
         folder: str,
         instances: int,
-        dependencies: dict[str, tuple[str, int]] | None = None,
+        dependencies: dict[str, tuple[str, int, int]] | None = None,
     ) -> None:
         """Start the commands of a program, each under its name, and a proxy for each of its dependencies."""
-        from tautolog.local.programs.process_tree import ProcessTree  # noqa: PLC0415  # only programs need psutil
+        from tautolog.local.programs.peers import Peers  # noqa: PLC0415  # only programs need psutil
+        from tautolog.local.programs.process_tree import ProcessTree  # noqa: PLC0415  # same
         from tautolog.local.programs.program import Program  # noqa: PLC0415  # same
         from tautolog.local.programs.run import Run  # noqa: PLC0415  # same
 
-        proxies = {key: Dependency(key, (host, port)) for key, (host, port) in (dependencies or {}).items()}
-        launches = {name: redirect(words, environment, proxies.values()) for name, words in commands.items()}
+        proxies = await self._open_proxies({name: Route(*route) for name, route in (dependencies or {}).items()})
+        routes = {name: Route(*proxy.target, proxy.port) for name, proxy in proxies.items()}
+        launches = {name: redirect(words, environment, routes) for name, words in commands.items()}
+        peers = self._peers.setdefault(log, Peers(may_trace=environment.get(TRACE) != "0"))
 
         def start(name: str, instance: int, output: IO[bytes]) -> Run:
             self._runs[name] += 1
@@ -164,17 +176,36 @@ class Programs:
                 raise OSError(f"{words[0]} cannot be started: {error}") from None
             return Run(name, run, tree, Sessions(self._tell, self._owners), self.traffic)
 
-        self._programs[log] = Program(start, commands, instances, Path(log), proxies)
+        self._programs[log] = Program(start, commands, instances, Path(log), proxies, peers, self.traffic)
         try:
             await self._programs[log].begin()
         except OSError as error:
             await self.close(log)
             raise BrokerError(str(error)) from None
 
+    async def _open_proxies(self, routes: dict[str, Route]) -> dict[str, Dependency]:
+        proxies: dict[str, Dependency] = {}
+        for name, route in routes.items():
+            port = route.proxy_port
+            try:
+                if port:
+                    reservation = self._fixed_ports.setdefault(port, ExitStack())
+                    reservation.close()
+                    reserve(1, reservation, port)
+                proxies[name] = Dependency(name, route)
+            except OSError as error:
+                for proxy in proxies.values():
+                    await proxy.close()
+                reason = os.strerror(error.errno or 0)
+                raise BrokerError(f"dependency {name}: its proxy cannot listen on port {port}: {reason}") from None
+        return proxies
+
     async def close(self, log: str | None = None) -> None:
         """End a program, or all of them."""
         for one in [one for one in self._programs if log in {None, one}]:
             await self._programs.pop(one).close()
+        while log is None and self._fixed_ports:
+            self._fixed_ports.popitem()[1].close()
 
     async def strike(self, log: str, fault: str) -> None:
         """Cause a fault now."""
@@ -190,6 +221,8 @@ class Programs:
         for fault in parsed:
             if fault.dependency and fault.dependency not in program.dependencies:
                 raise BrokerError(f"{fault}: the program has no dependency {fault.dependency}")
+        if parsed:  # the runs until now show the servers, so later ones are spared the side effects of tracing
+            self._peers[log].may_trace = False
         program.injector.arm(topic, parsed, timeout_s)
 
     async def disarm(self, log: str) -> None:
@@ -203,6 +236,13 @@ class Programs:
     async def other_places(self, log: str) -> list[str]:
         """Return where a program may have written a dead letter that no proxy has seen."""
         return self._get(log).other_places()
+
+    async def servers(self, log: str) -> tuple[list[str], bool]:
+        """Return the servers that a program has used without a proxy, and whether short connections were visible."""
+        peers = self._peers[log]
+        if log in self._programs:
+            peers.sample(self._programs[log].processes())
+        return peers.servers, peers.is_traced
 
     async def state(self, log: str) -> dict[str, Any]:
         """Return the fields of a `ProgramState`."""

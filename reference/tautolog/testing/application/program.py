@@ -27,6 +27,7 @@ from tautolog.testing.fixtures.last_read import Reader
 if TYPE_CHECKING:
     from tautolog.testing.application.checks import Topics
     from tautolog.testing.application.load import Part
+    from tautolog.testing.application.servers import UsedServer
 
 _log = logging.getLogger("tautolog.testing")
 
@@ -147,6 +148,12 @@ class Program:
     def _state(self) -> ProgramState:
         __tracebackhide__ = True
         return ProgramState.from_json(self._control("state"))
+
+    def _servers_without_faults(self) -> list[UsedServer]:
+        from tautolog.testing.application import servers  # noqa: PLC0415  # other tests need not load it
+
+        used = servers.undeclared(self._control("servers")[0], self._dependencies, self._registry)
+        return servers.as_dependencies(used, self._commands, self._environment, self._dependencies)
 
     @property
     def output(self) -> str:
@@ -303,7 +310,8 @@ class Program:
         check.conclude()
         for text in coverage.warnings(driver.state):
             warnings.warn(text, stacklevel=2)
-        self.not_tried = arguments.not_tried(coverage.struck, self._instances, self._dependencies)
+        self.not_tried = [server.not_tried for server in self._servers_without_faults()]
+        self.not_tried += arguments.not_tried(coverage.struck, self._instances, self._dependencies)
         self.not_tried += coverage.undecided
         options.note_not_tried(self.not_tried)
         return dict(coverage.struck)

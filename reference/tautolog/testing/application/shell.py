@@ -17,7 +17,7 @@ from io import BytesIO
 from pathlib import Path
 from typing import Final
 
-from tautolog.local.programs.faults import variable_of
+from tautolog.local.programs.faults import Route, variable_of
 from tautolog.testing.application.places import lines_of
 
 ADDRESSES: Final = ("KAFKA_BOOTSTRAP_SERVERS", "TAUTOLOG_BOOTSTRAP")
@@ -49,7 +49,7 @@ class Shell:
         self,
         bootstrap: str,
         given: Mapping[str, object],
-        dependencies: Mapping[str, tuple[str, int]],
+        dependencies: Mapping[str, Route],
         folder: Path | None = None,
     ) -> None:
         self._folder = folder
@@ -57,7 +57,7 @@ class Shell:
         variables = {}
         if REGISTRY in given:
             self._addresses["schema_registry"] = variables["TAUTOLOG_SCHEMA_REGISTRY"] = str(given[REGISTRY])
-        for name, (host, port) in dependencies.items():
+        for name, (host, port, *_) in dependencies.items():
             address = self._addresses[name] = f"[{host}]:{port}" if ":" in host else f"{host}:{port}"
             prefix = variable_of(name)
             variables |= {f"{prefix}_ADDRESS": address, f"{prefix}_HOST": host, f"{prefix}_PORT": str(port)}

@@ -241,12 +241,12 @@ def _reported(test: Callable[..., int]) -> Callable[..., int]:
 @click.option(
     "--dependency",
     "dependencies",
-    metavar="NAME=HOST:PORT",
+    metavar="NAME=[LOCAL_PORT:]HOST:PORT",
     multiple=True,
     callback=_named,
     help="A server that the program depends on. Faults are injected through a proxy, whose address is passed in "
     "NAME_ADDRESS, NAME_HOST and NAME_PORT, and replaces {NAME} and HOST:PORT in the arguments and the environment. "
-    "Repeatable.",
+    "LOCAL_PORT gives the proxy a fixed port, for a program that has the address in a config file. Repeatable.",
 )
 @click.option(
     "--env",
@@ -426,13 +426,27 @@ def _test(options: dict[str, Any]) -> Verdict:
     try:
         with service.kafka(folder) as kafka:
             shell = service.shell(kafka)
-            verdict = _run(service.start(kafka), shell, seeds, options, partial(service.why_not_served, kafka))
+            program = service.start(kafka)
+            verdict = _run(program, shell, seeds, options, partial(service.why_not_served, kafka))
+            _add_servers(verdict, program)
             verdict.warnings += kafka.notices()
             code = verdict.code
     finally:
         if code == DONE:
             shutil.rmtree(folder, ignore_errors=True)
     return verdict
+
+
+def _add_servers(verdict: Verdict, program: Program) -> None:
+    """Move the servers without faults from the list of what was not tried into the verdict itself."""
+    from tautolog.testing.application.servers import AS_OPTION, IN_TOML
+
+    context = click.get_current_context()
+    is_typed = context.get_parameter_source("dependencies") is ParameterSource.COMMANDLINE  # that overrides the file
+    form = IN_TOML if option_file.has_file(context) and not is_typed else AS_OPTION
+    for server in program._servers_without_faults():  # noqa: SLF001  # users need not see it
+        verdict.servers[server.address] = server.advice(form)
+        verdict.not_tried = [text for text in verdict.not_tried if text != server.not_tried]
 
 
 def _seeds(options: dict[str, Any]) -> int | list[int]:

@@ -19,7 +19,7 @@ if TYPE_CHECKING:
     from tautolog.testing.application.setup.proposals import Proposal
 
 QUESTION: Final = "#: "
-_EXAMPLE: Final = re.compile(r"# [\w.-]+ = ")
+_EXAMPLE: Final = re.compile(r"# ([\w.-]+) = ")
 _WIDTH: Final = 110
 
 
@@ -101,14 +101,30 @@ def _is_within(part: _Part, new: Any) -> bool:
     return bool(old == new)
 
 
+def _reopened(text: str, proposals: Sequence[Proposal]) -> Iterator[Proposal]:
+    """Rewrite each table to which an example adds a line with dotted keys, because TOML lets no line extend its other forms."""
+    closed = {part.key for part in _parts(text) if not part.text.lstrip().startswith(f"{part.key}.")}
+    closed -= {key for new in proposals if not new.is_question for key in new.options}
+    for new in proposals:
+        for key in [key for key, value in new.options.items() if key in closed and isinstance(value, Mapping)]:
+            closed.remove(key)
+            table = tomllib.loads(text)[key]
+            if not isinstance(table, dict):
+                table = dict(entry.split("=", 1) for entry in ([table] if isinstance(table, str) else table))
+            yield new._replace(text="", options={key: table}, is_question=False)
+
+
 def edited(text: str, proposals: Sequence[Proposal], *, keeps_questions: bool = False) -> str:
     """Return the text of the file with the proposals added.
 
-    Questions that are no longer asked are removed, unless `keeps_questions` is set.
+    Questions that are no longer asked are removed, unless `keeps_questions` is set and their examples would repeat no key.
     """
+    proposals = [*proposals, *_reopened(text, proposals)]
     values = {key: value for new in proposals if not new.is_question for key, value in new.options.items()}
     parts = list(_without_replaced(list(_parts(text.replace("\r\n", "\n"))), values))
     questions = {_explanation(new): _paragraph(new) for new in proposals if new.is_question}
+    taken = {*values, *(part.key for part in parts), *_EXAMPLE.findall("".join(questions.values()))}
+    taken |= {f"{key}.{name}" for key, value in values.items() if isinstance(value, Mapping) for name in value}
     settled, asked = [], []
     for _, group in groupby((part for part in parts if not part.is_in_table), lambda part: not part.text.strip()):
         paragraph = list(group)
@@ -116,7 +132,8 @@ def edited(text: str, proposals: Sequence[Proposal], *, keeps_questions: bool = 
         if explanation:  # a replaced line looks like an example, so it must not stay with the question
             settled.append("".join(part.text for part in paragraph if part.is_replaced))
             paragraph = [part for part in paragraph if not part.is_replaced]
-        if explanation and (questions.pop(explanation, "") or keeps_questions):
+        is_open = taken.isdisjoint(_EXAMPLE.findall("".join(part.text for part in paragraph)))
+        if explanation and (questions.pop(explanation, "") or (keeps_questions and is_open)):
             asked.append("".join(part.text for part in paragraph))  # the user may have begun to fill it in
         else:
             kept = (part for part in paragraph if not explanation or not _is_of_question(part))

@@ -16,7 +16,8 @@ from tautolog.cli.errors import DONE, UNKNOWN, Usage
 from tautolog.cli.testing.application.editing import edited
 from tautolog.cli.testing.application.option_file import DEFAULT_FILE
 from tautolog.cli.testing.application.passwords import Passwords
-from tautolog.testing.application.setup.proposals import Proposal, described, proposals
+from tautolog.testing.application.servers import IN_TOML
+from tautolog.testing.application.setup.proposals import Proposal, after_restart, dependencies_for, described, proposals
 from tautolog.testing.application.setup.sampling import Sample
 from tautolog.testing.application.setup.service import Service
 from tautolog.testing.application.setup.survey import Survey, Surveyor
@@ -97,8 +98,15 @@ def _findings(survey: Survey) -> list[str]:
     found = [
         f"The program has started in {survey.start_s:.1f} s.",
         *[f"It reads {', '.join(survey.reads)}."] * bool(survey.reads),
+        *[after_restart(survey)] * survey.never_commits,
+        *["It exits when it is idle, and the test restarts it each time."] * survey.exits_when_idle,
         *[f"It listens at port {', '.join(map(str, survey.ports))}."] * bool(survey.ports),
         *[f"It connects to {', '.join(survey.servers)}."] * bool(survey.servers),
+        *(
+            f"To inject faults at {server.address}, {server.advice(IN_TOML)}."
+            for server in dependencies_for(survey, survey.servers)
+            if server.edit
+        ),
         *map(described, outputs[:10]),
         *survey.notices,
     ]

@@ -16,6 +16,7 @@ from tautolog_files import UnreadableError, expand, read_toml
 
 COMMAND: Final = "command"
 DEFAULT_FILE: Final = Path("tautolog.toml")
+_PLACES, _FIELDS = ("results", "results-topic", "results-command"), ("ignore", "last-value")
 _PATH, _CONTENT = "tautolog.test.path", "tautolog.test.content"
 """The keys under which the context of click has the file."""
 
@@ -70,15 +71,46 @@ def _read(context: click.Context, path: Path) -> None:
         given = context.meta[_CONTENT] = read_toml(path)
     except UnreadableError as error:
         raise Usage(str(error)) from None
-    options = _by_key(context)
+    keys = [key.replace("_", "-") for key in given]
+    if twice := [key for index, key in enumerate(given) if keys[index] in keys[:index]]:
+        raise Usage(f"{path}: {twice[0]} is there twice")
+    given, options = dict(zip(keys, given.values(), strict=True)), _by_key(context)
     context.default_map = defaults = {}
-    for key, value in given.items():
-        option = options.get(key.replace("_", "-"))
+    for key, value in _with_results(given, path).items():
+        option = options.get(key)
         if option is None or option.name is None:
             raise Usage(f"{path}: there is no option {key!r}; choose from {', '.join(options)}")
-        if option.name in defaults:
-            raise Usage(f"{path}: {key} is there twice")
         defaults[option.name] = _converted(option, value, f"{path}: {key}")
+
+
+def _with_results(given: dict[str, Any], path: Path) -> dict[str, Any]:
+    """Merge the tables `result.NAME` into the options. Each has one place with its check, so that any of them go together.
+
+    Several places are compared, because the check by ids would take a record's results in two places for duplicates.
+    """
+    if "result" not in given:
+        return given
+    merged, known = dict(given), (*_PLACES, "id", "compare", *_FIELDS)
+    tables = merged.pop("result")
+    results = list(tables.values()) if isinstance(tables, dict) else [None]
+    if not all(
+        isinstance(result, dict) and result.keys() <= {*known} and result.keys() & {*_PLACES} for result in results
+    ):
+        raise Usage(f"{path}: each result.NAME is a table with a place of results; its keys are {', '.join(known)}")
+
+    def joined(keys: tuple[str, ...]) -> dict[str, list[Any]]:
+        lists = {key: [entry for table in (given, *results) for entry in _listed(table.get(key, []))] for key in keys}
+        return {key: entries for key, entries in lists.items() if entries}
+
+    places = joined(_PLACES)
+    has_several = sum(map(len, places.values())) > 1 and "id" not in given
+    if has_several or given.keys() & {*_FIELDS} or any(table.get("compare") for table in (given, *results)):
+        return {"compare": True} | merged | places | joined(_FIELDS)
+    return {key: value for result in results for key, value in result.items() if key == "id"} | merged | places
+
+
+def _listed(value: Any) -> list[Any]:
+    return value if isinstance(value, list) else [value]
 
 
 def add_tables_of_file(context: click.Context) -> None:
@@ -114,7 +146,7 @@ def _converted(option: click.Parameter, value: Any, where: str) -> Any:
         return _text(value, where)
     if isinstance(value, dict) and "=" in (option.metavar or ""):
         return [f"{name}={text}" for name, text in _pairs(value, where)]
-    return [_text(one, where) for one in (value if isinstance(value, list) else [value])]
+    return [_text(one, where) for one in _listed(value)]
 
 
 def _pairs(table: dict[str, Any], where: str) -> list[tuple[str, str]]:

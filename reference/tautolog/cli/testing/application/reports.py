@@ -35,6 +35,8 @@ class Verdict:
     failure: str | None = None
     warnings: list[str] = attrs.field(factory=list)
     not_tried: list[str] = attrs.field(factory=list)
+    servers: dict[str, str] = attrs.field(factory=dict)
+    """The servers that the program has used without a proxy, each with what to add."""
     output: str = ""
     log: str | None = None
 
@@ -53,6 +55,13 @@ class Verdict:
         """The end of what the program has printed."""
         return self.output.splitlines()[-OUTPUT_LINES:]
 
+    @property
+    def _gaps(self) -> list[str]:
+        return [
+            f"no faults were injected at {address}, which the program uses: {advice}"
+            for address, advice in self.servers.items()
+        ]
+
     def document(self) -> dict[str, Any]:
         """Return what `--json` prints."""
         return {
@@ -63,6 +72,9 @@ class Verdict:
             "failure": self.failure,
             "warnings": self.warnings,
             "not_tried": self.not_tried,
+            "servers_without_faults": [
+                {"address": address, "advice": advice} for address, advice in self.servers.items()
+            ],
             "output": "\n".join(self.last_output),
             "log": self.log,
         }
@@ -70,14 +82,17 @@ class Verdict:
     def show(self) -> None:
         """Print the verdict for people."""
         if self.failure is not None:
+            for text in self._gaps:
+                printing.problem(text)
             printing.lines(f"{OUTCOMES[self.code]}: {self.failure}")
             return
-        printing.line(f"holds, with faults at these moments: {', '.join(self.moments)}")
+        gaps = f"; but {'; '.join(self._gaps)}" if self.servers else ""
+        printing.line(f"holds, with faults at these moments: {', '.join(self.moments)}{gaps}")
         printing.lines("\n  ".join(["not tried:", *self.not_tried]))
 
     def write_junit(self, path: Path) -> None:
         """Write a test case for each seed. A violation is a failure, and "unknown" is an error, so neither passes a gate."""
-        suite = ET.Element("testsuite", name="tautolog", time=f"{self.total_s:.3f}", skipped="0")
+        suite = ET.Element("testsuite", name="tautolog", time=f"{self.total_s:.3f}", skipped=str(len(self.servers)))
         for seed, seconds in self.seconds.items():
             self._case(suite, f"seed {seed}", seconds)
         if self.failure is not None:
@@ -86,6 +101,8 @@ class Verdict:
             problem = ET.SubElement(case, "failure" if self.code == VIOLATED else "error", type=OUTCOMES[self.code])
             problem.set("message", escaped(lines[0]))
             problem.text = _text(lines)
+        for address, text in zip(self.servers, self._gaps, strict=True):
+            ET.SubElement(self._case(suite, escaped(f"faults at {address}"), 0), "skipped", message=escaped(text))
         suite.set("tests", str(len(suite)))
         suite.set("failures", str(int(self.code == VIOLATED)))
         suite.set("errors", str(int(self.code == UNKNOWN)))

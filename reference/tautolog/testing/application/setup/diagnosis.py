@@ -16,7 +16,7 @@ _FRAME: Final = re.compile(r"\s+(at \S|\.\.\. \d+ (more|common))")
 _LOCAL: Final = re.compile(r"(?:localhost|127\.0\.0\.1|\[::1\])(?:/[\d.]+)?(?::|['\"], ?)(\d{4,5})\b")
 ADDRESS: Final = (
     "The address is in KAFKA_BOOTSTRAP_SERVERS. If the program takes it from another variable, give --env NAME={bootstrap}; if from "
-    "an argument, write {bootstrap} there; and if it is a fixed port of localhost, give --port."
+    "an argument, write {bootstrap} there; and if from a config file, give --port PORT, and write 127.0.0.1:PORT in that file."
 )
 
 

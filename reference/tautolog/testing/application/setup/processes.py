@@ -1,4 +1,4 @@
-"""What the operating system shows of a program: whether it computes, where it listens, and to which servers it connects."""
+"""What the operating system shows of a program: whether it computes, and where it listens."""
 
 from __future__ import annotations
 
@@ -9,7 +9,6 @@ from typing import Final
 
 import psutil
 
-from tautolog.local.programs import elsewhere
 from tautolog.local.programs.process_tree import MARK
 
 BUSY: Final = 0.05
@@ -18,14 +17,11 @@ SEARCH_S: Final = 0.5
 
 
 class Processes:
-    """The processes of the program whose output is in `log`. A connection that lasts less than the time between two looks is missed."""
+    """The processes of the program whose output is in `log`."""
 
     def __init__(self, log: Path) -> None:
-        self.servers: set[str] = set()
         self.ports: set[int] = set()
         """The ports at which the program listens."""
-        self.variables: dict[str, str] = {}
-        """The environment variables that the test has given to the program."""
         self.members: list[psutil.Process] = []
         self.busy_at = self._searched_at = time.monotonic()
         self._mark = f"{log}:"
@@ -39,7 +35,6 @@ class Processes:
             if abs(cpu_s - self._cpu_s) > BUSY * (now - self._searched_at):
                 self.busy_at = now
             self._cpu_s, self._searched_at = cpu_s, now
-        self.servers |= elsewhere.servers(self.members, ())
 
     def _search(self) -> float:
         """Find the members and their ports, and return their CPU time."""
@@ -48,7 +43,6 @@ class Processes:
             with suppress(psutil.Error, OSError):
                 if process.parent() in self.members or process.environ().get(MARK, "").startswith(self._mark):
                     self.members.append(process)
-                    self.variables = self.variables or process.environ()
                     cpu_s += sum(process.cpu_times()[:2])
                     sockets = process.net_connections("tcp")
                     self.ports |= {socket.laddr.port for socket in sockets if socket.status == psutil.CONN_LISTEN}

@@ -2,6 +2,8 @@
 
 What the survey has seen becomes an option. What only the user knows becomes a question with an example, which has no effect until the
 user takes it. No proposal replaces an option that the user has set, apart from adding to a list of topics or to a table.
+
+The user may accept any of the examples together. So no two have the same key, and an alternative to an example is only described.
 """
 
 from __future__ import annotations
@@ -15,17 +17,20 @@ from pathlib import Path
 from typing import Any, Final, NamedTuple
 
 from tautolog.common.text import count, escaped
-from tautolog.local.programs.dependencies import redirect_apart
+from tautolog.local.programs.addresses import named
+from tautolog.local.programs.faults import LOOPBACK, read_dependencies
+from tautolog.net.addresses import join
+from tautolog.testing.application import servers
 from tautolog.testing.application.equality.lines import lines_of
-from tautolog.testing.application.setup.diagnosis import MECHANISMS
+from tautolog.testing.application.setup.diagnosis import MECHANISMS, other_kafkas
 from tautolog.testing.application.setup.findings import id_field, keeps_state, varying
 from tautolog.testing.application.setup.sampling import COMMAND, FILE, TOPIC, Output
 from tautolog.testing.application.setup.survey import Survey
+from tautolog.testing.application.shell import REGISTRY
 
 SLOW_START_S: Final = 4.0
 STARTS_OF_A_SEED: Final = 20
 MOST_OUTPUTS: Final = 6
-_LOOPBACK: Final = ("127.0.0.1", "localhost", "[::1]")
 _FOR_FAILURES: Final = re.compile(r"(?i)dlq|dlt|dead|fail|error|invalid|poison")
 _COMPARING: Final = frozenset({"compare", "ignore", "last-value"})
 
@@ -45,7 +50,7 @@ def _question(text: str, options: Mapping[str, Any], needed: str = "") -> Propos
 
 def proposals(survey: Survey, given: Mapping[str, Any]) -> list[Proposal]:
     """Return the proposals for a file that has the `given` options."""
-    found = [*_start(survey, given), *_login(survey, given)]
+    found = [*_port(survey, given), *_topics(survey, given), *_start(survey, given), *_login(survey, given)]
     if not survey.trouble:
         found += [*_input(survey, given), *_servers(survey, given), *_results(survey, given), *_rules(survey, given)]
     elif survey.ports and not survey.has_connected:
@@ -53,17 +58,38 @@ def proposals(survey: Survey, given: Mapping[str, Any]) -> list[Proposal]:
     return [proposal._replace(text=escaped(proposal.text)) for proposal in found]
 
 
+def _port(survey: Survey, given: Mapping[str, Any]) -> Iterator[Proposal]:
+    if "port" in given:
+        return
+    if survey.service.port is not None:
+        yield Proposal("The program expects Kafka at this port of localhost.", {"port": survey.service.port})
+    elif survey.trouble and not survey.has_connected:
+        port = servers.fixed_port_for(9092)
+        text = f"If the program has Kafka's address in a config file, write 127.0.0.1:{port} there, and give the broker that port."
+        yield _question(text, {"port": port})
+
+
+def _topics(survey: Survey, given: Mapping[str, Any]) -> Iterator[Proposal]:
+    topics = list(survey.sample.topics)
+    if not topics or "topic" in given or survey.trouble:
+        return
+    others = "".join(
+        f" It also reads {topic}, {survey.not_input.get(topic, 'which seems to be internal')}."
+        for topic in survey.reads
+        if topic not in topics
+    )
+    if len(topics) == 1:
+        yield Proposal(f"The program reads this topic.{others}", {"topic": topics[0]})
+    elif survey.runs:
+        text = "The program reads these topics. Each gets the sample, so move those that are not its input to `create`."
+        yield Proposal(text + others, {"topic": topics})
+    else:
+        text = "Which of these topics are its input? If you leave this open, --init tries the sample on each of them."
+        yield _question(text + others, {"topic": topics})
+
+
 def _start(survey: Survey, given: Mapping[str, Any]) -> Iterator[Proposal]:
     service, sample = survey.service, survey.sample
-    if service.port is not None and "port" not in given:
-        yield Proposal("The program expects Kafka at this port of localhost.", {"port": service.port})
-    if sample.topics and "topic" not in given and not survey.trouble:
-        text = "The program reads this topic."
-        if len(sample.topics) > 1:
-            text = "The program reads these topics. Each gets the sample, so move those that are no input to `create`."
-        if others := [topic for topic in survey.reads if topic not in sample.topics]:
-            text += f" It also reads {', '.join(others)}, which it seems to fill itself."
-        yield Proposal(text, {"topic": sample.topics[0] if len(sample.topics) == 1 else list(sample.topics)})
     is_input = bool(sample.topics) and not survey.ports and len(sample.topics) == 1 and not survey.trouble
     if missing := [topic for topic in survey.missing if not (is_input and topic in sample.topics)]:
         text = "" if "create" in given else "The program needs these topics, and does not create them."
@@ -109,8 +135,9 @@ def _input(survey: Survey, _given: Mapping[str, Any]) -> Iterator[Proposal]:
         )
     if len(survey.sample.topics) > 1:
         yield _question(
-            'Or give each topic its own records, in a file with lines such as {"topic": "orders", "value": {"id": {n}}}.',
-            {"load": "records.jsonl"},
+            'To give each topic its own records, write load = "records.jsonl" instead of `value` and `key`. That file has lines such as '
+            '{"topic": "orders", "value": {"id": {n}}}.',
+            {},
         )
     if survey.ports:
         url = f"http://127.0.0.1:{survey.ports[0]}/orders"
@@ -120,40 +147,64 @@ def _input(survey: Survey, _given: Mapping[str, Any]) -> Iterator[Proposal]:
         ports = " and ".join(map(str, survey.ports))
         text = f"The program listens at port {ports}. Write a line that sends request {{n}}, and prints something if it is accepted."
         if survey.reads:
-            text = f"Or test it from its requests on, and remove `topic`. {text}"
-        yield _question(text, {"load-command": request}, "" if survey.reads or survey.trouble else "a sample request")
+            yield _question(
+                f"{text} Set it as `load-command` instead of `topic`, `value` and `key`. For example: {request}", {}
+            )
+        else:
+            yield _question(text, {"load-command": request}, "" if survey.trouble else "a sample request")
+
+
+def dependencies_for(survey: Survey, addresses: Sequence[str]) -> list[servers.UsedServer]:
+    """Return how these servers become dependencies of the program."""
+    service = survey.service
+    return servers.as_dependencies(
+        addresses, service.commands, {**os.environ, **service.env}, read_dependencies(service.dependencies)
+    )
+
+
+def _candidates(survey: Survey) -> list[str]:
+    """Return the servers that the program's settings name, unless the survey would have seen any use of them.
+
+    Inherited variables do not count, because a shell names many servers that have nothing to do with the program.
+    """
+    if survey.is_traced and survey.has_results:
+        return []
+    service = survey.service
+    words = [word for command in service.commands.values() for word in command]
+    own = {
+        service.port,
+        *survey.ports,
+        *(route.proxy_port for route in read_dependencies(service.dependencies).values()),
+    }
+    found = [
+        join(host, port) for _, (host, port) in named(words, service.env) if 0 < port < 1 << 16 and port not in own
+    ]
+    found = servers.undeclared(found, read_dependencies(service.dependencies), service.env.get(REGISTRY))
+    return [address for address in found if address not in other_kafkas(found)]
 
 
 def _servers(survey: Survey, given: Mapping[str, Any]) -> Iterator[Proposal]:
-    """A proxy works only if the test can put its address in the place of the server's."""
-    service = survey.service
+    """A server becomes a dependency without a question if it is local, is in use, and the test can redirect the program."""
     found: dict[str, str] = {}
-    variables = {**os.environ, **service.env}
-    words = [word for command in service.commands.values() for word in command]
-    texts = [*words, *variables.values()]
-    for server in survey.servers:
-        host, _, port = server.rpartition(":")
-        local = "|".join(map(re.escape, _LOOPBACK))
-        named = re.search(rf"(?:(\w+)[\w+]*://\S*?)?(?:{local}):{port}(?!\d)", "\n".join(texts))
-        prefixes = [
-            name[:-5] for name, text in variables.items() if re.fullmatch(r"[A-Z]\w*_PORT", name) and text == port
+    used = dependencies_for(survey, survey.servers)
+    for server in dependencies_for(survey, [*survey.servers, *_candidates(survey)]):
+        host, port = servers.split(server.address)
+        doubts = [
+            *["Accept this line only if the program uses that server for its input."] * (server not in used),
+            *["That is another machine. The test changes its data, so it must be a server for tests."]
+            * bool(port and host not in LOOPBACK),
+            *[f"To inject faults there, {'accept this line, and ' * bool(port)}{server.edit}."] * bool(server.edit),
         ]
-        name = prefixes[0].lower() if prefixes else (named and named[1]) or ""
-        if not name[:1].isalpha() or name.startswith("http") or name in {*found, *service.dependencies}:
-            name = f"server{port}"
-        if host not in _LOOPBACK:
-            text = f"The program connects to {server}, which is another machine. The test changes its data, so it must be a server for tests."
-            yield _question(text, {"dependency": {name: server}})
-        elif named or prefixes or redirect_apart(words, variables, (host, int(port)), 0) != (words, variables):
-            found[name] = server
-        else:
+        if doubts:
+            start = "The program connects to" if server in used else "The program's settings name"
             yield _question(
-                f"The program connects to {server}. For faults at that server, let it take the address from an argument or a "
-                f"variable, in which the test replaces {server} with a proxy.",
-                {"dependency": {name: server}},
+                " ".join([f"{start} {server.address}.", *doubts]),
+                {"dependency": {server.name: server.route}} if port else {},
             )
+        else:
+            found[server.name] = server.route
     if found:
-        text = "The program connects to these servers. It gets the addresses of proxies, at which faults strike, too."
+        text = "The program connects to these servers. It gets the addresses of proxies, which inject faults there too."
         yield Proposal(text, {"dependency": {**given.get("dependency", {}), **found}})
 
 
@@ -167,13 +218,17 @@ def _results(survey: Survey, given: Mapping[str, Any]) -> Iterator[Proposal]:
         return
     if given.keys() & {TOPIC, FILE, COMMAND}:
         return
-    logs = [output for output in outputs if output.results]
-    for output in sorted(logs, key=lambda output: (output.option != TOPIC, _is_for_failures(output)))[:MOST_OUTPUTS]:
-        text, options = _check(survey, [output], may_use_ids=not given.keys() & _COMPARING)
-        options = {key: value for key, value in options.items() if key not in given}
-        yield _question(
-            f"Is this the result? {described(output)} {text}", {output.option: output.name, **options}, "the results"
+    logs = _offered(survey, given)
+    for output in logs:
+        text, options = (
+            ("", {}) if "id" in given else _check(survey, [output], may_use_ids=not given.keys() & _COMPARING)
         )
+        options = {output.option: output.name} | {key: value for key, value in options.items() if key not in given}
+        if len(logs) > 1:  # together with another result, it is compared
+            of_comparison = {} if "id" in given else _check(survey, [output], may_use_ids=False)[1]
+            options |= {key: value for key, value in of_comparison.items() if key != "compare"}
+            options = {"result": {str(logs.index(output) + 1): options}}
+        yield _question(f"Is this a result? {described(output)} {text}", options, "the results")
     if not survey.runs:
         yield _question(
             "Where are its results? With a sample, --init offers the topics and files that it writes. For a database, write a line "
@@ -189,6 +244,29 @@ def _results(survey: Survey, given: Mapping[str, Any]) -> Iterator[Proposal]:
             {COMMAND: "psql -At -c 'SELECT id FROM orders ORDER BY serial' $DATABASE_URL"},
             "the results",
         )
+
+
+def _offered(survey: Survey, given: Mapping[str, Any]) -> list[Output]:
+    """Return the outputs among which the user can choose the results."""
+    if not survey.runs or given.keys() & {TOPIC, FILE, COMMAND}:
+        return []
+    logs = [
+        output
+        for output in survey.runs[0].outputs
+        if output.results and output.name not in given.get("dead-letters", ())
+    ]
+    return sorted(logs, key=lambda output: (output.option != TOPIC, _is_for_failures(output)))[:MOST_OUTPUTS]
+
+
+def after_restart(survey: Survey) -> str:
+    """Say what a restart means for a program that never commits."""
+    cause = "has committed no offset for the sample" if survey.has_group else "has no consumer group"
+    effect = (
+        "at the end of each partition after every restart, and loses the records that it has not yet processed"
+        if survey.starts_at_end
+        else "at the beginning of each partition after every restart, and processes all records again"
+    )
+    return f"It {cause}. Unless it stores its offsets itself, it starts {effect}."
 
 
 def described(output: Output) -> str:
@@ -234,19 +312,19 @@ def _rules(survey: Survey, given: Mapping[str, Any]) -> Iterator[Proposal]:
     ids = id_field(survey.sample, survey.runs[0].sent, chosen) if chosen and not given.keys() & _COMPARING else None
     wanted = {
         "duplicates": "Allow duplicates if a repeated result does no harm: a service that delivers at least once has them after a crash."
-        * ("allow" not in given),
+        * ("allow" not in given and not (survey.never_commits and survey.starts_at_end)),
         "reordering": "Allow reordering, because the results are not in the order of their keys even without faults."
         * bool(ids and not ids.are_ordered),
         "late-start": (
             "The program seems to have auto.offset.reset=latest, so it loses records if it fails before its first commit. "
             "Allow late-start to accept that, and to see its other bugs."
         )
-        * survey.starts_at_end,
+        * (survey.starts_at_end and not survey.never_commits),
     }
     allowed = list(given.get("allow", ()))
     if wanted := {name: text for name, text in wanted.items() if text and name not in allowed}:
         text = " ".join(wanted.values()) + " Change your line `allow` for that." * bool(allowed)
-        yield _question(text, {"allow": [*allowed, *wanted]})
+        yield _question(text, {} if "allow" in given else {"allow": list(wanted)})
     if "reset" not in given:
         paths = [Path(output.name) for output in outputs if output.option == FILE]
         files = [str(path) for path in paths if not path.is_absolute()]
@@ -273,7 +351,9 @@ def _rules(survey: Survey, given: Mapping[str, Any]) -> Iterator[Proposal]:
         topics = [
             name for name in dict.fromkeys(names) if _FOR_FAILURES.search(name) and name not in survey.sample.topics
         ]
+        results = {output.name for output in (*chosen, *_offered(survey, given))}
+        free = [topic for topic in topics if topic not in results]
         yield _question(
-            'Name the topics for the records that the program gives up after an error, or write "none" if it gives up none.',
-            {"dead-letters": topics or "none"},
+            'In `dead-letters`, name the topics for the records that the program gives up after an error, or write "none" if it gives up none.',
+            {"dead-letters": free or "none"} if free or not topics else {},
         )

@@ -8,18 +8,18 @@ from __future__ import annotations
 import re
 import secrets
 import time
-from collections.abc import Callable, Collection, Sequence
-from contextlib import suppress
+from collections.abc import Callable, Collection, Iterator, Sequence
+from contextlib import contextmanager, suppress
 from pathlib import Path
 from typing import Final
 
 import attrs
 
 from tautolog.core.metadata import names
-from tautolog.local.proxy import listen
+from tautolog.testing.application.servers import is_free, split
 from tautolog.testing.application.setup import diagnosis
 from tautolog.testing.application.setup.findings import id_field, keeps_state
-from tautolog.testing.application.setup.sampling import Sample, Sampled, Sampling
+from tautolog.testing.application.setup.sampling import RECORDS, Sample, Sampled, Sampling
 from tautolog.testing.application.setup.service import Service
 from tautolog.testing.application.setup.watching import Trouble, Watch
 from tautolog.testing.application.shell import CommandFailed
@@ -45,7 +45,14 @@ class Survey:
     """The number of partitions of each topic that the program has created."""
     ports: list[int] = attrs.field(factory=list)
     servers: list[str] = attrs.field(factory=list)
+    is_traced: bool = False
+    """Whether `servers` includes those with short connections."""
+    not_input: dict[str, str] = attrs.field(factory=dict)
+    """The topics that a trial with the sample has ruled out as the input, each with the reason."""
     has_connected: bool = False
+    has_group: bool = False
+    has_committed: bool = False
+    exits_when_idle: bool = False
     mechanism: str = ""
     user: str = ""
     start_s: float = 0.0
@@ -53,6 +60,12 @@ class Survey:
     runs: list[Sampled] = attrs.field(factory=list)
     notices: list[str] = attrs.field(factory=list)
     evidence: list[str] = attrs.field(factory=list)
+
+    @property
+    def never_commits(self) -> bool:
+        """Whether the program reads without a group, or has processed the sample without a commit."""
+        has_worked = self.has_results and bool(self.runs[0].sent)
+        return bool(self.reads) and not self.has_committed and (has_worked or not self.has_group)
 
     @property
     def has_results(self) -> bool:
@@ -71,14 +84,17 @@ def inputs_among(reads: Sequence[str], groups: Sequence[str]) -> list[str]:
     return [topic for topic in found if not any(topic.startswith(f"{group}-") for group in groups)] or found
 
 
-def proposed_input(reads: Sequence[str], groups: Sequence[str], own: Collection[str]) -> list[str]:
-    """Also leave out the topics that a program has written or created, which are its `own`, as long as others remain.
+def proposed_input(
+    reads: Sequence[str], groups: Sequence[str], created: Collection[str], state: Collection[str] = ()
+) -> list[str]:
+    """Leave out the internal topics, with the strongest evidence first, as long as others remain.
 
-    It writes retries and dead letters only after an error, and may create its input too. So only their names can tell them apart.
+    The topics with its `state` are those that a program has written without any input, or has created as compacted. It writes retries
+    and dead letters only after an error, and may have `created` its input too. So only their names can tell these apart.
     """
-    found = inputs_among(reads, groups)
-    found = [topic for topic in found if not _AFTER_ERRORS.search(topic)] or found
-    return [topic for topic in found if topic not in own] or found
+    found = [topic for topic in reads if topic not in state] or list(reads)
+    found = inputs_among([topic for topic in found if not _AFTER_ERRORS.search(topic)] or found, ())
+    return inputs_among([topic for topic in found if topic not in created] or found, groups)
 
 
 class Surveyor:
@@ -86,7 +102,7 @@ class Surveyor:
 
     def __init__(self, survey: Survey, folder: Path, say: Callable[[str], None], show: Callable[[str], None]) -> None:
         self._survey, self._folder, self._say, self._show = survey, folder, say, show
-        self._starts = 0
+        self._starts = self._failures = 0
         self._watch: Watch | None = None
         # Without a reset, a program that remembers its ids would skip the sample of an earlier survey.
         self._skipped = 0 if survey.sample.reset else int(time.time()) % 3600 * 25 + 1000
@@ -99,7 +115,8 @@ class Surveyor:
                 self._start(survey.service)
             except Trouble as trouble:
                 survey.trouble = str(trouble)
-                if self._starts >= MOST_STARTS or not self._learn():
+                self._failures += 1
+                if self._failures >= MOST_STARTS or not self._learn():
                     return
             else:
                 survey.trouble = ""
@@ -109,6 +126,51 @@ class Surveyor:
 
     def _start(self, service: Service) -> None:
         survey, sample = self._survey, self._survey.sample
+        with self._started(service) as watch:
+            is_guess = not (sample.topics or sample.load or sample.load_command)
+            if is_guess:
+                watch.require_foreign_topics()
+                contacts, created = watch.contacts, {*watch.contacts.created, *survey.own_partitions}
+                topics = proposed_input(watch.reads, contacts.groups, created, {*watch.written, *contacts.compacted})
+                sample = attrs.evolve(sample, topics=topics)
+            if sample.value is not None and not sample.topics:
+                raise watch.trouble("the program reads no topic, so it cannot get `value`. Give --load-command.")
+            if not (is_guess and sample.has_input and 1 < len(sample.topics) <= MOST_STARTS):
+                survey.sample = sample
+                if sample.has_input:
+                    survey.runs.append(self._send(sample, watch))
+                return
+        survey.sample = attrs.evolve(sample, topics=self._try_each(sample.topics))
+        self._start(service)
+
+    def _send(self, sample: Sample, watch: Watch) -> Sampled:
+        sampling = Sampling(self._survey.service, sample, watch, self._skipped)
+        return sampling.run(sample.start_timeout_s or START_S, is_reversed=bool(self._survey.runs))
+
+    def _try_each(self, topics: Sequence[str]) -> list[str]:
+        """Send the sample to one topic at a time, and return the topics that behave like an input."""
+        survey, reasons = self._survey, dict[str, str]()
+        for topic in topics:
+            if topic in reasons:
+                continue
+            self._say(f"starting it again with the sample only in {topic}, to see whether that is its input")
+            try:
+                with self._started(survey.service) as watch:
+                    run = self._send(attrs.evolve(survey.sample, topics=[topic]), watch)
+            except Trouble:
+                reasons[topic] = "where the sample makes it fail"
+            else:
+                reasons |= {other: "which it fills itself" for other in watch.written if other != topic}
+                may_be_hidden = (run.servers or survey.service.dependencies) and not survey.sample.commands
+                if not may_be_hidden and all(output.results == [] for output in run.outputs):
+                    reasons[topic] = "where the sample has no visible effect"
+            self._skipped += 0 if survey.sample.reset else RECORDS
+        survey.not_input = reasons
+        return [topic for topic in topics if topic not in reasons] or list(topics)  # a join needs all its topics
+
+    @contextmanager
+    def _started(self, service: Service) -> Iterator[Watch]:
+        sample = self._survey.sample
         self._starts += 1
         folder = self._folder / f"start-{self._starts}"
         folder.mkdir()
@@ -125,17 +187,7 @@ class Surveyor:
             try:
                 if not sample.load_command:
                     watch.until_started([*sample.topics, *of_load], timeout_s, is_patient=bool(sample.start_timeout_s))
-                    if not sample.topics and not sample.load:
-                        own = {*watch.written, *watch.contacts.created}
-                        topics = proposed_input(watch.reads, watch.contacts.groups, own)
-                        survey.sample = sample = attrs.evolve(sample, topics=topics)
-                    if sample.value is not None and not sample.topics:
-                        raise watch.trouble(
-                            "the program reads no topic, so it cannot get `value`. Give --load-command."
-                        )
-                if sample.has_input:
-                    sampling = Sampling(service, sample, watch, self._skipped)
-                    survey.runs.append(sampling.run(timeout_s, is_reversed=bool(survey.runs)))
+                yield watch
             finally:
                 self._note(watch)
 
@@ -146,6 +198,10 @@ class Surveyor:
         survey.start_s = max(survey.start_s, watch.start_s)
         survey.mechanism, survey.user = contacts.mechanism, diagnosis.refused_user(kafka.complaints())
         survey.has_connected = bool(contacts.connections)
+        survey.is_traced = watch.is_traced
+        survey.has_group |= bool(contacts.groups) or contacts.asks_for_offsets
+        survey.has_committed |= any(standing.committed >= 0 for standing in watch.backlog)
+        survey.exits_when_idle |= watch.exits_when_idle
         survey.notices = survey.notices or kafka.notices()
         survey.evidence = watch.evidence()
         survey.starts_at_end |= watch.starts_at_end()
@@ -169,9 +225,9 @@ class Surveyor:
             survey.missing += late
             survey.service = attrs.evolve(service, topics={**service.topics, **dict.fromkeys(late)})
             return True
-        taken = [watch.port, *watch.processes.ports, *(int(server.rpartition(":")[2]) for server in watch.servers)]
+        taken = [watch.port, *watch.processes.ports, *(split(server)[1] for server in watch.servers)]
         port = diagnosis.fixed_port(watch.program.output, taken)
-        if port is not None and service.port is None and not contacts.connections and _is_free(port):
+        if port is not None and service.port is None and not contacts.connections and is_free(port):
             self._say(f"starting it again with the broker at port {port}, because its output names that port")
             survey.service = attrs.evolve(service, port=port)
             return True
@@ -191,10 +247,4 @@ class Surveyor:
         [run] = survey.runs
         chosen = [output for output in run.outputs if output.is_chosen]
         choices = [chosen] if chosen else [[output] for output in run.outputs if output.results]
-        return any(id_field(survey.sample, run.sent, outputs) is None for outputs in choices)
-
-
-def _is_free(port: int) -> bool:
-    with suppress(OSError), listen(port):
-        return True
-    return False
+        return len(choices) > 1 or any(id_field(survey.sample, run.sent, outputs) is None for outputs in choices)

@@ -2,7 +2,6 @@
 
 from __future__ import annotations
 
-import re
 import time
 from collections import Counter
 from collections.abc import Callable, Collection, Sequence
@@ -12,7 +11,8 @@ from tautolog.client.backlog import Standing
 from tautolog.core.metadata import names
 from tautolog.history.consumption import Event, actor_prefix, command_of
 from tautolog.local.programs.contacts import Contacts
-from tautolog.local.programs.faults import variable_of
+from tautolog.local.programs.faults import read_dependencies
+from tautolog.testing.application.servers import undeclared
 from tautolog.testing.application.setup import diagnosis
 from tautolog.testing.application.setup.processes import Processes
 from tautolog.testing.application.setup.service import OwnKafka, Service
@@ -34,6 +34,10 @@ class Trouble(Exception):  # noqa: N818  # it is a finding, and no error of the 
     """The program does not get to its work. The message says why, and has the evidence."""
 
 
+def _is_clean(end: Event) -> bool:
+    return end.text.endswith("exit code 0")
+
+
 class Watch:
     """Starts the program of a service. Each method that waits raises `Trouble`. `show` gets the progress."""
 
@@ -45,6 +49,11 @@ class Watch:
         self.contacts = Contacts()
         self.backlog: list[Standing] = []
         self.events: list[Event] = []
+        self.servers: list[str] = []
+        """The servers to which the program connects, apart from the test's own servers and the program's other commands."""
+        self.is_traced = False
+        """Whether `servers` includes those with short connections."""
+        self.exits_when_idle = False
         self.start_s = 0.0
         self.stage = "at its start"
         self.missing: dict[str, float] = {}
@@ -75,16 +84,6 @@ class Watch:
         return [topic for topic in self.unknown_topics if topic not in self._service.topics]
 
     @property
-    def servers(self) -> list[str]:
-        """The servers to which the program connects, apart from the test's own servers and the program's other commands."""
-        service, variables = self._service, self.processes.variables
-        proxies = [variables.get(f"{variable_of(name)}_PORT", "") for name in service.dependencies]
-        named = [*service.dependencies.values(), service.env.get(REGISTRY, ""), self.kafka.bootstrap]
-        known = {*map(str, self.processes.ports), *proxies, *(address.rpartition(":")[2] for address in named)}
-        found = {re.sub(r"\[::ffff:([\d.]+)\]", r"\1", server) for server in self.processes.servers}  # Java's IPv4
-        return sorted(server for server in found if server.rpartition(":")[2] not in known)
-
-    @property
     def port(self) -> int:
         """The port of the test's broker."""
         return int(self.kafka.bootstrap.rpartition(":")[2])
@@ -100,18 +99,30 @@ class Watch:
         self._show(f"watching the program {self.stage}: {now - self.began:.0f} s")
         self.processes.look()
         self.contacts = kafka.contacts()
+        servers, self.is_traced = kafka.ask("programs.servers", str(self.program.log))
+        self.servers = undeclared(
+            servers, read_dependencies(self._service.dependencies), self._service.env.get(REGISTRY)
+        )
         actors = [actor_prefix(name) for name in self._service.commands]
         self.backlog = [Standing(*fields) for fields in kafka.ask("backlog", [], actors)]
         self._position, events = kafka.ask("programs.events", self._position)
         self.events += (event for event in map(Event._make, events) if event.actor.startswith(tuple(actors)))
         missing = (topic for topic in self.unknown_topics if not kafka.ask("partitions", topic))
         self.missing = {topic: self.missing.get(topic, now) for topic in missing}
-        ends = [event for event in self.events if event.kind == "ended"]
+        ends = self._failures()
         read = {standing[:2] for standing in self.backlog if standing.is_read}
         facts = read, bool(self.contacts.connections), self.contacts.groups, set(self.processes.ports), len(ends)
         if facts != self._facts:
             self._facts, self.changed_at = facts, now
         self._require_working(ends, now)
+
+    def _failures(self) -> list[Event]:
+        """Return the exits, apart from the clean exits of a consumer, which has only run out of records."""
+        ends = [event for event in self.events if event.kind == "ended"]
+        commands = self.kafka.ask("programs.state", str(self.program.log))["commands"] if ends else {}
+        failures = [end for end in ends if not (_is_clean(end) and commands[command_of(end.actor)]["has_fetched"])]
+        self.exits_when_idle = len(failures) < len(ends)
+        return failures
 
     def _require_working(self, ends: Sequence[Event], now: float) -> None:
         if others := diagnosis.other_kafkas(self.servers):
@@ -134,6 +145,10 @@ class Watch:
         lines = [f"{command_of(end.actor)} {end.text} {self.stage}{how_often}.", *self.evidence(end.actor)]
         if not self.contacts.connections:
             lines.append(f"If it has ended because it has not found Kafka: {diagnosis.ADDRESS}")
+        elif _is_clean(end):
+            lines.append(
+                "It has never fetched. If it exits when it is idle, let it wait long enough to join its group."
+            )
         return Trouble("\n".join(lines))
 
     def trouble(self, text: str) -> Trouble:
@@ -171,6 +186,12 @@ class Watch:
                 self._require_input(topics, now - self.began)
                 break
         self.start_s = self.changed_at - self.began
+
+    def require_foreign_topics(self) -> None:
+        """Raise if the program reads only topics that it has created, because its real input may have come too late for it."""
+        late = [topic for topic in self.late_topics if topic not in self.written]
+        if late and self.reads and {*self.reads} <= {*self.contacts.created}:
+            raise self.trouble(f"the program reads only its own topics since it has missed {', '.join(late)}.")
 
     def _require_input(self, topics: Collection[str], waited_s: float) -> None:
         longer = "If it needs longer for its start, give --start-timeout SECONDS."

@@ -1,0 +1,132 @@
+"""Says how a server that a program uses becomes a dependency, so that faults are injected there too. It connects to no server."""
+
+from __future__ import annotations
+
+import re
+import socket
+from collections.abc import Collection, Iterable, Mapping, Sequence
+from contextlib import suppress
+from typing import Final, NamedTuple
+from urllib.parse import urlsplit
+
+from tautolog.local.programs.addresses import DEFAULT_PORTS, aliases, named, redirect
+from tautolog.local.programs.faults import DEPENDENCY, Route, variable_of
+from tautolog.local.proxy import listen_on_localhost
+from tautolog.net.addresses import join
+
+IN_PYTHON, IN_TOML, AS_OPTION = 'dependencies={{"{}": "{}"}}', 'dependency.{} = "{}"', "--dependency {}={}"
+FIXED_PORTS: Final = range(10_000, 32_768)
+"""Below the ephemeral ports, which any outgoing connection may take."""
+
+
+class UsedServer(NamedTuple):
+    """A server without a proxy. `name` and `route` declare it as a dependency, and `edit` is what the program needs for that."""
+
+    address: str
+    name: str
+    route: str
+    edit: str = ""
+
+    def advice(self, form: str) -> str:
+        """Say what to add. `form` has a place for the name, and one for the route."""
+        edit = f", and {self.edit}" if self.edit else ""
+        return f"add {form.format(self.name, self.route)}{edit}"
+
+    @property
+    def not_tried(self) -> str:
+        """The entry in `Program.not_tried`."""
+        return f"faults at {self.address}, which the program uses: {self.advice(IN_PYTHON)}"
+
+
+def split(address: str) -> tuple[str, int]:
+    """Return the host and the port. The port of a Unix socket is 0."""
+    found = re.fullmatch(r"\[?([^/]+?)\]?:(\d+)", address)
+    return (found[1], int(found[2])) if found else (address, 0)
+
+
+def undeclared(addresses: Iterable[str], dependencies: Mapping[str, Route], registry: str | None) -> list[str]:
+    """Leave out the dependencies, and the test's schema registry."""
+    known = [route[:2] for route in dependencies.values()]
+    with suppress(ValueError):
+        url = urlsplit(registry or "")
+        known.append((url.hostname or "", url.port or 80))
+    return [address for address in addresses if not any(is_same(server, address) for server in known)]
+
+
+def is_same(server: tuple[str, int], address: str) -> bool:
+    """Whether a setting names this address. A host name is resolved only if the ports are equal."""
+    host, port = split(address)
+    if not port or server[1] != port or not server[0]:
+        return False
+    with suppress(OSError, UnicodeError):
+        return host in aliases(server[0]) or any(host == entry[4][0] for entry in socket.getaddrinfo(*server))
+    return False
+
+
+def as_dependencies(
+    addresses: Iterable[str],
+    commands: Mapping[str, Sequence[str]],
+    environment: Mapping[str, str],
+    declared: Mapping[str, Route],
+) -> list[UsedServer]:
+    """Propose a dependency for each server. Its proxy needs a fixed port unless the test can replace the address in the settings."""
+    words = [word for command in commands.values() for word in command]
+    variables = {name: text for name, text in environment.items() if not name.lower().endswith("_proxy")}
+    settings, routes, found = list(named(words, variables)), dict(declared), []
+    for address in addresses:
+        naming = [(label, server) for label, server in settings if is_same(server, address)]
+        host, port = split(address)
+        if naming and naming[0][1][0] not in aliases(host):
+            host = naming[0][1][0]
+        if port and any(route.port == port and route.host in aliases(host) for route in routes.values()):
+            continue  # a further address of the same host
+        name = _name(port, [label for label, _ in naming], variables, routes)
+        routes[name], server = Route(host, port), join(host, port)
+        new_words, new_variables = redirect(words, variables, {name: routes[name]})
+        if not port:
+            found.append(UsedServer(address, name, "HOST:PORT", "let the program reach that server over TCP"))
+        elif new_words != words or not variables.items() <= new_variables.items():
+            found.append(UsedServer(server, name, server))
+        else:
+            fixed = fixed_port_for(port, [route.proxy_port for route in routes.values()])
+            routes[name] = Route(host, port, fixed)
+            edit = f"change that address to 127.0.0.1:{fixed} in the program's config"
+            found.append(UsedServer(server, name, f"{fixed}:{server}", edit))
+    return found
+
+
+def _name(port: int, labels: Sequence[str], variables: Mapping[str, str], taken: Collection[str]) -> str:
+    """A dependency sets NAME_PORT and the like. That should redirect a variable with this port, but must overwrite no other."""
+    prefixes = [
+        name[:-5].lower()
+        for name, text in variables.items()
+        if re.fullmatch(r"[A-Z0-9_]+_PORT", name) and text == str(port)
+    ]
+    usual = [scheme for scheme, default in DEFAULT_PORTS.items() if default == port][:1]
+    unused = (
+        label
+        for label in (*labels, *usual)
+        if not any(f"{variable_of(label)}_{part}" in variables for part in ("ADDRESS", "HOST", "PORT"))
+    )
+    plain = f"server{port or ''}"
+    return next(
+        name
+        for name in (*prefixes, *unused, plain, *(f"{plain}-{number + 2}" for number in range(len(taken))))
+        if re.fullmatch(DEPENDENCY, name)
+        and not name.startswith("http")
+        and variable_of(name) not in map(variable_of, taken)
+    )
+
+
+def fixed_port_for(port: int, taken: Collection[int] = ()) -> int:
+    """Return a free port that resembles a server's, such as 15432 for 5432."""
+    return next(other for other in FIXED_PORTS[port % 10_000 :] if other not in {port, *taken} and is_free(other))
+
+
+def is_free(port: int) -> bool:
+    """Whether a proxy could listen on this port."""
+    with suppress(OSError):
+        for listener in listen_on_localhost(port):
+            listener.close()
+        return True
+    return False
