@@ -7,8 +7,10 @@
 
 import errno
 from functools import partial
+from itertools import product
 
 import attrs
+import pytest
 
 from support.draws import drawn
 from support.sizes import size
@@ -16,8 +18,10 @@ from tautolog.core.configs.broker import BrokerConfig
 from tautolog.core.disk_state import DiskProblemKind
 from tautolog.core.metadata.image import Image
 from tautolog.core.metadata.records import RegisterBrokerRecord
+from tautolog.core.runtime.ports import StorageFull
 from tautolog.net.disk.disk_probe import FORGOTTEN_ROUNDS, GOOD_ROUNDS, HUNG, ROUNDS, DiskProbe
-from tautolog.sim.disk import ROOT
+from tautolog.net.disk.reserve import ReservingStorage
+from tautolog.sim.disk import ROOT, SimDisk
 from tautolog.sim.loop import as_running_loop
 
 MIB = 1 << 20
@@ -63,7 +67,7 @@ class Write:
 class Machine:
     """All that the probe sees: the broker, its server, the storage, the system and the event loop. So a round costs nearly nothing."""
 
-    node_id, stopping, missing_bytes, refusal, ended_syncs = 1, False, 0, None, 0
+    node_id, stopping, missing_bytes, refusal, free_at_refusal, ended_syncs = 1, False, 0, None, 0, 0
 
     def __init__(self, draws):
         self.size, self.least, self.ample = draws.choose("size, least and ample room", SIZES)
@@ -190,3 +194,29 @@ def test_harmless_trouble_is_no_problem(draws):
     machine.harmless()
     machine.size = 0  # the file system does not tell its size
     machine.rounds(2, Disk(0, missing=1))
+
+
+@drawn(size(3, 10))
+def test_inodes_are_blamed_only_if_bytes_were_free_at_the_refusal(draws):
+    def refuse_the_probe(machine, free):
+        def try_write(_root):
+            machine.now = Disk(free)
+            raise OSError(errno.ENOSPC, "no room")
+
+        machine.try_write = try_write
+
+    def refuse_the_broker(machine, free):
+        """The probes before and after this write see an empty disk."""
+        disk = SimDisk(capacity=free)
+        storage = ReservingStorage(ROOT, system=disk.system)
+        disk.fail("append", full=True)
+        with pytest.raises(StorageFull):
+            storage.append("orders.log", b"record")
+        machine.refusal, machine.free_at_refusal = storage.refusal, storage.free_at_refusal
+
+    for refuse, free in product((refuse_the_broker, refuse_the_probe), (0, 300 * MIB)):
+        machine = Machine(draws)
+        machine.rounds(2, Disk())
+        refuse(machine, free)
+        machine.rounds(1, Disk(), DiskProblemKind.FULL)
+        assert ("check its inodes" in machine.disk.problem.text) == bool(free)

@@ -164,6 +164,8 @@ class DiskProbe:
         except OSError as error:
             if error.errno not in _NOT_OF_THE_DISK:
                 self._errors = [*self._errors[-1:], error]
+            if error.errno in FULL:
+                self._measure()  # the disk may have filled since the last probe that succeeded
         else:
             self._errors = []
             self._storage.refill()
@@ -194,11 +196,13 @@ class DiskProbe:
             return DiskProblem(
                 DiskProblemKind.FULL, f"the disk is full: {space.free_bytes} bytes are free, and {wanted} are needed"
             )
-        reason = (error.strerror or error) if error is not None and error.errno in FULL else refusal
+        reason, free_bytes = refusal, storage.free_at_refusal
+        if error is not None and error.errno in FULL:
+            reason, free_bytes = error.strerror or str(error), space.free_bytes
         if reason is None:
             return None
         text = f"the disk is full: {reason}"
-        if space.size_bytes and space.free_bytes >= space.ample_bytes:
+        if space.size_bytes and free_bytes >= space.ample_bytes:
             text += "; it has free bytes, so check its inodes (df -i) and the quota of the broker's user"
         return DiskProblem(DiskProblemKind.FULL, text)
 

@@ -43,6 +43,8 @@ class ReservingStorage(FileStorage):
         """How much of the reserve is used."""
         self.refusal: str | None = None
         """The error of the last write for which the disk had no room. The probe resets it."""
+        self.free_at_refusal = 0
+        """The free bytes just after that write, or 0 if they are unknown. A disk can fill, or get room again, between two probes."""
 
     def keep(self, size_bytes: int) -> None:
         """Hold back this much space from now on."""
@@ -77,8 +79,9 @@ class ReservingStorage(FileStorage):
 
     def append(self, path: str, data: Buffer) -> int:
         if self.missing_bytes and self._floor(path, len(data)) is None and not self.refill():
-            self.refusal = f"{path}: No space left on device, except for the reserve"
-            raise StorageFull(self.refusal)
+            text = f"{path}: No space left on device, except for the reserve"
+            self._note_refusal(text)
+            raise StorageFull(text)
         try:
             return FileStorage.append(self, path, data)
         except StorageFull as error:
@@ -103,6 +106,11 @@ class ReservingStorage(FileStorage):
                 raise
             super().rename(path, target)
 
+    def _note_refusal(self, text: str) -> None:
+        self.refusal, self.free_at_refusal = text, 0
+        with contextlib.suppress(OSError):
+            _, self.free_at_refusal = self._system.space(self._root)
+
     def _floor(self, path: str, length: int) -> int | None:
         """How much of the reserve this append must leave. None means that it gets nothing."""
         if not length or path.startswith((f"{METADATA_FOLDER}/", manifest.PREFIX)) or path.endswith(_INDEXES):
@@ -111,7 +119,7 @@ class ReservingStorage(FileStorage):
 
     def _make_room(self, error: StorageFull, length: int, floor: int | None) -> bool:
         """Give a refused write space of the reserve. Return whether it has got some."""
-        self.refusal = str(error)
+        self._note_refusal(str(error))
         cause = error.__cause__
         left = None
         if floor is not None and isinstance(cause, OSError):
