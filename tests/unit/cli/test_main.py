@@ -1,16 +1,28 @@
 """The command `tautolog` without further arguments."""
 
+import gc
 import subprocess
 import sys
 
 import pytest
 
+from support.command import command
+
 
 @pytest.mark.slow
 @pytest.mark.parametrize("arguments", [[], ["topic"]])
 def test_command_group_without_arguments_prints_its_help(arguments):
-    command = [sys.executable, "-m", "tautolog", *arguments]
-    ended = subprocess.run(command, capture_output=True, text=True, check=False, timeout=120)
+    program = [sys.executable, "-m", "tautolog", *arguments]
+    ended = subprocess.run(program, capture_output=True, text=True, check=False, timeout=120)
     assert (ended.returncode, ended.stdout) == (64, "")
     assert ended.stderr.startswith(f"Usage: {' '.join(['tautolog', *arguments])} [OPTIONS] COMMAND")
     assert "(see" not in ended.stderr
+
+
+def test_command_that_is_already_imported_leaves_the_heap_frozen():
+    """Otherwise the next garbage collection of the tests would scan all their objects."""
+    command("topic", "--help")
+    marker = []
+    gc.freeze()
+    command("topic", "--help")
+    assert not any(one is marker for one in gc.get_objects())
