@@ -184,4 +184,5 @@ def test_campaign_finds_the_bug_in_the_quorum(protection):
 @pytest.mark.slow
 @pytest.mark.parametrize("protection", size([Protection.KIP_106_CLEAN_ELECTION], [*PARTITIONS]), ids=str)
 def test_campaign_finds_the_bug_in_the_replicas(protection):
-    assert fails_only_without(protection, PARTITIONS[protection], range(100))
+    """Few seeds lead to an unclean election, so the search starts with one that is known to."""
+    assert fails_only_without(protection, PARTITIONS[protection], [89, *range(100)])
