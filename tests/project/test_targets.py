@@ -43,7 +43,8 @@ def cases(module, function):
 def test_ci_leaves_out_only_apache_kafka_and_allows_no_skip():
     assert selection("nightly-kafka") == "apache_kafka"
     assert (selection("test"), selection("test-slow")) == ("not slow and not apache_kafka", "slow and not apache_kafka")
-    assert re.search(r'make --keep-going test test-slow ARGS="--no-skips ', (ROOT / ".ci/run").read_text("utf-8"))
+    calls = re.findall(r'make (\S+) ARGS="--no-skips (\S*) ?\$\*"', (ROOT / ".ci/run").read_text("utf-8"))
+    assert calls == [("test", ""), ("test-slow", "$forking"), ("test-slow", "--ignore=$forking")]
     assert not re.search(r"(^| )(-[km]|--ignore|--deselect)", SETTINGS["addopts"])
 
 
