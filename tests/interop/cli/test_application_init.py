@@ -114,21 +114,6 @@ def test_verdict_names_a_server_from_a_config_file_and_its_advice_finds_the_loss
     assert (code, json.loads(said)["servers_without_faults"]) == (1, []), said + warned
 
 
-def test_internal_topics_are_known_by_what_the_sample_does_there(tautolog_test, tmp_path):
-    given = [
-        "--create",
-        "orders,keyed,leader",
-        "--value",
-        '{"id": {n}}',
-        "--results-topic",
-        "invoices",
-        "--timeout",
-        "9",
-    ]
-    code, said, warned = tautolog_test("--init", *given, *PICKY, "stages")
-    assert (code, options(tmp_path).get("topic")) == (0, "orders"), said + warned
-
-
 def test_fields_that_vary_are_ignored_and_only_a_written_reset_runs(tautolog_test, tmp_path):
     given = ["--results-topic", "invoices", "--reset", "echo $KAFKA_BOOTSTRAP_SERVERS >> resets"]
     code, said, warned = tautolog_test("--init", *ORDER, *given, *PICKY, "timed")

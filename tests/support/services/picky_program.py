@@ -8,7 +8,6 @@ It reads orders with an `id`, and sends an invoice for each. `CONFIG` is one of 
 * `repartition`: it asks for a topic of its own, but creates it only if its input exists.
 * `server`: it asks the server at $SERVER for each order.
 * `hook`: it sends each id to the URL in $HOOK or in the file `hook.conf`, on a new connection, and only logs an error.
-* `stages`: it passes each order through the topic `keyed`, and also subscribes to `leader`, whose records it ignores.
 * `idle`: it exits after half a second without an order.
 """
 
@@ -49,7 +48,7 @@ if "repartition" in habits:
         sys.exit("the input is missing")
     admin.create_topics([NewTopic("orders-repartition", 3, 1)])["orders-repartition"].result()
 consumer = Consumer({"group.id": "billing", "enable.auto.commit": False, "auto.offset.reset": "earliest"} | kafka)
-consumer.subscribe(["orders", *["keyed", "leader"] * ("stages" in habits)])
+consumer.subscribe(["orders"])
 empty_polls = 0
 while empty_polls < 10 or "idle" not in habits:
     record = consumer.poll(0.05)
@@ -65,9 +64,6 @@ while empty_polls < 10 or "idle" not in habits:
                 hook.recv(1)
         except OSError as error:
             sys.stderr.write(f"{error}\n")
-    elif "stages" in habits and record.topic() != "keyed":
-        if record.topic() == "orders":
-            producer.produce("keyed", record.value(), record.key())
     elif "timed" in habits:
         for line in (1, 2):
             producer.produce("invoices", json.dumps({"order": order, "line": line, "at": time.time()}), record.key())

@@ -1,6 +1,8 @@
 """What `tautolog test --init` concludes from its runs, and the broker of a test."""
 
 import json
+from contextlib import nullcontext
+from unittest.mock import Mock
 
 import pytest
 
@@ -16,7 +18,8 @@ from tautolog.testing.application.setup.findings import Ids, id_field, varying
 from tautolog.testing.application.setup.proposals import after_restart, proposals
 from tautolog.testing.application.setup.sampling import FILE, Output, Sample, Sampled
 from tautolog.testing.application.setup.service import Service
-from tautolog.testing.application.setup.survey import Survey, proposed_input
+from tautolog.testing.application.setup.survey import Survey, Surveyor, proposed_input
+from tautolog.testing.application.setup.watching import Trouble
 
 SAMPLE = Sample(topics=["orders"], value='{"amount": 5, "order": {n}}')
 SENT = [
@@ -116,6 +119,32 @@ def test_late_start_is_offered_only_to_a_program_that_commits(has_group, has_com
     survey.starts_at_end, survey.has_group, survey.has_committed = True, has_group, has_committed
     assert "at the end" in after_restart(survey)
     assert ("late-start" in str(proposals(survey, {}))) == has_committed
+
+
+@pytest.mark.parametrize(
+    ("writes", "expected"),
+    [
+        ({"keyed": ["invoices"], "leader": [], "orders": ["keyed", "invoices"], "replies": None}, ["orders"]),
+        ({"orders": ["invoices"], "refunds": ["invoices"]}, ["orders", "refunds"]),
+        ({"left": [], "right": []}, ["left", "right"]),
+    ],
+)
+def test_input_is_known_by_what_the_sample_does_in_each_topic(writes, expected, tmp_path):
+    """`writes` has the topics that the program writes for a sample in each topic, or None if it crashes."""
+
+    class Scripted(Surveyor):
+        def _started(self, _service):
+            return nullcontext(Mock(reads=list(writes), written=[], contacts=Contacts()))
+
+        def _send(self, sample, watch):
+            watch.written = writes[sample.topics[0]]
+            if watch.written is None:
+                raise Trouble
+            return Sampled(SENT, lines(watch.written), [])
+
+    survey = Survey(Service(commands={}), Sample(value="{n}"))
+    Scripted(survey, tmp_path, Mock(), Mock()).run()
+    assert survey.sample.topics == expected
 
 
 def test_behaviour_outweighs_the_name_of_a_topic():

@@ -6,7 +6,6 @@ import asyncio
 import re
 from collections.abc import Callable, Iterable
 from contextlib import suppress
-from functools import partial
 from pathlib import Path
 from typing import Final
 
@@ -49,9 +48,8 @@ class Peers:
         """Start a run of a command. `processes` returns those of the whole program."""
         if not self.may_trace or not self._is_traceable.get(command, True):
             return start()
-        return traced(
-            start, partial(asyncio.get_running_loop().call_soon_threadsafe, self._note_connect, command, processes)
-        )
+        loop = asyncio.get_running_loop()
+        return traced(start, lambda peer: loop.call_soon_threadsafe(self._note_connect, command, processes, peer))
 
     def note_crash(self, command: str) -> None:
         """Stop tracing a command that fails before it connects, because its launcher may need setuid, as sudo and snap do."""

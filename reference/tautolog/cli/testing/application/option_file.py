@@ -92,7 +92,7 @@ def _with_results(given: dict[str, Any], path: Path) -> dict[str, Any]:
         return given
     merged, known = dict(given), (*_PLACES, "id", "compare", *_FIELDS)
     tables = merged.pop("result")
-    results = list(tables.values()) if isinstance(tables, dict) else [None]
+    results = list(tables.values()) if isinstance(tables, dict) else [{}]
     if not all(
         isinstance(result, dict) and result.keys() <= {*known} and result.keys() & {*_PLACES} for result in results
     ):

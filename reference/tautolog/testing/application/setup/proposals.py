@@ -336,9 +336,9 @@ def _rules(survey: Survey, given: Mapping[str, Any]) -> Iterator[Proposal]:
         yield _question(
             f"The program has also written in {', '.join(list(folders)[:3])}. "
             * bool(folders)
-            + "Write a line that deletes the results and all other state of the program outside of Kafka, also if there is none yet. "
+            + "In `reset`, write a line that deletes the results and all other state of the program outside of Kafka, also if there is none yet. "
             "It runs before the program starts. `compare` needs it for such state, and so does a program that stores its offsets.",
-            {"reset": example},
+            {"reset": example} if files or has_state or not survey.runs else {},
             "the reset" * (has_state and bool(chosen) and ids is None and "id" not in given),
         )
     if survey.runs and not given.keys() & {"dead-letters", "dead-letters-command"}:
