@@ -10,14 +10,20 @@ Options after `--` go to `tautolog test`.
 from __future__ import annotations
 
 import argparse
+import compileall
 import sys
 from concurrent.futures import ThreadPoolExecutor
 from contextlib import nullcontext
+from itertools import product
+from pathlib import Path
+from tempfile import TemporaryDirectory
 
 from benchmarks.applications import runs
+from benchmarks.brokers.servers import export
 from support.servers.postgresql_server import PostgresqlServer
 
 EXPECTED = {"bug": "violated", "correct": "holds"}
+NOW = "now"
 
 
 def main(arguments: list[str]) -> int:
@@ -28,6 +34,7 @@ def main(arguments: list[str]) -> int:
     parser.add_argument("--jobs", type=int, default=2, metavar="N", help="tests that run side by side (default: 2)")
     parser.add_argument("--seeds", type=int, default=5, metavar="N", help="seeds of each test (default: 5)")
     parser.add_argument("--only", choices=EXPECTED, help="test only this version")
+    parser.add_argument("--beside", metavar="COMMIT", help="also run each test with this commit, and compare the times")
     own = arguments.index("--") if "--" in arguments else len(arguments)
     options = parser.parse_args(arguments[:own])
     names = options.names or list(runs.CONFIGS)
@@ -41,24 +48,43 @@ def main(arguments: list[str]) -> int:
 
     with (
         PostgresqlServer() if needs_postgresql else nullcontext() as postgresql,
+        TemporaryDirectory() as folder,
         ThreadPoolExecutor(options.jobs) as pool,
     ):
+        codes: dict[str, Path | None] = {NOW: None}
+        if options.beside:
+            try:
+                other = export(options.beside, Path(folder))
+            except OSError as error:
+                parser.error(f"--beside {options.beside}: {error}")
+            codes[other.version] = other.folder
+            compileall.compile_dir(folder, quiet=1)
 
-        def is_right(name: str, version: str) -> bool:
-            outcome = runs.run(name, version, ["--seeds", str(options.seeds), *arguments[own + 1 :]], postgresql)
-            (runs.BUILD / f"{name}-{version}.txt").write_text(outcome.output)
-            right = outcome.verdict == EXPECTED[version]
-            print(
-                f"{name:22} {version:8} {outcome.verdict:9} {outcome.seconds:4.0f} s{'' if right else '  WRONG'}",
-                flush=True,
-            )
-            return right
+        def test(name: str, version: str, code: str) -> runs.Outcome:
+            words = ["--seeds", str(options.seeds), *arguments[own + 1 :]]
+            outcome = runs.run(name, version, words, postgresql, codes[code])
+            (runs.BUILD / f"{name}-{version}-{code}.txt").write_text(outcome.output)
+            wrong = "  WRONG" * (outcome.verdict != EXPECTED[version])
+            print(f"{name:22} {version:8} {code:9} {outcome.verdict:9} {outcome.seconds:4.0f} s{wrong}", flush=True)
+            return outcome
 
-        started = {version: [pool.submit(is_right, name, version) for name in names] for version in versions}
-        rights = {version: sum(test.result() for test in tests) for version, tests in started.items()}
-    for version, count in rights.items():
-        print(f"{version}: {count} of {len(names)} {EXPECTED[version]}")
-    return 0 if all(count == len(names) for count in rights.values()) else 1
+        # Both commits test a service at about the same time, so that they meet the same load.
+        tests = {key: pool.submit(test, *key) for key in product(names, versions, codes)}
+    outcomes = {key: future.result() for key, future in tests.items()}
+    for version, code in product(versions, codes):
+        print(f"{version}, {code}: {_summary([outcomes[name, version, code] for name in names], EXPECTED[version])}")
+    for (name, version, code), outcome in outcomes.items():
+        if moments := outcome.moments - outcomes[name, version, NOW].moments:
+            print(f"{name}: only {code} has tried {', '.join(sorted(moments))}")
+    return int(
+        any(outcomes[name, version, NOW].verdict != EXPECTED[version] for name, version in product(names, versions))
+    )
+
+
+def _summary(outcomes: list[runs.Outcome], expected: str) -> str:
+    right = sum(outcome.verdict == expected for outcome in outcomes)
+    seconds, faults = sum(outcome.seconds for outcome in outcomes), sum(outcome.faults for outcome in outcomes)
+    return f"{right} of {len(outcomes)} {expected}, {seconds:.0f} s in all, {faults} faults in passing seeds"
 
 
 if __name__ == "__main__":

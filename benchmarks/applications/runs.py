@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 import os
+import re
 import subprocess
 import sys
 import time
@@ -30,6 +31,16 @@ class Outcome:
     seconds: float
     output: str
 
+    @property
+    def faults(self) -> int:
+        """The faults of the seeds that have passed."""
+        return sum(map(int, re.findall(r"(?m)^seed \d+: \d+ records, (\d+) fault", self.output)))
+
+    @property
+    def moments(self) -> set[str]:
+        """The moments that a verdict "holds" names."""
+        return {word for line in re.findall(r"(?m)^holds.*", self.output) for word in re.findall(r"\w+_\w+", line)}
+
 
 def build(names: Iterable[str]) -> None:
     languages = {name.partition("-")[0] for name in names}
@@ -53,9 +64,16 @@ def dependencies(name: str) -> set[str]:
 
 
 def run(
-    name: str, version: str, options: Sequence[str], postgresql: postgresql_server.PostgresqlServer | None = None
+    name: str,
+    version: str,
+    options: Sequence[str],
+    postgresql: postgresql_server.PostgresqlServer | None = None,
+    code: Path | None = None,
 ) -> Outcome:
-    """Test the version "bug" or "correct" of a service. Its file has the usual ports of its servers, which the command line replaces."""
+    """Test the version "bug" or "correct" of a service. Its file has the usual ports of its servers, which the command line replaces.
+
+    `code` is a folder with another commit of Tautolog.
+    """
     with ExitStack() as stack:
         folder = Path(stack.enter_context(TemporaryDirectory(prefix=f"{name}-")))
         (folder / "services").symlink_to(SERVICES)
@@ -67,6 +85,8 @@ def run(
             "HTTP_PORT": str(free_port()),
             "NODE_PATH": str(KAFKAJS / "node_modules"),
         }
+        if code is not None:
+            env["PYTHONPATH"] = os.pathsep.join(str(package) for package in sorted(code.iterdir()))
         if "redis" in dependencies(name):
             redis = redis_server.RedisServer(stack.enter_context(TemporaryDirectory())).start()
             stack.callback(redis.stop)
