@@ -58,6 +58,7 @@ def test_web_service_needs_an_outbox(kafka, tmp_path, monkeypatch, mode):
     def check():
         kafka.run([*SHAPED, mode], cwd=tmp_path, env={"PORT": port}).assert_survives(
             results=query(tmp_path, "SELECT id FROM orders"),
+            ignore=["order"] * (mode == "web!"),
             results_topics="events",
             load_command=order,
             reset="rm -f shop.db",
@@ -73,5 +74,5 @@ def test_web_service_needs_an_outbox(kafka, tmp_path, monkeypatch, mode):
     else:
         attempt = Experiment._try  # the record never comes, and a short timeout would also limit the start
         monkeypatch.setattr(Experiment, "_try", lambda self, task, _patience_s: attempt(self, task, 0))
-        with pytest.raises(Different, match=r'(?s)is not accepted.*missing in events: {"order": 1002}'):
+        with pytest.raises(Different, match=r"(?s)is not accepted.*missing in events"):
             check()

@@ -83,6 +83,12 @@ def test_start_at_the_end_is_named(sales):
         sales("copy", LATEST, compare=True, moments="before_commit", records=4, **SHORT)
 
 
+def test_consumer_without_a_group_is_told_that_it_loses_records_at_each_start(sales):
+    with pytest.raises(Lost, match="has no consumer group") as caught:
+        sales("groupless", moments="after_fetch", allow=["duplicates", "late-start"], **SHORT)
+    assert "late-start" not in str(caught.value)
+
+
 def test_start_at_the_end_can_be_accepted(sales):
     assert sales("copy", LATEST, compare=True, moments="before_commit", records=8, allow=["duplicates", "late-start"])
 

@@ -8,6 +8,7 @@ These read `orders`, and write to the topic `sold`. Their bug is a commit before
 * `twice`: a copy, and a line in the file `sold.txt`. Its bug is a commit between the two.
 * `rejects`: a dead letter for each order.
 * `unread`: a copy whose delivery report it never reads. A timer commits.
+* `groupless`: a copy, from a consumer that starts at the end and has no group.
 * `batch`: twenty lines in `sold.txt` at once.
 * `idle`: a copy. It exits after half a second without an order.
 
@@ -19,7 +20,7 @@ import os
 import sys
 import time
 
-from confluent_kafka import Consumer, Producer
+from confluent_kafka import OFFSET_END, Consumer, Producer, TopicPartition
 
 mode, has_bug = sys.argv[1].rstrip("!"), sys.argv[1].endswith("!")
 kafka = {"bootstrap.servers": os.environ["KAFKA_BOOTSTRAP_SERVERS"], "reconnect.backoff.max.ms": 200}
@@ -60,7 +61,10 @@ own = {"group.id": "sales", "auto.offset.reset": "earliest", "enable.auto.commit
 if mode == "unread":
     own |= {"enable.auto.commit": True, "enable.auto.offset.store": False, "auto.commit.interval.ms": 1500}
 consumer = Consumer(kafka | own | dict(pair.split("=") for pair in sys.argv[2:]))
-consumer.subscribe(["orders", *["changelog"] * (mode in {"changelog", "recovers"})], on_assign=assigned)
+if mode == "groupless":
+    consumer.assign([TopicPartition("orders", number, OFFSET_END) for number in range(2)])
+else:
+    consumer.subscribe(["orders", *["changelog"] * (mode in {"changelog", "recovers"})], on_assign=assigned)
 batch, empty_polls = [], 0
 while empty_polls < 10 or mode != "idle":
     order = consumer.poll(0.05)
@@ -88,5 +92,7 @@ while empty_polls < 10 or mode != "idle":
         send("changelog", order.value(), order.key())
     if mode == "unread":
         consumer.store_offsets(order)
+    elif mode == "groupless":
+        time.sleep(0.02)
     elif not has_bug:
         consumer.commit(order, asynchronous=False)

@@ -4,7 +4,7 @@ from __future__ import annotations
 
 import sqlite3
 from collections import Counter
-from contextlib import closing
+from contextlib import closing, nullcontext
 
 import pytest
 
@@ -109,6 +109,46 @@ def test_loss_names_its_evidence(results, evidence):
     check.add([GOT, commit(3), ENDED])
     with pytest.raises(Lost, match=f"Evidence: {evidence}"):
         all(not check.look(second, list(results), SAME_KEY) for second in range(2 * TIMEOUT))
+
+
+@pytest.mark.parametrize(
+    ("retry_s", "unordered", "failure", "words"),
+    [(20, {"b"}, None, ""), (20, set(), Reordered, "allow reordering"), (600, {"b"}, Lost, "only the time")],
+)
+def test_record_that_met_an_error_gets_the_whole_timeout_for_its_retry(retry_s, unordered, failure, words):
+    check = Check("orders", None, (), TIMEOUT, SETTLE)
+    check.retried, check.unordered = {"b"}, unordered
+    check.add([GOT, commit(3)])
+    with pytest.raises(failure, match=words) if failure else nullcontext():
+        assert any(check.look(second, list("acb"[: 2 + (second > retry_s)]), SAME_KEY) for second in range(60))
+
+
+@pytest.mark.parametrize(
+    ("how", "results", "fault_s", "failure", "words"),
+    [
+        (None, ["7"], 1, Unfinished, "use --id order"),
+        ("user", ["7"], 1, Unfinished, "use --id order"),
+        ("order", ["7", "(1 row)"], 1, Unfinished, "an id and nothing else"),
+        ("order", ["7", "78"], -1, Unexpected, "not among the 2 ids"),
+    ],
+)
+def test_results_that_match_no_record_before_any_fault_are_no_violation(how, results, fault_s, failure, words):
+    records = topic(None, None, values=[f'{{"size": 7, "user": "u{n}", "order": {n}}}' for n in (7, 8)])
+    check = Check("orders", how, (), TIMEOUT, SETTLE)
+    check.hint = "Compare."
+    check.add([Event(fault_s, "run 1", "fault", "is killed")])
+    check.look(0, results, records)
+    with pytest.raises(failure, match=words):
+        check.look(SETTLE, results, records)
+
+
+def test_duplicate_of_a_consumer_without_a_group_is_not_blamed_on_a_commit():
+    check = Check("orders", None, (), TIMEOUT, SETTLE)
+    check.add([GOT, GOT._replace(actor="run 2")])
+    check.stands(0, [standing()])
+    check.look(0, list("abca"), SAME_KEY)
+    with pytest.raises(Duplicated, match="has no consumer group"):
+        check.look(1, list("abca"), SAME_KEY)
 
 
 @pytest.mark.parametrize(("start_s", "end"), [(50, ("overdue", 55)), (600, ("stuck", 64))])

@@ -7,20 +7,23 @@ import json
 from collections import Counter
 from contextlib import nullcontext
 from itertools import count
+from types import SimpleNamespace
 
 import pytest
 
 from tautolog.client import backup_file
 from tautolog.local.programs.faults import Fault
 from tautolog.local.programs.state import CommandState, ProgramState, Skip
+from tautolog.testing.application import real
 from tautolog.testing.application.check import Different, Unfinished
 from tautolog.testing.application.equality import inputs
 from tautolog.testing.application.equality.difference import between, variation
 from tautolog.testing.application.equality.experiment import Experiment, Runner
 from tautolog.testing.application.equality.lines import Field, View, lines_of
-from tautolog.testing.application.equality.trial import Baseline, Outcome
+from tautolog.testing.application.equality.task import Baseline, Outcome
 from tautolog.testing.application.load import Load
-from tautolog.testing.application.schedule import MOST_IN_A_RUN, runs_of
+from tautolog.testing.application.real import Deadline
+from tautolog.testing.application.schedule import runs_of
 from tautolog.testing.application.shell import Shell
 from tautolog.testing.fixtures.last_read import as_record
 
@@ -78,7 +81,7 @@ def test_last_value_counts_and_a_tombstone_deletes():
 def test_results_may_lie_between_the_references():
     few, many = seen("a\nb"), seen("a\nb\nc\nd")
     assert not between(seen("a\nb\nd"), [few, many])
-    assert between(seen("b\nc\nc\ne"), [few, many], is_complete=False) == (seen("a"), seen("c"), seen("e"))
+    assert between(seen("b\nc\nc\ne"), [few, many], is_complete=False)[:3] == (seen("a"), seen("c"), seen("e"))
     assert not between(seen("b\ne"), [few, many], is_complete=False).is_certain
     assert between(seen("a\nb\ne"), [few, many]).extra == seen("e")
 
@@ -97,10 +100,10 @@ def test_what_varies_is_named(ones, others, expected):
     assert (fields, *rest) == ([Field("out", name) for name in expected[0]], *expected[1:])
 
 
-def test_first_seed_strikes_each_request_and_each_run_has_few_faults():
+def test_first_seed_strikes_each_request_and_no_kill_follows_a_reset():
     arguments = ["kill", "reset"], [*MOMENTS, "before_response"], state(requests={"db": 9})
     runs = runs_of(0, *arguments, is_first=True)
-    assert max(map(len, runs)) <= MOST_IN_A_RUN
+    assert all([fault.kind for fault in run] == sorted(fault.kind for fault in run) for run in runs)
     wanted = {Fault(kind, "before_response", "db", number) for kind in ("kill", "reset") for number in range(1, 10)}
     assert wanted < {fault for run in runs for fault in run}
     assert sum(map(len, runs_of(1, *arguments, is_first=False))) < sum(map(len, runs))
@@ -121,7 +124,8 @@ class Imitated:
     """`results` gets the numbers that were processed. `effect` says how often a number is processed if a fault strikes it."""
 
     def __init__(self, results, effect=lambda _: 1, *, uncertain=None, requests=False):
-        self.tasks = []
+        self.tasks, self.said = [], []
+        self.deadline = Deadline(say=lambda text: self.said.append((len(self.tasks), text)))
         self._results, self._effect, self._uncertain = results, effect, uncertain
         load = Load(None, "orders", 1, "{n}", None, {})
         self.source = inputs.requests() if requests else inputs.generated({"orders": load})
@@ -129,7 +133,7 @@ class Imitated:
     def run(self, task):
         self.tasks.append(task)
         outcome, numbers = Outcome(struck=list(task.faults)), [item.number for item in task.items]
-        outcome.sent = {item.number: item.record for item in task.items if item.record}
+        outcome.sent = {item.number: item for item in task.items}
         outcome.fed = dict(zip(numbers, task.faults, strict=False))
         done = [one for one in numbers for _ in range(self._effect(outcome.fed[one]) if one in outcome.fed else 1)]
         if self._uncertain:
@@ -138,7 +142,7 @@ class Imitated:
         return outcome
 
     def check(self, *arguments, kind="kill", batch=0, allow=()):
-        runner = Runner(Baseline(state(), batch=batch), self.run, self.run, lambda: 0)
+        runner = Runner(Baseline(state(), batch=batch), self.run, self.run, self.deadline)
         experiment = Experiment(runner, self.source, view(*arguments), None, 30, allow)
         experiment.begin(["out"])
         experiment.run(0, [kind], MOMENTS)
@@ -170,6 +174,42 @@ def test_difference_is_shrunk_to_one_fault_and_few_records(moment, times):
     with pytest.raises(Different, match=rf"differ after kill@{moment}~[\d.]+, with 2 records"):
         program.check()
     assert next(task for task in program.tasks if task.faults).patience_s == 30
+
+
+def test_verdict_is_printed_before_the_search_for_a_smaller_input():
+    program = Imitated(total, at("after_commit", 0))
+    with pytest.raises(Different):
+        program.check()
+    [(runs, text)] = program.said
+    assert text.startswith("violated: the results differ")
+    assert [task.name for task in program.tasks].index("a smaller run") == runs
+
+
+def test_search_for_a_smaller_input_ends_in_the_middle_of_a_run(monkeypatch):
+    slept = []
+    monkeypatch.setattr(real, "time", SimpleNamespace(monotonic=lambda: sum(slept), sleep=slept.append))
+
+    def results(numbers, outcome):
+        if program.said:
+            for _ in range(600):
+                real.Monitor(lambda *_: None, None, deadline=program.deadline).pause(1)
+        return total(numbers, outcome)
+
+    program = Imitated(results, at("after_commit", 0))
+    with pytest.raises(Different, match="with 37 records"):
+        program.check()
+    assert sum(slept) == 26
+
+
+@pytest.mark.parametrize("is_late", [False, True])
+def test_run_that_has_not_waited_for_its_results_blames_nobody(is_late):
+    def results(numbers, outcome):
+        outcome.is_hasty = not program.tasks[-1].is_patient
+        return numbers[bool(outcome.struck) and (outcome.is_hasty or not is_late) :]
+
+    program = Imitated(results)
+    with nullcontext() if is_late else pytest.raises(Different):
+        assert "not in a second run" in program.check().coverage.warnings(state())[0]
 
 
 def test_duplicates_can_be_allowed_but_hide_no_loss():
@@ -239,6 +279,15 @@ def test_start_at_the_end_is_not_blamed_if_the_test_accepts_it(allow, failure):
 
     with pytest.raises(failure, match=r"auto\.offset\.reset=latest"):
         Imitated(results, lambda _: 0).check(allow=allow)
+
+
+def test_late_start_does_not_excuse_a_consumer_without_a_group():
+    def results(numbers, outcome):
+        outcome.skips = [Skip("sales #2", "orders", 0, 0, 3, has_group=False)]
+        return numbers
+
+    with pytest.raises(Different, match="has no consumer group"):
+        Imitated(results, lambda _: 0).check(allow=["late-start"])
 
 
 def test_verdict_is_unknown_until_what_varies_is_left_out():

@@ -4,11 +4,17 @@ from __future__ import annotations
 
 import pytest
 
+from tautolog.client.traffic import Exchange
 from tautolog.history.consumption import Event
 from tautolog.local.programs.faults import Fault, choose, read_dependencies
+from tautolog.local.programs.injector import FaultInjector
 from tautolog.local.programs.names import KINDS, MOMENTS
 from tautolog.local.programs.pace import Pace
 from tautolog.local.programs.state import CommandState, ProgramState
+from tautolog.protocol.codec import decode_request, encode_request
+from tautolog.protocol.messages import api_keys
+from tautolog.protocol.messages.fetch import FetchRequest
+from tautolog.testing.application.forecast import Forecast, Speed
 from tautolog.testing.application.schedule import plan
 from tautolog.testing.application.story import MOST_STEPS, tell, tell_run
 from tautolog.testing.fixtures.last_read import as_record
@@ -65,6 +71,46 @@ def test_hold_outlasts_the_timer_of_a_program_that_has_one(commits, least_s, mos
     for second in commits:
         pace.committed("run 1", second)
     assert least_s < pace.hold_s(may_commit=True) < most_s
+
+
+@pytest.mark.parametrize(("delays_s", "is_short"), [([0.01] * 4, True), ([0.01, 0.01], False), ([0.1, 4] * 3, False)])
+def test_rare_commits_are_no_timer_if_each_follows_its_fetch_at_once(delays_s, is_short):
+    pace = Pace()
+    for number, delay_s in enumerate(delays_s):
+        pace.fetched("run 1", 5 * number - delay_s)
+        pace.committed("run 1", 5 * number)
+    assert (pace.hold_s(may_commit=True) < 1) == is_short
+
+
+def test_fetch_has_a_short_wait_only_during_a_check():
+    injector = FaultInjector(None, ["billing"])
+
+    def forwarded():
+        request = FetchRequest(max_wait_ms=10_000, min_bytes=7)
+        frame = b"".join(encode_request(api_keys.FETCH, 12, 5, "billing", request))
+        *header, request = decode_request(injector.hurried(frame, Exchange(api_keys.FETCH, 12, 5, request))[4:])
+        assert (header, request.min_bytes) == ([api_keys.FETCH, 12, 5, "billing"], 7)
+        return request.max_wait_ms
+
+    assert forwarded() == 10_000
+    injector.hurry({})
+    assert forwarded() == 100
+
+
+@pytest.mark.parametrize(
+    ("speed", "advice"),
+    [
+        (Speed(0.1, 0, has_timer=False), []),
+        (Speed(0.1, 0, has_timer=True), ["commit interval"]),
+        (Speed(8, 0, has_timer=False), ["startup"]),
+        (Speed(0.1, 1, has_timer=False), ["linger"]),
+    ],
+)
+def test_forecast_names_what_makes_the_test_slow(speed, advice):
+    moments = ["after_fetch", "before_commit", "after_commit"]
+    state = ProgramState(commands={"billing": CommandState(seen=moments, commit_interval_s=5)})
+    text = Forecast([0, 1], ["kill", "stop"], moments).words(state, speed)
+    assert [words for words in ("commit interval", "startup", "linger") if words in text] == advice
 
 
 RECORD = as_record("orders", 0, 0, 40, 0, 0, None, b"a", [])

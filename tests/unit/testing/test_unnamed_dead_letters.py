@@ -40,6 +40,22 @@ def test_log_and_the_dead_letter_of_another_record_excuse_nothing(entry):
     assert not Unnamed([entry]).may_have(ORDER, ["921"])
 
 
+@pytest.mark.parametrize(
+    ("entry", "expected"),
+    [
+        (b"1007", True),
+        (b'{"error": "refused", "customer": "c-1007"}', True),
+        (b'{"name": "Order 1007"}', True),
+        (b"gave up {'id': 1007}", True),
+        (b"cannot send order 1007", False),
+        (b'"POST /orders/1007 HTTP/1.1" 500', False),
+        (b'{"id": 10070}', False),
+    ],
+)
+def test_dead_letter_of_a_request_has_its_number_in_a_field(entry, expected):
+    assert Unnamed([entry]).may_have(None, ["1007"]) == expected
+
+
 def test_bytes_that_are_no_text_show_only_the_record_that_they_have():
     assert [Unnamed([b"\0\0\0\0\x07" + value]).has(ORDER, ["921"]) for value in (VALUE, b"921")] == [True, False]
 

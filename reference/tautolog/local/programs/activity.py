@@ -32,6 +32,7 @@ class Activity:
         self.starts: dict[Place, int] = {}
         """Where the present reader of each partition has begun."""
         self.skips: list[Skip] = []
+        self._asks_for_commits = False
         self._commit_keys: set[int] = set()
         self._first_starts: dict[Place, int] = {}
         self._positions: dict[Place, int] = {}
@@ -72,6 +73,8 @@ class Activity:
             run.fetched()
             for place in exchange.places:
                 self._note_fetch(run, place, exchange.offsets.get(place, 0))
+        elif key == api_keys.OFFSET_FETCH:
+            self._asks_for_commits = True
         elif key == api_keys.LIST_OFFSETS:
             self._note_question(run, exchange)
         elif key in {api_keys.JOIN_GROUP, api_keys.LEAVE_GROUP}:
@@ -109,7 +112,7 @@ class Activity:
         is_new = self.readers.get(place) is not run
         jumps = offset > (first if is_new else self._positions.get(place, offset))
         if jumps and (run, place) in self._asked_for_end and not run.has_commit(place):
-            self.skips.append(Skip(run.name, *place, first, offset))
+            self.skips.append(Skip(run.name, *place, first, offset, self.may_commit or self._asks_for_commits))
             run.note("fault", f"has no commit in partition {place[1]} of {place[0]}, and begins at its end")
         self._asked_for_end.discard((run, place))
         self._positions[place] = offset

@@ -26,10 +26,12 @@ from tautolog.local.programs.activity import Activity
 from tautolog.local.programs.faults import Fault
 from tautolog.local.programs.freezer import Freezer
 from tautolog.local.programs.names import ERRORS, UNDER_LOAD
-from tautolog.local.programs.pace import LONGEST_WORK_S
+from tautolog.local.programs.pace import LONGEST_WORK_S, Pace
 from tautolog.local.programs.process_tree import POLL_S
 from tautolog.local.programs.refusals import REFUSALS
+from tautolog.protocol.codec import decode_request, encode_request
 from tautolog.protocol.errors import ErrorCode
+from tautolog.protocol.frames import SIZE_BYTES
 from tautolog.protocol.messages import api_keys
 
 if TYPE_CHECKING:
@@ -49,6 +51,8 @@ TAKEOVER_S: Final = 8.0
 """How long a run is absent at most. Another instance hears of the rebalance with its next heartbeat, after 3 to 5 s."""
 ABSENT_S: Final = 0.5
 """How long a run is absent after the takeover, or if nobody can take over."""
+FETCH_WAIT_MS: Final = 100
+"""The longest wait of a fetch during a check. Many clients neither rejoin nor stop before their fetch returns, after up to 10 s."""
 
 Step = Callable[[], Awaitable[None]]
 
@@ -106,7 +110,7 @@ class FaultInjector:
         self._refused: tuple[Run, set[str], ErrorCode] | None = None
         self._unreachable: tuple[Run, str] | None = None
         """The dependency that resets each request of a run."""
-        self._brokers_are_away = False
+        self.brokers_are_away = self._hurries = False
         self._freezer = Freezer()
         self._thawing: asyncio.Task[None] | None = None
         """The task that thaws the program. It runs while the first waiting fault needs the freezer."""
@@ -138,6 +142,24 @@ class FaultInjector:
         while self._watches:
             self._watches.pop().cancel()
 
+    def hurry(self, paces: dict[str, Pace]) -> None:
+        """Shorten the waits that prove nothing. `paces` outlives the program, so that a fresh start need not measure them again."""
+        self._hurries = True
+        for command, activity in self.activities.items():
+            activity.pace = paces.setdefault(command, activity.pace)
+            activity.pace.forget_runs()
+
+    def hurried(self, frame: bytes, exchange: Exchange) -> bytes:
+        """Return the frame that the broker gets for a request."""
+        if not self._hurries or exchange.key != api_keys.FETCH or exchange.request.max_wait_ms <= FETCH_WAIT_MS:
+            return frame
+        exchange.request.max_wait_ms = FETCH_WAIT_MS
+        return b"".join(encode_request(*decode_request(frame[SIZE_BYTES:])[:4], exchange.request))
+
+    def relent(self) -> None:
+        """Stop refusing produces or the requests to a dependency, because the program has already given up."""
+        self._refused = self._unreachable = None
+
     def delay_by(self, most_s: float, seed: int) -> None:
         """Delay each message by a random time from now on."""
         self._most_delay_s = most_s
@@ -158,7 +180,7 @@ class FaultInjector:
 
     async def meet_kafka_request(self, run: Run, exchange: Exchange) -> ErrorCode | None:
         """Look at a request to Kafka. Return the error with which it must be refused."""
-        if self._brokers_are_away:
+        if self.brokers_are_away:
             run.break_connections()
             return None
         if run.has_ended:
@@ -329,7 +351,7 @@ class FaultInjector:
             if fault.kind == "reset" and connection is not None:
                 connection.reset()
             elif fault.kind == "restart_broker":
-                self._brokers_are_away = True
+                self.brokers_are_away = True
                 for one in self._program.runs.values():
                     one.break_connections()
         finally:
@@ -355,10 +377,10 @@ class FaultInjector:
         run.note("noted", f"has {what} held by the network")
         return partial(self._until_commit, run, self.activities[run.command].hold_s)
 
-    async def _until_commit(self, run: Run, limit_s: float) -> None:
+    async def _until_commit(self, run: Run, limit_s: float, lasts: Callable[[], object] = lambda: True) -> None:
         commits, deadline = run.commits, time.monotonic() + limit_s
         await asyncio.sleep(UNDER_WAY_S)
-        while run.commits == commits and not run.has_ended and time.monotonic() < deadline:  # noqa: ASYNC110  # the end of a process is polled anyway
+        while run.commits == commits and not run.has_ended and time.monotonic() < deadline and lasts():  # noqa: ASYNC110  # the end of a process is polled anyway
             await asyncio.sleep(POLL_S)
 
     async def _outlast(self, run: Run) -> None:
@@ -376,13 +398,13 @@ class FaultInjector:
         self._program.forget_failures(run.command)
 
     async def _outlast_error(self, run: Run) -> None:
-        runs = list(self._program.runs.values()) if self._brokers_are_away else [run]
+        runs = list(self._program.runs.values()) if self.brokers_are_away else [run]
         commits, was_refused = run.commits, self._refused is not None
-        if self._brokers_are_away:
+        if self.brokers_are_away:
             await asyncio.sleep(RESTART_S)
         elif self._refused or self._unreachable:
-            await self._until_commit(run, REFUSE_S)
-        self._brokers_are_away, self._refused, self._unreachable = False, None, None
+            await self._until_commit(run, REFUSE_S, lambda: self._refused or self._unreachable)
+        self.brokers_are_away, self._refused, self._unreachable = False, None, None
         activity = self.activities[run.command]
         if was_refused and activity.may_commit and run.commits == commits:
             await self._until_commit(run, activity.hold_s)

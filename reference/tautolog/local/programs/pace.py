@@ -24,6 +24,13 @@ class Pace:
         self._fetched_at: dict[str, float] = {}
         self._committed_at: dict[str, float] = {}
         self._intervals: deque[float] = deque(maxlen=15)
+        self._delays: deque[float] = deque(maxlen=15)
+        """The times from a fetch to the next commit."""
+
+    def forget_runs(self) -> None:
+        """Keep only the measurements, because new runs may get the names of earlier ones."""
+        self._fetched_at.clear()
+        self._committed_at.clear()
 
     def fetched(self, run: str, now: float) -> None:
         """Note that a run has got records."""
@@ -36,15 +43,19 @@ class Pace:
         self._committed_at[run] = now
         if run not in self._fetched_at:
             return False
-        self.work_s = min(now - self._fetched_at.pop(run), LONGEST_WORK_S)
+        self._delays.append(now - self._fetched_at.pop(run))
+        self.work_s = min(self._delays[-1], LONGEST_WORK_S)
         return True
 
     def interval_s(self, *, may_commit: bool) -> float:
         """The usual time between two commits.
 
-        The median ignores the times in which the program had no records, and the commit with which it gives up a partition.
+        The median ignores the times in which the program had no records, and the commit with which it gives up a partition. If
+        nearly each commit follows its fetch at once, the program has no timer, and a longer interval is only that of the load.
         """
-        return median_high(self._intervals) if self._intervals else USUAL_COMMIT_S * may_commit
+        interval_s = median_high(self._intervals) if self._intervals else USUAL_COMMIT_S * may_commit
+        prompt = [delay_s for delay_s in self._delays if delay_s < LONGEST_WORK_S]
+        return min(interval_s, median_high(prompt)) if len(prompt) >= max(3, 0.75 * len(self._delays)) else interval_s
 
     def hold_s(self, *, may_commit: bool) -> float:
         """After so long without a commit, it is clear that the program waits for a request that is held."""

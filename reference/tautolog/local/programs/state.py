@@ -17,6 +17,8 @@ class Skip:
     partition: int
     first: int
     end: int
+    has_group: bool = True
+    """Whether a commit would have prevented it."""
 
 
 @attrs.frozen(kw_only=True)

@@ -30,6 +30,7 @@ from tautolog.local.proxy import CHUNK, Tap
 from tautolog.protocol.messages import api_keys
 
 if TYPE_CHECKING:
+    from tautolog.local.programs.pace import Pace
     from tautolog.local.programs.peers import Peers
     from tautolog.local.programs.program import Program
     from tautolog.local.programs.run import Run
@@ -75,6 +76,8 @@ class RunTap(Tap):
                 self._run.sessions.note(exchange)
                 if error := await self._injector.meet_kafka_request(self._run, exchange):
                     frames[index] = self._refusals.replace_request(exchange, error)
+                else:
+                    frames[index] = self._injector.hurried(frame, exchange)
         self._injector.thaw(self._run)
         await self._pass()
         return b"".join(frames) if self._requests.is_kafka else data
@@ -128,6 +131,7 @@ class Programs:
         self._fixed_ports: dict[int, ExitStack] = {}
         """Reservations, so that no outgoing connection gets the port of a proxy between two runs."""
         self._owners: dict[str, Sessions] = {}
+        self._paces: dict[str, dict[str, Pace]] = {}
         self._marks = count(1)
         self._runs: Counter[str] = Counter()
         """How many runs each command has had. No two may have the same name while the traffic remembers that the first has ended."""
@@ -228,6 +232,14 @@ class Programs:
     async def disarm(self, log: str) -> None:
         """Begin no more faults."""
         self._get(log).injector.disarm()
+
+    async def hurry(self, log: str) -> None:
+        """Shorten the waits of a program that a check drives."""
+        self._get(log).injector.hurry(self._paces.setdefault(log, {}))
+
+    async def relent(self, log: str) -> None:
+        """End an error that lasts."""
+        self._get(log).injector.relent()
 
     async def delay(self, log: str, most_s: float, seed: int) -> None:
         """Delay each message of a program by a random time, which harms no correct program."""

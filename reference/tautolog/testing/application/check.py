@@ -2,7 +2,8 @@
 
 A record without a result may only be late. It is lost in two cases, and the verdict says which:
 
-* Its offset is committed, and a later record of its key has a result. If the result still came, it would be out of order.
+* Its offset is committed, and a later record of its key has a result. If the result still came, it would be out of order. That does
+  not count after an error, because the application may have stored the record to retry it later.
 * The application has gone past the record, and the result is overdue, as `progress` defines it.
 
 A record that comes again and again, while later ones get their results, is `Circling`. In all other cases, the timeout ends the check
@@ -19,7 +20,7 @@ from typing import Any, Final
 
 from tautolog.client.backlog import Standing
 from tautolog.history.consumption import Event
-from tautolog.testing.application.comparison import Comparison, Id, Several, complete, id_of, ids_of
+from tautolog.testing.application.comparison import Comparison, Id, Several, complete, id_fields, id_of, ids_of
 from tautolog.testing.application.dead_letters import given_up
 from tautolog.testing.application.progress import Progress, only_the_time, since_last_commit
 from tautolog.testing.application.story import Story, tell
@@ -114,6 +115,8 @@ class Check:
         """Ids from before the check."""
         self.unordered: set[str] = set()
         """Ids whose results may come late, because Kafka has refused them once."""
+        self.retried: set[str] = set()
+        """Ids that may have met an error. The application may have stored them for a retry, so they get the whole timeout."""
         self.comparison = Comparison({}, [])
         """The last comparison."""
         self.optional: set[str] = set()
@@ -244,6 +247,11 @@ class Check:
         )
 
     @property
+    def has_suspicion(self) -> bool:
+        """Whether the last look has seen a fault that a later look must confirm."""
+        return bool(self._suspected)
+
+    @property
     def is_fetched(self) -> bool:
         """Whether the application runs, and has fetched all its records."""
         return bool(self._progress.backlog) and self._progress.is_fetched
@@ -293,7 +301,7 @@ class Check:
         record = found.records[name][-1]
         committed = self.is_committed(record)
         if self._is_overtaken(found, record):
-            return (committed and not self._progress.works_elsewhere) or timed_out
+            return (committed and not self._progress.works_elsewhere and name not in self.retried) or timed_out
         if not self._progress.is_overdue(now):
             return False
         standing = self._standing(record)
@@ -307,9 +315,12 @@ class Check:
     def _is_overtaken(self, found: Comparison, record: Record) -> bool:
         return "reordering" not in self._allow and found.later_of_key(record)
 
-    def _evidence(self, found: Comparison, record: Record) -> str:
-        if self._is_overtaken(found, record):
-            return "Evidence: a later record of its key has a result, so its own result could only come out of order."
+    def _evidence(self, found: Comparison, name: str) -> str:
+        if self._is_overtaken(found, found.records[name][-1]) and name not in self.retried:
+            return (
+                "Evidence: a later record of its key has a result, so its own result could only come out of order. "
+                "If the application retries records later, allow reordering."
+            )
         return only_the_time(self._timeout_s)
 
     def _holders(self, record: Record) -> set[str]:
@@ -331,17 +342,17 @@ class Check:
 
     def _failure(self, kind: type[NotProcessed], name: str, others: list[str], found: Comparison) -> NotProcessed:
         if kind is Unexpected:
-            example = f", such as {next(iter(found.records))!r:.80}" if found.records else ""
-            return Unexpected(
-                f"the results have {name!r:.80}, which is not among the {len(found.records)} ids of {self.topic}{example}\n"
-                f"Either the application has processed an aborted record, or `id` must say where a record has its id. {self.hint}".strip()
-            )
+            return self._unexpected(name, found)
         records = found.records[name]
         if kind is Lost:
-            what, advice = "is lost", f"{self._why_lost(records[-1])}\n{self._evidence(found, records[-1])}"
+            what, advice = "is lost", f"{self._why_lost(records[-1])}\n{self._evidence(found, name)}"
         elif kind is Duplicated:
             what = f"was processed {_times(found.counts[name])}"
             advice = "Kafka delivers a record again until a later offset is committed."
+            if not self._committed and any(
+                standing.is_done and standing.committed < 0 for standing in self._standing(records[0])
+            ):
+                advice = "The application has no consumer group, so Kafka does not know where it must continue after a restart."
             if len(self._receivers(records[0])) == 1:
                 advice = "Kafka has delivered it only once."
             if len(records) > 1:
@@ -365,11 +376,30 @@ class Check:
             if self.earlier_results and kind is Lost:
                 kind, what = Unfinished, "has no result"
             elif self.hint:
-                advice += f"\nNo fault had struck yet. {self.hint}"
+                advice += f"\nNo fault had been injected yet. {self.hint}"
         story = tell(f"record {name!r:.80} {what}", records, self._events)
         failure = kind(f"{story}\n{advice}{self._of_earlier_runs() * (kind is not Reordered)}", story)
         failure.record_id = name
         return failure
+
+    def _unexpected(self, name: str, found: Comparison) -> NotProcessed:
+        """A generated load has no aborted records. So before the first fault, an unknown id means that the test is set up wrongly."""
+        example = f", such as {next(iter(found.records))!r:.80}" if found.records else ""
+        text = (
+            f"the results have {name!r:.80}, which is not among the {len(found.records)} ids of {self.topic}{example}"
+        )
+        seen_at = self._suspected[Unexpected, name]
+        if not self.hint or any(event.kind == "fault" and event.seconds < seen_at for event in self._events):
+            return Unexpected(
+                f"{text}\nEither the application has processed an aborted record, or `id` must say where a record has its id. "
+                f"{self.hint}".strip()
+            )
+        fields = id_fields([records[0] for records in found.records.values()], found.unknown)
+        advice = "Each result must be an id and nothing else, and --id must name the field of the records that has it."
+        return Unfinished(
+            f"{text}\nNo fault had been injected yet, so the test cannot match the results to their records. "
+            + (f"The field {fields[0]} matches them: use --id {fields[0]}." if fields else f"{advice} {self.hint}")
+        )
 
     def undecided(self, name: str, what: str, why: str) -> Unfinished:
         """Return the failure for a record that may be lost, or only seem so."""

@@ -2,7 +2,6 @@
 
 from __future__ import annotations
 
-import time
 from collections.abc import Callable, Mapping, Sequence
 from contextlib import suppress
 from functools import partial
@@ -11,6 +10,7 @@ from urllib.parse import urlsplit
 
 from tautolog.client.errors import InvalidInput
 from tautolog.history.consumption import actor_prefix
+from tautolog.local.programs.state import ProgramState
 from tautolog.testing.application.arguments import LATE_START, Arguments
 from tautolog.testing.application.check import NotProcessed, Unfinished
 from tautolog.testing.application.comparison import Several, ids_of
@@ -19,7 +19,10 @@ from tautolog.testing.application.driver import BegunTooEarly, Driver
 from tautolog.testing.application.equality import inputs
 from tautolog.testing.application.equality.experiment import Experiment, Runner
 from tautolog.testing.application.equality.lines import View
-from tautolog.testing.application.equality.trial import Baseline, Setup, Trial
+from tautolog.testing.application.equality.probe import Probe
+from tautolog.testing.application.equality.task import Baseline, Outcome, Task
+from tautolog.testing.application.equality.trial import Setup, Trial
+from tautolog.testing.application.forecast import Forecast, Speed
 from tautolog.testing.application.load import Filler, Load, produce
 from tautolog.testing.application.places import Places, reader
 from tautolog.testing.application.progress import Progress
@@ -93,6 +96,11 @@ class Setting(NamedTuple):
     arguments: Arguments
     deadline: Deadline
     reader: Reader
+    forecast: Forecast
+
+    def announce(self, state: ProgramState, speed: Speed) -> None:
+        """Tell the user how long the test will take."""
+        self.deadline.say(self.forecast.words(state, speed))
 
     def driver(self, topics: Sequence[str]) -> Driver:
         """Return the driver for an input in these topics.
@@ -184,6 +192,7 @@ def by_ids(setting: Setting) -> tuple[Driver, Survival]:
     survival = Survival(driver, watcher, load, list(places))
     survival.other_places = None if arguments.dead_letters else setting.other_places
     survival.has_chosen_faults = arguments.faults is not None
+    survival.announce = setting.announce
     survival.begin(lambda: kafka.records(topic))
     return driver, survival
 
@@ -208,31 +217,33 @@ def by_equality(setting: Setting) -> tuple[Driver, Experiment]:
         other_places=list if arguments.dead_letters else setting.other_places,
         view=View.parse(list(places), arguments.ignore, arguments.last_value, as_set=False),
     )
-    experiment = _experiment(setup, arguments)
+    experiment = _experiment(setup, arguments, setting.announce)
     if not experiment.can_fail and not (arguments.load or arguments.load_command) and arguments.key is None:
         # The default keys repeat, so the test's own load may be the reason why later results overwrite a loss.
         source = inputs.generated({topic: setting.generated(topic, OWN_KEY) for topic in source.topics})
         with suppress(NotProcessed):
-            if (second := _experiment(setup._replace(source=source), arguments)).can_fail:
+            if (second := _experiment(setup._replace(source=source), arguments, lambda *_: None)).can_fail:
                 return driver, second
     return driver, experiment
 
 
-def _experiment(setup: Setup, arguments: Arguments) -> Experiment:
+def _experiment(setup: Setup, arguments: Arguments, announce: Callable[[ProgramState, Speed], None]) -> Experiment:
     __tracebackhide__ = True
     baseline = Baseline()
-    runner = Runner(
-        baseline,
-        lambda task: Trial(setup, baseline, task).probe(),
-        lambda task: Trial(setup, baseline, task).run(),
-        time.monotonic,
-    )
+
+    def probe(task: Task) -> Outcome:
+        __tracebackhide__ = True
+        outcome = Probe(setup, baseline, task).run()
+        announce(baseline.state, Speed(baseline.start_s, baseline.work_s, baseline.has_timer, 2 * baseline.quiet_s))
+        return outcome
+
+    runner = Runner(baseline, probe, lambda task: Trial(setup, baseline, task).run(), setup.driver.deadline)
     experiment = Experiment(runner, setup.source, setup.view, arguments.records, arguments.timeout_s, arguments.allow)
     try:
         experiment.begin(setup.places)
     except BegunTooEarly:  # it comes at most once for each command
         setup.driver.progress.commits = True
-        return _experiment(setup, arguments)
+        return _experiment(setup, arguments, announce)
     return experiment
 
 

@@ -61,6 +61,16 @@ def _field(value: bytes, name: str) -> str | None:
     return None if found is None else as_text(found)
 
 
+def id_fields(records: Sequence[Record], ids: Iterable[str]) -> list[str]:
+    """Return the JSON fields that tell these records apart, and that have all these ids."""
+    try:
+        documents = [json.loads(record.value or b"") for record in records]
+        values = {name: {as_text(document[name]) for document in documents} for name in dict(documents[0])}
+    except (ValueError, LookupError, TypeError):
+        return []
+    return [name for name, texts in values.items() if len(texts) == len(records) and texts.issuperset(ids)]
+
+
 def complete(results: Any) -> Any:
     """Read lazy results now, such as a cursor or a query of Django, because their errors come only then."""
     is_lazy = isinstance(results, Iterable) and not isinstance(results, str | bytes | AbstractSet | Mapping | Several)

@@ -14,6 +14,7 @@ import re
 from base64 import b64decode
 from collections.abc import Iterable, Iterator, Sequence
 from contextlib import suppress
+from functools import cached_property
 from pathlib import Path
 from typing import Final
 
@@ -22,6 +23,7 @@ from tautolog.testing.fixtures.last_read import Record
 MOST_BYTES: Final = 1 << 22
 """A longer file is not searched."""
 _SEPARATORS: Final = re.compile(rb"[\t|,;]")
+_OBJECT: Final = re.compile(rb"\{.*\}")
 
 
 def _plain(value: bytes) -> bytes:
@@ -70,6 +72,11 @@ def given_up(letters: Iterable[Record], values: Sequence[bytes | None]) -> tuple
     return found, strangers
 
 
+def texts_in(letter: Record) -> set[str]:
+    """Return the key and the value of a dead letter, and all that they may wrap."""
+    return {part.decode(errors="replace") for data in (letter.key, letter.value) if data for part in _parts(data)}
+
+
 def doubt_about(places: Sequence[str]) -> str:
     """Say why missing results are no verdict, and which option gives one."""
     return (
@@ -100,17 +107,26 @@ class Unnamed:
         for entry in () if self._is_opaque else known:
             self._fields.update(_parts(entry), (one.strip(b' "') for one in _SEPARATORS.split(entry)))
 
-    def may_have(self, record: Record, ids: Iterable[str]) -> bool:
-        """Whether a record with one of these ids may have a dead letter here."""
+    def may_have(self, record: Record | None, ids: Iterable[str]) -> bool:
+        """Whether an input with one of these ids may have a dead letter here."""
         return self._is_opaque or self.has(record, ids)
 
-    def has(self, record: Record, ids: Iterable[str]) -> bool:
-        """Whether an entry stands for a record with one of these ids."""
+    def has(self, record: Record | None, ids: Iterable[str]) -> bool:
+        """Whether an entry stands for an input with one of these ids. A request has no `record`."""
+        names = {name.encode(errors="replace") for name in ids}
+        if record is None:
+            return bool(names & self._fields or names & self._numbers)
         value = record.value or b""
-        names = {_plain(value), *(one.encode(errors="replace") for one in ids)}
+        names.add(_plain(value))
         if record.topic.encode() in self._fields:
             names.add(b"%d" % record.offset)
         return bool(names & self._fields) or (not value.isalnum() and value in self._text)
+
+    @cached_property
+    def _numbers(self) -> set[bytes]:
+        """The test does not see the content of a request, so its number may be any part of a field, as in `order-1007`."""
+        values = [*(field for field in self._fields if len(field.split()) == 1), *_OBJECT.findall(self._text)]
+        return {number for value in values for number in re.findall(rb"\d+", value)}
 
 
 def _is_text(content: bytes) -> bool:

@@ -14,7 +14,7 @@ from tautolog.local.programs.faults import Fault, variable_of
 from tautolog.local.programs.state import ProgramState, Skip
 from tautolog.testing.application.check import Unfinished
 from tautolog.testing.application.progress import Progress
-from tautolog.testing.application.real import POLL_S, Deadline, Monitor
+from tautolog.testing.application.real import Deadline, Monitor
 
 FAILURES: Final = 5
 """The number of ends in a row, none of them caused by a fault, after which the test stops waiting for a program."""
@@ -76,6 +76,7 @@ class Driver(Monitor):
         """The topics that the service has written only after an error, since a check last emptied this set."""
         self.began = self._armed_at = time.monotonic()
         self._commits: list[int] = []
+        self._reads = 0
         self._is_calm = True
         """Whether no fault has been armed in this run."""
         self._has_begun = self._is_beginning = False
@@ -102,6 +103,8 @@ class Driver(Monitor):
             restart()
             self.forget_events()
         self.began, self._is_calm, self._is_beginning = time.monotonic(), True, True
+        self.control("hurry")
+        self.expect_change()
         self.progress.begin(self.began)
         self.topics_after_error.clear()
         self._unfetched_since.clear()
@@ -114,7 +117,7 @@ class Driver(Monitor):
                 raise Unfinished(self._why_unread(unread, partitions))
             if not unread and (is_late or (not self._is_starting and self._awaited <= self._consumers)):
                 break
-            time.sleep(POLL_S)
+            self.pause()
         self._has_begun, self._is_beginning, self._fetched_at_begin = True, False, self._consumers
         if len(self.state.commands) > 1:
             self.ask("programs.forget_failures")
@@ -145,7 +148,7 @@ class Driver(Monitor):
             read = {standing.topic for standing in self.progress.backlog if standing.is_read}
             if all(standing.is_read for standing in self.progress.backlog if standing.topic in read):
                 break
-            time.sleep(POLL_S)
+            self.pause()
             self.look()
         self.progress.moved(time.monotonic())
 
@@ -181,13 +184,19 @@ class Driver(Monitor):
             lacking = [standing for standing in self.progress.backlog if standing.end and standing[:2] in places]
             if not lacking:
                 return
+            if time.monotonic() > limit and "before_commit" not in self.state.seen:
+                raise Unfinished(
+                    f"--allow late-start waits for the first commit, but the program has sent none in {2 * self.moment_s:g} s. If it "
+                    "never commits, it forgets its position at every restart: leave out that option to see what this causes. If it "
+                    "only commits rarely, raise --timeout."
+                )
             if time.monotonic() > limit:
                 raise Unfinished(
                     f"with --allow late-start, the faults begin when each partition has a commit. But partition "
                     f"{lacking[0].partition} of {lacking[0].topic} has got none in {2 * self.moment_s:g} s: raise --timeout."
                 )
             if next(feed, StopIteration) is StopIteration:
-                time.sleep(POLL_S)
+                self.pause()
 
     # facts
 
@@ -210,6 +219,9 @@ class Driver(Monitor):
         self.collect_events()
         now = time.monotonic()
         self._learn_topics(now, backlog)
+        if self._reads != (reads := sum(standing.is_read for standing in backlog)):
+            self._reads = reads
+            self.expect_change()
         progress.note(now, list(filter(self._is_work, backlog)), is_starting=self._is_starting)
         ends = progress.ends
         commits = [min(standing.committed, ends[standing[:2]]) for standing in backlog if standing[:2] in ends]
@@ -267,14 +279,16 @@ class Driver(Monitor):
         __tracebackhide__ = True
         self._arm([str(fault)])
         self._is_calm, self._armed_at = False, time.monotonic()
+        self.expect_change()
         while self.refresh().armed or self.state.striking:
             if self.state.striking:
-                time.sleep(POLL_S)
+                self.pause()
                 self._armed_at = time.monotonic()
                 self.progress.moved(self._armed_at)
             elif next(feed, StopIteration) is StopIteration:
                 self.control("disarm")
         self._unfetched_since.clear()
+        self.expect_change()
         self.look()
         return bool(self.state.struck)
 
@@ -286,7 +300,8 @@ class Driver(Monitor):
         if unused := sorted(self.refresh().requests.keys() - self._used):
             raise Unfinished(
                 f"the program has sent nothing to the proxy of {unused[0]}. It must take that address from its arguments "
-                f"or its environment, such as {variable_of(unused[0])}_ADDRESS."
+                f"or its environment, such as {variable_of(unused[0])}_ADDRESS. If it reads the address from a file, give the "
+                "proxy a fixed port (NAME=LOCAL_PORT:HOST:PORT), and write 127.0.0.1:LOCAL_PORT in that file."
             )
 
     def require_own_results(self, results_topics: Collection[str]) -> None:
@@ -301,6 +316,12 @@ class Driver(Monitor):
 
 def late_start(skip: Skip, *, is_allowed: bool) -> str:
     """Say that a run has skipped records because it had no commit, and what to do."""
+    if not skip.has_group:
+        return (
+            f"{skip.run} has no consumer group, and started at the end of partition {skip.partition} of {skip.topic}, at offset "
+            f"{skip.end}. Such a consumer loses records at every crash and every deployment, not only at its first start. Give it "
+            "a group.id, and commit each record after its work. If the loss is intended, use --allow loss."
+        )
     what = (
         f"{skip.run} found no committed offset in partition {skip.partition} of {skip.topic}, and began at its end, at offset "
         f"{skip.end}. That is auto.offset.reset=latest, the default of most clients."

@@ -256,6 +256,7 @@ class Program:
         __tracebackhide__ = True
         from tautolog.testing.application import checks  # noqa: PLC0415  # other tests need not load it
         from tautolog.testing.application.arguments import Arguments  # noqa: PLC0415  # same
+        from tautolog.testing.application.forecast import Forecast  # noqa: PLC0415  # same
 
         faults, moments = (one if one is None or isinstance(one, str) else list(one) for one in (faults, moments))
         kinds, times = choose(faults, moments, has_dependencies=bool(self._dependencies))
@@ -286,15 +287,24 @@ class Program:
             ignore=ignore,
         )
         limit = Deadline(deadline, self._progress or _logging(), self._say or _log.info)
+        forecast = Forecast(options.seeds(numbers), kinds, times)
         setting = checks.Setting(
-            self._kafka, self._ask, self._control, self._shell, self._registry, arguments, limit, Reader(self._ask)
+            self._kafka,
+            self._ask,
+            self._control,
+            self._shell,
+            self._registry,
+            arguments,
+            limit,
+            Reader(self._ask),
+            forecast,
         )
         again: list[str] = []
         try:
             check: checks.Seeds
             driver, check = checks.by_equality(setting) if arguments.compares else checks.by_ids(setting)
             coverage = check.coverage
-            for seed in options.seeds(numbers):
+            for seed in forecast.seeds:
                 again = [self._repeat(seed)]
                 limit.begin(f"seed {seed}")
                 try:

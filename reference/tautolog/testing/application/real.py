@@ -6,7 +6,8 @@ import math
 import os
 import tempfile
 import time
-from collections.abc import Callable, Iterable, Sequence
+from collections.abc import Callable, Iterable, Iterator, Sequence
+from contextlib import contextmanager
 from pathlib import Path
 from typing import TYPE_CHECKING, Any, Final
 
@@ -23,6 +24,8 @@ if TYPE_CHECKING:
 
 SETTLE_S: Final = 2.0
 POLL_S: Final = 0.08
+QUICK_POLL_S: Final = 0.01
+"""The time between two looks grows from this one to `POLL_S`, because most programs react within milliseconds."""
 IDLE: Final = 2
 """The wait between two looks, as a multiple of the time of a look. A slow query must leave the processor to the application."""
 
@@ -44,6 +47,21 @@ class Deadline:
         self._show = show
         self._name = "the start"
         self._began = time.monotonic()
+        self._limit = math.inf
+
+    @contextmanager
+    def at_most(self, seconds: float) -> Iterator[None]:
+        """Limit all runs in the block together."""
+        self._limit = time.monotonic() + seconds
+        try:
+            yield
+        finally:
+            self._limit = math.inf
+
+    @property
+    def is_over(self) -> bool:
+        """Whether the time of `at_most` has passed."""
+        return time.monotonic() > self._limit
 
     def begin(self, name: str) -> None:
         """A new run begins."""
@@ -76,7 +94,24 @@ class Monitor:
         self.events: list[Event] = []
         self._actors = list(actors)
         self._position = 0
+        self._changed_at = -math.inf
         ask("programs.forget_failures")
+
+    def expect_change(self) -> None:
+        """Look again soon, because the application has just got something to do."""
+        self._changed_at = time.monotonic()
+
+    def pause(self, least_s: float = 0.0) -> None:
+        """Wait for the time of the next look, or raise `Unfinished` if no time is left."""
+        __tracebackhide__ = True
+        if self.deadline.is_over:
+            raise Unfinished("the time is over")
+        time.sleep(max(least_s, min(POLL_S, QUICK_POLL_S + (time.monotonic() - self._changed_at) / 8)))
+
+    @property
+    def last_event_at(self) -> float:
+        """When the proxies last saw the application do something."""
+        return self.events[-1].seconds if self.events else -math.inf
 
     def backlog(self) -> list[Standing]:
         """Return how far the application is in each of its partitions."""
@@ -166,12 +201,12 @@ class Watcher:
 
     @property
     def wait_s(self) -> float:
-        """The time between two looks."""
+        """The time between two looks while nothing is about to change."""
         return min(max(POLL_S, IDLE * self._look_s), SETTLE_S)
 
     def wait(self) -> None:
-        """Wait for the time of the next look."""
-        time.sleep(self.wait_s)
+        """Wait for the time of the next look. A line that is half written needs the whole time."""
+        self._monitor.pause(self.wait_s if self.check.has_suspicion else min(IDLE * self._look_s, SETTLE_S))
 
 
 def add_lines(error: NotProcessed, folder: Path | None, *lines: str) -> None:

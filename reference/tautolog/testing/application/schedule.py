@@ -15,7 +15,8 @@ each other kind. A `Plan` has five groups:
 
 The check by ids takes the groups in this order, with a verdict between those with and without errors, because an error can excuse a
 missing result, and a kill cannot. The comparison has a verdict only at the end of a run, so `runs_of` divides the groups into runs. A
-run has several faults, because a program may need seconds to start, and only a few, because the guilty one must be found afterwards.
+run takes as many faults as its input allows, because a program may need seconds to start. But no kill follows an error in the same run,
+because the records that are delivered again could repair what the error has lost.
 """
 
 from __future__ import annotations
@@ -34,7 +35,6 @@ MOST_TOPICS: Final = 4
 """How many of the topics that a command writes get faults of their own in one seed."""
 MOST_REQUESTS: Final = 20
 """How many requests of a record to one dependency get their own faults."""
-MOST_IN_A_RUN: Final = 8
 
 
 class Plan(NamedTuple):
@@ -163,22 +163,14 @@ def runs_of(
     pauses, at_responses = _split(planned.at_responses, lambda fault: fault.kind == "pause")
     resets, held = _split(planned.dependency_errors, lambda fault: fault.kind == "reset")
     second_produces = (fault._replace(number=2, topic="") for fault in planned.first_kind if fault.moment in PRODUCES)
-    groups = [
-        numbered(at_responses),
-        numbered(pauses),
+    runs = [
         planned.kafka_errors,
-        planned.first_kind + list(dict.fromkeys(second_produces)),
-        numbered(resets),
-        planned.other_kinds,
-        numbered(held),
+        planned.first_kind + list(dict.fromkeys(second_produces)) + numbered(at_responses),
+        numbered(held) + numbered(resets),
+        numbered(pauses) + planned.other_kinds,
     ]
-    return [part for group in groups for part in _divided(group)]
+    return [faults for faults in runs if faults]
 
 
 def _split(faults: Sequence[Fault], test: Callable[[Fault], bool]) -> tuple[list[Fault], list[Fault]]:
     return [fault for fault in faults if test(fault)], [fault for fault in faults if not test(fault)]
-
-
-def _divided(faults: list[Fault]) -> list[list[Fault]]:
-    parts = -(-len(faults) // MOST_IN_A_RUN)
-    return [faults[len(faults) * part // parts : len(faults) * (part + 1) // parts] for part in range(parts)]

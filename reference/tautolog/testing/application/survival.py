@@ -15,11 +15,13 @@ from typing import Any, Final
 import attrs
 
 from tautolog.local.programs.faults import Fault
+from tautolog.local.programs.state import ProgramState
 from tautolog.testing.application.check import Lost, Unfinished
 from tautolog.testing.application.comparison import id_of, ids_of
 from tautolog.testing.application.coverage import Coverage
 from tautolog.testing.application.dead_letters import Unnamed, doubt_about, lines_in
 from tautolog.testing.application.driver import BegunTooEarly, Driver, Feed, late_start
+from tautolog.testing.application.forecast import Speed
 from tautolog.testing.application.load import Load
 from tautolog.testing.application.real import POLL_S, SETTLE_S, Watcher
 from tautolog.testing.application.schedule import COMMITS, MOST_REQUESTS, Plan, command_of, needs_a_batch, plan
@@ -59,6 +61,8 @@ class Survival:
         self.other_places: Callable[[], list[str]] | None = None
         """Returns the files and the servers that may have dead letters. None if the test has named their places."""
         self.has_chosen_faults = False
+        self.announce: Callable[[ProgramState, Speed], None] | None = None
+        """Gets what the first records have shown of the program."""
         self._driver = driver
         self._watcher = watcher
         self._check = watcher.check
@@ -71,13 +75,16 @@ class Survival:
         """The commands, moments and topics for which a fault has waited in vain. No other fault waits for them."""
         self._requests: dict[Fault, int] = {}
         """How many requests of a record each fault at a dependency has struck."""
-        self._looked_at = self._moved_at = 0.0
+        self._start_s = time.monotonic() - driver.began
+        self._moved_at = self._topped_up_at = 0.0
+        self._done = 0
+        """The number of new results since the load was last topped up."""
         self._backlog = 0
         """How many waiting records keep the program busy from one look to the next."""
         self._most_done = 1
         """The most new results in one look."""
         self._is_too_fast = False
-        self._is_unordered = False
+        self._is_unordered = self._has_errors = False
         self._may_give_up = False
         """Whether this part of the seed has errors, and the test does not know where the program puts its dead letters."""
         self._dead_letters = 0
@@ -119,9 +126,11 @@ class Survival:
         before = len(self.coverage.faults)
         try:
             self._until_progress()
+            if self.announce and not before:
+                self.announce(*self._measure())
             if self._driver.allows_late_start and not before:
                 self._until_committed()
-            self._strike_parts(seed, lambda: self._plan(seed, kinds, moments))
+            self._strike_parts(seed, lambda: plan(seed, kinds, moments, self._state()))
             self._finish()
         except Lost as error:
             raise self._explained(error) from None
@@ -153,7 +162,7 @@ class Survival:
             has_it = skip.partition == record.partition and skip.first <= record.offset < skip.end
             if has_it or skip.topic != record.topic:
                 advice = late_start(skip, is_allowed=driver.allows_late_start)
-                if driver.allows_late_start:
+                if driver.allows_late_start and skip.has_group:
                     return self._check.undecided(name, "has no result", advice)
                 error.args = (f"{error}\n{advice}",)
                 return error
@@ -171,14 +180,27 @@ class Survival:
                 self._until_progress()
         self._driver.until_committed(iter(self._work, StopIteration))
 
-    def _plan(self, seed: int, kinds: Sequence[str], moments: Sequence[str]) -> Plan:
+    def _measure(self) -> tuple[ProgramState, Speed]:
+        """Give the idle program one record, to count its requests and to see whether its commit follows at once."""
+        __tracebackhide__ = True
+        self._until_idle()
+        self._driver.count_requests()
+        began = time.monotonic()
+        for _ in self._single_records(1):
+            pass
+        has_timer = not self._driver.progress.is_committed
+        ended = self._moved_at - 2 * self._watcher.wait_s if has_timer else self._driver.last_event_at
+        work_s = max(0, ended - began) / 2  # a part of it is a wait that the records of a batch share
+        return self._state(), Speed(self._start_s, work_s, has_timer)
+
+    def _state(self) -> ProgramState:
         """A member of a group may commit only every few seconds. The other moments have come with the first results, or never will."""
         state = self._driver.refresh()
         commands = {
             name: attrs.evolve(command, seen=[*command.seen, *COMMITS]) if "in_rebalance" in command.seen else command
             for name, command in state.commands.items()
         }
-        return plan(seed, kinds, moments, attrs.evolve(state, commands=commands))
+        return attrs.evolve(state, commands=commands)
 
     def _strike_parts(self, seed: int, planned: Callable[[], Plan]) -> None:
         """Each part is planned when it begins, because the parts before it may have shown more moments and topics."""
@@ -203,6 +225,7 @@ class Survival:
     def _next_part(self, *, has_errors: bool) -> None:
         __tracebackhide__ = True
         self._finish()
+        self._has_errors = has_errors
         self._may_give_up = has_errors and self.other_places is not None
 
     def _topics(self) -> dict[str, Unnamed]:
@@ -221,6 +244,7 @@ class Survival:
         if not self._sent:
             return
         self._send(self._load.round)  # a later record of each key shows a loss at once
+        self._driver.expect_change()
         while not self._look():
             self._watcher.wait()
         self._require_each_place()
@@ -231,7 +255,7 @@ class Survival:
                 self._undecided.pop(name, None)
         self._check.ignored |= self._check.comparison.records.keys()
         self._sent, self._compared = [], 0
-        self._may_give_up = self._is_unordered = False
+        self._may_give_up = self._is_unordered = self._has_errors = False
         self._driver.topics_after_error.clear()
 
     def _require_each_place(self) -> None:
@@ -288,9 +312,11 @@ class Survival:
         while self._is_busy():
             self._watcher.wait()
             self._look()
-        deadline, requests = time.monotonic() + LAST_REQUEST_S, None
-        while requests != (requests := self._driver.refresh().requests) and time.monotonic() < deadline:
-            time.sleep(POLL_S)
+        driver, deadline = self._driver, time.monotonic() + LAST_REQUEST_S
+        driver.collect_events()
+        while (wait_s := min(deadline, driver.last_event_at + POLL_S) - time.monotonic()) > 0:
+            time.sleep(wait_s)
+            driver.collect_events()
 
     def _strike_each(self, faults: Sequence[Fault]) -> None:
         __tracebackhide__ = True
@@ -326,11 +352,11 @@ class Survival:
             self._send(1)
             busy_at = time.monotonic()
             while time.monotonic() < busy_at + LAST_REQUEST_S:
+                self._watcher.wait()
+                yield
                 self._look()
                 if self._is_busy():
                     busy_at = time.monotonic()
-                self._watcher.wait()
-                yield
 
     def _steady_load(self, fault: Fault) -> Feed:
         """Keep the program busy, until it is clear that the moment of a fault does not come."""
@@ -339,6 +365,7 @@ class Survival:
         if needs_a_batch(fault):
             self._send(max(self._load.round, BURST_LOOKS * min(self._most_done, MOST_AT_ONCE)))
             yield
+        self._topped_up_at = min(self._topped_up_at, time.monotonic() - self._watcher.wait_s)
         while driver.waited_s <= driver.moment_s or self._check.comparison.processed <= enough:
             self._work(keep_busy=fault.moment == "after_commit")
             yield
@@ -366,23 +393,28 @@ class Survival:
         return bool(self._waiting()) and not (is_committed and time.monotonic() > self._moved_at + SETTLE_S)
 
     def _work(self, *, keep_busy: bool = False) -> None:
-        """Look, and send more records. With `keep_busy`, the program must be in a handler whenever its timer commits."""
+        """Send more records, and look. With `keep_busy`, the program must be in a handler whenever its timer commits."""
         __tracebackhide__ = True
-        before, since = self._check.comparison.processed, self._looked_at
-        self._look()
-        done, waiting = self._check.comparison.processed - before, self._waiting()
-        wanted, self._most_done = min(3 * done, MOST_AT_ONCE), max(self._most_done, done)
-        if keep_busy and not self._is_too_fast:
-            self._is_too_fast = not waiting and done > max(MOST_AT_ONCE, BUSY_RATE * (self._looked_at - since))
-            wanted = self._backlog = max(4 * done, self._backlog)
-        wanted = max(self._load.round, wanted)
         may_send = len(self._sent) == self._compared
-        if waiting < wanted and may_send:
-            self._send(wanted - waiting)
+        if may_send and time.monotonic() >= self._topped_up_at + self._watcher.wait_s:
+            self._top_up(keep_busy=keep_busy)
         if keep_busy and self._is_too_fast and may_send:
             self._trickle()
         else:
             self._watcher.wait()
+        self._look()
+
+    def _top_up(self, *, keep_busy: bool) -> None:
+        __tracebackhide__ = True
+        done, waiting, elapsed_s = self._done, self._waiting(), time.monotonic() - self._topped_up_at
+        self._done, self._topped_up_at = 0, time.monotonic()
+        wanted, self._most_done = min(3 * done, MOST_AT_ONCE), max(self._most_done, done)
+        if keep_busy and not self._is_too_fast:
+            self._is_too_fast = not waiting and done > max(MOST_AT_ONCE, BUSY_RATE * elapsed_s)
+            for_four_looks = round(4 * done * min(1, 2 * self._watcher.wait_s / elapsed_s))
+            wanted = self._backlog = max(for_four_looks, self._backlog)
+        if (lacking := max(self._load.round, wanted) - waiting) > 0:
+            self._send(lacking)
 
     def _trickle(self) -> None:
         """Send records until the next look, whatever the results are."""
@@ -395,9 +427,10 @@ class Survival:
     def _look(self) -> bool:
         __tracebackhide__ = True
         self._excuse_dead_letters()
-        before, self._looked_at = self._check.comparison.processed, time.monotonic()
+        before = self._check.comparison.processed
         is_done = self._watcher.look(self._hand_over)
         if self._check.comparison.processed != before:
+            self._done += max(0, self._check.comparison.processed - before)
             self._moved_at = time.monotonic()
         try:
             self._driver.require_early_consumers()
@@ -445,6 +478,9 @@ class Survival:
         self._sent += sent
         self.coverage.records += number
         self._moved_at = time.monotonic()
+        ids = {name for record in sent if (name := id_of(record, self._check.how))}
+        if self._has_errors:
+            self._check.retried |= ids
         if self._is_unordered:
-            self._check.unordered.update(filter(None, (id_of(one, self._check.how) for one in sent)))
+            self._check.unordered |= ids
         return sent

@@ -27,6 +27,8 @@ class Difference(NamedTuple):
     missing: Lines
     extra: Lines
     doubtful: Lines
+    is_open: bool = False
+    """Whether a reference that has not run may explain all of it."""
 
     def __bool__(self) -> bool:
         return bool(self.missing or self.extra or self.doubtful)
@@ -34,7 +36,7 @@ class Difference(NamedTuple):
     @property
     def is_certain(self) -> bool:
         """Whether no other reference can explain it. Where sums are unknown, a line can be in all references by chance."""
-        return bool(self) and not self.doubtful
+        return bool(self) and not self.doubtful and not self.is_open
 
     def words(self, missing: str = "missing", extra: str = "too many") -> str:
         """Return some of its lines."""
@@ -67,25 +69,6 @@ def between(
 def words_of(text: str) -> set[str]:
     """Return the numbers and the words in a text."""
     return set(_WORD.findall(text))
-
-
-def words_in(line: Line) -> set[str]:
-    """Return the numbers and the words in the compared fields of a line."""
-    return words_of(" ".join(value for _, value in line.fields))
-
-
-def half_done(actual: Lines, without: Lines, complete: Lines, numbers: Iterable[int]) -> Lines:
-    """Return the missing results of the requests that have some results, but not all.
-
-    The results of a request are those that have its number, and are only in the `complete` reference.
-    """
-    theirs = {line: words_in(line) for line in complete if line not in without}
-    found: Lines = Counter()
-    for number in numbers:
-        own = [line for line, words in theirs.items() if str(number) in words]
-        if any(line in actual for line in own):
-            found.update(line for line in own if line not in actual)
-    return found
 
 
 def _of_place(lines: Iterable[Line], place: str) -> list[Line]:

@@ -4,11 +4,11 @@ It must not blame a correct program. So a difference counts only if all of this 
 
 * The run with faults has waited the whole timeout for its missing results.
 * Runs without faults, with other delays and another order of the partitions, have equal results.
-* No choice of the input whose effect is uncertain explains it. Such input is a refused request, or a record with a dead letter.
+* No choice of the input whose effect is uncertain explains it. `references` has the rules for such input.
 
 And it must not pass a program that it could not have failed:
 
-* A run without the first half of the input must differ. It is the first half, because the faults strike early in a run, and later
+* A run without the first half of the input must differ. It is the first half, because the faults come early in a run, and later
   records may overwrite their damage.
 * If duplicates are allowed, a result must still be there as often as without faults, unless that number varies by itself.
 * If the duplicate of one fault may have filled the gap of another, each fault gets a run of its own.
@@ -16,37 +16,33 @@ And it must not pass a program that it could not have failed:
 
 from __future__ import annotations
 
-from collections import Counter
+import itertools
 from collections.abc import Callable, Collection, Iterator, Sequence
 from contextlib import suppress
-from functools import partial
-from itertools import combinations
 from typing import Final, NamedTuple
 
 import attrs
 
-from tautolog.common.text import count
 from tautolog.local.programs.faults import Fault, listed
 from tautolog.local.programs.names import ERRORS
 from tautolog.testing.application.arguments import LATE_START
-from tautolog.testing.application.check import Different, NotProcessed, Unfinished
+from tautolog.testing.application.check import NotProcessed, Unfinished
 from tautolog.testing.application.coverage import Coverage
 from tautolog.testing.application.dead_letters import doubt_about
 from tautolog.testing.application.driver import late_start
 from tautolog.testing.application.equality.difference import (
-    Difference,
     between,
-    half_done,
     serial_fields,
     variation,
-    words_of,
 )
-from tautolog.testing.application.equality.inputs import Item, Source, marks
-from tautolog.testing.application.equality.lines import KEY, Line, Lines, View
-from tautolog.testing.application.equality.trial import CHUNK, RESERVE, TIMER_S, Baseline, Outcome, Task
-from tautolog.testing.application.progress import only_the_time
+from tautolog.testing.application.equality.effects import Effects
+from tautolog.testing.application.equality.finding import Found, failure, field_words
+from tautolog.testing.application.equality.inputs import Item, Source
+from tautolog.testing.application.equality.lines import Line, Lines, View
+from tautolog.testing.application.equality.references import References
+from tautolog.testing.application.equality.task import CHUNK, RESERVE, TIMER_S, Baseline, Outcome, Task
+from tautolog.testing.application.real import Deadline
 from tautolog.testing.application.schedule import runs_of
-from tautolog.testing.application.story import Story, tell, tell_run
 
 SIZE: Final = 37
 """The default number of records, which is enough for the faults of a run. The number is prime, so that a program which
@@ -55,10 +51,8 @@ BUSY_TRIES: Final = 3
 MOST_BUSY: Final = 3000
 """The most records that keep a program busy until its timer commits."""
 BATCHES: Final = 5
-MOST_UNCERTAIN: Final = 3
-"""Up to this number of uncertain items, each combination of these items can get a run of its own."""
 SHRINK_S: Final = 25.0
-"""After this time, no further run begins to make a difference smaller."""
+"""The time limit of the search for a smaller difference."""
 
 
 class Runner(NamedTuple):
@@ -67,15 +61,7 @@ class Runner(NamedTuple):
     baseline: Baseline
     probe: Callable[[Task], Outcome]
     run: Callable[[Task], Outcome]
-    now: Callable[[], float]
-
-
-class Found(NamedTuple):
-    """A run with faults, and how it differs."""
-
-    task: Task
-    outcome: Outcome
-    difference: Difference
+    deadline: Deadline
 
 
 class Experiment:
@@ -100,10 +86,9 @@ class Experiment:
         self._size = size or source.size or SIZE + RESERVE * (not source.topics)
         self._allows_loss, self._allows_duplicates = "loss" in allow, "duplicates" in allow
         self._allows_late_start = LATE_START in allow
-        self._unsteady: set[Line] = set()
-        """The results that runs without faults have had differently often. With duplicates, each is needed only once."""
         self._items: list[Item] = []
-        self._references: dict[tuple[int, ...], Outcome] = {}
+        self._references = References(runner.run, runner.baseline, source, view, allow)
+        self._delay_seeds = itertools.count(1)
         self._is_patient = False
         self._seeds = 0
 
@@ -122,7 +107,7 @@ class Experiment:
         if batch := self._baseline.batch:
             self._items = self._source.first(max(self._size, BATCHES * batch))
         elif len(first.sent) <= len(self._items):
-            self._references[_numbers(self._items)] = first
+            self._references.add(self._items, first)
         while not self._is_repeatable(self._items, None):
             pass
         for name, requests in self._baseline.state.requests.items():
@@ -133,20 +118,24 @@ class Experiment:
     def _try_itself(self) -> None:
         """Lose half of the input on purpose, and see whether the comparison notices it."""
         __tracebackhide__ = True
-        bounds, half = self._bounds(self._items), self._items[(len(self._items) + 1) // 2 :]
+        middle = (len(self._items) + 1) // 2
+        bounds, half = self._references.bounds(self._items), self._items[middle:]
         if self._allows_duplicates and (repeated := _repeated(self._view.of(bounds[0]))):
             self.coverage.warn(
                 f"equal results such as {repeated[0].text!r:.80} in {repeated[0].place} come several times without faults, so a "
                 "duplicate of one could hide the loss of another. To rule that out, compare a field that tells them apart."
             )
-        references = [self._required(self._view, lines) for lines in bounds]
+        references = self._references.required(self._items)
         try:
-            lines = (
-                self._runner.run(Task("a run with half of the input", half, (), references[0])).lines if half else []
-            )
+            task = Task("a run with half of the input", half, (), references[0], is_patient=True)
+            rest = self._view.of(self._runner.run(task).lines if half else [])
         except NotProcessed:  # the program needs the first half
             return
-        found = between(self._view.of(lines), references, allows_duplicates=self._allows_duplicates)
+        usual = self._references.usual(self._items)
+        left_out = {item.number for item in self._items[:middle]} - usual.refused - usual.given_up
+        if left_out and not self._baseline.batch:
+            self._references.effects = Effects.learn(self._items, references[0], left_out, rest)
+        found = between(rest, references, allows_duplicates=self._allows_duplicates)
         if not found:
             self.can_fail = False
             self._doubts.append(
@@ -164,7 +153,7 @@ class Experiment:
                 f"With --last-value {view.keys[0].place}, later records overwrite the results of earlier ones. Give each record a "
                 "key of its own, or leave out that option."
             )
-        if self._unsteady:
+        if self._references.unsteady:
             ignored = f", perhaps one of --ignore {', '.join(map(str, view.ignored))}" * bool(view.ignored)
             return (
                 "With --allow duplicates, a result whose number varies by itself is needed only once. Compare a field that tells "
@@ -196,36 +185,40 @@ class Experiment:
             if left and not struck:
                 self.coverage.miss(left[0], "in a whole run")
             if left := left[not struck :]:
-                runs.insert(0, task._replace(faults=left))
-            if found.difference.is_certain:
-                runs[:0] = self._conclude(found)
-            elif found.difference and len(struck) > 1:  # fewer faults leave fewer items uncertain
-                runs[:0] = [task._replace(faults=half) for half in _halves(struck)]
-            elif found.difference:
-                self._doubts.append(
-                    f"after {listed(struck)}, too much input may or may not have taken effect to say whether "
-                    f"these results are right:\n{found.difference.words()}"
-                )
-            elif self._seeds == 1 and len(struck) > 1 and self._may_hide_a_loss(found):
-                runs[:0] = [task._replace(faults=[fault]) for fault in dict.fromkeys(struck)]
+                runs.append(task._replace(faults=left, is_patient=False))
+            runs[:0] = self._judge(found)
         if self._doubts:
             raise Unfinished(self._doubts[0])
         self.coverage.require_faults(before, kinds, moments)
 
-    def _may_hide_a_loss(self, found: Found) -> bool:
-        """Whether a run has a duplicate of a result that several records have."""
-        if self._allows_loss or not self._allows_duplicates:
-            return False
-        required, actual = (
-            self._required(self._view, self._bounds(found.task.items)[0]),
-            self._view.of(found.outcome.lines),
+    def _judge(self, found: Found) -> list[Task]:
+        """Raise a violation, or return the runs that are needed to decide."""
+        __tracebackhide__ = True
+        (task, outcome, difference), struck = found, found.outcome.struck
+        if not difference:
+            if task.is_patient:
+                self.coverage.warn(
+                    f"results were missing once after {listed(struck)}, but not in a second run that waited longer for them"
+                )
+            if self._seeds == 1 and len(struck) > 1 and self._references.may_hide_a_loss(task.items, outcome):
+                return [task._replace(faults=[fault], is_patient=False) for fault in dict.fromkeys(struck)]
+            return []
+        if not difference.is_certain and len(struck) > 1:  # fewer faults leave fewer inputs uncertain
+            return [task._replace(faults=half, is_patient=False) for half in _halves(struck)]
+        if outcome.is_hasty and difference.missing:
+            return [task._replace(faults=struck, is_patient=True)]
+        if difference.is_certain:
+            return self._conclude(found)
+        self._doubts.append(
+            f"after {listed(struck)}, too much input may or may not have taken effect to say whether "
+            f"these results are right:\n{difference.words()}"
         )
-        return any(actual[line] > required[line] for line in _repeated(required))
+        return []
 
     def _tasks(self, runs: list[list[Fault]]) -> Iterator[Task]:
         """A commit by a timer must find the program in a handler, so that fault has a run with a long backlog.
 
-        It strikes several times, because the timer can fire in the last instant of a handler.
+        It is injected several times, because the timer can fire in the last instant of a handler.
         """
         baseline = self._baseline
         for faults in runs:
@@ -237,50 +230,26 @@ class Experiment:
                 items = self._source.first(max(size, len(self._items)))
                 yield Task("", items, busy * BUSY_TRIES, chunk=max(CHUNK, -(-len(items) // BUSY_TRIES)))
 
-    # references
-
-    def _reference(self, items: Sequence[Item]) -> Outcome:
-        __tracebackhide__ = True
-        key = _numbers(items)
-        if key not in self._references:
-            self._references[key] = self._runner.run(Task("a run without faults", items)) if items else Outcome()
-        return self._references[key]
-
-    def _bounds(self, items: Sequence[Item]) -> list[list[Line]]:
-        """The results that must be there, and those that may be.
-
-        Which records stay behind in a batch that is not full differs between runs. But more records push each of them out.
-        """
-        __tracebackhide__ = True
-        if not (batch := self._baseline.batch):
-            return [self._reference(items).lines]
-        more = self._source.first(items[-1].number + 2 * batch)[items[-1].number :]
-        return [self._reference(items[: -2 * batch]).lines, self._reference([*items, *more]).lines]
-
-    def _required(self, view: View, reference: Sequence[Line]) -> Lines:
-        """Return how often each result of a reference must be there."""
-        return Counter({line: 1 if line in self._unsteady else times for line, times in view.of(reference).items()})
-
     def _is_repeatable(self, items: Sequence[Item], awaited: Sequence[Line] | None) -> bool:
         """Run with harmless delays. Return False if the earlier runs have not waited long enough, and raise if the results vary."""
         __tracebackhide__ = True
-        view, bounds = attrs.evolve(self._view, as_set=self._allows_duplicates), self._bounds(items)
-        expected = self._required(self._view, bounds[0]) if awaited is None else view.of(awaited)
-        task = Task("a run with harmless delays", items, (), expected, delays=len(self._references) + self._seeds)
+        view, bounds = attrs.evolve(self._view, as_set=self._allows_duplicates), self._references.bounds(items)
+        expected = self._references.required(items)[0] if awaited is None else view.of(awaited)
+        task = Task("a run with harmless delays", items, (), expected, delays=next(self._delay_seeds), is_patient=True)
         is_late = awaited is not None and self._baseline.quiet_s > Baseline().quiet_s
         second = self._runner.run(task._replace(patience_s=self._timeout_s / 3 * is_late))
         difference = between(view.of(second.lines), [view.of(one) for one in bounds])
         if not difference:
             counted = between(self._view.of(second.lines), [self._view.of(lines) for lines in bounds])
-            self._unsteady.update(counted.missing, counted.extra)
+            self._references.unsteady.update(counted.missing, counted.extra)
             return True
         comparable = second.lines[: len(bounds[0])] if self._baseline.batch else second.lines
         fields, last_values, others = variation(view, bounds[0], comparable)
         if others and not self._is_patient:
             self._is_patient, self._baseline.quiet_s = True, max(self._baseline.quiet_s, self._timeout_s / 3)
-            self._references.clear()
+            self._references.forget()
             return False
-        advice = [f"{_field(one.name)} of {one.place} varies: leave it out with --ignore {one}" for one in fields]
+        advice = [f"{field_words(one.name)} of {one.place} varies: leave it out with --ignore {one}" for one in fields]
         advice += [
             f"only the last value of each key of {one} is the same: give --last-value {one}" for one in last_values
         ]
@@ -296,48 +265,33 @@ class Experiment:
 
     def _try(self, task: Task, patience_s: float) -> Found:
         __tracebackhide__ = True
-        expected = None if self._allows_loss else self._required(self._view, self._bounds(task.items)[0])
-        outcome = self._runner.run(task._replace(expected=expected, patience_s=patience_s))
+        references = self._references
+        expected = None if self._allows_loss else references.required(task.items)[0]
+        task = task._replace(expected=expected, patience_s=patience_s, effects=references.effects)
+        outcome = self._runner.run(task)
         self.coverage.note_dead_letters(outcome.unnamed if outcome.given_up else ())
-        return Found(task, outcome, self._difference(self._view, task.items, outcome))
+        if any(references.fates(task.items, outcome)) or outcome.refused:
+            self._warn_of_untied_results()
+        return Found(task, outcome, references.difference(task.items, outcome))
 
-    def _uncertain(self, items: Sequence[Item], outcome: Outcome) -> set[int]:
-        """What is refused or given up without any fault is not uncertain."""
-        calm = Outcome() if self._baseline.batch else self._reference(items)
-        return (outcome.refused - calm.refused) | (outcome.given_up - calm.given_up)
-
-    def _difference(self, view: View, items: Sequence[Item], outcome: Outcome) -> Difference:
-        __tracebackhide__ = True
-        actual, references = view.of(outcome.lines), [self._required(view, one) for one in self._bounds(items)]
-        compare = partial(between, actual, references, allows_duplicates=self._allows_duplicates)
-        found = compare(is_complete=not self._baseline.batch)
-        if found and (uncertain := self._uncertain(items, outcome)):
-
-            def add(taken: Collection[int], *, is_complete: bool) -> Difference:
-                kept = [one for one in items if one.number not in uncertain or one.number in taken]
-                references.extend(self._required(view, one) for one in self._bounds(kept))
-                return compare(is_complete=is_complete and not self._baseline.batch)
-
-            found = add((), is_complete=len(uncertain) == 1)
-            halves = half_done(actual, references[-1], references[0], uncertain & outcome.refused)
-            if found.doubtful and len(outcome.struck) == 1 and len(uncertain) <= MOST_UNCERTAIN:
-                choices = [one for size in range(1, len(uncertain)) for one in combinations(sorted(uncertain), size)]
-                for taken in choices:
-                    if not (found := add(taken, is_complete=taken == choices[-1])):
-                        break
-            found = found._replace(missing=found.missing | halves)
-        return found._replace(missing=Counter()) if self._allows_loss else found
+    def _warn_of_untied_results(self) -> None:
+        noun = self._source.noun
+        for place in sorted(self._references.effects.untied):
+            self.coverage.warn(
+                f"the results in {place} cannot be tied to their {noun}s. So the result of a {noun} that was refused or "
+                f"dead-lettered could hide the loss of another. To rule that out, compare a field that identifies the {noun}."
+            )
 
     def _conclude(self, found: Found) -> list[Task]:
         """Raise, unless something excuses a difference. Return the task if it must run again."""
         __tracebackhide__ = True
         view, (task, outcome, difference) = self._view, found
         for field in serial_fields(
-            attrs.evolve(view, as_set=self._allows_duplicates), self._bounds(task.items)[0], outcome.lines
+            attrs.evolve(view, as_set=self._allows_duplicates), self._references.bounds(task.items)[0], outcome.lines
         ):
-            if not self._difference(view.without(field), task.items, outcome):
+            if not self._references.difference(task.items, outcome, view.without(field)):
                 raise Unfinished(
-                    f"the results differ only in {_field(field.name)} of {field.place}, which numbers the lines. A rollback leaves "
+                    f"the results differ only in {field_words(field.name)} of {field.place}, which numbers the lines. A rollback leaves "
                     f"a gap in such numbers. If that does no harm, leave it out with --ignore {field}\n{difference.words()}"
                 )
         if doubt := self._doubt(found):
@@ -345,27 +299,32 @@ class Experiment:
             return []
         if not self._is_repeatable(task.items, outcome.lines if difference.extra else None):
             return [task]
-        if not (difference := self._difference(view, task.items, outcome)):  # the number of these results varies
+        if not (difference := self._references.difference(task.items, outcome)):  # the number of these results varies
             return []
-        raise self._failure(self._shrunk(found._replace(difference=difference)), outcome.waited_s)
+        self._runner.deadline.say(
+            f"violated: the results differ in {task.name}\n{difference.words()}\n"
+            f"Looking for a smaller example, for at most {SHRINK_S:g} s."
+        )
+        with self._runner.deadline.at_most(SHRINK_S):
+            found = self._shrunk(found._replace(difference=difference))
+        raise failure(found, self._source, view, self._references.bounds(found.task.items)[0], outcome.waited_s)
 
     def _doubt(self, found: Found) -> str:
         """Say why dead letters, or a start that the test accepts, may explain a difference."""
         outcome = found.outcome
-        usual = {line.place for line in self._bounds(found.task.items)[-1]}
+        usual = {line.place for line in self._references.bounds(found.task.items)[-1]}
         has_errors = any(one.kind in ERRORS or one.moment == "before_request" for one in outcome.struck)
         if has_errors and (new := [line.place for line in found.difference.extra if line.place not in usual]):
             return f"{new[0]} has results only after an error. If they are dead letters, name them as such, and not as results."
         if not found.difference.missing:
             return ""
-        if outcome.skips and self._allows_late_start:
+        if outcome.skips and self._allows_late_start and all(skip.has_group for skip in outcome.skips):
             return f"results are missing. {late_start(outcome.skips[0], is_allowed=True)}"
-        calm = Outcome() if self._baseline.batch else self._reference(found.task.items)
-        if len(outcome.strangers) > len(calm.strangers):
+        if len(outcome.strangers) > len(self._references.usual(found.task.items).strangers):
             letter = outcome.strangers[-1]
             return (
-                f"results are missing, and the dead letter {letter.value!r:.80} in {letter.topic} has the value of no record. "
-                "So it is not known which records were given up."
+                f"results are missing, and the dead letter {letter.value!r:.80} in {letter.topic} does not identify its input. "
+                f"So it is not known which {self._source.noun}s were given up."
             )
         names = {line.place for line in outcome.lines}
         if has_errors and (places := [one for one in outcome.elsewhere if one.rpartition("/")[2] not in names]):
@@ -376,12 +335,11 @@ class Experiment:
 
     def _shrunk(self, found: Found) -> Found:
         """Find one fault and few records that differ too. A program runs in real time, so this may stop before."""
-        deadline = self._runner.now() + SHRINK_S
         is_smaller = True
         while is_smaller:
             is_smaller = False
             for items, faults in self._smaller(found):
-                if self._runner.now() > deadline:
+                if self._runner.deadline.is_over:
                     return found
                 with suppress(NotProcessed):  # what is already found counts
                     smaller = self._try(found.task._replace(name="a smaller run", items=items, faults=faults), 0)
@@ -397,78 +355,17 @@ class Experiment:
                         break
         return found
 
-    def _suspects(self, found: Found) -> list[Item]:
-        """The items that the differing lines seem to come from. Many items share a key, so a number in it says nothing."""
-        lines = found.difference.missing + found.difference.extra
-        words = {word for line in lines for name, value in line.fields if name != KEY for word in words_of(value)}
-        of_items = marks(found.task.items)
-        return [one for one in found.task.items if of_items[one.number] & words]
-
     def _smaller(self, found: Found) -> Iterator[tuple[Sequence[Item], Sequence[Fault]]]:
         items, faults = found.task.items, found.outcome.struck
         sizes = (2, 6) if self._source.topics else (RESERVE + 2,)
         can_be_few = not self._baseline.batch and found.task.chunk == CHUNK
         few = [items[:size] for size in sizes if can_be_few and size < len(items)]
         if len(faults) > 1:
-            likely = [found.outcome.fed[one.number] for one in self._suspects(found) if one.number in found.outcome.fed]
+            likely = [found.outcome.fed[one.number] for one in found.suspects() if one.number in found.outcome.fed]
             yield from ((some, [one]) for one in likely[:1] if one in faults for some in [*few[:1], items])
             yield from ((items, half) for half in _halves(faults))
         else:
             yield from ((some, faults) for some in few)
-
-    def _failure(self, found: Found, waited_s: float) -> Different:
-        task, outcome, difference = found
-        faults = listed(outcome.struck)
-        size = count(len(task.items), "record" if self._source.topics else "request")
-        story = self._story(found, f"the results differ after {faults}, with {size}")
-        advice = []
-        reference = self._bounds(task.items)[0]
-        if difference.missing and difference.extra:
-            advice += [
-                f"They differ only in {_field(one.name)} of {one.place}."
-                for one in variation(self._view, reference, outcome.lines).fields[:1]
-            ]
-        elif difference.extra and difference.extra.keys() <= self._view.of(reference).keys():
-            advice.append(
-                "These results are there more often than without faults. If that does no harm, allow duplicates."
-            )
-        if outcome.refused and difference.missing:
-            advice.append(
-                "An accepted request must have all its results. Any other request must have all of them, or none."
-            )
-        if difference.missing and outcome.skips:
-            advice.append(late_start(outcome.skips[0], is_allowed=False))
-        elif difference.missing and self._has_other_last_values(difference):
-            advice.append(
-                f"Evidence: another last value. These keys have results, but the last ones differ, and the test has waited {waited_s:g} s "
-                "for a correction. A count that is too high means that work was done twice. One that is too low may also be late: "
-                "then raise --timeout."
-            )
-        elif difference.missing:
-            advice.append(only_the_time(waited_s))
-        return Different(
-            "\n".join([str(story), "Compared with a run without faults:", difference.words(), *advice]), story
-        )
-
-    def _has_other_last_values(self, difference: Difference) -> bool:
-        """Whether each missing line is the last value of a key that has another one."""
-        fields = dict(self._view.keys)
-        others = {(line.place, line.get(fields[line.place])) for line in difference.extra if line.place in fields}
-        return all(
-            line.place in fields and (key := line.get(fields[line.place])) and (line.place, key) in others
-            for line in difference.missing
-        )
-
-    def _story(self, found: Found, headline: str) -> Story:
-        outcome = found.outcome
-        suspects = [outcome.sent[one.number] for one in self._suspects(found) if one.number in outcome.sent]
-        if len(outcome.struck) > 1 and len(suspects) == 1:
-            return tell(headline, suspects, [one for one in outcome.events if one.topic in {"", suspects[0].topic}])
-        return tell_run(headline, ", ".join(self._source.topics) or "the load command", outcome.events)
-
-
-def _numbers(items: Sequence[Item]) -> tuple[int, ...]:
-    return tuple(one.number for one in items)
 
 
 def _repeated(lines: Lines) -> list[Line]:
@@ -477,10 +374,6 @@ def _repeated(lines: Lines) -> list[Line]:
 
 def _halves(faults: Sequence[Fault]) -> list[Sequence[Fault]]:
     return [faults[: len(faults) // 2], faults[len(faults) // 2 :]]
-
-
-def _field(name: str) -> str:
-    return f"column {name}" if name.isdigit() else f"the field {name}"
 
 
 def _example(lines: Sequence[Line], place: str) -> str:

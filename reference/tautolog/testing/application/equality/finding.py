@@ -1,0 +1,91 @@
+"""A run whose results differ, and how a violation explains it."""
+
+from __future__ import annotations
+
+from collections.abc import Sequence
+from typing import NamedTuple
+
+from tautolog.common.text import count
+from tautolog.local.programs.faults import listed
+from tautolog.testing.application.check import Different
+from tautolog.testing.application.driver import late_start
+from tautolog.testing.application.equality.difference import (
+    Difference,
+    variation,
+    words_of,
+)
+from tautolog.testing.application.equality.inputs import Item, Source, marks
+from tautolog.testing.application.equality.lines import KEY, Line, View
+from tautolog.testing.application.equality.task import Outcome, Task
+from tautolog.testing.application.progress import only_the_time
+from tautolog.testing.application.story import Story, tell, tell_run
+
+
+class Found(NamedTuple):
+    """A run with faults, and how it differs."""
+
+    task: Task
+    outcome: Outcome
+    difference: Difference
+
+    def suspects(self) -> list[Item]:
+        """Return the inputs that the differing lines seem to come from. Many inputs share a key, so a number in it says nothing."""
+        lines, sent = self.difference.missing + self.difference.extra, self.outcome.sent
+        words = {word for line in lines for name, value in line.fields if name != KEY for word in words_of(value)}
+        named = [number for number, own in marks(self.task.items).items() if own & words]
+        in_flight = self.outcome.refused & self.task.effects.of(self.task.items).named(*self.outcome.lines)
+        return [sent[number] for number in named or sorted(in_flight) if number in sent]
+
+
+def failure(found: Found, source: Source, view: View, reference: Sequence[Line], waited_s: float) -> Different:
+    """Return the violation, with its story and its evidence."""
+    _, outcome, difference = found
+    story = _story(found, source)
+    advice = []
+    if difference.missing and difference.extra:
+        advice += [
+            f"They differ only in {field_words(one.name)} of {one.place}."
+            for one in variation(view, reference, outcome.lines).fields[:1]
+        ]
+    elif difference.extra and difference.extra.keys() <= view.of(reference).keys():
+        advice.append("These results are there more often than without faults. If that does no harm, allow duplicates.")
+    if outcome.refused and difference.missing:
+        advice.append(
+            "An accepted request must have all its results. Any other request must have all of them, or none."
+        )
+    if difference.missing and outcome.skips:
+        advice.append(late_start(outcome.skips[0], is_allowed=False))
+    elif difference.missing and _has_other_last_values(view, difference):
+        advice.append(
+            f"Evidence: another last value. These keys have results, but the last ones differ, and the test has waited {waited_s:g} s "
+            "for a correction. A count that is too high means that work was done twice. One that is too low may also be late: "
+            "then raise --timeout."
+        )
+    elif difference.missing:
+        advice.append(only_the_time(waited_s))
+    return Different("\n".join([str(story), "Compared with a run without faults:", difference.words(), *advice]), story)
+
+
+def _has_other_last_values(view: View, difference: Difference) -> bool:
+    """Whether each missing line is the last value of a key that has another one."""
+    fields = dict(view.keys)
+    others = {(line.place, line.get(fields[line.place])) for line in difference.extra if line.place in fields}
+    return all(
+        line.place in fields and (key := line.get(fields[line.place])) and (line.place, key) in others
+        for line in difference.missing
+    )
+
+
+def _story(found: Found, source: Source) -> Story:
+    size = count(len(found.task.items), source.noun)
+    headline = f"the results differ after {listed(found.outcome.struck)}, with {size}"
+    outcome = found.outcome
+    suspects = [item.record for item in found.suspects() if item.record]
+    if len(outcome.struck) > 1 and len(suspects) == 1:
+        return tell(headline, suspects, [one for one in outcome.events if one.topic in {"", suspects[0].topic}])
+    return tell_run(headline, ", ".join(source.topics) or "the load command", outcome.events)
+
+
+def field_words(name: str) -> str:
+    """Return how a message names a field."""
+    return f"column {name}" if name.isdigit() else f"the field {name}"
