@@ -247,7 +247,7 @@ def _results(survey: Survey, given: Mapping[str, Any]) -> Iterator[Proposal]:
 
 
 def _offered(survey: Survey, given: Mapping[str, Any]) -> list[Output]:
-    """Return the outputs among which the user can choose the results."""
+    """Return the outputs among which the user can choose the results, with the internal topics last."""
     if not survey.runs or given.keys() & {TOPIC, FILE, COMMAND}:
         return []
     logs = [
@@ -255,7 +255,8 @@ def _offered(survey: Survey, given: Mapping[str, Any]) -> list[Output]:
         for output in survey.runs[0].outputs
         if output.results and output.name not in given.get("dead-letters", ())
     ]
-    return sorted(logs, key=lambda output: (output.option != TOPIC, _is_for_failures(output)))[:MOST_OUTPUTS]
+    logs.sort(key=lambda output: (output.name in survey.reads, output.option != TOPIC, _is_for_failures(output)))
+    return logs[:MOST_OUTPUTS]
 
 
 def after_restart(survey: Survey) -> str:
