@@ -24,7 +24,7 @@ SERVICES = Path(__file__).parents[2] / "support" / "services"
 PICKY = ["--", sys.executable, "-P", str(SERVICES / "picky_program.py")]
 ORDER = ["--topic", "orders", "--value", '{"id": "{uuid}"}']
 HOOKED = [*ORDER, "--id", "id", "--results", "got", "--dead-letters", "none", "--reset", ": > got"]
-RESET = ["--faults", "reset", "--moments", "before_request", "--seeds", "1"]
+RESET = ["--faults", "reset", "--moments", "before_request", "--seeds", "1", "--timeout", "8"]
 traces = pytest.mark.skipif(sys.platform != "linux", reason="only Linux shows short connections")
 QUICK = ["--faults", "kill", "--moments", "after_commit", "--seeds", "1"]
 

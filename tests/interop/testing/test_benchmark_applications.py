@@ -25,6 +25,11 @@ def test_batch_that_is_dropped_after_an_error_of_the_database():
     if postgresql_server.find() is None:
         pytest.skip(postgresql_server.MISSING)
     with postgresql_server.PostgresqlServer() as postgresql:
-        outcome = runs.run("python-swallowed", "bug", ["--faults", "reset", "--moments", "before_request"], postgresql)
+        outcome = runs.run(
+            "python-swallowed",
+            "bug",
+            ["--faults", "reset", "--moments", "before_request", "--timeout", "6"],
+            postgresql,
+        )
     assert outcome.verdict == "violated", outcome.output
     assert "has its connection reset" in outcome.output

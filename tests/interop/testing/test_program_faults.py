@@ -21,6 +21,8 @@ pytestmark = pytest.mark.slow
 
 SHIPPING = [sys.executable, "-P", str(Path(__file__).parents[2] / "support" / "services" / "shipping_program.py")]
 TIMER = ("enable.auto.commit=true", "auto.commit.interval.ms=1500")
+SHORT = {"timeout": 6}
+"""After an error, a missing result gets the whole timeout."""
 
 
 @pytest.fixture
@@ -70,7 +72,7 @@ def only_errors(monkeypatch):
 def test_default_faults_find_an_error_of_a_produce_that_is_only_logged(shipping):
     story = r"(?s)rejected for good.*Kafka answers TOPIC_AUTHORIZATION_FAILED.*which is past it"
     with pytest.raises(Lost, match=story):
-        shipping("logs")
+        shipping("logs", **SHORT)
 
 
 @pytest.mark.usefixtures("only_errors")
@@ -87,7 +89,7 @@ def test_correct_test_of_0_4_passes_and_says_that_the_errors_have_no_verdict(shi
 )
 def test_record_that_a_file_may_have_is_unknown_until_the_test_decides(shipping, dead_letters, failure, words):
     with pytest.raises(failure, match=f"(?s){words}"):
-        shipping("dead-file", faults="reject_produce", dead_letters=dead_letters)
+        shipping("dead-file", faults="reject_produce", dead_letters=dead_letters, **SHORT)
 
 
 def test_topic_that_is_seldom_written_gets_errors_of_its_own(shipping, kafka):
@@ -95,7 +97,11 @@ def test_topic_that_is_seldom_written_gets_errors_of_its_own(shipping, kafka):
         return sorted(kafka.records("parcels") + kafka.records("rare"), key=lambda record: int(record.value))
 
     with pytest.raises(Lost, match=r"(?s)record '\d*2' is lost.*tries to produce to rare, but"):
-        shipping("drops-rare", results=results, faults="reject_produce")
+        shipping("drops-rare", results=results, faults="reject_produce", **SHORT)
+
+
+def test_record_that_waits_for_its_retry_is_not_called_a_loss(shipping):
+    assert shipping("retries", faults="reject_produce", dead_letters="none")
 
 
 def test_dead_letter_in_a_topic_is_not_called_a_loss(shipping):
@@ -111,7 +117,7 @@ def test_program_that_gives_up_without_an_end_is_started_again(shipping, kafka, 
 
 def test_aborted_transaction_loses_its_record_unless_the_consumer_goes_back(shipping):
     with pytest.raises(Lost, match=r"(?s)must abort its transaction.*aborts its transaction.*which is past it"):
-        shipping("transaction-goes-on", faults="abort_transaction")
+        shipping("transaction-goes-on", faults="abort_transaction", **SHORT)
 
 
 def test_transaction_that_ends_its_program_survives_errors(shipping):
@@ -137,7 +143,7 @@ def test_one_command_finds_the_key_before_the_work(redis, monkeypatch, tmp_path)
 )
 def test_request_that_never_reaches_the_dependency_loses_a_record(shipping, redis, mode, options, story):
     with pytest.raises(Lost, match=f"(?s){story}"):
-        shipping(mode, **redis, **options)
+        shipping(mode, **redis, **options, **SHORT)
 
 
 def test_correct_program_survives_faults_at_each_request_of_a_record(shipping, redis):

@@ -19,7 +19,7 @@ producer = Producer(kafka | {"linger.ms": 0, "retry.backoff.ms": 10} | transacti
 if transactional:
     producer.init_transactions()
 consumer.subscribe(["orders"])
-connections = []
+connections, retries = [], []
 ONCE = b"if redis.call('SET', KEYS[1], 1, 'NX') then redis.call('RPUSH', 'parcels', KEYS[1]) end"
 
 
@@ -62,6 +62,8 @@ def forward(order):
         producer.flush()
     elif mode == "dead-file":
         append("dead", order)
+    elif mode == "retries":
+        retries.append((time.time() + 3, order))
     elif mode == "logs":
         with open("log", "a") as log:  # noqa: PTH123  # as in `append`
             log.write(f"cannot ship order {order.value().decode()}: {errors[0].str()}\n")
@@ -87,6 +89,8 @@ def append(name, order):
 
 
 while True:
+    if retries and time.time() > retries[0][0]:
+        forward(retries.pop(0)[1])
     order = consumer.poll(0.05)
     if order is None or order.error():
         continue
@@ -108,5 +112,7 @@ while True:
         redis(b"EVAL", ONCE, b"1", order.value())
     else:
         forward(order)
+        if retries and retries[-1][1] is order:
+            producer = Producer(kafka)  # the old one remembers that the topic is forbidden
     if not mode.startswith("timer"):
         commit(order)

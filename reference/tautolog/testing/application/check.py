@@ -247,6 +247,15 @@ class Check:
         )
 
     @property
+    def awaits_retry(self) -> bool:
+        """Whether the application has committed and skipped a record after an error, so that only its own retry can save it."""
+        found = self.comparison
+        missing = (found.records[name][-1] for name in found.missing if name in self.retried)
+        return "loss" not in self._allow and any(
+            self.is_committed(record) and self._is_overtaken(found, record) for record in missing
+        )
+
+    @property
     def has_suspicion(self) -> bool:
         """Whether the last look has seen a fault that a later look must confirm."""
         return bool(self._suspected)

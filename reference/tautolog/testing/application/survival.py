@@ -87,6 +87,8 @@ class Survival:
         self._is_unordered = self._has_errors = False
         self._may_give_up = False
         """Whether this part of the seed has errors, and the test does not know where the program puts its dead letters."""
+        self._retries_later = False
+        """Whether a skipped record has got its result much later. Then the waits for further retries can overlap."""
         self._dead_letters = 0
         """How many records of all seeds are among the dead letters that the test has named."""
         self._given_up: dict[str, list[str]] = {}
@@ -340,9 +342,13 @@ class Survival:
         self.coverage.faults.append(fault)
         self._until_progress()
         # Each further fault would begin the timeout again, and may need a slow start.
-        while not self._may_give_up and self._check.has_abandoned_record:
+        check, began = self._check, time.monotonic()
+        while (check.has_abandoned_record and not self._may_give_up) or (
+            check.awaits_retry and not self._retries_later
+        ):
             self._watcher.wait()
             self._look()
+        self._retries_later |= time.monotonic() > began + SETTLE_S
         return True
 
     def _single_records(self, number: int) -> Feed:
