@@ -11,6 +11,7 @@ import pytest
 
 from tautolog.local.ports import free_port
 from tautolog.testing.application.check import Different, Lost, Unfinished
+from tautolog.testing.application.equality.experiment import Experiment
 
 pytestmark = [pytest.mark.slow, pytest.mark.kafka(partitions=2)]
 
@@ -162,6 +163,26 @@ def test_relay_with_a_long_lease_is_told_what_to_raise(shop):
     words = r"(?s)relay #1 +is killed before its produced.*has waited 4 s.*lease.*raise --timeout"
     with pytest.raises(Different, match=words):
         shop("copy", 600, moments="before_produce", **SHORT)
+
+
+def test_first_run_waits_for_a_relay_that_polls_seldom(kafka, tmp_path, monkeypatch):
+    """The rows come at once and the consumer is idle, so the service looks done before it has sent any event."""
+
+    def place(number):
+        rows.append(number)
+        (tmp_path / "outbox" / str(number)).touch()
+        return True
+
+    def end_after_the_first_run(*_):
+        raise Unfinished(f"{len(kafka.records('sold'))} sold")
+
+    rows = []
+    monkeypatch.setattr(Experiment, "_is_repeatable", end_after_the_first_run)
+    (tmp_path / "outbox").mkdir()
+    kafka.topic("orders", exact=True)
+    program = kafka.run({"relay": [*SALES, "relay"], "sales": [*SALES, "copy"]}, cwd=tmp_path, env={"POLL": 5})
+    with pytest.raises(Unfinished, match="6 sold"):
+        program.assert_survives(results=rows.copy, load_command=place, records=6, timeout=21)
 
 
 def test_requests_wait_for_a_consumer_that_begins_at_the_end(kafka, tmp_path):

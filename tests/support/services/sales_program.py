@@ -12,7 +12,7 @@ These read `orders`, and write to the topic `sold`. Their bug is a commit before
 * `batch`: twenty lines in `sold.txt` at once.
 * `idle`: a copy. It exits after half a second without an order.
 
-And `relay` sends the files of the folder `outbox` to `orders`. It claims each one with a lease of $LEASE seconds.
+And `relay` sends the files of the folder `outbox` to `orders`. It claims each one with a lease of $LEASE seconds, every $POLL seconds.
 """
 
 import json
@@ -48,7 +48,7 @@ while mode == "relay":
             os.rename(f"outbox/{name}", row := f"outbox/{number}-{time.time()}")  # noqa: PTH104  # same
             send("orders", number, number)
             os.unlink(row)  # noqa: PTH108  # same
-    time.sleep(0.05)
+    time.sleep(float(os.environ.get("POLL", "0.05")))
 
 
 def assigned(consumer, partitions):

@@ -142,6 +142,17 @@ def test_results_that_match_no_record_before_any_fault_are_no_violation(how, res
         check.look(SETTLE, results, records)
 
 
+@pytest.mark.parametrize("group", ["billing", "billing-7f3a"])
+def test_new_group_after_a_restart_is_named(group):
+    check = Check("orders", None, (), TIMEOUT, SETTLE)
+    check.add(event._replace(actor="billing #1") for event in (GOT, commit(3), ENDED))
+    check.add(event._replace(actor="billing #2") for event in (GOT, commit(1, group)))
+    check.look(0, list("abca"), SAME_KEY)
+    with pytest.raises(Duplicated) as caught:
+        check.look(1, list("abca"), SAME_KEY)
+    assert ("another group.id" in str(caught.value)) == (group != "billing")
+
+
 def test_duplicate_of_a_consumer_without_a_group_is_not_blamed_on_a_commit():
     check = Check("orders", None, (), TIMEOUT, SETTLE)
     check.add([GOT, GOT._replace(actor="run 2")])

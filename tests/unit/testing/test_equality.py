@@ -93,6 +93,7 @@ def test_results_may_lie_between_the_references():
         ("1 1\n2 2\n3 3", "3 1\n1 2\n2 3", (["2"], [], [])),  # a serial column has the same values
         ([record("a", "1"), record("a", "2")], [record("a", "2")], ([], ["out"], [])),
         ("a\nb", "a", ([], [], ["out"])),
+        ("a\nb", "a\nc", ([], [], ["out"])),  # each run has lost another result
     ],
 )
 def test_what_varies_is_named(ones, others, expected):
@@ -201,17 +202,6 @@ def test_search_for_a_smaller_input_ends_in_the_middle_of_a_run(monkeypatch):
     assert sum(slept) == 26
 
 
-@pytest.mark.parametrize("is_late", [False, True])
-def test_run_that_has_not_waited_for_its_results_blames_nobody(is_late):
-    def results(numbers, outcome):
-        outcome.is_hasty = not program.tasks[-1].is_patient
-        return numbers[bool(outcome.struck) and (outcome.is_hasty or not is_late) :]
-
-    program = Imitated(results)
-    with nullcontext() if is_late else pytest.raises(Different):
-        assert "not in a second run" in program.check().coverage.warnings(state())[0]
-
-
 def test_duplicates_can_be_allowed_but_hide_no_loss():
     Imitated(lambda numbers, _: numbers, lambda _: 2).check(allow=["duplicates"])
     with pytest.raises(Different, match="missing in out: 1"):
@@ -305,6 +295,25 @@ def test_program_whose_results_vary_only_rarely_is_not_blamed():
     runs = count()
     with pytest.raises(Unfinished, match="vary without any fault"):
         Imitated(lambda numbers, _: [(number, next(runs) > 2 * len(numbers)) for number in numbers]).check()
+
+
+@pytest.mark.parametrize(("times", "words"), [(0, "even without faults"), (2, "--allow duplicates")])
+def test_race_without_faults_is_not_hidden_by_advice_to_ignore_the_number_of_the_request(times, words):
+    victims = count(1001)
+
+    def rows(numbers, _outcome):
+        victim = next(victims)
+        return [(number, "paid") for number in numbers for _ in range(times if number == victim else 1)]
+
+    with pytest.raises(Unfinished, match=words) as caught:
+        Imitated(rows, requests=True).check()
+    assert "--ignore" not in str(caught.value)
+
+
+def test_comparison_has_no_verdict_if_it_learns_later_that_its_only_count_varies():
+    runs = count()
+    with pytest.raises(Unfinished, match="the test cannot fail"):
+        Imitated(lambda numbers, _: ["sold"] * (len(numbers) - (next(runs) > 2))).check(allow=["duplicates"])
 
 
 def test_gap_in_a_serial_column_is_no_violation():

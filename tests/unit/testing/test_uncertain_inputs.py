@@ -34,7 +34,8 @@ SHAPES = {
 class Shop:
     """Each fault refuses two requests. `writes` has how often the one in flight gets its row and its event, at each moment."""
 
-    def __init__(self, rows, events, *, dead_letters=False, **writes):
+    def __init__(self, rows, events, *, dead_letters=False, prefix="", **writes):
+        self._prefix = prefix
         self.runs = self.waits = 0
         self._shapes, self._dead_letters = {"rows": SHAPES[rows], "events": SHAPES[events]}, dead_letters
         self._writes = {"before_produce": (0, 0), "after_produce": (1, 1)} | writes
@@ -49,7 +50,9 @@ class Shop:
             (outcome.given_up if self._dead_letters else outcome.refused).add(number)
         for index, (place, shape) in enumerate(self._shapes.items()):
             results = shape([number for number, times in writes.items() for _ in range(times[index])])
-            outcome.lines += lines_of(place, [{"id": f"{self.runs}-{n**3}", "value": value} for n, value in results])
+            outcome.lines += lines_of(
+                place, [{"id": f"{self._prefix}{self.runs}-{n**3}", "value": value} for n, value in results]
+            )
         if task.faults:
             actual, effects = VIEW.of(outcome.lines), task.effects.of(task.items)
             fates = effects.fates(task.expected, actual, outcome.refused, outcome.given_up)
@@ -98,8 +101,17 @@ def test_refused_requests_cost_neither_a_run_nor_a_timeout_and_untied_results_ar
     assert (shop.runs, shop.waits) == (4, 0)
 
 
-def test_run_waits_for_the_event_of_a_row():
-    shop = Shop("number", "generated id", before_produce=(1, 0))
+@pytest.mark.parametrize("rows", ["number", "generated id"])
+@pytest.mark.parametrize("writes", [(0, 0), (0, 1), (1, 0)])
+def test_shared_uuid_tells_a_duplicate_from_a_result_without_its_counterpart(rows, writes):
+    shop = Shop(rows, "generated id", prefix="abcdef-abcdef-", before_produce=writes, after_produce=(1, 2))
+    with pytest.raises(Different, match=r'in another place too|"id": "…"') if any(writes) else nullcontext():
+        shop.check("duplicates")
+
+
+@pytest.mark.parametrize("events", SHAPES)
+def test_run_waits_for_the_event_of_a_row(events):
+    shop = Shop("number", events, before_produce=(1, 0))
     with pytest.raises(Different):
         shop.check()
     assert shop.waits == 1

@@ -19,7 +19,7 @@ from contextlib import suppress
 from typing import Any, Final
 
 from tautolog.client.backlog import Standing
-from tautolog.history.consumption import Event
+from tautolog.history.consumption import Event, command_of
 from tautolog.testing.application.comparison import Comparison, Id, Several, complete, id_fields, id_of, ids_of
 from tautolog.testing.application.dead_letters import given_up
 from tautolog.testing.application.progress import Progress, only_the_time, since_last_commit
@@ -368,6 +368,7 @@ class Check:
                 advice = (
                     f"The topic has it {_times(len(records))}: a producer has sent it again, or the ids are not unique."
                 )
+            advice += " If duplicates do no harm, allow them."
         else:
             early = next(one.early for one in found.reorderings if one.late == name)
             what = f"was processed after {early!r:.80}, which follows it at offset {found.records[early][0].offset}"
@@ -387,7 +388,9 @@ class Check:
             elif self.hint:
                 advice += f"\nNo fault had been injected yet. {self.hint}"
         story = tell(f"record {name!r:.80} {what}", records, self._events)
-        failure = kind(f"{story}\n{advice}{self._of_earlier_runs() * (kind is not Reordered)}", story)
+        failure = kind(
+            f"{story}\n{advice}{self._of_new_groups()}{self._of_earlier_runs() * (kind in {Lost, Unfinished})}", story
+        )
         failure.record_id = name
         return failure
 
@@ -426,6 +429,19 @@ class Check:
                 return has_gone_on and len(self._receivers(record)) <= 1
         return True
 
+    def _of_new_groups(self) -> str:
+        groups: dict[str, set[str]] = {}
+        for event in self._events:
+            if event.kind == "committed":
+                groups.setdefault(event.actor, set()).add(event.text)
+        for ended in sorted(self._ended & groups.keys()):
+            others = [own for actor, own in groups.items() if actor != ended and command_of(actor) == command_of(ended)]
+            if others and all(own.isdisjoint(groups[ended]) for own in others):
+                return (
+                    "\nThe application has used another group.id after a restart, so its earlier commits do not count."
+                )
+        return ""
+
     def _of_earlier_runs(self) -> str:
         return bool(self.earlier_results) * (
             f"\nThere are {self.earlier_results} results of earlier runs, and in this Kafka the offsets begin at 0 again. A program that "
@@ -462,7 +478,7 @@ class Check:
                 return kind(f"{story}\n{rounds}, and no result has come for {self._timeout_s:g} s. {advice}", story)
         name = found.missing[0]
         story = tell(f"record {name!r:.80} has no result yet", found.records[name], self._events)
-        cause = since_last_commit(self._events) or self._of_earlier_runs()
+        cause = self._of_new_groups() or since_last_commit(self._events) or self._of_earlier_runs()
         return Unfinished(
             f"{story}\nThe application has processed {found.processed} of {len(found.records)} records, and then nothing for "
             f"{self._timeout_s:g} s. {self._progress.work_left()}{cause}",

@@ -20,7 +20,7 @@ from tautolog.testing.application.equality import inputs
 from tautolog.testing.application.equality.experiment import Experiment, Runner
 from tautolog.testing.application.equality.lines import View
 from tautolog.testing.application.equality.probe import Probe
-from tautolog.testing.application.equality.task import Baseline, Outcome, Task
+from tautolog.testing.application.equality.task import QUIET_S, Baseline, Outcome, Task
 from tautolog.testing.application.equality.trial import Setup, Trial
 from tautolog.testing.application.forecast import Forecast, Speed
 from tautolog.testing.application.load import Filler, Load, produce
@@ -234,7 +234,9 @@ def _experiment(setup: Setup, arguments: Arguments, announce: Callable[[ProgramS
     def probe(task: Task) -> Outcome:
         __tracebackhide__ = True
         outcome = Probe(setup, baseline, task).run()
-        announce(baseline.state, Speed(baseline.start_s, baseline.work_s, baseline.has_timer, 2 * baseline.quiet_s))
+        announce(
+            baseline.state, Speed(baseline.start_s, baseline.work_s, baseline.has_timer, 2 * QUIET_S, len(task.items))
+        )
         return outcome
 
     runner = Runner(baseline, probe, lambda task: Trial(setup, baseline, task).run(), setup.driver.deadline)

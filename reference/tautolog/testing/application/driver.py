@@ -164,6 +164,8 @@ class Driver(Monitor):
         what = f"only {count} of the {partitions[topic]} partitions of" if count else "nothing from"
         if self.state.failures:
             advice = "It has ended by itself: its output may say why."
+        elif count:
+            advice = f"If it is written for a fixed set of partitions, use --partitions {count}."
         elif any(standing.topic == topic for standing in self.progress.backlog):
             advice = "It knows this topic, so it may only be slow: raise --start-timeout."
         elif others := sorted({other for other, *_ in self.state.reads} - {topic}):

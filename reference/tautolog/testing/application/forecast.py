@@ -26,6 +26,8 @@ class Speed(NamedTuple):
     work_s: float
     has_timer: bool
     run_s: float = 0.0
+    size: int = 0
+    """The number of inputs in such a run."""
 
 
 class Forecast(NamedTuple):
@@ -44,7 +46,8 @@ class Forecast(NamedTuple):
             f"The test will take about {_rounded(total_s)} for {count(len(self.seeds), 'seed')}, unless it finds a bug."
         )
         advice = {
-            "commits": "waiting for commits. Use a commit interval of 100 ms for the test (auto.commit.interval.ms in most clients).",
+            "commits": "waiting for commits. If the service commits on a timer, use a commit interval of 100 ms"
+            " for the test (auto.commit.interval.ms in most clients).",
             "starts": f"on restarts of {speed.start_s:.1f} s each. Keep builds, migrations and sleeps out of the service's startup.",
             "work": f"on processing, at {speed.work_s:.2f} s for each input. Shorten the service's linger, flush or polling interval.",
         }
@@ -57,7 +60,7 @@ class Forecast(NamedTuple):
         runs = runs_of(self.seeds[0], self.kinds, self.moments, state, is_first=is_first)
         faults = [fault for run in runs for fault in run]
         ends = sum(fault.kind in {"kill", "stop"} for fault in faults)
-        crashes = (len(faults) - ends) * 2 / 3  # many services exit after an error
+        crashes = (len(faults) - ends) / 2  # many services exit after an error
         run_count = (len(runs) + 2 * is_first) * bool(speed.run_s)
         commits_s = 0.0
         for fault in faults if speed.has_timer else ():
@@ -68,7 +71,7 @@ class Forecast(NamedTuple):
             "faults": sum(FAULT_S.get(fault.kind, OTHER_FAULT_S) for fault in faults) + run_count * speed.run_s,
             "commits": commits_s,
             "starts": (ends + crashes + run_count) * speed.start_s,
-            "work": len(faults) * RECORDS * speed.work_s,
+            "work": (run_count * speed.size or len(faults) * RECORDS) * speed.work_s,
         }
 
 

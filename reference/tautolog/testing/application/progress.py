@@ -126,7 +126,10 @@ class Progress:
         if topics := _names(standing for standing in self.backlog if not standing.is_fetched):
             return f"It has not fetched all records of {topics}."
         if topics := _names(standing for standing in self.backlog if not standing.is_done):
-            return f"It has fetched records of {topics} that it has not committed, so it may still work on them."
+            return (
+                f"It has fetched records of {topics} that it has not committed, so it may still work on them. "
+                "If it waits for a lock or a retry, raise the timeout above that time."
+            )
         return "No commit shows that it is done with this record."
 
 

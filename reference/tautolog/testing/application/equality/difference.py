@@ -145,7 +145,8 @@ def _varying(view: View, ones: list[Line], others: list[Line]) -> list[Field]:
     rest.sort(key=lambda one: not (_ascends(ones, one) and _ascends(others, one)))
     for chosen in (changed, *([*changed, one] for one in rest)):
         if view.without(*chosen).of(ones) == view.without(*chosen).of(others):
-            return chosen
+            is_everything = len(chosen) == len(fields)  # then some results are missing, unless all are generated
+            return [] if is_everything and first & second else chosen
     return []
 
 

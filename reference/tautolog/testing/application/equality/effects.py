@@ -21,6 +21,7 @@ import attrs
 from tautolog.testing.application.equality.difference import words_of
 from tautolog.testing.application.equality.inputs import DISTINCTIVE, Item, marks
 from tautolog.testing.application.equality.lines import Field, Line, Lines, View, name_of
+from tautolog.testing.application.equality.links import Links
 
 Group = Line | str
 """Results that are counted together: all copies of one line, or else the untied lines of a place."""
@@ -49,10 +50,9 @@ class Effects:
     """How many results each input adds to a group."""
     untied: Collection[str] = ()
     """The places in which some results depend on the input, but do not name it."""
-    sums: Collection[str] = ()
-    """The places in which an input changes results, instead of only adding some."""
     is_additive: bool = False
     """Whether each result that depends on the input is tied or counted."""
+    links: Links = attrs.field(factory=Links)
 
     @classmethod
     def learn(cls, items: Sequence[Item], whole: Lines, left_out: Collection[int], rest: Lines) -> Effects:
@@ -75,7 +75,6 @@ class Effects:
             effects,
             counts=counts,
             untied={line.place for line in untied},
-            sums=sums,
             is_additive=not sums and len(counts) == len(totals),
         )
 
@@ -114,7 +113,7 @@ class Effects:
         return +Counter({line: reference[line] - self.counts.get(line, 0) * len(numbers) for line in kept})
 
     def awaited(self, missing: Lines, fates: Fates) -> list[Line]:
-        """Return the missing results that the uncertain inputs do not seem to explain."""
+        """Return the missing results that the uncertain inputs do not explain. A sum that differs may be late, too."""
         if not any(fates):
             return list(missing)
         lacking = self._lacking(missing)
@@ -124,9 +123,9 @@ class Effects:
         def is_awaited(line: Line) -> bool:
             if numbers := self.named(line):
                 return numbers.isdisjoint(fates.absent | fates.given_up)
-            return lacking.get(self._group(line), 0) > excused
+            return line not in lacking or lacking[line] > excused
 
-        return [line for line in missing if line.place not in self.sums and is_awaited(line)]
+        return [line for line in missing if is_awaited(line)]
 
     def counts_agree(self, missing: Lines, fates: Fates, *, allows_duplicates: bool) -> bool:
         """Whether all groups lack the results of the same number of `unknown` inputs. Duplicates may fill a group of equal lines."""

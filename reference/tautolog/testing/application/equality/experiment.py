@@ -34,11 +34,13 @@ from tautolog.testing.application.equality.difference import (
     between,
     serial_fields,
     variation,
+    words_of,
 )
 from tautolog.testing.application.equality.effects import Effects
 from tautolog.testing.application.equality.finding import Found, failure, field_words
-from tautolog.testing.application.equality.inputs import Item, Source
-from tautolog.testing.application.equality.lines import Line, Lines, View
+from tautolog.testing.application.equality.inputs import DISTINCTIVE, Item, Source, marks
+from tautolog.testing.application.equality.lines import Field, Line, Lines, View
+from tautolog.testing.application.equality.links import Links
 from tautolog.testing.application.equality.references import References
 from tautolog.testing.application.equality.task import CHUNK, RESERVE, TIMER_S, Baseline, Outcome, Task
 from tautolog.testing.application.real import Deadline
@@ -89,6 +91,7 @@ class Experiment:
         self._items: list[Item] = []
         self._references = References(runner.run, runner.baseline, source, view, allow)
         self._delay_seeds = itertools.count(1)
+        self._of_half: Lines | None = None
         self._is_patient = False
         self._seeds = 0
 
@@ -127,15 +130,26 @@ class Experiment:
             )
         references = self._references.required(self._items)
         try:
-            task = Task("a run with half of the input", half, (), references[0], is_patient=True)
+            task = Task("a run with half of the input", half, (), references[0])
             rest = self._view.of(self._runner.run(task).lines if half else [])
         except NotProcessed:  # the program needs the first half
             return
         usual = self._references.usual(self._items)
         left_out = {item.number for item in self._items[:middle]} - usual.refused - usual.given_up
         if left_out and not self._baseline.batch:
-            self._references.effects = Effects.learn(self._items, references[0], left_out, rest)
-        found = between(rest, references, allows_duplicates=self._allows_duplicates)
+            links = Links.learn(self._view, bounds[0]) if self._allows_duplicates else Links()
+            self._references.effects = attrs.evolve(
+                Effects.learn(self._items, references[0], left_out, rest), links=links
+            )
+        self._of_half = rest
+        self._require_sensitivity()
+
+    def _require_sensitivity(self) -> None:
+        """Note a doubt if the results of half of the input pass."""
+        if self._of_half is None:
+            return
+        references = self._references.required(self._items)
+        found = between(self._of_half, references, allows_duplicates=self._allows_duplicates)
         if not found:
             self.can_fail = False
             self._doubts.append(
@@ -185,7 +199,7 @@ class Experiment:
             if left and not struck:
                 self.coverage.miss(left[0], "in a whole run")
             if left := left[not struck :]:
-                runs.append(task._replace(faults=left, is_patient=False))
+                runs.append(task._replace(faults=left))
             runs[:0] = self._judge(found)
         if self._doubts:
             raise Unfinished(self._doubts[0])
@@ -196,17 +210,11 @@ class Experiment:
         __tracebackhide__ = True
         (task, outcome, difference), struck = found, found.outcome.struck
         if not difference:
-            if task.is_patient:
-                self.coverage.warn(
-                    f"results were missing once after {listed(struck)}, but not in a second run that waited longer for them"
-                )
             if self._seeds == 1 and len(struck) > 1 and self._references.may_hide_a_loss(task.items, outcome):
-                return [task._replace(faults=[fault], is_patient=False) for fault in dict.fromkeys(struck)]
+                return [task._replace(faults=[fault]) for fault in dict.fromkeys(struck)]
             return []
         if not difference.is_certain and len(struck) > 1:  # fewer faults leave fewer inputs uncertain
-            return [task._replace(faults=half, is_patient=False) for half in _halves(struck)]
-        if outcome.is_hasty and difference.missing:
-            return [task._replace(faults=struck, is_patient=True)]
+            return [task._replace(faults=half) for half in _halves(struck)]
         if difference.is_certain:
             return self._conclude(found)
         self._doubts.append(
@@ -235,7 +243,7 @@ class Experiment:
         __tracebackhide__ = True
         view, bounds = attrs.evolve(self._view, as_set=self._allows_duplicates), self._references.bounds(items)
         expected = self._references.required(items)[0] if awaited is None else view.of(awaited)
-        task = Task("a run with harmless delays", items, (), expected, delays=next(self._delay_seeds), is_patient=True)
+        task = Task("a run with harmless delays", items, (), expected, delays=next(self._delay_seeds))
         is_late = awaited is not None and self._baseline.quiet_s > Baseline().quiet_s
         second = self._runner.run(task._replace(patience_s=self._timeout_s / 3 * is_late))
         difference = between(view.of(second.lines), [view.of(one) for one in bounds])
@@ -245,6 +253,8 @@ class Experiment:
             return True
         comparable = second.lines[: len(bounds[0])] if self._baseline.batch else second.lines
         fields, last_values, others = variation(view, bounds[0], comparable)
+        if naming := [field.place for field in fields if _names_inputs(field, [*bounds[0], *comparable], items)]:
+            fields, others = [field for field in fields if field.place not in naming], [*others, *dict.fromkeys(naming)]
         if others and not self._is_patient:
             self._is_patient, self._baseline.quiet_s = True, max(self._baseline.quiet_s, self._timeout_s / 3)
             self._references.forget()
@@ -255,9 +265,15 @@ class Experiment:
         ]
         advice += [
             f"no single field explains it for {one}. Does `reset` delete all state? Do the results depend on the time, or on the "
-            "order between partitions?"
+            "order between partitions? If not, the service loses or repeats work even without faults."
             for one in others
         ]
+        if not view.as_set and not last_values and view.of(bounds[0]).keys() == view.of(comparable).keys():
+            advice = ["Only the number of copies differs. If duplicates do no harm, use --allow duplicates."]
+        elif fields:
+            advice.append(
+                "Ignore only times and generated ids. A status that varies may not be final yet: then raise --timeout."
+            )
         lines = difference.words("only the first time", "only the second time")
         raise Unfinished("\n".join(["the results vary without any fault, so they cannot be compared", lines, *advice]))
 
@@ -268,9 +284,11 @@ class Experiment:
         references = self._references
         expected = None if self._allows_loss else references.required(task.items)[0]
         task = task._replace(expected=expected, patience_s=patience_s, effects=references.effects)
-        outcome = self._runner.run(task)
+        usual = references.usual(task.items)
+        outcome = self._runner.run(task._replace(usual=frozenset(usual.refused | usual.given_up)))
+        outcome.lines = task.effects.links.distinct(self._view, outcome.lines)
         self.coverage.note_dead_letters(outcome.unnamed if outcome.given_up else ())
-        if any(references.fates(task.items, outcome)) or outcome.refused:
+        if outcome.refused - usual.refused or outcome.given_up - usual.given_up:
             self._warn_of_untied_results()
         return Found(task, outcome, references.difference(task.items, outcome))
 
@@ -300,6 +318,7 @@ class Experiment:
         if not self._is_repeatable(task.items, outcome.lines if difference.extra else None):
             return [task]
         if not (difference := self._references.difference(task.items, outcome)):  # the number of these results varies
+            self._require_sensitivity()
             return []
         self._runner.deadline.say(
             f"violated: the results differ in {task.name}\n{difference.words()}\n"
@@ -324,7 +343,7 @@ class Experiment:
             letter = outcome.strangers[-1]
             return (
                 f"results are missing, and the dead letter {letter.value!r:.80} in {letter.topic} does not identify its input. "
-                f"So it is not known which {self._source.noun}s were given up."
+                f"So it is not known which {self._source.noun}s were given up. Put the input, or its {{n}}, into the dead letter."
             )
         names = {line.place for line in outcome.lines}
         if has_errors and (places := [one for one in outcome.elsewhere if one.rpartition("/")[2] not in names]):
@@ -366,6 +385,12 @@ class Experiment:
             yield from ((items, half) for half in _halves(faults))
         else:
             yield from ((some, faults) for some in few)
+
+
+def _names_inputs(field: Field, lines: Sequence[Line], items: Sequence[Item]) -> bool:
+    """Whether a field identifies the input of each result. To ignore it would hide the very losses that make it vary."""
+    numbers = {word for words in marks(items).values() for word in words if DISTINCTIVE.match(word)}
+    return all(numbers & words_of(" ".join(line.get(field.name))) for line in lines if line.place == field.place)
 
 
 def _repeated(lines: Lines) -> list[Line]:

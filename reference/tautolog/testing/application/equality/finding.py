@@ -10,6 +10,7 @@ from tautolog.local.programs.faults import listed
 from tautolog.testing.application.check import Different
 from tautolog.testing.application.driver import late_start
 from tautolog.testing.application.equality.difference import (
+    SHOWN,
     Difference,
     variation,
     words_of,
@@ -41,14 +42,25 @@ def failure(found: Found, source: Source, view: View, reference: Sequence[Line],
     """Return the violation, with its story and its evidence."""
     _, outcome, difference = found
     story = _story(found, source)
-    advice = []
-    if difference.missing and difference.extra:
+    advice = [
+        f"{source.noun.capitalize()} {number}{', which was refused,' * (number in outcome.refused)} was sent for the fault "
+        f"{listed([outcome.fed[number]])}."
+        for number, _ in found.suspects()[:SHOWN]
+        if number in outcome.fed and len(outcome.struck) > 1
+    ]
+    if (
+        difference.missing
+        and difference.extra
+        and len({line.place for line in difference.missing + difference.extra}) == 1
+    ):
         advice += [
             f"They differ only in {field_words(one.name)} of {one.place}."
             for one in variation(view, reference, outcome.lines).fields[:1]
         ]
     elif difference.extra and difference.extra.keys() <= view.of(reference).keys():
         advice.append("These results are there more often than without faults. If that does no harm, allow duplicates.")
+    if difference.extra.keys() & set(found.task.effects.links.orphans(outcome.lines)):
+        advice.append("Without faults, the generated id of such a result is in another place too. Here it is not.")
     if outcome.refused and difference.missing:
         advice.append(
             "An accepted request must have all its results. Any other request must have all of them, or none."

@@ -175,7 +175,7 @@ class View:
                     del last[line.place, key]
             else:
                 found.append(line)
-        kept = [_reduced(line, self.ignored) for line in (*found, *last.values())]
+        kept = [_reduced(line, line.text, self.ignored) if self.ignored else line for line in (*found, *last.values())]
         return Counter(dict.fromkeys(kept, 1) if self.as_set else kept)
 
     def unused(self, lines: Sequence[Line]) -> list[Field]:
@@ -189,9 +189,9 @@ class View:
 
 
 @lru_cache(maxsize=50_000)
-def _kept(line: Line, ignored: tuple[Field, ...]) -> Fields:
-    return tuple(pair for pair in line.fields if not any(field.covers(line, pair[0]) for field in ignored))
-
-
-def _reduced(line: Line, ignored: tuple[Field, ...]) -> Line:
-    return Line(line.place, _kept(line, ignored), line.text) if ignored else line
+def _reduced(line: Line, text: str, ignored: tuple[Field, ...]) -> Line:
+    """The text of a line stands for all equal lines, so it must not show the generated id of one of them."""
+    kept = tuple(pair for pair in line.fields if not any(field.covers(line, pair[0]) for field in ignored))
+    for value in {value.strip('"') for _, value in line.fields} - {value.strip('"') for _, value in kept}:
+        text = text.replace(value, "…") if len(value) >= 8 else text
+    return Line(line.place, kept, text)

@@ -2,8 +2,10 @@
 
 from __future__ import annotations
 
+import math
 import time
 from collections import Counter
+from itertools import pairwise
 from statistics import median
 from typing import Final
 
@@ -11,7 +13,7 @@ import attrs
 
 from tautolog.local.programs.state import ProgramState
 from tautolog.testing.application.check import Unfinished
-from tautolog.testing.application.equality.task import CHUNK, QUIET_S, STEP_S, Outcome
+from tautolog.testing.application.equality.task import CHUNK, QUIET_S, STEP_S, TIMER_S, Outcome
 from tautolog.testing.application.equality.trial import Trial
 from tautolog.testing.application.load import MOST_FILLERS
 from tautolog.testing.application.real import POLL_S
@@ -99,9 +101,8 @@ class Probe(Trial):
             if is_done:
                 done_at = done_at or time.monotonic()
                 is_prompt = began < self._changed_at < done_at and self._progress.backlog
-                if min(quiet_s, self._quiet_s) >= (
-                    QUIET_S if is_prompt else LATE_S if self._changed_at > began else patience_s
-                ):
+                needed_s = QUIET_S if is_prompt else LATE_S if self._changed_at > began else patience_s
+                if min(quiet_s, self._quiet_s) >= (max(needed_s, patience_s) if self._may_poll() else needed_s):
                     break
             elif self._progress.is_fetched and min(quiet_s, self._quiet_s) >= patience_s and not self._circling():
                 self._progress.commits, baseline.has_timer = False, False
@@ -111,6 +112,22 @@ class Probe(Trial):
         baseline.work_s = max(0, self._changed_at - began) / max(number, 1)
         if done_at is None or self._changed_at > done_at or not self._progress.backlog:
             baseline.quiet_s = max(LATE_S, 2 * (self._changed_at - (done_at or self._changed_at)))
+        if delays_s := [delay_s for delay_s in self._produce_delays() if QUIET_S < delay_s < math.inf]:
+            baseline.quiet_s = max(baseline.quiet_s, min(patience_s, max(TIMER_S, 2 * max(delays_s))))
+
+    def _produce_delays(self) -> list[float]:
+        """Return the time from the response to each request until the next produce, which may come just before the response."""
+        produces = [event.seconds for event in self._driver.events if event.kind == "produced"]
+        times = [self._driver.began, *(event.seconds for event in self._outcome.events)]
+        return [
+            next((seconds - answered for seconds in produces if seconds > sent), math.inf)
+            for sent, answered in pairwise(times)
+        ]
+
+    def _may_poll(self) -> bool:
+        """Whether results may still wait in an outbox. Nothing shows that wait, and the rows look complete meanwhile."""
+        has_empty_place = bool(self._setup.places.keys() - {line.place for line in self._outcome.lines})
+        return has_empty_place or max(self._produce_delays(), default=0) > QUIET_S
 
     def _look_for_a_batch(self) -> None:
         """A program has no batch if single records change its results. Otherwise more and more records come, until some do."""

@@ -86,6 +86,15 @@ class References:
     def difference(self, items: Sequence[Item], outcome: Outcome, view: View | None = None) -> Difference:
         """Return what no fate of the uncertain inputs explains."""
         __tracebackhide__ = True
+        found = self._smallest(items, outcome, view)
+        if (
+            found or outcome.given_up or self._baseline.partitions
+        ):  # a consumer generates new ids when it repeats its work
+            return found
+        return found._replace(extra=Counter(self.effects.links.orphans(outcome.lines)))
+
+    def _smallest(self, items: Sequence[Item], outcome: Outcome, view: View | None) -> Difference:
+        __tracebackhide__ = True
         effects, whole = self.effects.of(items), self.required(items, view)
         search = _Search(
             actual=(view or self._view).of(outcome.lines),

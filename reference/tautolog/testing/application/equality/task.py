@@ -61,8 +61,8 @@ class Task(NamedTuple):
     chunk: int = CHUNK
     """The number of records that are sent at once while a fault waits."""
     effects: Effects = Effects()
-    is_patient: bool = False
-    """Whether the run also waits for the results that uncertain inputs seem to explain."""
+    usual: frozenset[int] = frozenset()
+    """The inputs that are refused or given up even without faults, so that they explain no missing result."""
 
 
 @attrs.define
@@ -89,5 +89,3 @@ class Outcome:
     skips: list[Skip] = attrs.field(factory=list)
     waited_s: float = 0.0
     """For how long the program has rested at the end."""
-    is_hasty: bool = False
-    """Whether the run has ended early, because uncertain inputs seemed to explain all missing results."""

@@ -260,7 +260,7 @@ class Trial:
                 )
             self._look()
         words = f"request {number} is not accepted" if why else f"request {number} is accepted"
-        self._outcome.events.append(Event(time.monotonic(), "load", "noted", words))
+        self._outcome.events.append(Event(time.monotonic(), "load", "outage" if why else "noted", words))
         if why:
             self._outcome.refused.add(number)
             if not self._progress.backlog:  # otherwise the error may be that of a consumer, which still retries
@@ -277,30 +277,29 @@ class Trial:
             quiet_s, rested_s = self._quiet_s, self._progress.rested_s(time.monotonic())
             if not self._read():
                 continue
-            missing, awaited = self._missing()
             is_fetched, is_over = self._progress.is_fetched, self._progress.is_done and not self._is_hidden
             if task.expected is None and not is_over:  # a filter may not commit the records that it drops
                 needed_s = self._patience_s if is_fetched and not self._is_hidden else None
             elif task.expected is None:
                 needed_s = baseline.quiet_s
-            elif awaited:
+            elif self._missing()[1]:
                 needed_s, quiet_s = max(task.patience_s, baseline.quiet_s) if is_over else None, rested_s
             else:  # the last commit may have failed, or may wait for its timer
-                least_s = baseline.quiet_s if missing and not self._effects.is_additive else QUIET_S
-                needed_s = least_s * (1 if is_over else 2) + 2 * baseline.work_s if is_fetched else None
+                needed_s = QUIET_S * (1 if is_over else 2) + 2 * baseline.work_s if is_fetched else None
             if needed_s is None:
                 self._require_progress()
             elif min(quiet_s, self._quiet_s) >= needed_s:
-                self._outcome.waited_s, self._outcome.is_hasty = needed_s, bool(missing) and not awaited
+                self._outcome.waited_s = needed_s
                 return
 
     def _missing(self) -> tuple[Lines, list[Line]]:
         """Return the missing results, and those of them that are worth the wait."""
         outcome, expected = self._outcome, self._task.expected or Counter()
-        actual = self._setup.view.of(outcome.lines)
-        if not (missing := expected - actual) or self._task.is_patient:
-            return missing, list(missing)
-        fates = self._effects.fates(expected, actual, outcome.refused, outcome.given_up)
+        view, usual = self._setup.view, self._task.usual
+        actual = view.of(self._effects.links.distinct(view, outcome.lines))
+        if not (missing := expected - actual):
+            return missing, []
+        fates = self._effects.fates(expected, actual, outcome.refused - usual, outcome.given_up - usual)
         return missing, self._effects.awaited(missing, fates)
 
     # facts
