@@ -87,7 +87,8 @@ def _serve(listener: int, report: Callable[[Peer], object]) -> None:
     poll = select.poll()
     poll.register(listener, select.POLLIN)
     while not poll.poll()[0][1] & select.POLLHUP:
-        with suppress(OSError, ValueError, OverflowError):  # the caller was killed, or its arguments are invalid
+        # The caller may be dead, its arguments invalid, or the loop of `report` closed. Without this thread, each connect would hang.
+        with suppress(Exception):
             notification = fcntl.ioctl(listener, _RECEIVE, bytes(_NOTIFICATION.size))
             number, *call = _NOTIFICATION.unpack(notification)
             try:

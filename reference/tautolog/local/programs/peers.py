@@ -15,7 +15,7 @@ from tautolog.local.programs.connects import Peer, T, traced
 from tautolog.local.programs.sockets import inode_of
 from tautolog.net.addresses import join
 
-_OF_THE_SYSTEM: Final = re.compile(r"/(nscd|nslcd|sss|systemd|d?bus|avahi-daemon|dev|\.X11-unix)(/|$)")
+_OF_THE_SYSTEM: Final = re.compile(r"/(nscd|nslcd|sss|systemd|d?bus|avahi-daemon|\.X11-unix)(/|$)|^/dev/log$")
 """The Unix sockets through which any process looks up names and users, or writes its log."""
 _WILDCARDS: Final = {"0.0.0.0": "127.0.0.1", "::": "::1"}  # noqa: S104  # a connect to these reaches the loopback
 
@@ -31,7 +31,9 @@ class Peers:
         self.own: set[int | str] = set()
         """The ports and paths at which the program itself or a proxy listens."""
         self._found: set[Peer] = set()
-        self._hosts = {entry.address for entries in psutil.net_if_addrs().values() for entry in entries}
+        self._hosts: set[str] = set()
+        with suppress(OSError):  # a sandbox may hide the interfaces
+            self._hosts = {entry.address for entries in psutil.net_if_addrs().values() for entry in entries}
 
     @property
     def servers(self) -> list[str]:
