@@ -51,6 +51,7 @@ def test_password_of_the_environment_is_hidden():
         "the results differ after kill@before_request:db#2",
         "PGPASSWORD=$SECRET psql http://127.0.0.1:8080/users/a@b",
         "2 passed, sasl.jaas.config = null, ssl.key.password = null",
+        '{"cert_auth": false, "token": null}',
     ],
 )
 def test_other_text_stays(text):

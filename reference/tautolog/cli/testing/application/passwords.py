@@ -36,8 +36,8 @@ _NO_SECRETS: Final = frozenset({"true", "false", "none", "null", "[hidden]", HID
 
 
 def _is_secret(text: str) -> bool:
-    """A variable of the shell only names a password."""
-    return text.lower() not in _NO_SECRETS and not re.fullmatch(r"\$\{?[A-Z_][A-Z0-9_]*\}?", text)
+    """A variable of the shell only names a password. A bare value includes the punctuation after it."""
+    return text.lower().rstrip(",;})") not in _NO_SECRETS and not re.fullmatch(r"\$\{?[A-Z_][A-Z0-9_]*\}?", text)
 
 
 def _in_places(text: str) -> str:
