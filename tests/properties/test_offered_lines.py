@@ -54,6 +54,25 @@ def arguments_of(options):
     return accepted.value.args[0]
 
 
+def test_written_topic_is_offered_beside_a_named_result(tmp_path):
+    path, own = tmp_path / "offered.toml", {"results": "log"}
+    runs = [
+        Sampled(
+            SENT,
+            [
+                Output(FILE, "log", results("log", time), is_chosen=True),
+                Output(TOPIC, "a.b", results("invoices", time)),
+            ],
+            [],
+        )
+        for time in (10, 20)
+    ]
+    text = edited('results = "log"', proposals(Survey(Service(commands={}), SAMPLE, runs=runs), own))
+    path.write_text(text.replace("# result.", "result."))
+    arguments = arguments_of(command.test.make_context("test", ["--config", str(path)]).params)
+    assert (list(arguments.results_topics), list(arguments.ignore)) == (["a.b"], ["log:at", "a.b:at"])
+
+
 @settings(max_examples=60)
 @given(st.lists(st.sampled_from(list(PLACES)), unique=True), st.sampled_from(OWN_LINES), st.data())
 def test_any_subset_of_the_examples_gives_a_test(tmp_path_factory, names, own, data):

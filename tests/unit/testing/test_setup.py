@@ -61,6 +61,11 @@ def test_server_is_a_dependency_only_if_a_proxy_can_take_its_place():
     ]
 
 
+def test_hard_coded_address_needs_no_edit():
+    survey = Survey(Service(commands={}), SAMPLE, servers=["127.0.0.1:63"])
+    assert "run the server on port 10063 instead, and write 63:127.0.0.1:10063" in str(proposals(survey, {}))
+
+
 def test_server_whose_host_and_port_are_apart_gets_a_proxy():
     env = {"PGHOST": "localhost", "PGPORT": "61", "DSN": "dbname=shop host=127.0.0.1 port=61", "COUNT": "61"}
     far = {"FAR": "host=192.0.2.1 port=61", "FAR_HOST": "192.0.2.1", "FAR_PORT": "61"}
@@ -115,7 +120,7 @@ def test_web_proxy_of_the_shell_becomes_no_dependency_by_itself(monkeypatch):
 @pytest.mark.parametrize(("has_group", "has_committed"), [(False, False), (True, False), (True, True)])
 def test_late_start_is_offered_only_to_a_program_that_commits(has_group, has_committed):
     survey = Survey(Service(commands={}), SAMPLE, reads=["orders"], runs=[Sampled(SENT, lines([1]), [])])
-    assert "at the beginning" in after_restart(survey)
+    assert "either processes all records again" in after_restart(survey)
     survey.starts_at_end, survey.has_group, survey.has_committed = True, has_group, has_committed
     assert "at the end" in after_restart(survey)
     assert ("late-start" in str(proposals(survey, {}))) == has_committed
@@ -134,7 +139,7 @@ def test_input_is_known_by_what_the_sample_does_in_each_topic(writes, expected, 
 
     class Scripted(Surveyor):
         def _started(self, _service):
-            return nullcontext(Mock(reads=list(writes), written=[], contacts=Contacts()))
+            return nullcontext(Mock(reads=list(writes), written=[], contacts=Contacts(), fixed_partitions=lambda: 0))
 
         def _send(self, sample, watch):
             watch.written = writes[sample.topics[0]]

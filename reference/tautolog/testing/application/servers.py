@@ -10,7 +10,7 @@ from typing import Final, NamedTuple
 from urllib.parse import urlsplit
 
 from tautolog.local.programs.addresses import DEFAULT_PORTS, aliases, named, redirect
-from tautolog.local.programs.faults import DEPENDENCY, Route, variable_of
+from tautolog.local.programs.faults import DEPENDENCY, LOOPBACK, Route, variable_of
 from tautolog.local.proxy import listen_on_localhost
 from tautolog.net.addresses import join
 
@@ -91,6 +91,8 @@ def as_dependencies(
             fixed = fixed_port_for(port, [route.proxy_port for route in routes.values()])
             routes[name] = Route(host, port, fixed)
             edit = f"change that address to 127.0.0.1:{fixed} in the program's config"
+            if host in LOOPBACK:
+                edit += f" (if it is hard-coded, run the server on port {fixed} instead, and write {port}:{join(host, fixed)})"
             found.append(UsedServer(server, name, f"{fixed}:{server}", edit))
     return found
 

@@ -17,7 +17,14 @@ from tautolog.cli.testing.application.editing import edited
 from tautolog.cli.testing.application.option_file import DEFAULT_FILE
 from tautolog.cli.testing.application.passwords import Passwords
 from tautolog.testing.application.servers import IN_TOML
-from tautolog.testing.application.setup.proposals import Proposal, after_restart, dependencies_for, described, proposals
+from tautolog.testing.application.setup.proposals import (
+    Proposal,
+    after_restart,
+    dependencies_for,
+    described,
+    proposals,
+    without_results,
+)
 from tautolog.testing.application.setup.sampling import Sample
 from tautolog.testing.application.setup.service import Service
 from tautolog.testing.application.setup.survey import Survey, Surveyor
@@ -111,10 +118,7 @@ def _findings(survey: Survey) -> list[str]:
         *survey.notices,
     ]
     if survey.runs and not survey.has_results:
-        found += [
-            "The sample has had no result that the test can see. Is it a record that the program accepts?",
-            *survey.evidence,
-        ]
+        found += [without_results(survey), *survey.evidence]
     return found
 
 

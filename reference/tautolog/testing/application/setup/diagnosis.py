@@ -18,6 +18,10 @@ ADDRESS: Final = (
     "The address is in KAFKA_BOOTSTRAP_SERVERS. If the program takes it from another variable, give --env NAME={bootstrap}; if from "
     "an argument, write {bootstrap} there; and if from a config file, give --port PORT, and write 127.0.0.1:PORT in that file."
 )
+OLD_CLIENT: Final = (
+    "If its output speaks of an unsupported version or feature, upgrade its Kafka client: like Apache Kafka 4, the broker lacks "
+    "the oldest versions of the protocol."
+)
 
 
 def refused_at_once(contacts: Contacts, complaints: Sequence[str], *, has_login: bool) -> str:

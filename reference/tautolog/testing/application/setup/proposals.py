@@ -29,7 +29,6 @@ from tautolog.testing.application.setup.survey import Survey
 from tautolog.testing.application.shell import REGISTRY
 
 SLOW_START_S: Final = 4.0
-STARTS_OF_A_SEED: Final = 20
 MOST_OUTPUTS: Final = 6
 _FOR_FAILURES: Final = re.compile(r"(?i)dlq|dlt|dead|fail|error|invalid|poison")
 _COMPARING: Final = frozenset({"compare", "ignore", "last-value"})
@@ -96,7 +95,15 @@ def _start(survey: Survey, given: Mapping[str, Any]) -> Iterator[Proposal]:
         yield Proposal(text, {"create": [*given.get("create", ()), *missing]})
     of_input = max((number for topic, number in survey.own_partitions.items() if topic in sample.topics), default=0)
     numbers = set(survey.own_partitions.values()) - {service.partitions}
-    if "partitions" not in given and of_input > service.partitions:  # fewer could hide a bug between partitions
+    if fixed := survey.fixed_partitions:
+        text = (
+            f"The program reads only {count(fixed, 'partition')} of a topic, and would miss the records in any other."
+        )
+        if "partitions" in given:
+            yield _question(f"{text} Change your line `partitions`.", {}, f"partitions = {fixed}")
+        else:
+            yield Proposal(text, {"partitions": fixed})
+    elif "partitions" not in given and of_input > service.partitions:  # fewer could hide a bug between partitions
         yield Proposal(f"The program creates its input with {of_input} partitions.", {"partitions": of_input})
     elif "partitions" not in given and numbers and survey.trouble:
         text = f"The program creates topics with {count(max(numbers), 'partition')}. Must its input have as many?"
@@ -105,9 +112,7 @@ def _start(survey: Survey, given: Mapping[str, Any]) -> Iterator[Proposal]:
         text = f"Its start has needed {survey.start_s:.1f} s."
         options = {"start-timeout": max(60, 10 * math.ceil(0.3 * survey.start_s))}
         if survey.start_s >= SLOW_START_S and not given.keys() & {"seed", "seeds"}:
-            text += (
-                f" A seed starts it about {STARTS_OF_A_SEED} times, so begin with one, and take three or more in CI."
-            )
+            text += " Each seed restarts it many times, so begin with one, and take three or more in CI."
             options["seeds"] = 1
         yield Proposal(text, options)
     commit_s = max((run.commit_s for run in survey.runs), default=0)
@@ -131,7 +136,7 @@ def _input(survey: Survey, _given: Mapping[str, Any]) -> Iterator[Proposal]:
             "Write a record as the program expects it. {n} is its number, and {uuid} a UUID of that number: put one of them into its id. "
             "Write a key only if the program reads it; {n%6:int64} gives six different keys of the type Long.",
             {"value": '{"id": "{uuid}", "amount": {n}}', "key": "customer-{n%6}"},
-            "a sample record",
+            "a sample record" + " (or, for a web service, a load-command)" * bool(survey.ports),
         )
     if len(survey.sample.topics) > 1:
         yield _question(
@@ -211,10 +216,12 @@ def _servers(survey: Survey, given: Mapping[str, Any]) -> Iterator[Proposal]:
 def _results(survey: Survey, given: Mapping[str, Any]) -> Iterator[Proposal]:
     outputs = survey.runs[0].outputs if survey.runs else []
     if chosen := [output for output in outputs if output.is_chosen]:
+        options: dict[str, Any] = {}
         if any(output.results for output in chosen) and "id" not in given:
             text, options = _check(survey, chosen, may_use_ids=not given.keys() & _COMPARING)
             if options := {key: value for key, value in options.items() if key not in given}:
                 yield Proposal(text, options)
+        yield from _further_results(survey, {**given, **options})
         return
     if given.keys() & {TOPIC, FILE, COMMAND}:
         return
@@ -246,6 +253,24 @@ def _results(survey: Survey, given: Mapping[str, Any]) -> Iterator[Proposal]:
         )
 
 
+def _further_results(survey: Survey, given: Mapping[str, Any]) -> Iterator[Proposal]:
+    """Offer the topics that the program writes beside the chosen results, because a row without its event is a loss too."""
+    taken = {*survey.sample.topics, *given.get("dead-letters", ())}
+    topics = [
+        output
+        for output in survey.runs[0].outputs
+        if output.option == TOPIC and not (output.is_chosen or output.name in taken or _is_for_failures(output))
+    ]
+    for output in topics[:MOST_OUTPUTS]:
+        question = f"Is this a result too? {described(output)}"
+        if "id" in given:
+            yield _question(f"{question} If so, add it to `{TOPIC}`, remove `id`, and run --init again.", {})
+        else:
+            text, options = _check(survey, [output], may_use_ids=False)
+            name = output.name.replace(".", "_")
+            yield _question(f"{question} {text}", {"result": {name: {TOPIC: output.name} | options}})
+
+
 def _offered(survey: Survey, given: Mapping[str, Any]) -> list[Output]:
     """Return the outputs among which the user can choose the results, with the internal topics last."""
     if not survey.runs or given.keys() & {TOPIC, FILE, COMMAND}:
@@ -263,16 +288,28 @@ def after_restart(survey: Survey) -> str:
     """Say what a restart means for a program that never commits."""
     cause = "has committed no offset for the sample" if survey.has_group else "has no consumer group"
     effect = (
-        "at the end of each partition after every restart, and loses the records that it has not yet processed"
+        "starts at the end of each partition after every restart, and loses the records that it has not yet processed"
         if survey.starts_at_end
-        else "at the beginning of each partition after every restart, and processes all records again"
+        # Some clients ask for both ends, and these are equal while a partition is empty.
+        else "either processes all records again after a restart, or skips those that it has not yet processed"
     )
-    return f"It {cause}. Unless it stores its offsets itself, it starts {effect}."
+    return f"It {cause}. Unless it stores its offsets itself, it {effect}."
+
+
+def without_results(survey: Survey) -> str:
+    """Name the possible reasons why the sample has had no result."""
+    is_named = any(output.is_chosen for output in survey.runs[0].outputs)
+    reasons = [
+        "keep its results in another place" if is_named else "keep its results in a database (add `results-command`)",
+        "write them later (raise `timeout`)",
+        "fail after it has accepted a request" if survey.sample.load_command else "reject the sample",
+    ]
+    return f"The sample has had no result that the test can see. The program may {', or '.join(reasons)}."
 
 
 def described(output: Output) -> str:
     """Say what the sample has added to a place."""
-    kind = {TOPIC: "The topic ", FILE: "The file ", COMMAND: "The output of "}[output.option]
+    kind = {TOPIC: "The topic ", FILE: "The file ", COMMAND: "The output of results-"}[output.option]
     if not output.results:
         return f"{kind}{output.name} has {'changed' if output.results is None else 'got nothing from the sample'}."
     number = count(len(output.results), "record" if output.option == TOPIC else "line")

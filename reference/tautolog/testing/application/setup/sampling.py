@@ -30,6 +30,8 @@ RECORDS: Final = 24
 """Each default key gets four of them, which shows whether the results keep their order."""
 REQUESTS: Final = 6
 QUIET_S: Final = 3.0
+READ_S: Final = 1.0
+"""The time between two looks at the results, each of which may start a database client."""
 MOST_BYTES: Final = 1 << 22
 TOPIC, FILE, COMMAND = "results-topic", "results", "results-command"
 
@@ -102,7 +104,7 @@ class Sampling:
             watch.stage = "with the sample"
             records = sorted(self._input(), key=lambda record: record.partition, reverse=is_reversed)
             sent = produce(watch.kafka.ask, records)
-        commit_s = self._until_quiet({record[:2]: record.offset + 1 for record in sent})
+        commit_s = self._until_quiet(sent, before)
         watch.require_connection(" although it has accepted requests")
         outputs = [
             Output(option, name, _added(before[name], self._read(name, read, may_fail=False)), is_chosen=True)
@@ -143,13 +145,11 @@ class Sampling:
                 raise watch.trouble(f"the program has accepted the first request, but not request {number}: {why}")
             watch.look()
 
-    def _until_quiet(self, ends: Mapping[tuple[str, int], int]) -> float:
-        """Wait until the program is done, and return its longest wait for a commit.
-
-        A program that has written nothing, or has not committed, may wait for a timer. So it gets more time.
-        """
+    def _until_quiet(self, sent: Sequence[Record], before: Mapping[str, list[Any]]) -> float:
+        """Wait until the program is done, and return its longest wait for a commit, for which it may have a timer."""
         watch, timeout_s = self._watch, self._sample.timeout_s
-        began = moved_at = time.monotonic()
+        ends = {record[:2]: record.offset + 1 for record in sent}
+        began = moved_at = read_at = time.monotonic()
         known, progress = len(watch.events), None
         while time.monotonic() < began + 2 * timeout_s + QUIET_S:
             watch.look()
@@ -157,15 +157,30 @@ class Sampling:
             if progress != (progress := len(steps)):
                 moved_at = time.monotonic()
             quiet_s = time.monotonic() - moved_at
-            if quiet_s < QUIET_S or watch.missing:
+            if quiet_s < QUIET_S or watch.missing or time.monotonic() < read_at + READ_S:
                 continue
             if all(place.is_done and place.end >= ends.get(place[:2], 0) for place in watch.backlog if place.is_read):
-                if quiet_s >= timeout_s / 3 or watch.written or watch.servers or self._files(self._since):
+                if quiet_s >= self._patience_s(len(sent) or REQUESTS, before):
                     break
+                read_at = time.monotonic()
             elif quiet_s >= timeout_s + QUIET_S:
                 break
         commits = [began, *(event.seconds for event in watch.events[known:] if event.kind == "committed")]
         return max((later - earlier for earlier, later in pairwise(commits)), default=0.0)
+
+    def _patience_s(self, inputs_sent: int, before: Mapping[str, list[Any]]) -> float:
+        """Return how long a program without a backlog may be quiet, because a timer may still flush a batch or poll an outbox."""
+        watch, timeout_s = self._watch, self._sample.timeout_s
+        counts = [
+            len(_added(before[name], self._read(name, read, may_fail=True)))
+            for name, (_, read) in self._chosen().items()
+        ]
+        if counts and not any(counts):
+            return timeout_s
+        has_all = min(counts) >= inputs_sent if counts else watch.written or watch.servers or self._files(self._since)
+        has_used_kafka = watch.written or not self._sample.load_command
+        is_joining = watch.contacts.groups and not watch.reads
+        return 0 if has_all and has_used_kafka and not is_joining else timeout_s / 3
 
     def _chosen(self) -> dict[str, tuple[str, Callable[[], list[Any]]]]:
         sample = self._sample

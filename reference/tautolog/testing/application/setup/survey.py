@@ -15,6 +15,7 @@ from typing import Final
 
 import attrs
 
+from tautolog.common.text import count
 from tautolog.core.metadata import names
 from tautolog.testing.application.servers import is_free, split
 from tautolog.testing.application.setup import diagnosis
@@ -43,6 +44,10 @@ class Survey:
     reads: list[str] = attrs.field(factory=list)
     own_partitions: dict[str, int] = attrs.field(factory=dict)
     """The number of partitions of each topic that the program has created."""
+    fixed_partitions: int = 0
+    """How many partitions of a topic the program reads, if it leaves out the others."""
+    joins_late: bool = False
+    """Whether a consumer has skipped the records of the first requests."""
     ports: list[int] = attrs.field(factory=list)
     servers: list[str] = attrs.field(factory=list)
     is_traced: bool = False
@@ -111,6 +116,7 @@ class Surveyor:
         """Start the program until all is known, or until only the user can help."""
         survey = self._survey
         while True:
+            knew_late_join = survey.joins_late
             try:
                 self._start(survey.service)
             except Trouble as trouble:
@@ -120,9 +126,21 @@ class Surveyor:
                     return
             else:
                 survey.trouble = ""
-                if not self._needs_second_run():
+                if 0 < survey.fixed_partitions < survey.service.partitions:
+                    survey.service = attrs.evolve(survey.service, partitions=survey.fixed_partitions)
+                    self._start_over(f"with {count(survey.fixed_partitions, 'partition')}, because it reads no others")
+                elif survey.joins_late and not knew_late_join:
+                    self._start_over("to send the requests only after its consumer has joined")
+                elif self._needs_second_run():
+                    self._say("starting it again with the same sample, to see which fields vary")
+                else:
                     return
-                self._say("starting it again with the same sample, to see which fields vary")
+
+    def _start_over(self, how: str) -> None:
+        """Discard the runs so far, because the program has not seen the whole sample in them."""
+        self._say(f"starting it again {how}")
+        self._survey.runs.clear()
+        self._skipped += 0 if self._survey.sample.reset else RECORDS
 
     def _start(self, service: Service) -> None:
         survey, sample = self._survey, self._survey.sample
@@ -139,6 +157,8 @@ class Surveyor:
                 survey.sample = sample
                 if sample.has_input:
                     survey.runs.append(self._send(sample, watch))
+                survey.fixed_partitions = watch.fixed_partitions() or survey.fixed_partitions
+                survey.joins_late |= bool(sample.load_command) and watch.has_skipped()
                 return
         survey.sample = attrs.evolve(sample, topics=self._try_each(sample.topics))
         self._start(service)
@@ -187,6 +207,8 @@ class Surveyor:
             try:
                 if not sample.load_command:
                     watch.until_started([*sample.topics, *of_load], timeout_s, is_patient=bool(sample.start_timeout_s))
+                elif self._survey.reads:
+                    watch.until_reading(self._survey.reads, timeout_s)
                 yield watch
             finally:
                 self._note(watch)

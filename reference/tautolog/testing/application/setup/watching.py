@@ -92,6 +92,17 @@ class Watch:
         """Whether the program seems to have `auto.offset.reset=latest`."""
         return bool(self.kafka.ask("programs.state", str(self.program.log))["starts_at_end"])
 
+    def has_skipped(self) -> bool:
+        """Whether a consumer has begun after the first record of a partition."""
+        return any(offset > 0 for *_, offset in self.kafka.ask("programs.state", str(self.program.log))["reads"])
+
+    def fixed_partitions(self) -> int:
+        """Return how many partitions a program without a group reads if it leaves out the later ones, or else 0."""
+        usual = self._service.partitions
+        topics = {topic for topic in self.reads if self.kafka.ask("partitions", topic) == usual}
+        read = {place.partition for place in self.backlog if place.topic in topics}
+        return len(read) if not self.contacts.groups and len(read) < usual and read == {*range(len(read))} else 0
+
     def look(self) -> None:
         """Wait a little, and note what the program has done."""
         time.sleep(POLL_S if self.start_s else START_POLL_S)
@@ -167,7 +178,7 @@ class Watch:
     def until_started(self, topics: Collection[str], timeout_s: float, *, is_patient: bool) -> None:
         """Wait until the program reads, or listens for requests. It must read `topics`.
 
-        If the wait `is_patient`, a program that has shown no sign of life gets the whole timeout, even if it only sleeps.
+        If the wait `is_patient`, a program that is not ready gets the whole timeout, even if it only sleeps.
         """
         while True:
             self.look()
@@ -176,16 +187,26 @@ class Watch:
             reads_all = (
                 self.backlog and all(standing.is_read for standing in self.backlog) and {*topics} <= {*self.reads}
             )
-            has_shown_life = self.contacts.connections or self.processes.ports
             if reads_all and not self.missing and (idle_s >= SETTLE_S or quiet_s >= 3 * SETTLE_S):
                 break
             # Some clients do not ask again, and a port for health checks must not make such a consumer look like a web service.
             if self.late_topics and not self.reads and quiet_s >= IDLE_S:
                 raise self.trouble(f"the program reads nothing since it has missed {', '.join(self.late_topics)}.")
-            if now > self.began + timeout_s or (idle_s >= IDLE_S and (has_shown_life or not is_patient)):
-                self._require_input(topics, now - self.began)
-                break
+            if (is_late := now > self.began + timeout_s) or idle_s >= IDLE_S:
+                try:
+                    self._require_input(topics, now - self.began)
+                    break
+                except Trouble:
+                    if is_late or not is_patient:
+                        raise
         self.start_s = self.changed_at - self.began
+
+    def until_reading(self, topics: Collection[str], timeout_s: float) -> None:
+        """Wait for the consumers of a web service. They may start only with its first request, so an idle program ends the wait too."""
+        while not ({*topics} <= {*self.reads} and all(standing.is_read for standing in self.backlog)):
+            self.look()
+            if time.monotonic() > min(self.began + timeout_s, max(self.changed_at, self.processes.busy_at) + IDLE_S):
+                return
 
     def require_foreign_topics(self) -> None:
         """Raise if the program reads only topics that it has created, because its real input may have come too late for it."""
@@ -196,13 +217,18 @@ class Watch:
     def _require_input(self, topics: Collection[str], waited_s: float) -> None:
         longer = "If it needs longer for its start, give --start-timeout SECONDS."
         self.require_connection(f" in {waited_s:.0f} s", longer)
+        if not self.reads and (assigned := sorted({standing.topic for standing in self.backlog})):
+            raise self.trouble(
+                f"the program has got partitions of {', '.join(assigned)}, but has not fetched from them in {waited_s:.0f} s. "
+                f"{diagnosis.OLD_CLIENT} {longer}"
+            )
         if unread := sorted({*topics} - {*self.reads}):
-            others = f"It reads {', '.join(self.reads)}." if self.reads else longer
+            others = f"It reads {', '.join(self.reads)}." if self.reads else f"{longer} {diagnosis.OLD_CLIENT}"
             raise self.trouble(f"the program has not fetched from {', '.join(unread)} in {waited_s:.0f} s. {others}")
         if not self.reads and self.contacts.groups:
             raise self.trouble(
                 f"the program has joined the group {self.contacts.groups[0]}, but reads no topic. If it subscribes to a pattern, or "
-                "only to topics that exist, name one with --topic."
+                f"only to topics that exist, name one with --topic. {diagnosis.OLD_CLIENT}"
             )
         if not self.reads and not self.processes.ports:
             raise self.trouble(
