@@ -28,14 +28,15 @@ class World:
 
     def kafka(self, service):
         self.service, self.reads_at, self.sent = service, self.now + self.start_s, []
-        contacts = Contacts(connections=1, groups=list(self.groups))
+        contacts = Contacts(connections=1, groups=list(self.groups), unknown_topics=["orders"])
         return nullcontext(Mock(ask=self.ask, bootstrap=":1", contacts=lambda: contacts, complaints=list))
 
     def ask(self, command, *_):
-        reads = self.now >= self.reads_at
+        exists = bool(self.service.topics or self.sent)
+        reads = exists and self.now >= self.reads_at
         skipped = sum(at < self.reads_at for at, _, _ in self.sent)
         return {
-            "partitions": self.service.partitions,
+            "partitions": self.service.partitions * exists,
             "backlog": [Standing("orders", number, 0, reads, reads, reads, 0) for number in range(self.partitions)],
             "programs.servers": (["127.0.0.1:1"], True),
             "programs.events": (0, []),

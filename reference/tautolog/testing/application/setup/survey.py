@@ -109,6 +109,7 @@ class Surveyor:
         self._survey, self._folder, self._say, self._show = survey, folder, say, show
         self._starts = self._failures = 0
         self._watch: Watch | None = None
+        self._ever_read: set[str] = set()
         # Without a reset, a program that remembers its ids would skip the sample of an earlier survey.
         self._skipped = 0 if survey.sample.reset else int(time.time()) % 3600 * 25 + 1000
 
@@ -207,8 +208,8 @@ class Surveyor:
             try:
                 if not sample.load_command:
                     watch.until_started([*sample.topics, *of_load], timeout_s, is_patient=bool(sample.start_timeout_s))
-                elif self._survey.reads:
-                    watch.until_reading(self._survey.reads, timeout_s)
+                else:
+                    watch.until_reading(self._ever_read, timeout_s)
                 yield watch
             finally:
                 self._note(watch)
@@ -216,6 +217,7 @@ class Surveyor:
     def _note(self, watch: Watch) -> None:
         survey, kafka, contacts = self._survey, watch.kafka, watch.contacts
         survey.log, survey.reads, survey.ports = watch.program.log, watch.reads, sorted(watch.processes.ports)
+        self._ever_read.update(watch.reads)
         survey.servers = sorted({*survey.servers, *watch.servers})
         survey.start_s = max(survey.start_s, watch.start_s)
         survey.mechanism, survey.user = contacts.mechanism, diagnosis.refused_user(kafka.complaints())
