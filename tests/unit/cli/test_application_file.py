@@ -3,8 +3,10 @@
 import tomllib
 
 import pytest
+from click.testing import CliRunner
 
 from support.command import command
+from tautolog.cli.testing.application import command as application
 from tautolog.cli.testing.application.editing import edited
 from tautolog.testing.application.setup.proposals import Proposal
 
@@ -96,3 +98,10 @@ def test_help_does_not_depend_on_the_file(tmp_path, monkeypatch, content):
     _, without_file = command("test", "--help")
     (tmp_path / "tautolog.toml").write_text(content)
     assert command("test", "--help") == command("test", "-h") == (0, without_file)
+
+
+def test_option_that_replaces_a_table_names_what_it_drops(tmp_path, monkeypatch):
+    monkeypatch.chdir(tmp_path)
+    (tmp_path / "tautolog.toml").write_text('command = "true"\nenv = { DB = "a", X = "0" }\nheader.kept = "b"')
+    said = CliRunner().invoke(application.test, ["--env", "X=1"]).output
+    assert ("the test runs without DB." in said, "kept" in said) == (True, False), said

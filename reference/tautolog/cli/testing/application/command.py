@@ -89,6 +89,7 @@ def _reported(test: Callable[..., int]) -> Callable[..., int]:
     def command(**options: Any) -> int:
         if options["init"]:
             option_file.add_tables_of_file(click.get_current_context())
+        option_file.warn_of_replaced_tables(click.get_current_context())
         path = None if options["init"] else options["junit_xml"]
         if path is not None:
             write_without_verdict(path, "the test has begun, but has not ended")

@@ -122,6 +122,18 @@ def add_tables_of_file(context: click.Context) -> None:
             context.params[name].update(pairs)
 
 
+def warn_of_replaced_tables(context: click.Context) -> None:
+    """Name the entries of the file that the command line drops, because a program without its variables may use a real server."""
+    for key, option in _by_key(context).items():
+        if isinstance(table := context.params[option.name or ""], dict):
+            names = [text.partition("=")[0] for text in (context.default_map or {}).get(option.name or "", ())]
+            if dropped := [name for name in names if name not in table]:
+                printing.problem(
+                    f"--{key} replaces all of `{key}` in {file_of(context)}, so the test runs without {', '.join(dropped)}. "
+                    "To add an entry, write it in that file."
+                )
+
+
 def as_keys(context: click.Context, *sources: ParameterSource) -> dict[str, Any]:
     """Return the options that have their values from these sources, as a file would have them."""
     found = {}
