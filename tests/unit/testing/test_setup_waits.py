@@ -98,6 +98,10 @@ def test_requests_are_repeated_for_a_consumer_that_has_joined_too_late(surveyed)
     assert rows(surveyed(World(start_s=8), load_command="post {n}")) == REQUESTS
 
 
+def test_topic_that_a_consumer_has_missed_is_created_even_if_a_request_would_create_it(surveyed):
+    assert surveyed(World(), load_command="post {n}").missing == ["orders"]
+
+
 @pytest.mark.parametrize(("read", "proposed"), [(1, [1]), (3, [])])
 def test_input_gets_only_the_partitions_that_the_program_reads(surveyed, read, proposed):
     found = surveyed(World(partitions=read, groups=()), **ORDERS)

@@ -159,7 +159,10 @@ class Surveyor:
                 if sample.has_input:
                     survey.runs.append(self._send(sample, watch))
                 survey.fixed_partitions = watch.fixed_partitions() or survey.fixed_partitions
-                survey.joins_late |= bool(sample.load_command) and watch.has_skipped()
+                if sample.load_command:
+                    survey.joins_late |= watch.has_skipped()
+                    # A consumer that has missed its topic may back off for seconds, at each start of the test.
+                    self._provide([topic for topic in watch.late_topics if topic in watch.reads])
                 return
         survey.sample = attrs.evolve(sample, topics=self._try_each(sample.topics))
         self._start(service)
@@ -246,8 +249,7 @@ class Surveyor:
         # The input comes first, because a program that has it may create its own topics, with the configs that they need.
         if late := inputs_among(watch.late_topics, contacts.groups):
             self._say(f"starting it again with the topics that it has asked for: {', '.join(late)}")
-            survey.missing += late
-            survey.service = attrs.evolve(service, topics={**service.topics, **dict.fromkeys(late)})
+            self._provide(late)
             return True
         taken = [watch.port, *watch.processes.ports, *(split(server)[1] for server in watch.servers)]
         port = diagnosis.fixed_port(watch.program.output, taken)
@@ -256,6 +258,12 @@ class Surveyor:
             survey.service = attrs.evolve(service, port=port)
             return True
         return False
+
+    def _provide(self, topics: Sequence[str]) -> None:
+        """Create these topics before each further start."""
+        survey = self._survey
+        survey.missing += topics
+        survey.service = attrs.evolve(survey.service, topics={**survey.service.topics, **dict.fromkeys(topics)})
 
     def _find_user(self) -> None:
         """A client names its user only to a broker that expects a login."""
