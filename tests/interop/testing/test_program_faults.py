@@ -152,6 +152,12 @@ def test_correct_program_survives_faults_at_each_request_of_a_record(shipping, r
     assert struck == {(kind, moment): 2 for kind in ("kill", "reset") for moment in moments}
 
 
+def test_comparison_reaches_the_requests_that_a_record_has_only_after_a_fault(shipping, redis):
+    reset = "rm -f started; redis-cli -p $REDIS_PORT flushall"
+    struck = shipping("redis-warms-up", **redis, compare=True, reset=reset, faults="kill", moments="before_response")
+    assert struck["kill", "before_response"] >= 3
+
+
 def test_dependency_that_the_program_does_not_use_is_named(shipping):
     with pytest.raises(Unfinished, match=r"nothing to the proxy of my-db.*MY_DB_ADDRESS"):
         shipping("crashes", dependencies={"my-db": f"127.0.0.1:{free_port()}"}, moments="before_response")

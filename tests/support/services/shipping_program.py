@@ -20,6 +20,7 @@ if transactional:
     producer.init_transactions()
 consumer.subscribe(["orders"])
 connections, retries = [], []
+has_restarted = mode == "redis-warms-up" and os.path.exists("started")  # noqa: PTH110  # as in `append`
 ONCE = b"if redis.call('SET', KEYS[1], 1, 'NX') then redis.call('RPUSH', 'parcels', KEYS[1]) end"
 
 
@@ -105,6 +106,11 @@ while True:
     elif mode == "redis-key-first":
         if redis(b"SET", order.value(), b"1", b"NX"):
             append("parcels", order)
+    elif mode == "redis-warms-up":
+        append("started", order)
+        for _ in range(2 * has_restarted):
+            redis(b"PING")
+        redis(b"RPUSH", b"parcels", order.value())
     elif mode == "redis-unawaited":
         redis(b"EVAL", ONCE, b"1", order.value(), waits=False)
     elif mode.startswith("redis"):

@@ -8,7 +8,7 @@ from itertools import count, product
 import pytest
 
 from tautolog.local.programs.state import CommandState, ProgramState
-from tautolog.testing.application.check import Different
+from tautolog.testing.application.check import Different, Unfinished
 from tautolog.testing.application.equality import inputs
 from tautolog.testing.application.equality.effects import Effects
 from tautolog.testing.application.equality.experiment import Experiment, Runner
@@ -84,6 +84,17 @@ def test_only_a_dead_letter_excuses_a_row_without_its_event(rows, events):
 def test_request_without_any_effect_does_not_hide_the_duplicate_of_another(events):
     with pytest.raises(Different):
         Shop("number", events, after_produce=(1, 2)).check()
+
+
+def test_serial_id_that_a_refused_request_has_used_up_in_two_places_is_no_violation(monkeypatch):
+    def serial(numbers):
+        return [(n, n - 1000 if shop.runs == 4 else position) for position, n in enumerate(numbers, 1)]
+
+    monkeypatch.setitem(SHAPES, "row", lambda numbers: [(n, {"n": n, "serial": at}) for n, at in serial(numbers)])
+    monkeypatch.setitem(SHAPES, "event", serial)
+    shop = Shop("row", "event")
+    with pytest.raises(Unfinished, match=r"--ignore rows:value\.serial --ignore events:value"):
+        shop.check()
 
 
 @pytest.mark.parametrize("loses", [False, True])

@@ -373,7 +373,7 @@ class Check:
             early = next(one.early for one in found.reorderings if one.late == name)
             what = f"was processed after {early!r:.80}, which follows it at offset {found.records[early][0].offset}"
             advice = (
-                "Both have the same key. Check that your function lists the results in the order of processing. "
+                "Both have the same key. Check that your query or function lists the results in the order of processing. "
                 "If it cannot, or if the order does not matter, allow reordering."
             )
             if self._place_of_result(name) != self._place_of_result(early):

@@ -92,15 +92,19 @@ def _numbers_its_lines(lines: Lines, field: Field) -> bool:
     return numbers == list(range(numbers[0], numbers[0] + len(numbers)))
 
 
+def counting_fields(lines: Lines) -> list[Field]:
+    """Return the fields whose values are consecutive numbers."""
+    return [field for field in _fields(lines) if _numbers_its_lines(lines, field)]
+
+
 def serial_fields(view: View, reference: Sequence[Line], actual: Sequence[Line]) -> Iterator[Field]:
     """Yield the fields that only number their lines. A rollback leaves a gap in such a field, which no run without faults has."""
     lines = view.of(reference)
-    for field in _fields(lines):
-        if _numbers_its_lines(lines, field):
-            own = _of_place(view.of(actual).elements(), field.place)
-            rest = _of_place(view.without(field).of(reference), field.place)
-            if len(_values(own, field)) == len(own) and len(rest) == len(_of_place(lines, field.place)):
-                yield field
+    for field in counting_fields(lines):
+        own = _of_place(view.of(actual).elements(), field.place)
+        rest = _of_place(view.without(field).of(reference), field.place)
+        if len(_values(own, field)) == len(own) and len(rest) == len(_of_place(lines, field.place)):
+            yield field
 
 
 class Variation(NamedTuple):

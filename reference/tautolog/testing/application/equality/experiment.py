@@ -32,6 +32,7 @@ from tautolog.testing.application.dead_letters import doubt_about
 from tautolog.testing.application.driver import late_start
 from tautolog.testing.application.equality.difference import (
     between,
+    counting_fields,
     serial_fields,
     variation,
     words_of,
@@ -232,7 +233,7 @@ class Experiment:
         for faults in runs:
             busy = [one for one in faults if baseline.has_timer and one[:2] == ("kill", "after_commit")]
             if others := [one for one in faults if one not in busy]:
-                yield Task("", self._items, others)
+                yield Task("", self._items, others, explores=not self._seeds)
             if busy:
                 size = min(MOST_BUSY, round(BUSY_TRIES * TIMER_S / max(baseline.work_s, 0.001)))
                 items = self._source.first(max(size, len(self._items)))
@@ -290,7 +291,7 @@ class Experiment:
         self.coverage.note_dead_letters(outcome.unnamed if outcome.given_up else ())
         if outcome.refused - usual.refused or outcome.given_up - usual.given_up:
             self._warn_of_untied_results()
-        return Found(task, outcome, references.difference(task.items, outcome))
+        return Found(task._replace(explores=False), outcome, references.difference(task.items, outcome))
 
     def _warn_of_untied_results(self) -> None:
         noun = self._source.noun
@@ -304,14 +305,7 @@ class Experiment:
         """Raise, unless something excuses a difference. Return the task if it must run again."""
         __tracebackhide__ = True
         view, (task, outcome, difference) = self._view, found
-        for field in serial_fields(
-            attrs.evolve(view, as_set=self._allows_duplicates), self._references.bounds(task.items)[0], outcome.lines
-        ):
-            if not self._references.difference(task.items, outcome, view.without(field)):
-                raise Unfinished(
-                    f"the results differ only in {field_words(field.name)} of {field.place}, which numbers the lines. A rollback leaves "
-                    f"a gap in such numbers. If that does no harm, leave it out with --ignore {field}\n{difference.words()}"
-                )
+        self._require_no_gaps(found)
         if doubt := self._doubt(found):
             self._doubts.append(f"{doubt}\n{difference.words()}")
             return []
@@ -327,6 +321,26 @@ class Experiment:
         with self._runner.deadline.at_most(SHRINK_S):
             found = self._shrunk(found._replace(difference=difference))
         raise failure(found, self._source, view, self._references.bounds(found.task.items)[0], outcome.waited_s)
+
+    def _require_no_gaps(self, found: Found) -> None:
+        """Raise `Unfinished` if only serial numbers differ. A refused request may use up a number that several places have."""
+        __tracebackhide__ = True
+        view, (task, outcome, difference) = self._view, found
+        reference = self._references.bounds(task.items)[0]
+        choices = [
+            [field]
+            for field in serial_fields(attrs.evolve(view, as_set=self._allows_duplicates), reference, outcome.lines)
+        ]
+        if outcome.refused and difference.extra:
+            choices.append([field for field in counting_fields(view.of(reference)) if field not in task.effects.fields])
+        for fields in filter(None, choices):
+            if not self._references.difference(task.items, outcome, view.without(*fields)):
+                names = " and ".join(f"{field_words(field.name)} of {field.place}" for field in fields)
+                options = " ".join(f"--ignore {field}" for field in fields)
+                raise Unfinished(
+                    f"the results differ only in {names}, which numbers the lines. A rollback leaves a gap in such numbers. "
+                    f"If that does no harm, leave it out with {options}\n{difference.words()}"
+                )
 
     def _doubt(self, found: Found) -> str:
         """Say why dead letters, or a start that the test accepts, may explain a difference."""

@@ -74,6 +74,10 @@ def failure(found: Found, source: Source, view: View, reference: Sequence[Line],
             "then raise --timeout."
         )
     elif difference.missing:
+        if {line.place for line in difference.missing} <= {line.place for line in difference.extra}:
+            advice.append(
+                "If a count or a sum is too high, work was done twice, which --allow duplicates does not cover."
+            )
         advice.append(only_the_time(waited_s))
     return Different("\n".join([str(story), "Compared with a run without faults:", difference.words(), *advice]), story)
 

@@ -60,6 +60,8 @@ class Task(NamedTuple):
     delays: int | None = None
     chunk: int = CHUNK
     """The number of records that are sent at once while a fault waits."""
+    explores: bool = False
+    """Whether the faults at a dependency go on beyond the usual number of requests, as long as one input has more."""
     effects: Effects = Effects()
     usual: frozenset[int] = frozenset()
     """The inputs that are refused or given up even without faults, so that they explain no missing result."""

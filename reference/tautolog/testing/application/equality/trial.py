@@ -27,7 +27,7 @@ from tautolog.testing.application.load import produce
 from tautolog.testing.application.places import Places
 from tautolog.testing.application.progress import since_last_commit
 from tautolog.testing.application.real import IDLE, POLL_S
-from tautolog.testing.application.schedule import COMMITS, needs_a_batch
+from tautolog.testing.application.schedule import COMMITS, MOST_REQUESTS, command_of, needs_a_batch
 from tautolog.testing.application.story import tell
 from tautolog.testing.fixtures.last_read import Record, noting_hidden
 
@@ -88,10 +88,12 @@ class Trial:
         if task.faults and self._driver.allows_late_start:
             self._until_committed()
         try:
-            for index, fault in enumerate(task.faults):
-                if not self._strike(fault):
-                    outcome.left = list(task.faults[index:])
-                    break
+            outcome.left = list(task.faults)
+            while outcome.left and self._strike(outcome.left[0]):
+                fault = outcome.left.pop(0)
+                following = fault._replace(number=fault.number + 1)
+                if fault in outcome.struck and self._is_beyond(following) and following.number <= MOST_REQUESTS:
+                    outcome.left.insert(0, following)
         except Unfinished:  # the test may go on to use the program
             self._driver.control("disarm")
             raise
@@ -144,12 +146,29 @@ class Trial:
         if len(self._waiting) <= reserve or (outcome.struck and len(self._waiting) < reserve + self._needed(fault)):
             return False
         self._until_idle()
-        if not self._driver.strike(fault, self._feed(fault, reserve)):
-            return False
+        is_beyond = self._is_beyond(fault)
+        if not self._driver.strike(fault, self._single_input(fault) if is_beyond else self._feed(fault, reserve)):
+            return is_beyond
         outcome.struck.append(fault)
         self._is_up = False
         self._wait_s = baseline.start_s * (fault.kind in {"kill", "stop"})
         return True
+
+    def _is_beyond(self, fault: Fault) -> bool:
+        """Whether a fault is for a request that no input had without faults.
+
+        A new connection prepares its statements again, so after a fault the last request, usually the commit, has a higher number.
+        """
+        if not self._task.explores or self._baseline.batch or fault.moment not in {"before_request", "before_response"}:
+            return False
+        return fault.number > command_of(fault, self._baseline.state).requests[fault.dependency]
+
+    def _single_input(self, fault: Fault) -> Feed:
+        __tracebackhide__ = True
+        self._outcome.fed[self._waiting[0].number] = fault
+        self._send(1)
+        yield
+        self._until_idle()
 
     def _chunk(self, fault: Fault) -> int:
         """Return how many inputs are sent at once while a fault waits."""
@@ -254,9 +273,14 @@ class Trial:
             self._look()
         while (why := send(number)) and is_first:
             if time.monotonic() > self._driver.began + start_s:
+                has_ended = any(event.kind == "ended" for event in self._driver.events)
                 raise Unfinished(
                     f"the service has not accepted request {number} in {start_s:g} s: {why}\n"
-                    "If it only starts slowly, raise --start-timeout."
+                    + (
+                        "It has exited: its output may say why."
+                        if has_ended
+                        else "If it only starts slowly, raise --start-timeout."
+                    )
                 )
             self._look()
         words = f"request {number} is not accepted" if why else f"request {number} is accepted"
