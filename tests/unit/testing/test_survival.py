@@ -130,6 +130,23 @@ def test_program_that_ends_before_its_first_fetch_is_not_asked_for_its_address(m
         begin(monkeypatch, member, {"orders": 1})
 
 
+def test_fault_is_armed_just_after_a_poll_and_not_just_before_the_next(monkeypatch):
+    member = Member(0, 0)
+    driving, seeds = begin(monkeypatch, member)
+    member.sleep = lambda seconds: setattr(member, "now", member.now + seconds + 1e-6)
+
+    def ask(_command, position):
+        polls = [
+            Event(0.05 + number / 10, "billing #1", "requested", "db") for number in range(int(10 * member.now + 0.5))
+        ]
+        return len(polls), polls[position:]
+
+    driving.ask = ask
+    driving.events.append(Event(0, "billing #1", "committed", "billing"))
+    seeds._until_idle()
+    assert member.now - driving.last_event_at < 0.03
+
+
 def test_instance_that_never_connects_is_named(survive):
     [warning] = survive(commit_s=1, unused=1)[1]
     assert "1 of the instances" in warning

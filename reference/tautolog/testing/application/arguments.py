@@ -117,7 +117,7 @@ class Arguments:
             "a second instance that takes over while the first still works: --instances 2": instances == 1,
             "faults at a database or another server: --dependency db=HOST:PORT": not dependencies,
             f"{NAMES.listed(left_out)}: leave out --faults and --moments": left_out,
-            "error responses of a dependency, such as a deadlock: the test can only break its connections": dependencies,
+            "long outages of a dependency, and errors such as a deadlock: the test only resets connections, for up to 3 s": dependencies,
             "the other moments: leave out --moments": self.moments is not None,
             f"{NAMES.listed(never)}: the program has no request at which they can strike": never,
             f"{' and '.join(self.allow)}: leave out --allow": self.allow,

@@ -14,7 +14,7 @@ from tautolog.local.programs.faults import Fault, variable_of
 from tautolog.local.programs.state import ProgramState, Skip
 from tautolog.testing.application.check import Unfinished
 from tautolog.testing.application.progress import Progress
-from tautolog.testing.application.real import Deadline, Monitor
+from tautolog.testing.application.real import POLL_S, QUICK_POLL_S, Deadline, Monitor
 
 FAILURES: Final = 5
 """The number of ends in a row, none of them caused by a fault, after which the test stops waiting for a program."""
@@ -262,6 +262,18 @@ class Driver(Monitor):
     def count_requests(self) -> None:
         """Count the requests to the dependencies from 0."""
         self._arm([])
+
+    def avoid_next_poll(self, idle_since: float) -> None:
+        """Let an imminent background request pass, because it would take the fault that is meant for the next input."""
+        if self.last_event_at <= idle_since or self.events[-1].kind != "requested":
+            return
+        limit, before = time.monotonic() + 2 * POLL_S, len(self.events)
+        while time.monotonic() < limit:
+            known = len(self.events)
+            time.sleep(QUICK_POLL_S)
+            self.collect_events()
+            if before < known == len(self.events):
+                return
 
     def _arm(self, faults: list[str]) -> None:
         self.refresh()  # for the counts that end now

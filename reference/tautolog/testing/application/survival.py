@@ -319,6 +319,7 @@ class Survival:
         while (wait_s := min(deadline, driver.last_event_at + POLL_S) - time.monotonic()) > 0:
             time.sleep(wait_s)
             driver.collect_events()
+        driver.avoid_next_poll(deadline - LAST_REQUEST_S)
 
     def _strike_each(self, faults: Sequence[Fault]) -> None:
         __tracebackhide__ = True

@@ -236,6 +236,7 @@ class Trial:
             is_over = self._progress.is_committed and self._progress.backlog
             quiet_s = POLL_S * has_dependencies if is_over else self._baseline.step_s
             if time.monotonic() >= min(limit, max(busy_at, driver.last_event_at) + quiet_s):
+                driver.avoid_next_poll(limit - 3 * STEP_S)
                 return
 
     def _send_in_another_order(self) -> None:
