@@ -64,6 +64,12 @@ def status() -> Iterator[Callable[[str], None]]:
     yield log
 
 
+def above_status(text: str) -> None:
+    """Print lines that stay while a `status` is shown. It replaces `sys.stderr` for that, which click's own stream would bypass."""
+    for part in text.split("\n"):
+        click.echo(escaped(part), file=sys.stderr)
+
+
 def show_traceback() -> None:
     """Print the traceback of the current exception on standard error."""
     import traceback

@@ -26,7 +26,6 @@ from tautolog.cli.testing.application import option_file
 from tautolog.cli.testing.application.passwords import Passwords
 from tautolog.cli.testing.application.reports import Verdict, write_without_verdict
 from tautolog.cli.testing.application.schemas import PLACEHOLDER, with_schema_registry
-from tautolog.common.text import escaped
 from tautolog.local.programs.names import ALL_MOMENTS, NAMES
 from tautolog_files import expand
 
@@ -543,9 +542,7 @@ def _run(
 
 
 def _say(passwords: Passwords, text: str) -> None:
-    """The status line of a terminal replaces `sys.stderr` to stay below such text, and click's own stream would bypass it."""
-    for line in passwords.hide(text).split("\n"):
-        click.echo(escaped(line), file=sys.stderr)
+    printing.above_status(passwords.hide(text))
 
 
 def _repeat(seed: int) -> str:

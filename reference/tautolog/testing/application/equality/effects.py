@@ -1,6 +1,6 @@
 """Which results each input causes, as the runs without faults show it.
 
-A refused request may or may not have taken effect, and so may any input with a dead letter. To judge a run with such inputs, the test
+A refused request may or may not have taken effect, and so may any input with a dead letter. To check a run with such inputs, the test
 must know whose results are missing. It compares a run with the whole input to a run without its first half, and finds three kinds:
 
 * A *tied* result names its input in a field, as a row with the number of its request does.

@@ -201,12 +201,12 @@ class Experiment:
                 self.coverage.miss(left[0], "in a whole run")
             if left := left[not struck :]:
                 runs.append(task._replace(faults=left))
-            runs[:0] = self._judge(found)
+            runs[:0] = self._decide(found)
         if self._doubts:
             raise Unfinished(self._doubts[0])
         self.coverage.require_faults(before, kinds, moments)
 
-    def _judge(self, found: Found) -> list[Task]:
+    def _decide(self, found: Found) -> list[Task]:
         """Raise a violation, or return the runs that are needed to decide."""
         __tracebackhide__ = True
         (task, outcome, difference), struck = found, found.outcome.struck

@@ -94,7 +94,8 @@ def _has_other_last_values(view: View, difference: Difference) -> bool:
 
 def _story(found: Found, source: Source) -> Story:
     size = count(len(found.task.items), source.noun)
-    headline = f"the results differ after {listed(found.outcome.struck)}, with {size}"
+    faults = found.outcome.struck
+    headline = f"the results differ after {listed(faults) if len(faults) <= 2 * SHOWN else count(len(faults), 'fault')}, with {size}"
     outcome = found.outcome
     suspects = [item.record for item in found.suspects() if item.record]
     if len(outcome.struck) > 1 and len(suspects) == 1:
