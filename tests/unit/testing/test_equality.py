@@ -177,6 +177,21 @@ def test_difference_is_shrunk_to_one_fault_and_few_records(moment, times):
     assert next(task for task in program.tasks if task.faults).patience_s == 30
 
 
+def test_fault_that_a_run_has_not_reached_is_not_dropped():
+    """The first fault was only a try for a further request, and it has used up the input."""
+    program = Imitated(total)
+    run = program.run
+
+    def without_the_first_fault(task):
+        outcome = run(task)
+        if len(task.faults) == 5:
+            outcome.struck, outcome.left = [], list(task.faults[1:])
+        return outcome
+
+    program.run = without_the_first_fault
+    assert program.check().coverage.struck.total() == 4
+
+
 def test_verdict_is_printed_before_the_search_for_a_smaller_input():
     program = Imitated(total, at("after_commit", 0))
     with pytest.raises(Different):

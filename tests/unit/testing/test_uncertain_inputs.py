@@ -120,9 +120,27 @@ def test_shared_uuid_tells_a_duplicate_from_a_result_without_its_counterpart(row
         shop.check("duplicates")
 
 
-@pytest.mark.parametrize("events", SHAPES)
-def test_run_waits_for_the_event_of_a_row(events):
-    shop = Shop("number", events, before_produce=(1, 0))
+def test_copy_that_names_its_request_may_have_a_new_id(monkeypatch):
+    monkeypatch.setitem(
+        SHAPES, "resent", lambda numbers: [(n * numbers[: at + 1].count(n), n) for at, n in enumerate(numbers)]
+    )
+    assert Shop("number", "resent", prefix="abcdef-abcdef-", after_produce=(1, 2)).check("duplicates") == []
+
+
+def test_serial_number_that_starts_again_is_not_taken_for_a_gap(monkeypatch):
+    def invoices(numbers):
+        return [(n, {"n": n, "serial": at % 4 if shop.runs == 4 else at}) for at, n in enumerate(numbers)]
+
+    monkeypatch.setitem(SHAPES, "invoice", invoices)
+    shop = Shop("number", "invoice")
+    with pytest.raises(Different):
+        shop.check()
+
+
+@pytest.mark.parametrize("shape", SHAPES)
+@pytest.mark.parametrize("direction", [1, -1])
+def test_run_waits_for_the_event_of_a_row(shape, direction):
+    shop = Shop(*["number", shape][::direction], before_produce=(1, 0))
     with pytest.raises(Different):
         shop.check()
     assert shop.waits == 1

@@ -92,15 +92,20 @@ def _numbers_its_lines(lines: Lines, field: Field) -> bool:
     return numbers == list(range(numbers[0], numbers[0] + len(numbers)))
 
 
-def counting_fields(lines: Lines) -> list[Field]:
-    """Return the fields whose values are consecutive numbers."""
-    return [field for field in _fields(lines) if _numbers_its_lines(lines, field)]
+def counting_fields(reference: Lines, actual: Lines) -> list[Field]:
+    """Return the fields whose values are consecutive numbers without faults, and that no two different results share with faults."""
+    return [
+        field
+        for field in _fields(reference)
+        if _numbers_its_lines(reference, field)
+        and max(_values(_of_place(actual, field.place), field).values(), default=1) == 1
+    ]
 
 
 def serial_fields(view: View, reference: Sequence[Line], actual: Sequence[Line]) -> Iterator[Field]:
     """Yield the fields that only number their lines. A rollback leaves a gap in such a field, which no run without faults has."""
     lines = view.of(reference)
-    for field in counting_fields(lines):
+    for field in counting_fields(lines, view.of(actual)):
         own = _of_place(view.of(actual).elements(), field.place)
         rest = _of_place(view.without(field).of(reference), field.place)
         if len(_values(own, field)) == len(own) and len(rest) == len(_of_place(lines, field.place)):

@@ -117,12 +117,14 @@ class Effects:
         if not any(fates):
             return list(missing)
         lacking = self._lacking(missing)
-        without_effect = min([len(fates.absent | fates.unknown), *map(int, lacking.values())])
-        excused = max(without_effect, len(fates.absent)) + len(fates.given_up)
+        without_effect = min([len(fates.absent | fates.unknown), *map(int, lacking.values())]) * self.is_additive
+        excused = without_effect + len(fates.given_up)
+        # If an untied result may be that of a request that seems absent, its tied results may still come.
+        absent = fates.absent if without_effect >= len(fates.absent) else frozenset()
 
         def is_awaited(line: Line) -> bool:
             if numbers := self.named(line):
-                return numbers.isdisjoint(fates.absent | fates.given_up)
+                return numbers.isdisjoint(absent | fates.given_up)
             return line not in lacking or lacking[line] > excused
 
         return [line for line in missing if is_awaited(line)]

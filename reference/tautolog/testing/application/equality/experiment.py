@@ -197,9 +197,9 @@ class Experiment:
             struck, left = found.outcome.struck, found.outcome.left
             self.coverage.records += len(task.items)
             self.coverage.faults += struck
-            if left and not struck:
-                self.coverage.miss(left[0], "in a whole run")
-            if left := left[not struck :]:
+            if left == list(task.faults) and not struck:
+                self.coverage.miss(left.pop(0), "in a whole run")
+            if left:
                 runs.append(task._replace(faults=left))
             runs[:0] = self._decide(found)
         if self._doubts:
@@ -332,7 +332,13 @@ class Experiment:
             for field in serial_fields(attrs.evolve(view, as_set=self._allows_duplicates), reference, outcome.lines)
         ]
         if outcome.refused and difference.extra:
-            choices.append([field for field in counting_fields(view.of(reference)) if field not in task.effects.fields])
+            choices.append(
+                [
+                    field
+                    for field in counting_fields(view.of(reference), view.of(outcome.lines))
+                    if field not in task.effects.fields
+                ]
+            )
         for fields in filter(None, choices):
             if not self._references.difference(task.items, outcome, view.without(*fields)):
                 names = " and ".join(f"{field_words(field.name)} of {field.place}" for field in fields)

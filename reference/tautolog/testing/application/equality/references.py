@@ -91,7 +91,11 @@ class References:
             found or outcome.given_up or self._baseline.partitions
         ):  # a consumer generates new ids when it repeats its work
             return found
-        return found._replace(extra=Counter(self.effects.links.orphans(outcome.lines)))
+        # A tied result has passed already, so one with a new id is only a duplicate.
+        effects = self.effects.of(items)
+        return found._replace(
+            extra=Counter(line for line in effects.links.orphans(outcome.lines) if not effects.named(line))
+        )
 
     def _smallest(self, items: Sequence[Item], outcome: Outcome, view: View | None) -> Difference:
         __tracebackhide__ = True

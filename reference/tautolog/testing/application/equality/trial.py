@@ -180,7 +180,7 @@ class Trial:
     def _needed(self, fault: Fault) -> int:
         """Return how much input must be left for a further fault. With less, it gets a new run instead of too short a batch."""
         size = len(self._task.items)
-        if self._baseline.batch or self._task.chunk > CHUNK:
+        if self._baseline.batch or self._task.chunk > CHUNK or self._is_beyond(fault):
             return 1
         has_tail = self._setup.request or needs_a_batch(fault)  # the reserve, or the end of the batch
         return min(self._chunk(fault), size // 2) + (1 if has_tail else min(TAIL, size // TAIL))
