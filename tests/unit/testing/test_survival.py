@@ -147,6 +147,18 @@ def test_fault_is_armed_just_after_a_poll_and_not_just_before_the_next(monkeypat
     assert member.now - driving.last_event_at < 0.03
 
 
+def test_topic_that_is_first_written_during_the_kills_gets_its_kill_too(monkeypatch):
+    class Writer(Member):
+        def control(self, *arguments):
+            topics = ["invoices", "rare"][: 1 + ("kill" in self.steps)]
+            self.command = CommandState(seen=["before_produce"], usual_topics=topics)
+            return super().control(*arguments)
+
+    seeds = begin(monkeypatch, Writer(0, 0))[1]
+    seeds.run(0, ["kill"], ["before_produce"])
+    assert [fault.topic for fault in seeds.coverage.faults] == ["", "rare"]
+
+
 def test_instance_that_never_connects_is_named(survive):
     [warning] = survive(commit_s=1, unused=1)[1]
     assert "1 of the instances" in warning

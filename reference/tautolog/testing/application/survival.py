@@ -209,7 +209,10 @@ class Survival:
         __tracebackhide__ = True
         self._strike_requests(seed, planned().at_responses)
         first = planned().first_kind
+        known = self._driver.state.usual_topics
         self._strike_each(first)
+        # The first few records may not have reached a topic that is seldom written.
+        self._strike_each([fault for fault in planned().first_kind if fault.topic and fault.topic not in known])
         state = self._driver.state
         by_timer = [fault for fault in first if command_of(fault, state).commit_interval_s >= TIMER_S]
         self._strike_each([fault for fault in by_timer if fault.moment == "after_commit"] * TIMER_REPEATS)
