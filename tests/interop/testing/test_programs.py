@@ -126,7 +126,8 @@ def test_old_client_that_dies_in_its_first_join_does_not_hold_the_group(kafka, t
 def test_own_faults_and_the_assertion_for_own_records(billing, kafka, tmp_path):
     program = billing("commit-last", CLASSIC, *FOREVER)
     producer = Producer({"bootstrap.servers": kafka.bootstrap})
-    for fault in (program.kill, program.stop, program.pause, program.cut_off):
+    # The program may crash just after a pause, and a cut-off ends with the process that it was injected into.
+    for fault in (program.kill, program.pause, program.stop, program.cut_off):
         fault()
         producer.produce("orders", fault.__name__, "alice")
         producer.flush()

@@ -110,7 +110,7 @@ class FaultInjector:
         self._refused: tuple[Run, set[str], ErrorCode] | None = None
         self._unreachable: tuple[Run, str] | None = None
         """The dependency that resets each request of a run."""
-        self.brokers_are_away = self._hurries = False
+        self.brokers_are_away = self.hurries = False
         self._freezer = Freezer()
         self._thawing: asyncio.Task[None] | None = None
         """The task that thaws the program. It runs while the first waiting fault needs the freezer."""
@@ -144,14 +144,14 @@ class FaultInjector:
 
     def hurry(self, paces: dict[str, Pace]) -> None:
         """Shorten the waits that prove nothing. `paces` outlives the program, so that a fresh start need not measure them again."""
-        self._hurries = True
+        self.hurries = True
         for command, activity in self.activities.items():
             activity.pace = paces.setdefault(command, activity.pace)
             activity.pace.forget_runs()
 
     def hurried(self, frame: bytes, exchange: Exchange) -> bytes:
         """Return the frame that the broker gets for a request."""
-        if not self._hurries or exchange.key != api_keys.FETCH or exchange.request.max_wait_ms <= FETCH_WAIT_MS:
+        if not self.hurries or exchange.key != api_keys.FETCH or exchange.request.max_wait_ms <= FETCH_WAIT_MS:
             return frame
         exchange.request.max_wait_ms = FETCH_WAIT_MS
         return b"".join(encode_request(*decode_request(frame[SIZE_BYTES:])[:4], exchange.request))

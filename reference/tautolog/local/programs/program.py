@@ -200,7 +200,7 @@ class Program:
             if run.tree.code:
                 self._peers.note_crash(run.command)
             self._failures[instance] = 0 if has_worked else self._failures[instance] + 1
-            if run not in self._disturbed:  # only a crash loop needs a backoff
+            if not (self.injector.hurries and run in self._disturbed):  # in a check, only a crash loop needs a backoff
                 await asyncio.sleep(min(RESTART_S[0] * max(1, self._failures[instance]), RESTART_S[1]))
         while self.injector.brokers_are_away:  # noqa: ASYNC110  # a new client would back off for several seconds
             await asyncio.sleep(POLL_S)
