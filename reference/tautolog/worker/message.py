@@ -186,6 +186,7 @@ class Message(Generic[Data_co]):
     last_span: Headers = ()  # of the last failed attempt, for `spans.py`
     in_its_trace = False  # that span continues the trace of this message, and not of a batch
     _id: str | None = None
+    _leader_epoch = -1
 
     def __init__(
         self,
@@ -260,6 +261,14 @@ class Message(Generic[Data_co]):
 def bytes_of(message: Message) -> tuple[bytes | None, bytes | None]:
     """The key and the value of the record, whatever a deserializer or a handler has assigned."""
     return message._fetched[3:5]  # noqa: SLF001  # a function, because the methods of `Message` are public
+
+
+def leader_epoch_of(message: Message) -> int:
+    """The leader epoch in which the record was written. Two records at one offset, before and after a truncation, differ in it.
+
+    It is -1, as in Kafka, if it is unknown: for a broker without epochs, a delayed message, and a message that was not fetched.
+    """
+    return message._leader_epoch  # noqa: SLF001  # a function, because the methods of `Message` are public
 
 
 def names(messages: Sequence[Message]) -> str:

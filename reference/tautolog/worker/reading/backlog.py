@@ -46,6 +46,7 @@ class Batch(NamedTuple):
     body: bytes = b""
     magic: int = MAGIC
     offset: int = 0
+    epoch: int = -1
 
 
 class Part(NamedTuple):
@@ -93,7 +94,7 @@ class Backlog:
                 if not right:
                     raise DamagedError("its checksum is wrong")
                 if end > self.position:
-                    self._append(Batch(self.position, end, body if visible else b"", magic, offset))
+                    self._append(Batch(self.position, end, body if visible else b"", magic, offset, epoch))
                     self.epoch = epoch
         except RecordsError:
             raise DamagedError("its header is invalid") from None
@@ -166,7 +167,7 @@ class Backlog:
 
     def _records(self, batch: Batch) -> Iterator[tuple[Message, int]]:
         (topic, number), log = self._partition, self._log
-        first, end, data, _, base = batch
+        first, end, data, _, base, epoch = batch
         attributes, _, base_timestamp, append_time, count = _FIELDS.unpack_from(data)
         at, appended, last = _RECORDS_AT, attributes & LOG_APPEND_TIME, base - 1
         if attributes & COMPRESSION_MASK and count:
@@ -205,7 +206,9 @@ class Backlog:
                 if offset >= first:
                     stamp = append_time if appended else base_timestamp + (later >> 1 ^ -(later & 1))
                     memory = (size >> 1) + MESSAGE_BYTES + len(headers) * HEADER_BYTES
-                    yield Message(topic, number, offset, key, value, headers, stamp, log), memory
+                    message = Message(topic, number, offset, key, value, headers, stamp, log)
+                    message._leader_epoch = epoch  # noqa: SLF001  # no argument, because the constructor is public
+                    yield message, memory
         except IndexError:
             raise RecordsError("a record runs past the end of its batch") from None
         if at != limit:
