@@ -53,6 +53,14 @@ def test_groups_get_half_of_it_and_the_metadata_all(full, path, left):
     assert full.system.reserved == left
 
 
+def test_checkpoints_resume_as_soon_as_the_disk_has_room(full):
+    full.append("__cluster_metadata-0/0.log", bytes(SIZE // 2))
+    assert not full.storage.has_room_to_spare()
+    full.capacity = None
+    assert full.storage.has_room_to_spare()
+    assert full.system.reserved == SIZE
+
+
 @pytest.mark.parametrize("fallocate", [True, False])
 def test_file_takes_real_space_and_follows_the_size(tmp_path, monkeypatch, fallocate):
     if not fallocate:

@@ -54,9 +54,8 @@ class LogsLoad(Check):
         """Check each log that is closed in a clean stop."""
         self._recoveries.watch(broker)
         said: list[str] = []
-        without_room: set[str] = (
-            set()
-        )  # a stop on a full disk writes no checkpoint, because the next start needs the reserve
+        # A stop on a full disk writes no checkpoint, because the next start needs the reserve.
+        without_room: set[str] = set()
 
         def reported(_level: str, text: str) -> None:
             said[:] = [text]
@@ -66,7 +65,8 @@ class LogsLoad(Check):
 
         def checked(closes: Callable[[Log, Action], bool], log: Log, action: Action) -> bool:
             said.clear()
-            if action == log.prepare_close and not log.local.watch.has_room_to_spare():
+            is_full = disk.capacity is not None and disk.storage is not None and disk.storage.is_reserve_low
+            if action == log.prepare_close and is_full:
                 without_room.add(log.folder)
             closed = closes(log, action)
             is_excused = said or disk.is_damaged(log.folder) or log.folder in without_room

@@ -58,9 +58,14 @@ class ReservingStorage(FileStorage):
             self.missing_bytes = max(self._wanted - present, 0)
         self.refill()
 
+    @property
+    def is_reserve_low(self) -> bool:
+        """Whether checkpoints have no share of the reserve left."""
+        return self.missing_bytes > self._wanted // 4
+
     def has_room_to_spare(self) -> bool:
-        """Whether the broker should write files that a start could build again."""
-        return self.missing_bytes <= self._wanted // 4
+        """Whether the broker should write files that a start could build again. Space may have been freed since the last probe."""
+        return not self.is_reserve_low or self.refill()
 
     def refill(self) -> bool:
         """Make the reserve whole if there is room for it. Return whether it is whole."""
