@@ -283,8 +283,8 @@ class SimDisk:
         (self.storage or self.open()).rename(path, target)
         for old in [name for name in self._replaced if name == path or name.startswith(f"{path}/")]:
             self._replaced[target + old[len(path) :]] = self._replaced.pop(old)
-        self._moved(path)
-        self._moved(target)
+        if self.checks:
+            self.checks.renamed(path, target)
         self.tell("rename", target)
 
     def list(self, folder: str) -> list[str]:

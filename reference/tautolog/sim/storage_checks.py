@@ -4,7 +4,7 @@ A missing `fsync` does harm only if the power fails soon after it, and few runs 
 
 - An append lands at the end of its file, and a read or a size agrees with the length of the file.
 - The storage says that it is dirty as long as it has writes that no sync has begun to cover.
-- After a sync, the bytes and the names of all writes before its start are durable.
+- After a sync, the bytes and the names of all writes before its start are durable, even if a rename has moved them out of the synced folder.
 - A sync fails if one of its calls of `fsync` fails.
 - A file is renamed only after its bytes are durable. This is also a rule for the core, and for the files of the data directory.
 
@@ -20,6 +20,7 @@ from tautolog.sim.disk_faults import ROOT, path_of
 from tautolog.sim.file_system import FileSystem
 from tautolog.sim.guarantees import CheckFailed, Guarantee
 from tautolog.sim.inodes import File, FolderInode
+from tautolog.sim.losses import top_folder
 
 _ROOT: Final = str(ROOT)
 
@@ -46,6 +47,7 @@ class StorageChecks:
         self._system = system
         self._find = find
         self._written: dict[str, dict[str, None]] = {}  # by top-level folder: the paths that no sync has begun to cover
+        self._moved_to: dict[str, list[str]] = {}  # by top-level folder: where its files have gone since its last sync
         self._named: dict[str, File] = {}  # files whose names are durable, so that most calls need no search
         self._too_long: dict[File | FolderInode | None, None] = {}
         self.running: dict[object, Sequence[Covered]] = {}
@@ -55,6 +57,7 @@ class StorageChecks:
     def forget(self) -> None:
         """The process has ended. The next one need not sync its writes."""
         self._written.clear()
+        self._moved_to.clear()
         self._too_long.clear()
         self.running.clear()
         self._named.clear()
@@ -76,14 +79,24 @@ class StorageChecks:
 
     def wrote(self, path: str) -> None:
         """The bytes of a file have changed."""
-        top, slash, _ = path.partition("/")
-        self._written.setdefault(top if slash else "", {})[path] = None
+        self._written.setdefault(top_folder(path), {})[path] = None
 
     def moved(self, path: str) -> None:
         """A path has another file or folder, or none."""
         self.wrote(path)
         if self._named.pop(path, None) is None and "/" not in path:
             self._named.clear()
+
+    def renamed(self, path: str, target: str) -> None:
+        """A file or a folder has moved, together with its unsynced writes."""
+        self.moved(path)
+        self.moved(target)
+        if isinstance(self._find(target), FolderInode):
+            path, target = f"{path}/", f"{target}/"
+            for old in list(self._written.get(top_folder(path), ())):
+                if old.startswith(path):
+                    self.wrote(target + old.removeprefix(path))
+        self._moved_to.setdefault(top_folder(path), []).append(top_folder(target))
 
     def is_clean(self, folder: str = "", without: str | None = None) -> None:
         """The storage says that these top-level folders need no sync."""
@@ -93,11 +106,17 @@ class StorageChecks:
 
     def begin(self, folder: str = "", without: str | None = None) -> list[Covered]:
         """A sync of these top-level folders begins. Return what it must cover."""
-        return self.begin_of([top for top in self._written if top != without and folder in {"", top}])
+        return self.begin_of(
+            [top for top in (*self._written, *self._moved_to) if top != without and folder in {"", top}]
+        )
 
     def begin_of(self, tops: Sequence[str]) -> list[Covered]:
         """`begin` for a list of top-level folders."""
-        return [self._now(path) for top in tops for path in self._written.pop(top, ())]
+        covered: list[Covered] = []
+        for top in tops:
+            covered += map(self._now, self._written.pop(top, ()))
+            covered += self.begin_of(self._moved_to.pop(top, ()))
+        return covered
 
     def begin_all(self) -> list[Covered]:
         """A `sync_all` begins. Return what it must cover, which includes the work of the running syncs."""

@@ -123,3 +123,42 @@ def test_clean_stop_keeps_a_mark_of_lost_data_that_it_cannot_read():
     disk.fail("read", directory.LAST_RUN)
     directory.stopped_cleanly(ROOT, disk.system)
     assert not directory.kept_data(ROOT, disk.system)
+
+
+def rename_twice_and_sync_the_first_name(disk):
+    disk.check_storage()
+    disk.append("a/0", b"1")
+    disk.sync_all()
+    disk.append("a/0", b"2")
+    disk.append("other/0", b"1")
+    disk.rename("a", "b")
+    disk.rename("b", "c")
+    assert disk.dirty_in("a")
+    disk.begin_sync_of(["a"]).run()
+    disk.end_sync()
+
+
+def test_sync_of_a_folder_covers_its_writes_after_it_was_renamed():
+    disk = SimDisk()
+    rename_twice_and_sync_the_first_name(disk)
+    assert [disk.dirty_in(folder) for folder in ("a", "b", "c", "other")] == [False, False, False, True]
+    disk.power_cut()
+    assert disk.files() == {"c/0": b"12"}
+
+
+def test_sync_that_misses_the_writes_of_a_renamed_folder_is_found(monkeypatch):
+    monkeypatch.setattr(Unsynced, "add_move", lambda unsynced, path, _: unsynced.add_name(path, levels=2))
+    with pytest.raises(InvariantBroken, match="the bytes of c/0 are not durable"):
+        rename_twice_and_sync_the_first_name(SimDisk())
+
+
+def test_sync_of_a_folder_covers_the_new_name_of_a_file_that_has_left_it():
+    disk = SimDisk()
+    disk.check_storage()
+    disk.append("a/0", b"1")
+    disk.append("a/1", b"2")
+    disk.sync_all()
+    disk.rename("a/1", "aside/1")
+    disk.begin_sync_of(["a"]).run()
+    disk.power_cut()
+    assert disk.files() == {"a/0": b"1", "aside/1": b"2"}

@@ -548,7 +548,7 @@ class FileStorage:
             self._left.setdefault(new, []).append(syncing)  # nobody knows whether it is durable
         if self._unsynced.discard_file(old) or self._running:  # a running sync no longer finds a file that is not open
             self._unsynced.add_file(new)
-        self._unsynced.add_name(new)
+        self._unsynced.add_move(old, new)
 
     def _open(self, path: str, *, create: bool = False) -> _File:
         """Open a file. If too many are open, close another one first."""

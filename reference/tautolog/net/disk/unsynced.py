@@ -1,10 +1,13 @@
 """The files and folders that the next sync must cover.
 
 They are kept by top-level folder. So the sync of the metadata log finds its files without a look at those of the partitions.
+
+A rename can move a file to another top-level folder while an effect waits for a sync of the old one. So that sync also covers the new folder.
 """
 
 from __future__ import annotations
 
+from collections import deque
 from collections.abc import Iterable
 from typing import Final, NamedTuple
 
@@ -22,10 +25,11 @@ class Changes(NamedTuple):
 class Unsynced:
     """The changes that no sync has begun to cover."""
 
-    __slots__ = ("_by_top",)
+    __slots__ = ("_by_top", "_moved_to")
 
     def __init__(self) -> None:
         self._by_top: dict[str, Changes] = {}
+        self._moved_to: dict[str, dict[str, None]] = {}
 
     def __bool__(self) -> bool:
         return bool(self._by_top)
@@ -53,6 +57,13 @@ class Unsynced:
             path = parent(path)
             folders[path] = None
 
+    def add_move(self, path: str, target: str) -> None:
+        """A file has a new path, because it or its folder was renamed."""
+        self.add_name(target)
+        if _top(path) != _top(target):
+            self._beside(path).folders[""] = None
+            self._moved_to.setdefault(_top(path), {})[_top(target)] = None
+
     def discard_file(self, path: str) -> bool:
         """A file is gone. Return whether it had new bytes."""
         top = _top(path)
@@ -70,8 +81,10 @@ class Unsynced:
 
     def take_of(self, tops: Iterable[str]) -> Changes:
         """Remove and return the changes of these top-level folders. `""` stands for the entries of the root."""
-        taken = Changes({}, {})
-        for top in tops:
+        taken, left = Changes({}, {}), deque(tops)
+        while left:
+            top = left.popleft()
+            left.extend(self._moved_to.pop(top, ()))
             if top in self._by_top:
                 files, folders = self._by_top.pop(top)
                 taken.files.update(files)
