@@ -3,11 +3,9 @@
 import pytest
 
 from support.clusters.interval_cluster import IntervalCluster
-from tautolog.core.groups.offset_limits import LATE_MS, WAIT_MS
 from tautolog.core.metadata.image import MOST_UNCLEAN_EPOCHS
 from tautolog.core.metadata.names import OFFSETS_TOPIC
 from tautolog.core.partition.tiered_epochs import end_offset_for_epoch
-from tautolog.protocol.errors import ErrorCode
 from tautolog.protocol.messages.offset_fetch import OffsetFetchRequest, OffsetFetchRequestTopic
 from tautolog.sim import requests
 
@@ -35,10 +33,10 @@ class Orders(IntervalCluster):
         self.processes[self.owner].stop()
         self.restart()
 
-    def lose_unsynced_records(self):
+    def lose_unsynced_records(self, new_records=100):
         self.cut_power("orders", self.owner)
         self.restart()
-        self.append("orders", 100, b"new")
+        self.append("orders", new_records, b"new")
 
     def commit(self, offset, epoch=-1):
         body = requests.commit_offset("billing", "orders", offset)
@@ -64,25 +62,21 @@ def test_a_consumer_commits_its_prefetched_records_one_by_one_after_they_are_los
     world.sync()
     world.append("orders", 10)
     world.commit(11, epoch)
-    world.lose_unsynced_records()
-    for offset in range(12, 20):
+    world.lose_unsynced_records(new_records=1)
+    for offset in range(14, 20):
         world.commit(offset, epoch)
         assert world.resume().committed_offset == 10 + survivors
 
 
-def test_a_client_that_never_updates_its_epoch_is_not_rewound_for_ever():
-    world = Orders(1)
-    world.begin_clean_epoch()
-    epoch = world.epoch
-    world.lose_unsynced_records()
-    world.commit(20, epoch)
-    world.run(LATE_MS)
-    for offset in (30, 40):
-        world.commit(offset, epoch)
+def test_a_client_that_always_sends_epoch_0_gets_back_each_commit(world):
+    """Sarama's `AddMessageToTxn` does this. A lower offset would make an exactly-once loop write its output again."""
+    world.lose_unsynced_records()  # there are none
+    for offset in (20, 20, 110):
+        world.commit(offset, 0)
         assert world.resume().committed_offset == offset
 
 
-def test_an_epoch_that_the_log_disproves_rewinds_nothing_and_the_next_loss_still_counts(world):
+def test_a_constant_epoch_rewinds_nothing_and_the_next_loss_still_counts(world):
     world.begin_clean_epoch()
     world.append("orders", 10)
     world.sync()
@@ -127,9 +121,6 @@ def test_an_offset_that_no_leader_has_checked_has_an_epoch_for_the_client_to_val
     world.commit(20)
     assert world.resume().committed_leader_epoch == -1
     world.cut_power("orders", world.owner)
-    for _ in range(2):  # one wait for the dead leader, and one for the epoch without a leader
-        assert world.resume().error_code == ErrorCode.COORDINATOR_LOAD_IN_PROGRESS
-        world.run(WAIT_MS)
     unchecked = world.resume()
     assert unchecked.committed_offset == 20
     world.restart()

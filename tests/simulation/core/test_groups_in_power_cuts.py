@@ -107,28 +107,56 @@ def test_restart_of_another_leader_changes_no_offset_beyond_the_log():
     assert world.position() == 1000
 
 
-@pytest.mark.parametrize(("epoch", "new_records"), [(0, 20), (-1, 1)])
-def test_consumer_that_outlives_the_power_cut_cannot_commit_lost_records(epoch, new_records):
+@pytest.mark.parametrize("epoch", [0, -1])
+def test_late_commit_beyond_the_end_stays_limited_when_the_log_grows(epoch):
     world = Orders()
     world.commit(8, epoch)
-    world.lose(new_records=new_records)
+    world.lose(new_records=1)
     for _ in range(2):
         world.commit(15, epoch)
-        assert world.position() == 10
+    world.append("orders", 20, b"new")
+    assert world.position() == 10
 
 
-def test_client_that_always_sends_epoch_0_makes_progress():
-    world = Orders()
-    world.commit(15, 0)
-    world.lose()
-    world.commit(20, 0)
-    for offset in (25, 30):
-        world.commit(offset, 0)
-        assert world.position() == offset
-
-
-def test_consumer_waits_a_limited_time_for_a_leader_without_power():
+@pytest.mark.parametrize("after_power_cut", [False, True])
+def test_offline_partition_hides_no_offset(after_power_cut):
     world = Orders(3)
+    if after_power_cut:
+        world.lose()
+    coordinator = world.leader(OFFSETS_TOPIC, 0)
+    owner = next(node_id for node_id in world.processes if node_id != coordinator)
+    world.ask(1, requests.place_topic("audit", [[owner]]), 7)
+    world.ask(1, requests.place_topic("healthy", [[coordinator]]), 7)
+    world.run(1000)
+    for topic in ("audit", "healthy"):
+        world.append(topic, 5)
+        world.ask(coordinator, requests.commit_offset("billing", topic, 5), 9)
+    world.commit(15, 0)
+    world.processes[owner].kill()
+    body = OffsetFetchRequest(
+        "billing", [OffsetFetchRequestTopic(topic, [0]) for topic in ("audit", "healthy", "orders")]
+    )
+    for _ in range(2):  # before and after the controller has noticed it
+        response = world.ask(coordinator, body, 7)
+        assert [topic.partitions[0].committed_offset for topic in response.topics] == [5, 5, 15]
+        world.run(8000)
+
+
+def test_consumer_waits_a_limited_time_for_the_leader_after_a_recorded_loss():
+    world = Orders(3)
+    world.commit(15)
+    owner = world.leader("orders", 0)
+    world.cut_power("orders", owner)
+    world.restart()
+    world.processes[owner].kill()
+    world.run(8000)
+    assert (world.position(), world.position(as_tool=True)) == ("COORDINATOR_LOAD_IN_PROGRESS", 15)
+    world.run(WAIT_MS)
+    assert world.position() == 15
+
+
+def test_consumer_waits_for_any_absent_leader_if_configured():
+    world = Orders(3, offsets_leader_wait_ms=WAIT_MS)
     world.commit(15)
     world.cut_power("orders", world.leader("orders", 0))
     for _ in range(2):  # before and after the controller has noticed it

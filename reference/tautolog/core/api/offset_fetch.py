@@ -6,7 +6,7 @@ offsets of the group. With `require_stable`, an offset that an open transaction 
 Many offsets are read in slices. Then each offset is one that the group had at some time between the request and the answer.
 
 After a power cut, an offset may be lower than its commit (`tautolog.core.groups.offset_limits`). Consumers name their partitions, so only
-such a request gets COORDINATOR_LOAD_IN_PROGRESS while the limit is unknown. All clients try again after this error.
+such a request gets COORDINATOR_LOAD_IN_PROGRESS while the limit is unknown. All consumers try again after this error.
 """
 
 from __future__ import annotations

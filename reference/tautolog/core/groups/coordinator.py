@@ -71,7 +71,7 @@ class GroupCoordinator:
         )
         self.groups = Groups(self.journal.partitions)
         self.rebalances = Rebalances(runtime, config, self.journal)
-        self.limits = OffsetLimits(runtime, metadata, replicas, brokers)
+        self.limits = OffsetLimits(runtime, metadata, config, replicas, brokers)
         self.offsets = Offsets(runtime, metadata, config, self.groups, self.journal, self.rebalances, self.limits)
         self.heartbeats = Heartbeats(runtime, metadata, config, self.groups, self.journal, self.rebalances)
         states = ShareStates(States(runtime, metadata, config, brokers), topic_creation, self.journal)

@@ -32,8 +32,7 @@ class CommittedOffset(NamedTuple):
     `timestamp_ms` is the time of the commit. `expires_ms` exists only with OffsetCommit 2 to 4, where the client
     chooses the retention. `topic_id` distinguishes a new topic from a deleted one with the same name.
 
-    `log_epoch` is a leader epoch in which the log has reached the offset, or -1 if the offset is never limited. `late_since_ms` exists
-    if the log may have lost records between `leader_epoch` and the commit (`offset_limits`).
+    `log_epoch` is a leader epoch in which the log has reached the offset, or -1 if the offset is never limited (`offset_limits`).
     """
 
     offset: int
@@ -43,7 +42,6 @@ class CommittedOffset(NamedTuple):
     expires_ms: int | None = None
     topic_id: bytes = ZERO_UUID
     log_epoch: int = -1
-    late_since_ms: int | None = None
 
 
 class Group(ABC):

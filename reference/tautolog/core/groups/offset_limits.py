@@ -9,24 +9,28 @@ a group that resumed from its commit would skip them. Many clients do not valida
 
 The stored offset never changes. An ordinary election or restart limits nothing, and neither does a power cut that the records have survived.
 
-A consumer that outlives the power cut may still commit records that it fetched before it. Only the client's leader epoch shows such a *late
-commit*. But some clients always send 0, or the epoch that they once got from OffsetFetch, and their groups must not be rewound at each
-rebalance. So the client's epoch counts only for a short time (`_late_since_ms`), and only if the log agrees with it (`OffsetCheck.apply`).
+A consumer that outlives the power cut may commit lost records after the election. Such a *late commit* is limited only if it is beyond
+the end of the log. The client's leader epoch alone proves nothing, because some clients always send 0. A coordinator that leads the partition
+sees the end at the commit. Any other one asks for it at OffsetFetch, so that no commit waits for another broker.
 
-The metadata shows a power cut only when the next leader is elected. So a consumer also needs a response of the current leader, unless this
-broker is in sync itself. Without it, the consumer must try again, but only for `WAIT_MS`, because it cannot read its other
-partitions meanwhile. Then it gets the stored offset with a leader epoch, even if the commit had none. So it can validate the offset itself,
-which librdkafka does when the next leader is elected.
+If the leader does not respond, a consumer must try again only if the metadata shows a possible loss, because it cannot read its other
+partitions meanwhile. An absent leader is no sign of a loss, unless the operator has set `offsets.leader.wait.ms`. An offset that no leader
+has checked is returned with a leader epoch, even if the commit had none. So the consumer can validate it, which librdkafka does when the
+next leader is elected.
+
+The coordinator's metadata may lag behind an unclean election. So it asks the leader even without a known loss, unless it is in sync itself.
+If the leader knows a later epoch, the consumer tries again until the coordinator knows it too.
 """
 
 from __future__ import annotations
 
-from collections.abc import Callable, Iterable, Iterator
+from collections.abc import Callable, Iterable, Mapping
 from functools import partial
 from itertools import groupby
 from typing import Final, NamedTuple, cast
 
 from tautolog.core.channel import BrokerChannel
+from tautolog.core.configs.broker import BrokerConfig
 from tautolog.core.groups.group import CommittedOffset
 from tautolog.core.metadata.image import MOST_UNCLEAN_EPOCHS, PartitionImage
 from tautolog.core.metadata.publisher import Changes, Metadata
@@ -53,60 +57,58 @@ ASK: Final = api_keys.OFFSET_FOR_LEADER_EPOCH, (4, 4)
 CHANNEL: Final = "epoch-ends"
 TIMEOUT_MS: Final = 1000
 WAIT_MS: Final = 15_000
-"""How long consumers wait for the leader of a partition. Then they get the stored offset."""
-LATE_MS: Final = 60_000
-"""How long a series of late commits can last. A consumer that checks epochs notices the truncation with its next fetch."""
+"""How long consumers wait for the leader of a partition that may have lost their records. Then they get the stored offset."""
+LEADER_WAIT: Final = "offsets.leader.wait.ms"
 _LEADS: Final = frozenset({ErrorCode.NONE, ErrorCode.OFFSET_NOT_AVAILABLE})
 """The responses of a leader. Before release 0.7, it takes the coordinator for a former replica, and checks its log first."""
+_NO_RESPONSE: Final = EpochEndOffset(ErrorCode.LEADER_NOT_AVAILABLE)
 
 
 class EpochQuery(NamedTuple):
-    """Asks the leader of a partition where an `epoch` ends. Without one, it only confirms that it still leads."""
+    """Asks the leader of a partition where an `epoch` ends. Its own epoch ends with the log."""
 
     topic: str
     partition: int
     leader: int
     leader_epoch: int
-    epoch: int | None
+    epoch: int
 
 
 class OffsetCheck(NamedTuple):
     """An offset in a response that only the leader of its partition can check."""
 
     group_id: str
+    committed: CommittedOffset
     result: OffsetFetchResponsePartitions
-    query: EpochQuery
     resumes: bool
-    log_epoch: int
-    client_epoch: int | None = None
-    """The leader epoch of a late commit, if this check relies on it."""
-
-    def apply(self, last_epoch: int, end_offset: int) -> None:
-        """Limit the offset to the surviving records, which end at `end_offset` with a record of `last_epoch`."""
-        # Epochs only rise in a log, so no record beyond these can have had an earlier epoch.
-        is_disproved = self.client_epoch is not None and end_offset > 0 and self.client_epoch < last_epoch
-        if not is_disproved:
-            _lower(self.result, last_epoch, end_offset)
+    log_end: EpochQuery
+    limit: EpochQuery | None
+    """Asks where the surviving records end. Without it, the leader only confirms that it still leads."""
+    precedes_loss: bool
+    """Whether the commit is older than the loss. If not, `limit` applies only to an offset beyond `log_end`."""
 
 
 class OffsetLimits:
     """The limits of the offsets of all groups of this broker."""
 
-    def __init__(self, runtime: Runtime, metadata: Metadata, replicas: Replicas, channel: BrokerChannel) -> None:
+    def __init__(
+        self, runtime: Runtime, metadata: Metadata, config: BrokerConfig, replicas: Replicas, channel: BrokerChannel
+    ) -> None:
         self._runtime = runtime
         self._metadata = metadata
+        self._config = config
         self._replicas = replicas
         self._channel = channel
-        self._deadlines: dict[str, dict[int, tuple[int, int]]] = {}
-        """By topic and partition: the leader epoch in which a check has failed, and the end of the wait."""
+        self._waiting_since: dict[str, dict[int, tuple[int, int]]] = {}
+        """By topic and partition: the leader epoch in which a check has failed, and the start of the wait."""
 
     def changed(self, changes: Changes) -> None:
         """Called after each change of the metadata."""
         for topic in changes.deleted:
-            self._deadlines.pop(topic.name, None)
+            self._waiting_since.pop(topic.name, None)
 
     def stamped(self, topic: str, index: int, new: CommittedOffset, last: CommittedOffset | None) -> CommittedOffset:
-        """Return a `new` commit with its `log_epoch` and `late_since_ms`. It replaces the `last` one."""
+        """Return a `new` commit with its `log_epoch`. It replaces the `last` one."""
         state = self._metadata.image.partition(topic, index)
         if state is None:
             return new
@@ -119,9 +121,8 @@ class OffsetLimits:
             log_epoch = state.unclean_epochs[-1] - 1
         else:
             return new  # no consumer has read this far, so somebody wants exactly this offset
-        late_since_ms = _late_since_ms(state, new, last) if state.unclean_epochs else None
-        offset, leader_epoch, note, timestamp_ms, expires_ms, topic_id, _, _ = new  # `_replace` is much slower
-        return CommittedOffset(offset, leader_epoch, note, timestamp_ms, expires_ms, topic_id, log_epoch, late_since_ms)
+        offset, leader_epoch, note, timestamp_ms, expires_ms, topic_id, _ = new  # `_replace` is much slower
+        return CommittedOffset(offset, leader_epoch, note, timestamp_ms, expires_ms, topic_id, log_epoch)
 
     def limit(
         self,
@@ -139,91 +140,81 @@ class OffsetLimits:
         if committed.log_epoch < 0 or (state := self._metadata.image.partition(topic, index)) is None:
             return []
         own = self._replicas.get(topic, index)
-        ends: list[tuple[int | None, int | None]] = []
-        if state.unclean_epochs:
-            ends += _epochs_to_check(state, committed)
-        if not ends:
+        epoch = _limiting_epoch(state, committed)
+        precedes_loss = epoch is not None
+        if epoch is None and _lossy_epoch(state, committed.leader_epoch) is not None:
+            is_in_log = own is not None and committed.offset <= own.high_watermark
+            epoch = None if is_in_log else state.unclean_epochs[-1] - 1
+        if epoch is None:
             is_in_sync = own is not None and (own.node_id in state.isr or own.node_id in state.elr)
             if is_in_sync or not resumes or committed.offset <= state.doubts.synced_end:
                 return []
-            ends = [(None, None)]  # the leader only confirms that it still leads
-        checks = []
-        for epoch, client_epoch in ends:
-            query = EpochQuery(topic, index, state.leader, state.leader_epoch, epoch)
-            check = OffsetCheck(group_id, result, query, resumes, committed.log_epoch, client_epoch)
-            if epoch is not None and own is not None and own.leads:
-                check.apply(*end_offset_for_epoch(own, epoch))
-            else:
-                checks.append(check)
-        return checks
+        elif own is not None and own.leads:
+            if precedes_loss or committed.offset > own.log_end_offset:
+                _lower(result, *end_offset_for_epoch(own, epoch))
+            return []
+        end_of = partial(EpochQuery, topic, index, state.leader, state.leader_epoch)
+        limit = None if epoch is None else end_of(epoch)
+        return [OffsetCheck(group_id, committed, result, resumes, end_of(state.leader_epoch), limit, precedes_loss)]
 
-    def ask(self, checks: Iterable[OffsetCheck], then: Callable[[set[str]], None]) -> None:
+    def ask(self, checks: list[OffsetCheck], then: Callable[[set[str]], None]) -> None:
         """Ask each leader once, and limit the offsets. `then` gets the groups that must try again. There must be a check."""
-        by_leader: dict[int, dict[EpochQuery, list[OffsetCheck]]] = {}
+        by_leader: dict[int, dict[EpochQuery, None]] = {}
         for check in checks:
-            by_leader.setdefault(check.query.leader, {}).setdefault(check.query, []).append(check)
-        waiting: set[str] = set()
+            for query in filter(None, (check.log_end, check.limit)):
+                by_leader.setdefault(query.leader, {})[query] = None
+        ends: dict[EpochQuery, EpochEndOffset] = {}
 
         def answered(leader: int, outcome: Outcome) -> None:
             topics = cast("OffsetForLeaderEpochResponse", outcome.message).topics if isinstance(outcome, Answer) else []
-            ends = (end for topic in topics for end in topic.partitions)  # in the order of the request
-            for query, of_query in by_leader.pop(leader).items():
-                waiting.update(self._apply(query, of_query, next(ends, None)))
+            found = (end for topic in topics for end in topic.partitions)  # in the order of the request
+            ends.update((query, next(found, _NO_RESPONSE)) for query in by_leader.pop(leader))
             if not by_leader:
-                then(waiting)
+                then({check.group_id for check in checks if not self._apply(check, ends)})
 
         for leader, queries in list(by_leader.items()):
             self._channel.send(
                 leader, CHANNEL, *ASK, _request(queries), partial(answered, leader), timeout_ms=TIMEOUT_MS
             )
 
-    def _apply(self, query: EpochQuery, checks: list[OffsetCheck], end: EpochEndOffset | None) -> list[str]:
-        """Use the response of a leader, if there is one. Return the groups that must try again."""
-        if end is None or end.error_code not in (_LEADS if query.epoch is None else {ErrorCode.NONE}):
-            resuming = [check for check in checks if check.resumes]
-            for check in resuming:
-                if check.result.committed_leader_epoch < 0:
-                    check.result.committed_leader_epoch = check.log_epoch
-            return [check.group_id for check in resuming if self._waits(query)]
-        self._deadlines.get(query.topic, {}).pop(query.partition, None)
-        if query.epoch is not None:
-            for check in checks:
-                check.apply(end.leader_epoch, end.end_offset)
-        return []
+    def _apply(self, check: OffsetCheck, ends: Mapping[EpochQuery, EpochEndOffset]) -> bool:
+        """Use the response of the leader, if there is one. Return False if the group must try again."""
+        log_end = ends[check.log_end]
+        if log_end.error_code in ({ErrorCode.NONE} if check.precedes_loss else _LEADS):
+            self._waiting_since.get(check.log_end.topic, {}).pop(check.log_end.partition, None)
+            if check.limit is not None and (check.precedes_loss or 0 <= log_end.end_offset < check.committed.offset):
+                _lower(check.result, ends[check.limit].leader_epoch, ends[check.limit].end_offset)
+            return True
+        if not check.resumes:
+            return True
+        if check.result.committed_leader_epoch < 0:
+            check.result.committed_leader_epoch = check.committed.log_epoch
+        wait_ms = self._config.get_int(LEADER_WAIT)
+        if log_end.error_code == ErrorCode.FENCED_LEADER_EPOCH or self._may_be_lost(check):
+            wait_ms = max(wait_ms, WAIT_MS)
+        return wait_ms == 0 or self._waited_ms(check.log_end) >= wait_ms
 
-    def _waits(self, query: EpochQuery) -> bool:
-        """Whether consumers still wait for a leader that has not responded. Each leader epoch has its own wait."""
-        deadlines, index = self._deadlines.setdefault(query.topic, {}), query.partition
+    def _may_be_lost(self, check: OffsetCheck) -> bool:
+        """Whether the metadata now shows an unclean election since the commit, or that the next election will be unclean."""
+        state = self._metadata.image.partition(check.log_end.topic, check.log_end.partition)
+        if state is None:
+            return False
+        return _limiting_epoch(state, check.committed) is not None or not (state.isr or state.elr)
+
+    def _waited_ms(self, query: EpochQuery) -> int:
+        """How long consumers have waited for a leader. Each leader epoch has its own wait, which the first call starts."""
+        since, index = self._waiting_since.setdefault(query.topic, {}), query.partition
         now_ms = self._runtime.now.monotonic_ms
-        if index not in deadlines or deadlines[index][0] < query.leader_epoch:
-            deadlines[index] = query.leader_epoch, now_ms + WAIT_MS
-        return now_ms < deadlines[index][1]
+        if index not in since or since[index][0] < query.leader_epoch:
+            since[index] = query.leader_epoch, now_ms
+        return now_ms - since[index][1]
 
 
-def _late_since_ms(state: PartitionImage, new: CommittedOffset, last: CommittedOffset | None) -> int | None:
-    """Return the time of the first late commit in the series that `new` belongs to, or None if it does not count as late."""
-    lossy = _lossy_epoch(state, new.leader_epoch)
-    if lossy is None:
-        return None
-    if last is None or 0 <= last.leader_epoch < new.leader_epoch:
-        return new.timestamp_ms
-    if last.late_since_ms is None:
-        return new.timestamp_ms if 0 <= last.log_epoch <= lossy else None
-    # Clients that know no epochs often send 0, so their series ends with its first offset.
-    continues = new.leader_epoch > 0 and new.timestamp_ms - last.late_since_ms < LATE_MS
-    return last.late_since_ms if continues or new.offset == last.offset else None
-
-
-def _epochs_to_check(state: PartitionImage, committed: CommittedOffset) -> Iterator[tuple[int, int | None]]:
-    """Yield each leader epoch whose end limits a commit, with `OffsetCheck.client_epoch`."""
-    log_epoch, client_epoch = committed.log_epoch, committed.leader_epoch
+def _limiting_epoch(state: PartitionImage, committed: CommittedOffset) -> int | None:
+    """Return the leader epoch whose end limits a commit, if an unclean election has followed it."""
     # The coordinator's metadata may have lagged at the commit. But an epoch that still does not exist comes from another topic or cluster.
-    if log_epoch < client_epoch <= state.leader_epoch:
-        log_epoch = client_epoch
-    if (lossy := _lossy_epoch(state, log_epoch)) is not None:
-        yield lossy, None
-    if committed.late_since_ms is not None and (lossy := _lossy_epoch(state, client_epoch)) is not None:
-        yield lossy, client_epoch
+    has_lagged = committed.log_epoch < committed.leader_epoch <= state.leader_epoch
+    return _lossy_epoch(state, committed.leader_epoch if has_lagged else committed.log_epoch)
 
 
 def _lossy_epoch(state: PartitionImage, log_epoch: int) -> int | None:
@@ -238,8 +229,7 @@ def _lossy_epoch(state: PartitionImage, log_epoch: int) -> int | None:
 
 def _request(queries: Iterable[EpochQuery]) -> OffsetForLeaderEpochRequest:
     def wanted(query: EpochQuery) -> OffsetForLeaderPartition:
-        epoch = query.leader_epoch if query.epoch is None else query.epoch
-        return OffsetForLeaderPartition(query.partition, query.leader_epoch, epoch)
+        return OffsetForLeaderPartition(query.partition, query.leader_epoch, query.epoch)
 
     by_topic = groupby(queries, lambda query: query.topic)
     return OffsetForLeaderEpochRequest(

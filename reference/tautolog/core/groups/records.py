@@ -7,7 +7,8 @@ A value begins with its version, and a record without a value is a tombstone. Of
 in version 1 if the client has set an expiry. Kafka's version 1 has no topic id, so the offset would pass to a later topic with the same
 name. Here the id follows its last field, where other readers do not look. Versions after 4 are read as version 4, because they may only add tagged fields (KIP-915).
 
-`log_epoch` and `late_since_ms` are in a tagged field that Kafka and earlier releases skip. In version 1 they follow the topic id.
+`log_epoch` is in a tagged field that Kafka and releases before 0.7 skip. In version 1 it follows the topic id. Eight unused bytes follow it,
+because release 0.7 reads a timestamp there, and ignores a field of another size.
 """
 
 from __future__ import annotations
@@ -82,8 +83,7 @@ def group_key(group_id: str) -> bytes:
 
 def offset_value(committed: CommittedOffset) -> bytes:
     """Encode the value of a committed offset."""
-    late_since_ms = -1 if committed.late_since_ms is None else committed.late_since_ms
-    log_epoch = b"" if committed.log_epoch < 0 else _LOG_EPOCH.pack(committed.log_epoch, late_since_ms)
+    log_epoch = b"" if committed.log_epoch < 0 else _LOG_EPOCH.pack(committed.log_epoch, -1)
     if committed.expires_ms is not None:
         stamps = _INT64.pack(committed.timestamp_ms) + _INT64.pack(committed.expires_ms)
         extra = b"" if committed.topic_id == ZERO_UUID else committed.topic_id + log_epoch
@@ -116,7 +116,7 @@ def read_offset(raw: Buffer) -> CommittedOffset:
     else:
         tagged = reader.tagged()
         topic_id, stamp = tagged.get(0, ZERO_UUID), tagged.get(_LOG_EPOCH_TAG, b"")
-    log_epoch, late_since_ms = _LOG_EPOCH.unpack(stamp) if len(stamp) == _LOG_EPOCH.size else (-1, -1)
+    log_epoch = _LOG_EPOCH.unpack(stamp)[0] if len(stamp) == _LOG_EPOCH.size else -1
     return CommittedOffset(
         offset,
         leader_epoch,
@@ -125,5 +125,4 @@ def read_offset(raw: Buffer) -> CommittedOffset:
         None if expires_ms < 0 else expires_ms,
         topic_id if len(topic_id) == 16 else ZERO_UUID,
         log_epoch,
-        None if late_since_ms < 0 else late_since_ms,
     )

@@ -196,11 +196,28 @@ def test_random_bytes_are_decoded_or_raise_records_error(raw, version):
         st.none(),
         st.binary(min_size=16, max_size=16),
         st.just(-1) | st.integers(0, 2**31 - 1),
-        st.none() | st.integers(0, 2**62),
-    ).filter(lambda committed: committed.log_epoch >= 0 or committed.late_since_ms is None)
+    )
 )
 def test_offsets_survive_a_round_trip(committed):
     assert read_offset(offset_value(committed)) == committed
+
+
+WRITTEN_BY_0_7 = {
+    CommittedOffset(
+        15, 0, "", 1000, None, b"t" * 16, 3
+    ): "0004000000000000000f000000000100000000000003e802001074747474747474747474747474747474640c0000000300000000000003e8",
+    CommittedOffset(
+        15, -1, "", 1000, 9000, b"t" * 16, 3
+    ): "0001000000000000000f000000000000000003e80000000000002328747474747474747474747474747474740000000300000000000003e8",
+}
+"""The last eight bytes are the time since which that release took the commits for late ones, or -1."""
+
+
+@pytest.mark.parametrize("committed", WRITTEN_BY_0_7)
+def test_log_epoch_has_the_format_of_release_0_7(committed):
+    stored = bytes.fromhex(WRITTEN_BY_0_7[committed])
+    assert read_offset(stored) == committed
+    assert offset_value(committed) == stored[:-8] + struct.pack(">q", -1)
 
 
 def test_group_partition_uses_the_java_hash():
