@@ -170,7 +170,7 @@ OTHERS: dict[str, list[Other]] = {
         Other("A changed certificate file", "is used immediately", "is used after a config change", Why.RELEASE),
         Other(
             "Rare attributes in a certificate subject",
-            "have a name, such as `emailAddress=`",
+            "have a name, such as `emailAddress=`; deny ACLs work in both spellings",
             "have a number and a hex value",
             Why.RELEASE,
         ),

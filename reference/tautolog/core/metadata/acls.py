@@ -12,6 +12,8 @@ from enum import IntEnum
 from ipaddress import ip_address, ip_network
 from typing import Final, NamedTuple
 
+from tautolog.core.metadata.subjects import comparable, has_kafka_spelling
+
 WILDCARD: Final = "*"
 ALL_USERS: Final = "User:*"
 CLUSTER_NAME: Final = "kafka-cluster"
@@ -107,9 +109,9 @@ class Acl(NamedTuple):
             return name.startswith(self.resource_name)
         return self.resource_name in {name, WILDCARD}
 
-    def is_for(self, principal: str, host: str) -> bool:
-        """Whether this ACL applies to this client."""
-        return self.principal in {principal, ALL_USERS} and (self.host == WILDCARD or self._has(normal_address(host)))
+    def covers_host(self, host: str) -> bool:
+        """Whether this ACL applies to a client with this address."""
+        return self.host == WILDCARD or self._has(normal_address(host))
 
     def _has(self, address: str) -> bool:
         try:
@@ -151,7 +153,10 @@ class Filter(NamedTuple):
 
 def _keys(acl: Acl) -> tuple[Hashable, ...]:
     """The keys of an ACL in the index: its pattern, its pattern with its principal, and its principal."""
-    return acl[:3], acl[:4], acl.principal
+    keys = acl[:3], acl[:4], acl.principal
+    if acl.permission_type == Permission.DENY and has_kafka_spelling(acl.principal):
+        return *keys, (*acl[:3], comparable(acl.principal))
+    return keys
 
 
 class Acls:
@@ -227,12 +232,11 @@ class Acls:
         patterns = [(kind, name, PatternType.LITERAL), (kind, WILDCARD, PatternType.LITERAL)]
         patterns += ((kind, name[:length], PatternType.PREFIXED) for length in self._lengths if length <= len(name))
         used = [pattern for pattern in patterns if pattern in self._index]
-        found = [
-            acl for pattern in used for one in (principal, ALL_USERS) for acl in self._index.get((*pattern, one), ())
-        ]
+        users = principal, comparable(principal), ALL_USERS
+        found = [acl for pattern in used for user in users for acl in self._index.get((*pattern, user), ())]
         allowed = denied = 0
         for acl in found:
-            if acl.is_for(principal, host):
+            if acl.covers_host(host):
                 operations = EVERYTHING if acl.operation == Operation.ALL else 1 << acl.operation
                 if acl.permission_type == Permission.ALLOW:
                     allowed |= operations | _INCLUDES.get(acl.operation, 0)
