@@ -13,7 +13,7 @@ from pathlib import Path
 
 STORED = Path(__file__).parents[2] / "tests" / "fixtures" / "releases"
 """Has a folder for each release, named after its commit."""
-COMMITS = ("94a5fb4", "7f0d521", "c6bed733", "0a1ab350", "04b2b0d1", "5d0d0964")
+COMMITS = ("94a5fb4", "7f0d521", "c6bed733", "0a1ab350", "04b2b0d1", "5d0d0964", "9ee32c31")
 """The releases, from the first to the last."""
 FOLDERS = ("reference", "spec", "checkers", "files")
 """Where a checkout has its packages."""

@@ -44,6 +44,7 @@ EXPECTED = {  # by page and group: the topics of its handlers, and a text in its
     "trace-a-worker shop": ("orders", '"order.id": 7'),
     "use-postgresql bank": ("payments transfers refunds fees", "[(4, 80)]"),
     "5d0d0964 use-postgresql bank": ("payments transfers fees", "[(3, 60)]"),
+    "9ee32c31 use-postgresql bank": ("payments transfers fees", "[(3, 60)]"),
 }
 
 
