@@ -14,6 +14,7 @@ from unittest import mock
 import pytest
 
 from support.django_process import django_process
+from support.servers.pgbouncer import pgbouncer
 from tautolog.worker import Retry, TestClient, Worker
 from tautolog.worker.handling import hangs
 from tautolog.worker.worker import health_of
@@ -22,6 +23,11 @@ TABLES = """
 CREATE TABLE jobs (name text PRIMARY KEY, state text, parent text REFERENCES jobs DEFERRABLE INITIALLY DEFERRED);
 CREATE FUNCTION set_state(text) RETURNS void LANGUAGE sql AS $$ UPDATE jobs SET state = $1 WHERE name = 'job' $$;
 CREATE FUNCTION log_in() RETURNS text LANGUAGE sql AS $$ SELECT set_config('app.member', 'ada', false) $$;
+CREATE TABLE gifts (customer integer);
+CREATE FUNCTION check_lock() RETURNS trigger LANGUAGE plpgsql AS $$ BEGIN
+    ASSERT EXISTS (SELECT FROM pg_locks WHERE locktype = 'advisory' AND objid = NEW.customer), 'the lock is free'; RETURN NULL;
+END $$;
+CREATE CONSTRAINT TRIGGER at_commit AFTER INSERT ON gifts INITIALLY DEFERRED FOR EACH ROW EXECUTE FUNCTION check_lock();
 CREATE SCHEMA tenant; CREATE TABLE tenant.jobs (LIKE jobs); CREATE ROLE tenant_clerk;
 CREATE ROLE limited_worker LOGIN PASSWORD 'test'; GRANT ALL ON SCHEMA {0} TO limited_worker; GRANT ALL ON jobs TO limited_worker;
 ALTER DEFAULT PRIVILEGES IN SCHEMA {0} GRANT ALL ON TABLES TO limited_worker"""
@@ -64,7 +70,7 @@ def sql(statement, *values, using="default"):
         return cursor.fetchone()[0] if cursor.description else cursor.rowcount
 
 
-def context_of(message, after=None):
+def context_of(message, after=None, send=None):
     from django.db import connection, transaction
 
     from tautolog.worker.django import atomic
@@ -72,6 +78,8 @@ def context_of(message, after=None):
     block = partial(atomic, message, after=after)
     return SimpleNamespace(
         block=block,
+        message=message,
+        send=send,
         attempt=message.attempt,
         value=message.value.decode(),
         connection=connection,
@@ -84,7 +92,9 @@ def run_handler(url, name, values, after, setting):
 
     settings.TAUTOLOG_AFTER_ATOMIC = setting
     worker, seen, log = Worker("shop", guarantee="inbox"), [], BufferingHandler(1000)
-    worker.on("jobs", retries=1, timeout=60)(lambda message: globals()[name](context_of(message, after), seen))
+    worker.on("jobs", retries=1, timeout=60)(
+        lambda message: globals()[name](context_of(message, after, worker.send), seen)
+    )
     with (
         mock.patch.object(logging.getLogger("tautolog.worker"), "handlers", [log]),
         TestClient(worker, store=url) as client,
@@ -224,6 +234,30 @@ def test_retry_may_skip_the_block_if_no_cleanup_was_undone(handle):
     assert (outcome.jobs, outcome.dead) == ({"job": "new"}, "")
 
 
+def notes_attempts(task, _seen):
+    sql(task.value)
+    if task.attempt == 1:
+        with task.block():
+            sql(BOOK)
+        sql("UPDATE jobs SET state = 'announced' WHERE name = 'job'")
+        raise OSError
+
+
+@pytest.mark.parametrize(
+    ("note", "may_be_claim"),
+    [
+        ("DELETE FROM gifts", False),
+        ("UPDATE jobs SET parent = name WHERE state = 'new'", False),
+        ("UPDATE jobs SET parent = (SELECT 'job' WHERE true), state = 'running' WHERE state = 'new'", True),
+        ("UPDATE jobs SET (parent, state) = (name, 'running') WHERE state = 'new'", True),
+        ("DELETE FROM gifts; UPDATE jobs SET state = 'running'", True),
+    ],
+)
+def test_retry_may_skip_the_block_unless_an_undone_write_changed_an_earlier_one(handle, note, may_be_claim):
+    dead = handle(notes_attempts, note).dead
+    assert "the job would be lost" in dead if may_be_claim else not dead
+
+
 def fails_once(task, seen):
     seen.append(task.attempt)
     if task.attempt == 1:
@@ -334,6 +368,96 @@ def locks(task, _seen):
 def test_no_lock_outlives_its_attempt(handle, how, after):
     outcome = handle(locks, how, after=after)
     assert (outcome.locks, bool(outcome.dead)) == (0, how == "fails")
+
+
+def gives_under_lock(task, seen):
+    seen.append(sql("SELECT pg_try_advisory_lock(77)"))
+    with task.block():
+        sql("INSERT INTO gifts VALUES (77)")
+    sql("SELECT pg_advisory_unlock(77)")
+
+
+def test_lock_around_the_block_lasts_until_the_commit(handle):
+    outcome = handle(gives_under_lock, "first", "second")
+    assert (outcome.seen, outcome.dead, outcome.locks) == ([True, True], "", 0)
+
+
+def sends_in_and_after_the_block(task, _seen):
+    with task.block():
+        task.send("events", "created", key="order", transaction=task.connection)
+    with task.transaction.atomic():
+        task.send("events", "paid", key=task.value, transaction=task.connection)
+
+
+@pytest.mark.parametrize(
+    ("after", "key", "warns"),
+    [("autocommit", "order", True), ("autocommit", "other", False), ("transaction", "order", False)],
+)
+def test_record_that_overtakes_one_of_its_key_gets_a_warning(handle, after, key, warns):
+    outcome = handle(sends_in_and_after_the_block, key, after=after)
+    assert ("jobs-0 offset 0: a record for events may overtake" in outcome.log, outcome.dead) == (warns, "")
+
+
+def changes_the_session(task, _seen):
+    before, inside = task.value.split("|")
+    if before:
+        task.message.transaction.execute(before)
+    if inside:
+        with task.block():
+            sql(inside)
+
+
+def test_other_clients_of_a_pooler_keep_its_settings_and_get_none_of_a_handler(project, postgresql):
+    schema, call = project
+    names = "search_path", "role", "app.region", "app.unnamed", "app.tenant", "app.member", "work_mem"
+    select = "SELECT " + ", ".join(f"coalesce(current_setting('{name}', true), '')" for name in names)
+    setup = f"SET search_path = {schema.name}; SET ROLE limited_worker; SET app.region = north; SET app.unnamed = 1"
+    with pgbouncer(postgresql, "postgres", f"pool_size=1 connect_query='{setup}'") as pooled:
+        for statements in (
+            "SELECT 1|",
+            "SET ROLE tenant_clerk|",
+            "|SELECT 1",
+            "|SET search_path = tenant; SET app.region = south; SET work_mem = 77; SET app.tenant = a; SET ROLE tenant_clerk",
+            "|SELECT log_in(); RESET app.region; RESET ROLE",
+            "SET app.tenant = a|SELECT 1",
+            "SET LOCAL app.tenant = a; SET LOCAL search_path = tenant|SET LOCAL app.tenant = b",
+        ):
+            assert call(run_handler, pooled.url, "changes_the_session", [statements], None, None).dead == ""
+            assert pooled.ask(select) == [(schema.name, "limited_worker", "north", "1", "", "", "4MB")], statements
+
+
+def has_callbacks_for_two_tenants(task, seen):
+    def insert(name):
+        sql("INSERT INTO jobs VALUES (%s)", name)
+        seen.append(getattr(task.connection, "tenant", None))
+
+    schemas = {"usual": "DEFAULT", "other": "tenant"}
+    for name in task.value.split()[:2]:
+        sql(f"SET search_path = {schemas[name]}")
+        if "backend" in task.value:
+            task.connection.tenant = name
+        with task.block():
+            task.transaction.on_commit(partial(insert, name))
+
+
+@pytest.mark.parametrize("after", [None, "autocommit"])
+@pytest.mark.parametrize("order", ["usual other", "other usual", "usual other backend"])
+def test_callback_has_the_tenant_of_its_block_and_not_the_last_one_of_its_thread(handle, order, after):
+    outcome = handle(has_callbacks_for_two_tenants, order, after=after)
+    assert (outcome.of_tenant, sorted(outcome.jobs)) == (["other"], ["job", "usual"])
+    assert outcome.seen == (["usual", "other"] if "backend" in order else [None, None])
+
+
+def has_callback_with_a_statement(task, seen):
+    seen.append(sql("SELECT concat(pg_backend_pid(), ' ', current_schema)"))
+    with task.block():
+        task.transaction.on_commit(lambda: seen.append(sql(task.value)))
+
+
+def test_callback_keeps_the_connection_of_its_thread_unless_it_chooses_a_tenant(handle):
+    select = "SELECT concat(pg_backend_pid(), ' ', current_schema)"
+    assert len(set(handle(has_callback_with_a_statement, select, select).seen)) == 1
+    assert "tenant" not in str(handle(has_callback_with_a_statement, "SET search_path = tenant", select).seen)
 
 
 def of_tenant(task, _seen):

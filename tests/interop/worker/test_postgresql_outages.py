@@ -4,7 +4,6 @@ from __future__ import annotations
 
 import asyncio
 import contextlib
-import shutil
 import signal
 import sys
 import time
@@ -13,7 +12,8 @@ import psycopg
 import pytest
 
 from support.postgresql_shop import INSERT, ORDERS, Shop
-from support.servers.postgresql_server import MISSING, PostgresqlServer, Schema, find, unprivileged
+from support.servers.pgbouncer import pgbouncer
+from support.servers.postgresql_server import MISSING, PostgresqlServer, Schema, find
 from support.sizes import size
 from support.workers import Environment, until
 from tautolog.local import process
@@ -200,20 +200,8 @@ def test_slow_handler_that_loses_its_session_each_time_fails(postgresql, monkeyp
 
 @pytest.mark.slow
 def test_store_works_behind_pgbouncer_in_transaction_mode(postgresql, run, stack):
-    program = shutil.which("pgbouncer") or pytest.skip("pgbouncer is not installed")
-    folder, port = postgresql.folder, free_port()
     postgresql.ask("CREATE DATABASE pooled")
-    (folder / "pgbouncer.ini").write_text(
-        f"[databases]\npooled = host=127.0.0.1 port={postgresql.port} user=postgres\n"
-        f"[pgbouncer]\nlisten_addr = 127.0.0.1\nlisten_port = {port}\nunix_socket_dir =\nauth_type = any\n"
-        "pool_mode = transaction\ndefault_pool_size = 3\nserver_round_robin = 1\n"
-    )
-    schema = Schema(postgresql, "public")
-    schema.url = f"postgresql://postgres@127.0.0.1:{port}/pooled"
-    command = [*unprivileged(folder), program, str(folder / "pgbouncer.ini")]
-    bouncer = process.ChildProcess("PgBouncer", command, folder / "pgbouncer.log")
-    stack.callback(bouncer.end, signal.SIGKILL)  # older releases ignore SIGQUIT
-    bouncer.await_answer(lambda: psycopg.pq.PGconn.ping(schema.url.encode()) == psycopg.pq.Ping.OK)
+    schema = stack.enter_context(pgbouncer(postgresql, "pooled"))
     shop = Shop(schema, run, stack)
 
     async def many(first):

@@ -25,7 +25,7 @@ from django.db import connections
 
 from tautolog.worker.django.lock_waits import LockWatch, is_watched
 from tautolog.worker.django.session import Session, discard, rows_of
-from tautolog.worker.django.statements import is_write, statements_of, text_of, wrapped
+from tautolog.worker.django.statements import is_write, statements_of, targets_of, text_of, wrapped
 from tautolog.worker.errors import UsageError
 from tautolog.worker.message import CURRENT_ATTEMPT, Message, names
 from tautolog.worker.store import StoreError
@@ -127,14 +127,14 @@ class AfterBlock:
                 self._connection.attempt.journal.has_cleanup = True
             raise
 
-    def _note_write(self) -> None:
-        """The handler makes a write that will not outlive a failure of its attempt."""
+    def _note_write(self, text: str = "") -> None:
+        """The handler makes a write that will not outlive a failure of its attempt. Without its text, it may change anything."""
         self._has_written = True
         self._warn("a write")
         if (handled := sys.exception()) is not None:
             self._handled.append(handled)
         # A `finally` also runs without an exception, and the attempt can still fail later, for example at its commit.
-        note_possible_release(self._connection, self._own)
+        note_possible_release(self._connection, self._own, text)
 
     def _on_commit(self, on_commit: Callable[..., None], *args: object, **kwargs: object) -> None:
         self._warn("a function of on_commit")
@@ -151,14 +151,14 @@ class AfterBlock:
         if is_write(text := text_of(statement)) or _ROW_LOCK.search(text):
             for table in tables:
                 if re.search(rf"\b{re.escape(table)}\b", text, re.IGNORECASE):
-                    self._note_write()
+                    self._note_write(text)
                     raise UsageError(IN_OWN_TRANSACTION.format(table))
         return execute(statement, *others)
 
 
-def note_possible_release(connection: Connection, own: Any) -> None:
-    """Work that shares the fate of the attempt is a clean-up, if the handler may have claimed something on Django's `own` database."""
-    if statements_of(own).has_written:
+def note_possible_release(connection: Connection, own: Any, text: str = "") -> None:
+    """A statement may release a claim if it changes what the handler has written, and so committed, on Django's `own` database."""
+    if statements_of(own).has_written(targets_of(text)):
         connection.attempt.journal.has_cleanup = True
 
 
@@ -175,7 +175,7 @@ class _Savepoints:
         connection: Connection,
         with_types: Block,
         session: Session,
-        note_write: Callable[[], None],
+        note_write: Callable[[str], None],
     ) -> None:
         self._note_write = note_write
         self._database = database
@@ -232,7 +232,7 @@ class _Savepoints:
     @contextlib.contextmanager
     def _statement(self, text: str) -> Iterator[None]:
         if is_write(text):
-            self._note_write()
+            self._note_write(text)
         self._begin()
         # Only the server knows whether a function writes. The ORM's reads quote their tables, and need not pay for that question.
         asks = text.lstrip()[:6].upper() == "SELECT" and 'FROM "' not in text and not _ROW_LOCK.search(text)
@@ -242,7 +242,7 @@ class _Savepoints:
             with self._session.following(text) if self._database.autocommit else contextlib.nullcontext():
                 yield
             if asks and self._transaction_ids() > before:
-                self._note_write()
+                self._note_write(text)
         except BaseException:
             if self._database.autocommit:
                 self.rollback()

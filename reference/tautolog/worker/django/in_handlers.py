@@ -15,10 +15,12 @@ from django import conf
 from django.db import DEFAULT_DB_ALIAS, connections, transaction
 from django.db.backends.signals import connection_created
 
-from tautolog.worker.django import backend_state
+from tautolog.worker.django import advisory_locks, backend_state
 from tautolog.worker.django.after_block import AfterBlock, note_possible_release
+from tautolog.worker.django.after_commit import with_tenant
 from tautolog.worker.django.real_databases import check_block
-from tautolog.worker.django.session import Session, release_locks
+from tautolog.worker.django.session import Session
+from tautolog.worker.django.statements import custom_names
 from tautolog.worker.errors import UsageError
 from tautolog.worker.handling.django_connections import is_django_test, rest_of_handler
 from tautolog.worker.message import Message
@@ -60,9 +62,9 @@ def atomic(
     if not is_own and usual.autocommit and choice == "autocommit":
         raise UsageError(MIXED)
     connection.attempt.journal.entered.add(message)
-    connection.attempt.resets_session = True
+    connection.attempt.restores_session, connection.attempt.setting_names = True, custom_names
     if is_own and rest is not None:
-        rest.callback(release_locks, usual)
+        rest.callback(advisory_locks.release_after, connection.attempt, usual)
     backend_state.apply(usual)
     session = Session(usual, connection, parameters.get("user")) if is_own else usual.tautolog_session
     if sys.exception() is not None:  # a block in `except` or `finally`
@@ -116,11 +118,9 @@ def _database_on(connection: Connection, usual: Any, session: Session) -> Any:
         if not callable(func):
             raise TypeError("on_commit()'s callback must be a callable.")
         if connection.attempt.failed_at is None:  # or else a rollback follows, which spares only records
-            connection.attempt.journal.entries.append(func)
+            connection.attempt.journal.entries.append(with_tenant(func, database))
 
-    database = connections.create_connection(usual.alias)
-    backend_state.copy(usual, database)
-    database.settings_dict = {**usual.settings_dict, "OPTIONS": {**usual.settings_dict["OPTIONS"], "pool": None}}
+    database = backend_state.unpooled(usual, backend_state.of(usual))
     database.connection, database.autocommit, database.on_commit = connection, False, on_commit
     database.tautolog_session = session
     return database

@@ -23,6 +23,7 @@ from tautolog.worker.errors import UsageError
 from tautolog.worker.store import StoreError
 from tautolog.worker.store.postgresql_connection import Connection
 from tautolog.worker.store.postgresql_pool import described
+from tautolog.worker.store.postgresql_settings import CATALOG_NAMES
 
 log = logging.getLogger("tautolog.worker")
 
@@ -36,13 +37,6 @@ _OF_USER = """
 SELECT lower(split_part(entry, '=', 1)), substr(entry, strpos(entry, '=') + 1)
 FROM pg_db_role_setting JOIN pg_roles ON pg_roles.oid = setrole, unnest(setconfig) AS entry
 WHERE rolname = %s AND setdatabase IN (0, (SELECT oid FROM pg_database WHERE datname = current_database())) ORDER BY setdatabase"""
-_CATALOG_NAMES = r"""
-SELECT DISTINCT lower(found[1]) FROM (
-    SELECT prosrc FROM pg_proc WHERE oid >= 16384
-    UNION ALL SELECT concat(pg_get_expr(polqual, polrelid), pg_get_expr(polwithcheck, polrelid)) FROM pg_policy
-) AS sources (source), regexp_matches(
-    source, '(?:(?:set_config|current_setting)\s*\(\s*''|\mSET\s+(?:LOCAL\s+|SESSION\s+)?)(\w+(?:\.\w+)+)', 'gi'
-) AS found WHERE found[1] NOT ILIKE 'tautolog.%'"""
 _CHANGED = """
 SELECT lower(name), current_setting(name) FROM pg_settings
 WHERE source = 'session' AND NOT starts_with(name, 'transaction_') AND name <> 'client_encoding'
@@ -69,6 +63,8 @@ class Session:
         self._depth = 0
         options = own.settings_dict["OPTIONS"]
         configured, changed = _settings_in(options.get("options", "")), self._read_changed()
+        # In an open transaction, the values may be those of a SET LOCAL.
+        self._lasting = dict(changed) if own.autocommit else {}
         level = changed.pop(ISOLATION, configured.pop(ISOLATION, None))
         _isolate(connection, level, options.get("isolation_level"))
         if user and user != connection.info.user:
@@ -114,6 +110,7 @@ class Session:
             if value == before[name]:
                 continue
             self._chosen.add(name)
+            self._lasting[name] = self._defaults.get(name, value) if is_reset(text) else value
             if name in self._defaults and is_reset(text):  # this connection has the defaults of the store
                 self._configured[name] = self._defaults[name]
             elif name in self._configured:
@@ -127,6 +124,15 @@ class Session:
         yield
         now = self._current(list(before)) if before else {}
         _set(self._connection, {name: value for name, value in before.items() if value != now[name]})
+
+    def lasting(self) -> Settings:
+        """What the application has set outside of blocks, unless a block has changed it.
+
+        A block's own values may be those of a SET LOCAL. Set for a session, they would reach the other clients of a pooler.
+        """
+        names = [name for name in (*self._inherited, *self._chosen) if self._depth or name not in self._configured]
+        now = self._current(names) if names else {}
+        return _role_last({name: value for name, value in self._lasting.items() if now.get(name, value) == value})
 
     def has_diverged(self) -> bool:
         """Whether the handler may have changed an inherited setting, which Django's own connection has not seen."""
@@ -146,10 +152,7 @@ class Session:
         problem = "it is busy, closed, or in a failed transaction"
         if driver.info.transaction_status in {TransactionStatus.IDLE, TransactionStatus.INTRANS}:
             try:
-                if statements.catalog_names is None:
-                    statements.catalog_names = {name for (name,) in rows_of(driver, _CATALOG_NAMES)}
-                names = sorted(statements.custom_names | statements.catalog_names)
-                changed: Settings = dict(rows_of(driver, _CHANGED, names))
+                changed = changed_settings(self.own)
                 if "search_path" in changed:
                     ((self._schemas,),) = rows_of(driver, _SCHEMAS)
             except psycopg.Error as error:
@@ -157,7 +160,6 @@ class Session:
                 if not driver.closed:
                     raise UsageError(NOT_KEPT.format("schema and role", problem)) from error
             else:
-                statements.custom_names.intersection_update(changed)  # the others were values
                 return changed
         if statements.has_set:
             raise UsageError(NOT_KEPT.format("schema and role", problem))
@@ -191,14 +193,16 @@ class Session:
             raise UsageError(NOT_KEPT.format("schema", why))
 
 
-def release_locks(own: Any) -> None:
-    """Release the advisory locks of Django's own connection, because the handler's unlock may have gone to the other one."""
-    if own.connection is not None:
-        with suppress(psycopg.Error):
-            if own.connection.info.transaction_status == TransactionStatus.IDLE:
-                rows_of(own.connection, "SELECT pg_advisory_unlock_all()")
-                return
-        discard(own)
+def changed_settings(own: Any) -> Settings:
+    """What has been set on an open connection of Django."""
+    statements = statements_of(own)
+    if statements.catalog_names is None:
+        statements.catalog_names = {name for (name,) in rows_of(own.connection, CATALOG_NAMES)}
+    changed: Settings = dict(
+        rows_of(own.connection, _CHANGED, sorted(statements.custom_names | statements.catalog_names))
+    )
+    statements.custom_names.intersection_update(changed)  # the others were values
+    return changed
 
 
 def discard(own: Any) -> None:
@@ -242,6 +246,7 @@ def _set(connection: Connection, settings: Mapping[str, str | None]) -> dict[str
     """Change settings until the transaction ends, because the next attempt may not use Django. Return their earlier values."""
     if not settings:
         return {}
+    connection.attempt.note_settings(connection, settings)
     statement = (
         "SELECT name, current_setting(name, true), set_config(name, value, true) "
         "FROM unnest(%s::text[], %s::text[]) AS given (name, value)"

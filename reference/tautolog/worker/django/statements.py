@@ -10,12 +10,19 @@ from typing import Any
 from django.core.exceptions import ImproperlyConfigured
 from django.db import connections
 
+ANYTHING = ""
 _WRITE = re.compile(
     r"(?:\A|[;()]|\*/|--.*\n)\s*(?:INSERT|UPDATE|DELETE|MERGE|TRUNCATE|CALL|CREATE|ALTER|DROP|COPY(?=[^;]*\bSTDIN\b))\s",
     re.IGNORECASE,
 )
 _SET = re.compile(r"(?:\A|;|\*/|--.*\n)\s*SET\s|\bset_config\b", re.IGNORECASE)
 _RESET = re.compile(r"(?:\A|;|\*/|--.*\n)\s*(?:RESET\s|SET\s[^;']*\bDEFAULT\b)", re.IGNORECASE)
+_TARGET = re.compile(
+    r"\s*(?:insert\s+into|delete\s+from|update)\s+(?:only\s+)?(?:\w+\.)?(\w+)(?:\s+set\s([^()']*?)\swhere\s)?"
+)
+_TEXT = re.compile(r"'[^']*'|\([^()]*\)(?!\s*=)")
+_MAY_SET = re.compile(r"\bset_config\b|\b(?:RE)?SET\s+(?:LOCAL\s+|SESSION\s+)?[\w\"]+\.", re.IGNORECASE)
+_NAME_AS_VALUE = re.compile(r"\bset_config\"?\s*\(\s*[^'\s]", re.IGNORECASE)
 _CUSTOM_NAME = re.compile(r"\b[^\W\d]\w*(?:\.\w+)+")
 
 
@@ -33,6 +40,28 @@ def is_write(text: str) -> bool:
     (True, False)
     """
     return _WRITE.search(text) is not None
+
+
+def targets_of(text: str) -> set[str]:
+    """What a write changes, as prefixes of "TABLE.COLUMN.". If the text does not show that, it may be anything.
+
+    >>> targets_of("UPDATE jobs SET tries = (tries + 1) WHERE id = 1"), targets_of('DELETE FROM "jobs"'), targets_of("CALL free()")
+    ({'jobs.tries.'}, {'jobs.'}, {''})
+    """
+    plain = _TEXT.sub("?", text).replace('"', "").lower().rstrip("; \n")
+    if ";" in plain or not (found := _TARGET.match(plain)):
+        return {ANYTHING}
+    table, assignments = found.groups("")
+    return {f"{table}.{column}." for column in re.findall(r"(\w+)\s*=", assignments)} or {f"{table}."}
+
+
+def custom_names(statement: object, values: object) -> set[str]:
+    """The names such as `app.tenant` in a statement that changes settings."""
+    text = text_of(statement)
+    if not _MAY_SET.search(text):
+        return set()
+    given = values if _NAME_AS_VALUE.search(text) else ""
+    return set(_CUSTOM_NAME.findall(f"{text} {given}".replace('"', "").lower()))
 
 
 def is_reset(text: str) -> bool:
@@ -55,7 +84,7 @@ class Statements:
     """A permanent execute wrapper of one of Django's own connections.
 
     Attributes:
-        has_written: The current handler has written.
+        written: The `targets_of` the current handler's writes.
         has_set: It has changed a setting.
         custom_names: The names that may be settings such as `app.tenant`. PostgreSQL does not list these.
         catalog_names: Such names in the functions and policies of the database, or None before they are read.
@@ -63,19 +92,23 @@ class Statements:
     """
 
     def __init__(self) -> None:
-        self.has_written = self.has_set = False
+        self.written: set[str] = set()
+        self.has_set = False
         self.catalog_names: set[str] | None = None
         self.custom_names: set[str] = set()
 
     def __call__(self, execute: Callable[..., Any], statement: object, values: Any, *others: object) -> Any:
         """Note a statement, and run it."""
         text = text_of(statement)
-        self.has_written = self.has_written or is_write(text)
-        if _SET.search(text):
-            self.has_set = True
-            given = values if "set_config(%" in "".join(text.lower().split()) else ""  # the name is a parameter
-            self.custom_names.update(_CUSTOM_NAME.findall(f"{text} {given}".replace('"', "").lower()))
+        if is_write(text):
+            self.written |= targets_of(text)
+        self.has_set = self.has_set or _SET.search(text) is not None
+        self.custom_names |= custom_names(text, values)
         return execute(statement, values, *others)
+
+    def has_written(self, targets: set[str]) -> bool:
+        """Whether the current handler has written to one of these."""
+        return any(old.startswith(new) or new.startswith(old) for old in self.written for new in targets)
 
 
 def statements_of(database: Any) -> Statements:
@@ -87,13 +120,22 @@ def statements_of(database: Any) -> Statements:
     return statements
 
 
-def begin_handler() -> None:
-    """Watch the connections of this thread for a new handler."""
+def postgresql_databases() -> list[Any]:
+    """Those of this thread."""
+    found = []
     for alias in connections:
         with contextlib.suppress(ImproperlyConfigured):  # the worker may lack the driver of an alias that it never uses
             if connections[alias].vendor == "postgresql":
-                statements = statements_of(connections[alias])
-                statements.has_written = statements.has_set = False
+                found.append(connections[alias])
+    return found
+
+
+def begin_handler(attempt: Any) -> None:
+    """Watch the connections of this thread for a new handler, and that of its attempt if it is in PostgreSQL."""
+    if hasattr(attempt, "setting_names"):
+        attempt.setting_names = custom_names
+    for statements in map(statements_of, postgresql_databases()):
+        statements.written, statements.has_set = set(), False
 
 
 @contextlib.contextmanager

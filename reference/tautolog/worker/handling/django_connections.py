@@ -31,10 +31,10 @@ def call_and_tidy(handler: Callable[[Any], object], argument: object) -> object:
         if not is_set_up():
             return handler(argument)
         _close_old()
-        if RUNNING.get() is not None:
+        if (attempt := RUNNING.get()) is not None:
             from tautolog.worker.django.statements import begin_handler  # noqa: PLC0415  # it needs Django
 
-            begin_handler()
+            begin_handler(attempt)
         with ExitStack() as rest:
             _REST.set((threading.get_ident(), rest))
             return handler(argument)

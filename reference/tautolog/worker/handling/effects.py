@@ -112,6 +112,7 @@ class Effects:
     ) -> list[Record]:
         """Call the handler, and return its records. An attempt that the worker has cancelled has no result, even if the handler returns."""
         outbox = outbox or Outbox(self._outgoing)
+        outbox.messages = messages
         subscription, runner = job.partition.subscription, job.runner
         runner.attempt, runner.seconds, runner.hangs = outbox, None, False
         try:
@@ -243,6 +244,9 @@ class EffectsInStore(Effects):
             if called and not isinstance(error, LeaseLost | RolledBack):
                 raise AttemptFailed(error) from None  # the store refuses what the handler has written
             raise
+        finally:
+            if journal.finalizers:
+                await asyncio.shield(asyncio.get_running_loop().run_in_executor(self._threads, journal.finalize))
         if journal.entries or journal.undone:
             await self._follow_commit(job, progress, journal)
         if skipped:

@@ -183,6 +183,7 @@ def _run(outbox: Outbox, handler: Callable[[Any], object], data: bytes) -> Answe
     CURRENT_ATTEMPT.set(outbox)
     try:
         request: Request = pickle.loads(data)  # noqa: S301  # as above
+        outbox.messages = request.messages
         for message in request.messages if request.transactional else ():
             message.transaction = outbox
         if request.span and tracing.tracer():

@@ -8,6 +8,7 @@ which keeps all its records in the order of the calls.
 from __future__ import annotations
 
 import contextlib
+import logging
 import uuid
 from collections.abc import Coroutine, Iterator
 from typing import Any, NamedTuple
@@ -15,7 +16,7 @@ from typing import Any, NamedTuple
 from tautolog.worker.errors import SendError
 from tautolog.worker.handling.dead_letters import ID_HEADER, ID_TOPIC_HEADER, REDRIVEN_HEADER
 from tautolog.worker.handling.django_connections import is_django_test
-from tautolog.worker.message import CURRENT_ATTEMPT, Record
+from tautolog.worker.message import CURRENT_ATTEMPT, Outbox, Record, names
 from tautolog.worker.monitoring import tracing
 from tautolog.worker.sending import own_stores
 from tautolog.worker.sending.own_connections import (
@@ -33,6 +34,12 @@ from tautolog.worker.store.outbox import Entry, stored_headers
 from tautolog.worker.store.postgresql_text import stored
 from tautolog.worker.store.sqlite_outbox import INSERT
 
+log = logging.getLogger("tautolog.worker")
+
+OVERTAKES = (
+    "%s: a record for %s may overtake an earlier one with the same key, because its transaction commits first, while the earlier "
+    "record waits for the end of the handler; send both in the same transaction"
+)
 NO_ENGINE = (
     "this session does not tell which of its engines writes to the store: "
     'pass session.connection(bind_arguments={"mapper": MODEL}), with a model in the database of the store'
@@ -118,6 +125,8 @@ class _Insertion(NamedTuple):
             journal.entries.append(self.record)
             outbox.transaction.note_entry(explicit=True)
             return
+        if outbox is not None and outbox.is_for(self.outgoing):
+            _warn_of_order(outbox, self.record)
         if not is_test:
             yield from own_stores.check(link, group, self.store)
         yield INSERT, (stored(group) if link.kind == "postgresql" else group, *entry_of(self.record))
@@ -137,6 +146,16 @@ class _Insertion(NamedTuple):
         if not with_outbox:
             raise SendError(own_stores.NO_TABLE if engines else NO_ENGINE)
         return with_outbox[0]
+
+
+def _warn_of_order(outbox: Outbox, record: Record) -> None:
+    """This record cannot wait for those of the attempt, because it must leave even if the attempt fails."""
+    if (key := record.fields["key"]) is None or outbox.is_overtaken:
+        return
+    waiting = (entry for entry in outbox.records if isinstance(entry, Record))
+    if any(earlier.topic == record.topic and earlier.fields["key"] == key for earlier in waiting):
+        outbox.is_overtaken = True
+        log.warning(OVERTAKES, names(outbox.messages), record.topic)
 
 
 async def _awaited(link: Link, steps: Steps[None]) -> None:

@@ -9,6 +9,7 @@ The partition and the timestamp of a record are stored as its last headers, beca
 
 from __future__ import annotations
 
+import contextlib
 import json
 import re
 from abc import ABC, abstractmethod
@@ -162,6 +163,7 @@ class Journal:
         discarded_at: The number of entries at the beginning of the first transaction whose changes a close has discarded.
         entered: The messages for which the handler has entered Django's `atomic(message)`.
         has_cleanup: A write after that block may release what the handler has claimed before it (`handling/undone_cleanups.py`).
+        finalizers: Blocking functions to call when the transaction has ended, with or without a commit.
 
     """
 
@@ -177,6 +179,13 @@ class Journal:
         self.discarded_at: int | None = None
         self.entered: set[object] = set()
         self.has_cleanup = False
+        self.finalizers: list[Callable[[], None]] = []
+
+    def finalize(self) -> None:
+        """Call each of the `finalizers` once, even if two threads do this."""
+        with contextlib.suppress(IndexError):
+            while True:
+                self.finalizers.pop()()
 
     @property
     def unmarked(self) -> int:

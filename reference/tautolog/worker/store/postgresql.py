@@ -58,6 +58,7 @@ from tautolog.worker.store.base import (
 from tautolog.worker.store.postgresql_connection import ENDED, SESSION_TIMED_OUT, UNMARKED, WAS_RESET, Attempt
 from tautolog.worker.store.postgresql_outbox import PostgresqlOutbox
 from tautolog.worker.store.postgresql_pool import ConnectionPool, PooledConnection, checked, conninfo_of, described
+from tautolog.worker.store.postgresql_settings import NOTE_ROLE, RESTORE_ROLE
 from tautolog.worker.store.postgresql_spares import Spare, Spares
 from tautolog.worker.store.postgresql_text import literal, numbers, stored, texts
 
@@ -93,8 +94,6 @@ CLEAN_SECONDS, CLEAN_IDS = 60.0, 10_000
 
 UNLOCK = "SELECT pg_advisory_unlock_all()"
 """A lock of the session outlives a rollback, and a handler cannot release it in a transaction that has failed."""
-RESET_SESSION = f"BEGIN;RESET ROLE;RESET ALL;{UNLOCK};COMMIT"
-"""It has a transaction of its own, because it would otherwise be rolled back with a spare one."""
 
 LEASE_LOST, WRITES_LOST, READ_ONLY, NO_CURSOR = "TL001", "TL002", "25006", "34000"
 PASSING = ("08", "40", "53", "57P", "58", READ_ONLY)
@@ -279,8 +278,9 @@ class PostgresqlStore(Store):
             _check_end(attempt)
             sent = time.monotonic()
             statements = self._committing(progress, held, leases)
-            if attempt.resets_session:
-                statements += f";{RESET_SESSION}"
+            if attempt.restores_session and attempt.earlier_settings:
+                # In a transaction of its own, because it would otherwise be rolled back with a spare one.
+                statements += f";BEGIN;{attempt.earlier_settings.restoring()};{UNLOCK};COMMIT"
             if backlog and self._last_begun is committed and self._spares.allowed(link):
                 following = next(self._tickets)  # the next attempt is probably of this partition, too
                 spare = Spare(link, following, ";".join(["BEGIN", *self._beginning([following, *locks], None)]), sent)
@@ -583,7 +583,7 @@ class PostgresqlStore(Store):
                 "set_config('lock_timeout',current_setting('tautolog.usual'),true)"
             )
         return [
-            f"{first},{UNMARKED}",
+            f"{first},{UNMARKED},{NOTE_ROLE}",
             f"DECLARE tautolog CURSOR WITH HOLD FOR SELECT {self._schema}.tautolog_refuse_commit()",
         ]
 
@@ -613,7 +613,7 @@ class PostgresqlStore(Store):
             adding += f";{self._adding_ids(progress.ids)}"
         if progress.sent and self.outbox:
             adding += f";{self.outbox.adding(progress.sent)}"
-        return f"{self._commit_timeout}CLOSE tautolog;SET CONSTRAINTS ALL IMMEDIATE;RESET ROLE;{adding};COMMIT"
+        return f"{self._commit_timeout}CLOSE tautolog;SET CONSTRAINTS ALL IMMEDIATE;{RESTORE_ROLE};{adding};COMMIT"
 
 
 def _watch_sqlalchemy() -> None:

@@ -15,11 +15,12 @@ from __future__ import annotations
 import contextlib
 import sys
 import threading
-from collections.abc import AsyncIterator, Callable, Iterator
+from collections.abc import AsyncIterator, Callable, Iterable, Iterator
+from functools import cache
 from typing import Any, NamedTuple, Self, TypeVar
 
 import psycopg
-from psycopg import pq
+from psycopg import pq, sql
 from psycopg.abc import AdaptContext
 from psycopg.adapt import AdaptersMap
 from psycopg.pq.abc import PGresult
@@ -28,6 +29,7 @@ from psycopg.rows import tuple_row
 from tautolog.worker.store.base import OF_ANOTHER_ATTEMPT, REVOKED, RUNNING, Revocable, StoreError
 from tautolog.worker.store.outbox import Journal, follows
 from tautolog.worker.store.postgresql_pool import PooledConnection, checked
+from tautolog.worker.store.postgresql_settings import EarlierSettings
 
 ENDED = "the handler has ended the worker's transaction with SQL: call rollback(), or raise an exception"
 BORROWED = (
@@ -80,7 +82,9 @@ class Attempt(Revocable):
     Attributes:
         error: The last error that the handler got from PostgreSQL.
         revoked: Nothing may be committed.
-        resets_session: Code that takes the connection for its own has used it, so its settings and locks must end with the attempt.
+        restores_session: Code that takes the connection for its own has used it, so its settings and locks must end with the attempt.
+        setting_names: Set before a handler that may need `restores_session`. It finds the names of settings in a statement and its values.
+        earlier_settings: With `setting_names`, the settings from before the handler's first statement.
         was_reset: The number for the journal is lost.
         borrower: The result of `borrow`, until it is closed.
         failed_at: The number of entries at the failure of a statement, until its rollback.
@@ -104,7 +108,9 @@ class Attempt(Revocable):
         self.error: psycopg.Error | None = None
         self.revoked = False
         self.open = True
-        self.resets_session = False
+        self.restores_session = False
+        self.setting_names: Callable[[Any, Any], set[str]] | None = None
+        self.earlier_settings: EarlierSettings | None = None
         self.was_reset = self._began_with_reset = False
         self.borrower: _OfAttempt | None = None
         self.failed_at: int | None = None
@@ -275,6 +281,18 @@ class Attempt(Revocable):
         elif pgconn.transaction_status == INTRANS and not pgconn.pipeline_status:
             return len(journal.entries)
         return None
+
+    def read_settings(self) -> None:
+        """Do so before the first statement, because later nobody can tell the session's values from those of a `SET LOCAL`."""
+        if self.setting_names is not None and self.earlier_settings is None:
+            self.earlier_settings = EarlierSettings(self.link, self.ask)
+
+    def note_settings(self, connection: Connection, names: Iterable[str]) -> None:
+        """The next statement on this connection may change these settings."""
+        with self.used_by(connection), connection.lock:
+            self.read_settings()
+        if self.earlier_settings is not None:
+            self.earlier_settings.add(connection, names)
 
     def mark(self) -> None:
         """Tell the transaction about new entries of the journal."""
@@ -454,14 +472,47 @@ class _OfAttempt(psycopg.BaseConnection[Any]):
         return super().cursor(*args, **kwargs)  # type: ignore[misc]  # the next base class has it
 
 
+class _NotingSettings(psycopg.Cursor[Any]):
+    def execute(self, query: Any, params: Any = None, **options: Any) -> Self:
+        self._note(query, params)
+        return super().execute(query, params, **options)
+
+    def executemany(self, query: Any, params_seq: Iterable[Any], **options: Any) -> None:
+        self._note(query, params_seq)
+        super().executemany(query, params_seq, **options)
+
+    def _note(self, query: Any, values: Any) -> None:
+        connection: Any = self.connection
+        statement = query.as_string(self) if isinstance(query, sql.Composable) else query
+        if names := connection.attempt.setting_names(statement, values):
+            connection.attempt.note_settings(connection, names)
+
+
+@cache
+def _noting_settings(cursor_class: Any) -> Any:
+    if not isinstance(cursor_class, type) or issubclass(cursor_class, _NotingSettings):
+        return cursor_class
+    return type(cursor_class.__name__, (_NotingSettings, cursor_class), {})
+
+
 class Connection(_OfAttempt, psycopg.Connection[Any]):
     """The `transaction` of a plain handler."""
 
     def wait(self, *args: Any, **kwargs: Any) -> Any:
         """Exchange data with the server."""
         with self.attempt.used_by(self):
+            self.attempt.read_settings()
             self.attempt.mark()
             return super().wait(*args, **kwargs)
+
+    @property
+    def cursor_factory(self) -> Any:
+        """The class of cursors."""
+        return self._cursor_class if self.attempt.setting_names is None else _noting_settings(self._cursor_class)
+
+    @cursor_factory.setter
+    def cursor_factory(self, value: Any) -> None:
+        self._cursor_class = value
 
     @contextlib.contextmanager
     def transaction(self, *args: Any, **kwargs: Any) -> Iterator[psycopg.Transaction]:
