@@ -7,11 +7,10 @@ which is imported only when one is opened, because the import is slow.
 from __future__ import annotations
 
 import re
-import select
 import socket
 import ssl
 from collections.abc import Collection, Iterator, Sequence
-from contextlib import ExitStack, closing, contextmanager, suppress
+from contextlib import closing, contextmanager, suppress
 from itertools import chain
 from pathlib import Path
 from typing import TYPE_CHECKING, Any, Final
@@ -21,6 +20,7 @@ from tautolog.client import configs as client_config
 from tautolog.client import library as client_library
 from tautolog.client.connection import Connection
 from tautolog.client.errors import LOG_WARNING, Failed, InvalidInput, Warn
+from tautolog.client.hedging import AllFailed, first_response_in_threads
 from tautolog.client.protocol import METADATA, Session, name_of_code
 from tautolog.common import advice, values
 from tautolog.net.security import tls
@@ -36,10 +36,8 @@ Address = tuple[str, int]
 
 CONNECT_SECONDS: Final = 3.0
 """The timeout for a connection to one bootstrap address."""
-NEXT_SECONDS: Final = 0.5
-"""When an address has not answered after this time, the next one is asked too."""
 ANSWER_SECONDS: Final = 5.0
-"""The timeout for the first answer, when all addresses are asked."""
+"""The timeout for the first answer of a bootstrap address."""
 TIMEOUT_SECONDS: Final = 10.0
 """The time for retries after a temporary error, such as a missing coordinator. A larger `request.timeout.ms` extends it."""
 BACKOFF_MS: Final = 100
@@ -307,37 +305,37 @@ class Cluster:
 
         Fails at once, with the reason, if no address accepts a connection. It logs in, because the library does not say why that fails.
         """
-        reason = refusal = ""
-        with ExitStack() as stack:
-            asked: dict[socket.socket, Address] = {}
-            for host, port in addresses:
+        try:
+            return first_response_in_threads(addresses, self._probe, (Failed, OSError))[0]
+        except AllFailed as failed:
+            errors = failed.errors
+        if refusals := [error for error in errors if isinstance(error, Failed)]:
+            raise refusals[-1]
+        last = errors[-1]
+        reason = "no answer in time" if isinstance(last, TimeoutError) else getattr(last, "strerror", None) or str(last)
+        raise Failed(f"no broker can be reached at {self}: {reason.lower()}")
+
+    def _probe(self, address: Address) -> None:
+        """Wait for the first answer. Raises `OSError` if the address cannot be reached, and `Failed` for other reasons."""
+        host, port = address
+        try:
+            with self._socket(host, port, CONNECT_SECONDS) as connection:
+                connection.settimeout(ANSWER_SECONDS)
+                if self.security is not None:
+                    Connection(connection, host, self.security, "tautolog").close()
+                    return
+                connection.sendall(Session("tautolog").request(*Session.first_request()))
                 try:
-                    connection = stack.enter_context(self._socket(host, port, CONNECT_SECONDS))
-                    if self.security is not None:
-                        connection.settimeout(ANSWER_SECONDS)
-                        Connection(connection, host, self.security, "tautolog").close()
-                        return host, port
-                    connection.sendall(Session("tautolog").request(*Session.first_request()))
-                except _CLOSED:
-                    check = "check security.protocol and the certificate of this client"
-                    refusal = f"{host}:{port} closes the connection; {check}; {LIMIT_HINT}"
-                    continue
-                except (ssl.SSLError, LoginError, SettingsError) as error:
-                    refusal = f"cannot connect to {host}:{port}: {tls.explain(error) if isinstance(error, ssl.SSLError) else error}"
-                    continue
-                except OSError as error:
-                    reason = "no answer in time" if isinstance(error, TimeoutError) else error.strerror or str(error)
-                    continue
-                asked[connection] = host, port
-                answered, _, _ = select.select(asked, [], [], NEXT_SECONDS)
-                if answered:
-                    return asked[answered[0]]
-            if not asked:
-                raise Failed(refusal or f"no broker can be reached at {self}: {reason.lower()}")
-            answered, _, _ = select.select(asked, [], [], ANSWER_SECONDS)
-            if answered:
-                return asked[answered[0]]
-        raise Failed(self.why_silent())
+                    with suppress(ConnectionResetError):
+                        connection.recv(1)
+                except TimeoutError:
+                    raise Failed(self.why_silent()) from None
+        except _CLOSED:
+            check = "check security.protocol and the certificate of this client"
+            raise Failed(f"{host}:{port} closes the connection; {check}; {LIMIT_HINT}") from None
+        except (ssl.SSLError, LoginError, SettingsError) as error:
+            why = tls.explain(error) if isinstance(error, ssl.SSLError) else error
+            raise Failed(f"cannot connect to {host}:{port}: {why}") from None
 
     def why_silent(self) -> str:
         """Return the message for a cluster that has answered no request."""

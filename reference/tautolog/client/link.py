@@ -19,7 +19,9 @@ from contextlib import closing, contextmanager, suppress
 from typing import Any, Final, TypeVar
 
 from tautolog.client.cluster import BROKEN, Cluster, is_temporary
+from tautolog.client.connection import Connection
 from tautolog.client.errors import Failed
+from tautolog.client.hedging import AllFailed, first_response_in_threads
 from tautolog.client.protocol import FIND_COORDINATOR, METADATA, Api
 from tautolog.protocol.errors import ErrorCode
 from tautolog.protocol.messages._base import Message
@@ -81,6 +83,8 @@ class Link:
         """The bootstrap addresses that have failed before the first metadata."""
         self._brokers: list[int] = []
         """The brokers in the last metadata. The one that it calls the controller comes first."""
+        self._forwards = True
+        """Whether each broker forwards requests to the controller. Those of a cluster with ZooKeeper answer NOT_CONTROLLER."""
 
     def close(self) -> None:
         while self._connections:
@@ -92,18 +96,44 @@ class Link:
         self._were_silent |= self.silent
         self.silent = set()
         wanted = None if topics is None else [MetadataRequestTopic(name=name) for name in topics]
-        for node_id in nodes:
-            body = MetadataRequest(wanted, allow_auto_topic_creation=False)
-            found: MetadataResponse | None = self.maybe(node_id, METADATA, body)
-            if found is not None:
-                self._learn({one.node_id: (one.host, one.port) for one in found.brokers})
-                self._brokers = [one.node_id for one in found.brokers]
-                if found.controller_id in self._brokers:
-                    self._brokers.insert(0, found.controller_id)
-                return found
+        with suppress(AllFailed):
+            _, found = self._first_metadata(nodes, wanted)
+            self._learn({broker.node_id: (broker.host, broker.port) for broker in found.brokers})
+            self._brokers = [broker.node_id for broker in found.brokers]
+            if found.controller_id in self._brokers:
+                self._brokers.insert(0, found.controller_id)
+            return found
         if not self._brokers and FIRST in self._addresses and self._bootstrap_again():
             return self.metadata(topics)
         raise Unanswered(f"no broker of {self.cluster} answers" if self._brokers else self.cluster.why_silent())
+
+    def _first_metadata(
+        self, nodes: list[int], topics: list[MetadataRequestTopic] | None
+    ) -> tuple[int, MetadataResponse]:
+        """Send a hedged request. Each call has its connection to itself, because it may outlast this method. Raises `AllFailed`."""
+        body = MetadataRequest(topics, allow_auto_topic_creation=False)
+        failed: list[int] = []
+
+        def ask(node_id: int) -> tuple[Connection, MetadataResponse]:
+            own = {node_id: connection} if (connection := self._connections.pop(node_id, None)) else {}
+            try:
+                answer = self._ask(own, node_id, METADATA, body)
+            except Exception:
+                failed.append(node_id)
+                if own:
+                    own[node_id].close()
+                raise
+            return own[node_id], answer
+
+        try:
+            node_id, (connection, found) = first_response_in_threads(
+                nodes, ask, (Unanswered,), lambda late: late[0].close()
+            )
+        finally:
+            self.silent.update(failed)
+        self._were_silent = self._were_silent.union(nodes[: nodes.index(node_id)]) - {node_id}
+        self._connections = {node_id: connection} | self._connections
+        return node_id, found
 
     def _bootstrap_again(self) -> bool:
         """Connect to another bootstrap address, because the other brokers are not known yet. Return whether one answers."""
@@ -170,33 +200,48 @@ class Link:
         A broker closes a connection that is idle, or whose login has expired. Then the request is sent again on a new one. This is
         never done with `once`, nor for `FIRST`, which gets requests that change a cluster.
         """
+        answer = self._ask(self._connections, node_id, api, body, once=once)
+        self._were_silent.discard(node_id)
+        return answer
+
+    def _ask(
+        self, connections: dict[int, Connection], node_id: int, api: Api, body: Message, *, once: bool = False
+    ) -> Any:
         broker = str(self.cluster) if node_id == FIRST else f"broker {node_id} of {self.cluster}"
         if node_id not in self._addresses:
             raise Unanswered(f"{broker} has no known address")
-        reused = node_id in self._connections
+        reused = node_id in connections
         try:
             if not reused:
-                self._connections[node_id] = self.cluster.connection(self._addresses[node_id], self._answer_ms)
-            version = self._connections[node_id].version(api)
+                connections[node_id] = self.cluster.connection(self._addresses[node_id], self._answer_ms)
+            version = connections[node_id].version(api)
             if version is None:
                 raise Unsupported(f"{broker} is too old for {type(body).__name__}")
-            answer = self._connections[node_id].ask(api.key, version, body)
+            return connections[node_id].ask(api.key, version, body)
         except BROKEN as error:
-            self._drop(node_id)
+            if node_id in connections:
+                connections.pop(node_id).close()
             if reused and not once and node_id != FIRST and not isinstance(error, TimeoutError):
-                return self.ask(node_id, api, body)
+                return self._ask(connections, node_id, api, body)
             raise Unanswered(f"{broker} does not answer: {error}") from None
-        self._were_silent.discard(node_id)
-        return answer
 
     def to_controller(self) -> int:
         """Return a broker that is the controller or forwards requests to it. Raises `Unanswered`."""
         if not self._brokers:
             self.metadata([])
-        for node_id in sorted(self._brokers, key=self._were_silent.__contains__):
-            if node_id not in self.silent:
-                return node_id
-        raise Unanswered(f"no broker of {self.cluster} answers")
+        nodes = [node_id for node_id in dict.fromkeys(self._brokers) if node_id not in self.silent]
+        nodes.sort(key=self._were_silent.__contains__)
+        if nodes and (nodes[0] in self._connections or not self._forwards):
+            return nodes[0]
+        try:
+            return self._first_metadata(nodes, [])[0]
+        except AllFailed:
+            raise Unanswered(f"no broker of {self.cluster} answers") from None
+
+    def _note_not_controller(self) -> None:
+        """Ask the named controller next, even if another broker responds sooner."""
+        if self._forwards:
+            self._forwards, self._were_silent = False, set()
 
     def ask_controller(self, api: Api, body: Message, *, retry: bool = True) -> Any:
         """Return the answer of the controller. With `retry` also across an election, so the controller may get the request twice."""
@@ -211,6 +256,7 @@ class Link:
             else:
                 if getattr(answer, "error_code", 0) != ErrorCode.NOT_CONTROLLER:
                     return answer
+                self._note_not_controller()
                 failure = Unanswered(f"{self.cluster} has no active controller")
             deadline = deadline or time.monotonic() + self.cluster.retry_seconds
             if not retry or time.monotonic() > deadline:
@@ -235,6 +281,7 @@ class Link:
             except Unanswered as error:  # the change may have happened
                 return error
             if found and all(one.error_code == ErrorCode.NOT_CONTROLLER for one in found):
+                self._note_not_controller()
                 raise NotYet(f"{self.cluster} has no active controller")
             return found
 

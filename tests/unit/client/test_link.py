@@ -1,9 +1,11 @@
 """Which admin requests are sent again, and to which broker."""
 
+import threading
 from types import SimpleNamespace
 
 import pytest
 
+from tautolog.client import hedging
 from tautolog.client import link as links
 from tautolog.client.admin import groups, topics
 from tautolog.client.cluster import Cluster
@@ -63,6 +65,35 @@ def topic_deleted(code):
 def test_change_follows_the_controller():
     cluster = TwoBrokers(topic_deleted(ErrorCode.NOT_CONTROLLER), topic_deleted(0))
     assert (topics.delete_topics(Link(cluster, 1000), ["orders"]), cluster.asked) == ((["orders"], []), [1, 2])
+
+
+class Hanging(TwoBrokers):
+    """The broker `hanging` responds only after `released`. `late` has its responses."""
+
+    def __init__(self, *answers):
+        super().__init__(*answers)
+        self.hanging, self.released, self.late = None, threading.Event(), []
+
+    def _answer(self, node_id, key):
+        if node_id == self.hanging:
+            self.released.wait(30)
+            self.late.append(key)
+        return super()._answer(node_id, key)
+
+
+@pytest.mark.parametrize("hanging", [1, 2], ids=["the connected broker", "the named controller"])
+def test_link_does_not_wait_for_a_silent_broker(monkeypatch, hanging):
+    monkeypatch.setattr(hedging, "HEDGE_SECONDS", 0.01)
+    cluster = Hanging(topic_deleted(0))
+    link = Link(cluster, 1000)
+    link.metadata([])
+    cluster.hanging = cluster.chosen = hanging
+    try:
+        link.metadata([])
+        assert topics.delete_topics(link, ["orders"]) == (["orders"], [])
+        assert (cluster.asked, cluster.late) == ([3 - hanging], [])
+    finally:
+        cluster.released.set()
 
 
 def test_change_that_may_have_happened_is_not_sent_again():

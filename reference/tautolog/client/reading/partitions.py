@@ -237,10 +237,9 @@ def _offset_requests(
 
 def _controller(link: Link, metadata: MetadataResponse) -> int:
     """Return the leader of the metadata quorum."""
-    node_id = next((broker.node_id for broker in metadata.brokers if broker.node_id not in link.silent), NOBODY)
     topic = quorum.DescribeQuorumRequestTopicData("__cluster_metadata", [quorum.DescribeQuorumRequestPartitionData(0)])
     try:
-        answer = link.ask(node_id, DESCRIBE_QUORUM, quorum.DescribeQuorumRequest([topic]))
+        answer = link.ask(link.to_controller(), DESCRIBE_QUORUM, quorum.DescribeQuorumRequest([topic]))
     except Unsupported:  # a Kafka with ZooKeeper
         return metadata.controller_id
     except Unanswered:

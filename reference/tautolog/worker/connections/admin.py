@@ -15,14 +15,15 @@ from aiokafka import TopicPartition
 from aiokafka.errors import GroupAuthorizationFailedError, KafkaError, for_code
 from aiokafka.structs import OffsetAndMetadata
 
-from tautolog.client.protocol import CREATE_TOPICS, FIND_COORDINATOR, OFFSET_FETCH, name_of_code
+from tautolog.client.protocol import CREATE_TOPICS, FIND_COORDINATOR, HEARTBEAT, OFFSET_FETCH, name_of_code
 from tautolog.protocol.errors import ErrorCode
 from tautolog.protocol.messages.create_topics import CreatableTopic, CreatableTopicConfig, CreateTopicsRequest
 from tautolog.protocol.messages.find_coordinator import FindCoordinatorRequest
+from tautolog.protocol.messages.heartbeat import HeartbeatRequest
 from tautolog.protocol.messages.offset_fetch import OffsetFetchRequest, OffsetFetchRequestTopic
 from tautolog.protocol.topic_partition import by_topic_name
 from tautolog.worker.connections.cluster import KnownCluster
-from tautolog.worker.connections.connection import Address
+from tautolog.worker.connections.connection import Address, UnsupportedError
 from tautolog.worker.connections.refusals import AnswerError, NoAnswerError, ThrottledError
 
 CREATE_WITHOUT_REFUSAL = CREATE_TOPICS._replace(highest=5)
@@ -30,6 +31,7 @@ CREATE_WITHOUT_REFUSAL = CREATE_TOPICS._replace(highest=5)
 versions (KIP-599)."""
 CONTROLLER_SECONDS = 1.0
 """The answer to a request for the controller may take this much longer than `request_timeout_ms`."""
+NO_COORDINATOR = ErrorCode.NOT_COORDINATOR, ErrorCode.COORDINATOR_NOT_AVAILABLE, ErrorCode.COORDINATOR_LOAD_IN_PROGRESS
 
 
 class Admin:
@@ -48,8 +50,10 @@ class Admin:
         if not cluster.brokers or cluster.stale.is_set():
             await cluster.refresh()
             cluster.stale.clear()
-        node = random.choice(sorted(cluster.brokers))  # noqa: S311  # no secret
-        _, answer = await cluster.ask(node, FIND_COORDINATOR, FindCoordinatorRequest(group))
+        first = random.choice(sorted(cluster.brokers.values()))  # noqa: S311  # no secret
+        responder, (_, answer) = await cluster.ask_any([first], FIND_COORDINATOR, FindCoordinatorRequest(group))
+        if responder != first:
+            cluster.stale.set()
         if answer.error_code == ErrorCode.GROUP_AUTHORIZATION_FAILED:
             raise GroupAuthorizationFailedError(group)
         if answer.error_code:
@@ -80,6 +84,16 @@ class Admin:
         if answer.error_code or any(partition not in found for partition in partitions):
             raise AnswerError(f"the coordinator of the group {group} answers with an error instead of its offsets")
         return {partition: offset for partition, offset in found.items() if offset.offset >= 0}
+
+    async def is_fenced(self, heartbeat: HeartbeatRequest) -> bool:
+        """Whether the instance id in this heartbeat belongs to another member now."""
+        try:
+            _, answer = await self._cluster.ask(await self.find_coordinator(heartbeat.group_id), HEARTBEAT, heartbeat)
+        except (UnsupportedError, GroupAuthorizationFailedError):  # then a join replaces no member either
+            return False
+        if answer.error_code in NO_COORDINATOR:
+            raise _error(answer.error_code, f"the coordinator of the group {heartbeat.group_id} is not ready")
+        return bool(answer.error_code == ErrorCode.FENCED_INSTANCE_ID)
 
     async def create_topic(self, name: str, partitions: int, configs: Mapping[str, str]) -> None:
         """Create a topic with the cluster's default replication factor, if it does not exist."""

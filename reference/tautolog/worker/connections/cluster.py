@@ -16,12 +16,14 @@ from typing import Any, NamedTuple, TypeVar
 from aiokafka import TopicPartition
 from aiokafka.errors import KafkaError
 
+from tautolog.client.hedging import AllFailed, first_response
 from tautolog.client.protocol import LIST_OFFSETS, METADATA, Api, name_of_code
 from tautolog.protocol.errors import ErrorCode
 from tautolog.protocol.messages._base import ZERO_UUID, Message
 from tautolog.protocol.messages.list_offsets import ListOffsetsPartition, ListOffsetsRequest, ListOffsetsTopic
 from tautolog.protocol.messages.metadata import MetadataRequest, MetadataRequestTopic, MetadataResponseTopic
 from tautolog.worker.connections.connection import Address, BrokerConnection
+from tautolog.worker.connections.failover import until_fenced
 from tautolog.worker.connections.refusals import AnswerError, NoAnswerError, RefusedError, describe, topic_error
 
 log = logging.getLogger("tautolog.worker")
@@ -29,7 +31,7 @@ log = logging.getLogger("tautolog.worker")
 RELIABLE_IDS = 12
 """The first version of Metadata whose topic ids are used. Stores have the names of the topics of older brokers."""
 ASK_SECONDS = 10.0
-"""The longest wait for an answer without records. Another broker may have it sooner."""
+"""The longest wait for an answer without records."""
 WARN_SECONDS = 60.0
 
 Item = TypeVar("Item")
@@ -73,6 +75,10 @@ class KnownCluster:
         self.stale = asyncio.Event()
         self.brokers: dict[int, Address] = {}
         self._names = list(names)
+        self._request = MetadataRequest(
+            [MetadataRequestTopic(name=name) for name in self._names], allow_auto_topic_creation=False
+        )
+        self._hedged: dict[asyncio.Task[Any], None] = {}
         parts = (address.strip().rpartition(":") for address in bootstrap.split(","))
         self._bootstrap = [Address(host.strip("[]"), int(port)) for host, _, port in parts]
         self._answering: list[Address] = []
@@ -82,6 +88,8 @@ class KnownCluster:
         self._warned: dict[str, float] = {}
 
     def close(self) -> None:
+        for task in self._hedged:
+            task.cancel()
         for connection in self._connections.values():
             connection.close()
 
@@ -94,29 +102,51 @@ class KnownCluster:
         try:
             if node not in self.brokers:
                 raise NoAnswerError("a partition has no leader" if node < 0 else f"the broker {node} is not known")
-            return await self._ask(self.brokers[node], api, request, wait_seconds)
+            async with until_fenced(node, self._live_brokers, wait_seconds or 0.0):
+                return await self._ask(self.brokers[node], api, request, wait_seconds)
+        except TimeoutError:
+            self.stale.set()
+            raise NoAnswerError(f"the broker {node} does not answer, and has left the cluster") from None
         except KafkaError:
             self.stale.set()
             raise
 
+    async def ask_any(self, first: Iterable[Address], api: Api, request: Message) -> tuple[Address, tuple[int, Any]]:
+        """Send a hedged request, which begins with the addresses `first`. Return the address that responds, and the result of `ask`."""
+
+        async def ask(address: Address) -> tuple[int, Any]:
+            # A cancelled request closes its connection, so a broker with a slow login would always be too late.
+            task = asyncio.create_task(self._ask(address, api, request))
+            self._hedged[task] = None
+            task.add_done_callback(self._forget)
+            await asyncio.wait([task])
+            if task.cancelled():
+                raise NoAnswerError(f"the connection to {address} was closed")
+            version, answer = task.result()
+            if api is METADATA:
+                _check_brokers(answer)
+            return version, answer
+
+        try:
+            addresses = dict.fromkeys([*first, *self.brokers.values(), *self._bootstrap])
+            return await first_response(addresses, ask, (KafkaError,))
+        except AllFailed as failed:
+            errors = failed.errors
+        raise next((error for error in errors if isinstance(error, RefusedError)), errors[-1])
+
     async def refresh(self, node: int | None = None) -> None:
         """Ask this broker about the topics, or the first one that answers."""
-        request = MetadataRequest([MetadataRequestTopic(name=name) for name in self._names], False)  # noqa: FBT003  # creates none
+        if node not in self.brokers:
+            await self.refresh_from_any()
         if node is not None:
-            if node not in self.brokers:
-                await self.refresh()
-            self._learn(*await self.ask(node, METADATA, request))
-            return
-        errors = []
-        for address in dict.fromkeys([*self._answering, *self.brokers.values(), *self._bootstrap]):
-            try:
-                self._learn(*await self._ask(address, METADATA, request))
-            except KafkaError as error:
-                errors.append(error)
-            else:
-                self._answering = [address]
-                return
-        raise next((error for error in errors if isinstance(error, RefusedError)), errors[-1])
+            self._learn(*await self.ask(node, METADATA, self._request))
+
+    async def refresh_from_any(self) -> Address:
+        """Ask about the topics, and return the address that has responded first."""
+        address, response = await self.ask_any(self._answering, METADATA, self._request)
+        self._learn(*response)
+        self._answering = [address]
+        return address
 
     def ask_another_broker_next(self) -> None:
         """A broker that is cut off from the controller still answers, with old facts. Let the next `refresh` ask the one after it."""
@@ -150,6 +180,16 @@ class KnownCluster:
         if text not in self._warned:
             self._warned[text] = now
             log.warning("%s", text)
+
+    def _forget(self, task: asyncio.Task[Any]) -> None:
+        del self._hedged[task]
+        if not task.cancelled():
+            task.exception()  # or else asyncio logs the error of a request that another broker has served
+
+    async def _live_brokers(self, node: int) -> list[int]:
+        first = [self.brokers[node]] if node in self.brokers else []
+        _, (_, answer) = await self.ask_any(first, METADATA, MetadataRequest([], allow_auto_topic_creation=False))
+        return [broker.node_id for broker in answer.brokers]
 
     async def _ask(self, address: Address, api: Api, request: Message, wait: float | None = None) -> tuple[int, Any]:
         key = address, next(n for n in itertools.count(1) if (address, n) not in self._occupied) if wait else 0
@@ -192,8 +232,7 @@ class KnownCluster:
         return {topic_partition: found[topic_partition] for topic_partition in partitions if topic_partition in found}
 
     def _learn(self, version: int, answer: Any) -> None:
-        if not answer.brokers:
-            raise AnswerError("the broker knows no broker yet")
+        _check_brokers(answer)
         self.id, self.controller = answer.cluster_id or "", answer.controller_id
         self.brokers = {broker.node_id: Address(broker.host, broker.port) for broker in answer.brokers}
         described = {topic.name: topic for topic in answer.topics}
@@ -224,6 +263,11 @@ class KnownCluster:
         printed = name if uuid == ZERO_UUID else base64.urlsafe_b64encode(uuid).decode().rstrip("=")
         self.topics[name] = Topic(printed, uuid, leaders)
         self.missing.discard(name)
+
+
+def _check_brokers(metadata: Any) -> None:
+    if not metadata.brokers:
+        raise AnswerError("the broker knows no broker yet")
 
 
 def by_topic(items: Iterable[tuple[TopicPartition, Item]]) -> dict[str, list[Item]]:

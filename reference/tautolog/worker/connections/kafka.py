@@ -15,6 +15,7 @@ from aiokafka import AIOKafkaClient, AIOKafkaConsumer, AIOKafkaProducer
 from aiokafka.abc import AbstractTokenProvider
 from aiokafka.errors import KafkaConnectionError, NodeNotReadyError
 
+from tautolog.worker.connections.hedged_client import HedgedClient
 from tautolog.worker.errors import UsageError
 from tautolog.worker.message import NULL
 
@@ -41,6 +42,7 @@ class TransactionalProducer(AIOKafkaProducer):  # type: ignore[misc]  # aiokafka
 
     def __init__(self, **settings: Any) -> None:
         super().__init__(**settings)
+        _hedge(self.client, settings)
         send = self.client.send
 
         async def send_and_note(node_id: int, request: Any, **options: Any) -> Any:
@@ -82,7 +84,19 @@ def consumer(bootstrap: str, group: str, settings: Mapping[str, Any]) -> AIOKafk
         "consumer_timeout_ms": ALL_TOPICS_MS,
     }
     with refused_settings():
-        return AIOKafkaConsumer(**_accepted(AIOKafkaConsumer, settings) | own)
+        new = AIOKafkaConsumer(**_accepted(AIOKafkaConsumer, settings) | own)
+    _hedge(client_of(new), settings)
+    return new
+
+
+def client_of(group_consumer: AIOKafkaConsumer) -> AIOKafkaClient:
+    """The connections of a consumer."""
+    return group_consumer._client  # noqa: SLF001  # only the producer has a public name for it
+
+
+def _hedge(client: AIOKafkaClient, settings: Mapping[str, Any]) -> None:
+    defaults = {name: parameter.default for name, parameter in inspect.signature(AIOKafkaClient).parameters.items()}
+    HedgedClient.adopt(client, defaults | usable(settings))
 
 
 def producer(bootstrap: str, more: Mapping[str, Any], transactional_id: str | None = None) -> AIOKafkaProducer:
@@ -90,9 +104,12 @@ def producer(bootstrap: str, more: Mapping[str, Any], transactional_id: str | No
     settings = _accepted(AIOKafkaProducer, more)
     settings |= {"acks": "all", "enable_idempotence": True, "max_request_size": MAX_REQUEST_BYTES}
     settings["value_serializer"] = lambda value: None if value is NULL else value
-    kind = AIOKafkaProducer if transactional_id is None else TransactionalProducer
     with refused_settings():
-        return kind(bootstrap_servers=bootstrap, transactional_id=transactional_id, **settings)
+        if transactional_id is not None:
+            return TransactionalProducer(bootstrap_servers=bootstrap, transactional_id=transactional_id, **settings)
+        new = AIOKafkaProducer(bootstrap_servers=bootstrap, **settings)
+    _hedge(new.client, settings)
+    return new
 
 
 async def started(new: AIOKafkaProducer) -> AIOKafkaProducer:
