@@ -30,6 +30,7 @@ from tautolog.worker.connections.refusals import AnswerError, RefusedError, Thro
 from tautolog.worker.delay import topics as delay_topics
 from tautolog.worker.errors import UsageError, WorkerError, first_of
 from tautolog.worker.group import topics
+from tautolog.worker.group.instance import GroupInstance
 from tautolog.worker.group.membership import Membership
 from tautolog.worker.group.owned import Occupied
 from tautolog.worker.handling import pool
@@ -87,7 +88,8 @@ async def run(
             options = await resources.enter_async_context(composed(options, stopping))
         except Stopped:
             return
-        shared = store, threads, counters, history, stopping, unbatched, occupied, health
+        instance = GroupInstance(options.group, options.kafka.get("group_instance_id"))
+        shared = store, threads, counters, history, stopping, unbatched, occupied, health, instance
         await stay_in_group(options, partial(Membership, options, delayed, *shared), stopping, ready)
 
 

@@ -31,6 +31,7 @@ from tautolog.worker.errors import CutOff, WorkerError
 from tautolog.worker.group.assigned import Assigned, Job
 from tautolog.worker.group.fencing import Fencing
 from tautolog.worker.group.handovers import Handovers
+from tautolog.worker.group.instance import GroupInstance
 from tautolog.worker.group.leases import RENEW_SECONDS, Leases
 from tautolog.worker.group.opening import Opener
 from tautolog.worker.group.owned import PAUSE_SECONDS, Occupied, Owned
@@ -94,6 +95,7 @@ class Membership(ConsumerRebalanceListener):  # type: ignore[misc]  # aiokafka h
         unbatched: set[str],
         occupied: Occupied,
         health: Health,
+        instance: GroupInstance,
     ) -> None:
         self.joined, self.left = asyncio.Event(), asyncio.Event()
         self.cut_off: CutOff | None = None
@@ -115,6 +117,7 @@ class Membership(ConsumerRebalanceListener):  # type: ignore[misc]  # aiokafka h
         self._consumer = kafka.consumer(
             options.bootstrap, options.group, self._fencing.announced(announced) if fences else announced
         )
+        instance.guard(self._consumer, self._admin, self.leave)
         self._topics = Topics(subscriptions, self._cluster, self._consumer, self)
         new_producer = partial(kafka.producer, options.bootstrap, options.kafka)
         self._dead_letters = DeadLetters(new_producer, options.group)
